@@ -1,21 +1,21 @@
-//! Says what this build has, as `cfg(has = "...")`: a feature counts only on Linux.
+//! Sets `cfg(has = "...")` for the features of this build. Features only take effect on Linux.
 //!
-//! Other systems get `mem://` whatever features are asked for, so that one `Cargo.toml` serves a
-//! team's servers and its laptops.
+//! Other systems get only `mem://`, whatever features are enabled, so that one `Cargo.toml` works
+//! on both servers and laptops.
 
 use std::env;
 
 const FEATURES: [&str; 7] =
     ["client", "quorum", "etcd", "kubernetes", "postgres", "redis", "zookeeper"];
-/// With this variable, Linux builds and tests the code for other systems.
-const PORTABLE: &str = "TENURE_BUILD_PORTABLE";
+/// Set this variable to build and test the non-Linux code on Linux.
+const PORTABLE_ENV_VAR: &str = "TENURE_BUILD_PORTABLE";
 
 fn main() {
-    println!("cargo::rerun-if-env-changed={PORTABLE}");
+    println!("cargo::rerun-if-env-changed={PORTABLE_ENV_VAR}");
     let values = FEATURES.map(|feature| format!("{feature:?}")).join(", ");
     println!("cargo::rustc-check-cfg=cfg(has, values(\"linux\", {values}))");
-    let is_linux = env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux");
-    if !is_linux || env::var_os(PORTABLE).is_some() {
+    let is_linux = env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux");
+    if !is_linux || env::var_os(PORTABLE_ENV_VAR).is_some() {
         return;
     }
     println!("cargo::rustc-cfg=has=\"linux\"");

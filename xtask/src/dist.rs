@@ -90,12 +90,11 @@ fn output(command: &mut Command) -> Outcome<Vec<u8>> {
     let failed = |why: String| Failure::new(format!("{shown} failed"), why, "see above");
     let done = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output();
     let done = done.map_err(|error| failed(error.to_string()))?;
-    match done.status.success() {
-        true => Ok(done.stdout),
-        false => {
-            let said = String::from_utf8_lossy(&done.stdout);
-            Err(failed(format!("it ended with {}\n{said}", done.status)))
-        }
+    if done.status.success() {
+        Ok(done.stdout)
+    } else {
+        let said = String::from_utf8_lossy(&done.stdout);
+        Err(failed(format!("it ended with {}\n{said}", done.status)))
     }
 }
 

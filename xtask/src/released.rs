@@ -38,7 +38,8 @@ pub(crate) struct ReleasedArgs {
 /// Runs the command.
 pub(crate) fn run(args: &ReleasedArgs) -> Outcome {
     // The tests look for it there.
-    let (dir, jobs) = (install::target().join("released"), format!("-j{}", args.jobs));
+    let dir = install::target().join("released");
+    let jobs = format!("-j{}", args.jobs);
     let place = dir.join("tenure");
     fs::create_dir_all(&dir).map_err(|error| cannot(&error))?;
     if let Some(program) = &args.program {

@@ -1,9 +1,9 @@
-//! What is done to a cluster, and how long it takes to get over that.
+//! Failover scenarios and their timings.
 
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// What happens in one measurement.
+/// The event that triggers a failover.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Case {
@@ -20,11 +20,11 @@ pub(crate) enum Case {
 }
 
 impl Case {
-    /// Every case, in the order of the report.
+    /// All cases, in report order.
     pub(crate) const ALL: [Self; 5] =
         [Self::Leader, Self::Quorum, Self::Both, Self::Resign, Self::Transfer];
 
-    /// How the report calls it.
+    /// The case's label in the report.
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Leader => "kill election leader",
@@ -46,10 +46,11 @@ pub(crate) struct Timing {
 }
 
 impl Timing {
-    /// From three stamps of the same clock, in nanoseconds.
+    /// Computes a timing from three timestamps of the same clock, in nanoseconds.
     pub(crate) fn between(start: u64, grant: Option<u64>, view: Option<u64>) -> Self {
-        let since =
-            |at: u64| std::time::Duration::from_nanos(at.saturating_sub(start)).as_secs_f64() * 1e3;
+        let since = |timestamp: u64| {
+            std::time::Duration::from_nanos(timestamp.saturating_sub(start)).as_secs_f64() * 1e3
+        };
         Self { grant_ms: grant.map(since), view_ms: view.map(since) }
     }
 }

@@ -1,4 +1,4 @@
-//! A client of etcd's gRPC interface, with what elections, settings and the benches need of it.
+//! A minimal etcd gRPC client, with just the calls that the benchmarks need.
 
 use std::io;
 use std::time::Duration;
@@ -21,7 +21,7 @@ macro_rules! messages {
     )*};
 }
 
-// Of the messages of `rpc.proto` this has what is needed.
+// The subset of `rpc.proto` that the benchmarks use.
 messages! {
     Header {
         member_id: u64 = (uint64, tag = "2");
@@ -40,7 +40,7 @@ messages! {
     Range {
         key: Vec<u8> = (bytes = "vec", tag = "1");
     }
-    // The condition that a key was never created: the defaults of the fields are `EQUAL` and 0.
+    // Tests that a key does not exist. The omitted fields default to `EQUAL` and 0.
     Compare {
         target: i32 = (int32, tag = "2");
         key: Vec<u8> = (bytes = "vec", tag = "3");
@@ -70,7 +70,7 @@ messages! {
         ttl: i64 = (int64, tag = "1");
         id: i64 = (int64, tag = "2");
     }
-    // A lease that is to be renewed, or revoked.
+    // A request to renew or revoke a lease.
     Lease {
         id: i64 = (int64, tag = "1");
     }
@@ -98,27 +98,27 @@ messages! {
         header: Option<Header> = (message, optional, tag = "1");
         leader: u64 = (uint64, tag = "4");
     }
-    // An answer that is not looked at.
+    // An empty request, or a response whose fields are ignored.
     Nothing {}
 }
 
-/// How often a call is made anew while a cluster elects its leader.
-const AGAIN: Duration = Duration::from_millis(10);
+/// How often a call is retried while the cluster elects a leader.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// One connection with one server.
+/// A connection to one server.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     grpc: Grpc<Channel>,
-    /// For one answer: no bench waits for ever.
-    patience: Duration,
+    /// Timeout for each response, so that no benchmark hangs.
+    time_limit: Duration,
 }
 
 impl Client {
-    pub(crate) async fn connect(server: &str, patience: Duration) -> io::Result<Self> {
+    pub(crate) async fn connect(server: &str, time_limit: Duration) -> io::Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{server}"));
-        let endpoint = endpoint.map_err(io::Error::other)?.connect_timeout(patience);
+        let endpoint = endpoint.map_err(io::Error::other)?.connect_timeout(time_limit);
         let channel = endpoint.connect().await.map_err(io::Error::other)?;
-        Ok(Self { grpc: Grpc::new(channel), patience })
+        Ok(Self { grpc: Grpc::new(channel), time_limit })
     }
 
     /// Writes a key.
@@ -127,7 +127,8 @@ impl Client {
         self.call("/etcdserverpb.KV/Put", put).await.map(|Nothing {}| ())
     }
 
-    /// What an election or a lock sends first: writes a key unless it is there, and reads it then.
+    /// Creates a key if it is absent, and reads it otherwise. Elections and locks start with this
+    /// transaction.
     pub(crate) async fn create(&mut self, put: Put) -> io::Result<TxnAnswer> {
         /// `CREATE`
         const CREATED: i32 = 1;
@@ -141,7 +142,7 @@ impl Client {
         self.call("/etcdserverpb.KV/Txn", txn).await
     }
 
-    /// Takes a lease of so many seconds; the server chooses its number when it is 0.
+    /// Grants a lease of `ttl` seconds. If `id` is 0, the server chooses the id.
     pub(crate) async fn grant(&mut self, ttl: i64, id: i64) -> io::Result<i64> {
         let granted: Granted =
             self.call("/etcdserverpb.Lease/LeaseGrant", Grant { ttl, id }).await?;
@@ -153,129 +154,130 @@ impl Client {
         &mut self,
         key: &[u8],
         start_revision: i64,
-    ) -> io::Result<Talk<Watch, Watched>> {
+    ) -> io::Result<BidiStream<Watch, Watched>> {
         let create = Some(WatchCreate { key: key.to_vec(), start_revision });
-        self.talk("/etcdserverpb.Watch/Watch", vec![Watch { create }]).await
+        self.open_stream("/etcdserverpb.Watch/Watch", vec![Watch { create }]).await
     }
 
     /// Whether this server leads the quorum.
-    pub(crate) async fn leads(&mut self) -> io::Result<bool> {
+    pub(crate) async fn is_leader(&mut self) -> io::Result<bool> {
         let status: Status = self.call("/etcdserverpb.Maintenance/Status", Nothing {}).await?;
         let leader = status.leader;
         Ok(status.header.is_some_and(|header| header.member_id == leader))
     }
 
-    /// A call with one message each way.
-    pub(crate) async fn call<Q, A>(&mut self, path: &'static str, ask: Q) -> io::Result<A>
+    /// Makes a unary call.
+    pub(crate) async fn call<Q, A>(&mut self, path: &'static str, request: Q) -> io::Result<A>
     where
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
-        in_time(self.patience, async {
+        with_timeout(self.time_limit, async {
             self.grpc.ready().await.map_err(io::Error::other)?;
             let codec: ProstCodec<Q, A> = ProstCodec::default();
             let path = PathAndQuery::from_static(path);
-            let answer = self.grpc.unary(Request::new(ask), path, codec).await;
-            Ok(answer.map_err(io::Error::other)?.into_inner())
+            let response = self.grpc.unary(Request::new(request), path, codec).await;
+            Ok(response.map_err(io::Error::other)?.into_inner())
         })
         .await
     }
 
-    /// A call with any number of messages each way, of which these are the first. They leave with
-    /// the call: etcd says nothing, not even that it takes the call, before it was asked something.
-    pub(crate) async fn talk<Q, A>(
+    /// Opens a bidirectional stream and sends the `first` messages with it. etcd sends nothing, not
+    /// even response headers, before it has received a request.
+    pub(crate) async fn open_stream<Q, A>(
         &mut self,
         path: &'static str,
         first: Vec<Q>,
-    ) -> io::Result<Talk<Q, A>>
+    ) -> io::Result<BidiStream<Q, A>>
     where
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
-        let (more, asks) = mpsc::unbounded_channel();
-        for ask in first {
-            more.send(ask).map_err(io::Error::other)?;
+        let (sender, requests) = mpsc::unbounded_channel();
+        for request in first {
+            sender.send(request).map_err(io::Error::other)?;
         }
-        let patience = self.patience;
-        in_time(patience, async {
+        let time_limit = self.time_limit;
+        with_timeout(time_limit, async {
             self.grpc.ready().await.map_err(io::Error::other)?;
-            let asks = Request::new(UnboundedReceiverStream::new(asks));
+            let requests = Request::new(UnboundedReceiverStream::new(requests));
             let codec: ProstCodec<Q, A> = ProstCodec::default();
-            let answers = self.grpc.streaming(asks, PathAndQuery::from_static(path), codec).await;
-            let answers = answers.map_err(io::Error::other)?.into_inner();
-            Ok(Talk { answers, more, patience })
+            let responses =
+                self.grpc.streaming(requests, PathAndQuery::from_static(path), codec).await;
+            let responses = responses.map_err(io::Error::other)?.into_inner();
+            Ok(BidiStream { responses, sender, time_limit })
         })
         .await
     }
 }
 
-/// A call that goes on.
+/// An open bidirectional stream.
 #[derive(Debug)]
-pub(crate) struct Talk<Q, A> {
-    answers: Streaming<A>,
-    /// A call ends with its questions.
-    more: mpsc::UnboundedSender<Q>,
-    patience: Duration,
+pub(crate) struct BidiStream<Q, A> {
+    responses: Streaming<A>,
+    /// Dropping the sender ends the call.
+    sender: mpsc::UnboundedSender<Q>,
+    time_limit: Duration,
 }
 
-impl<Q, A> Talk<Q, A> {
-    /// Says one thing more.
-    pub(crate) fn say(&self, ask: Q) {
-        // A call that has ended says so when its next answer is awaited.
-        let _ = self.more.send(ask);
+impl<Q, A> BidiStream<Q, A> {
+    /// Sends another request.
+    pub(crate) fn send(&self, request: Q) {
+        // If the stream has closed, the next read reports it.
+        let _ = self.sender.send(request);
     }
 
-    /// The next answer, whenever it comes.
+    /// Waits for the next response, without a timeout.
     pub(crate) async fn next(&mut self) -> io::Result<A> {
-        let next = self.answers.message().await.map_err(io::Error::other)?;
-        next.ok_or_else(|| io::Error::other("a server has ended a call"))
+        let next = self.responses.message().await.map_err(io::Error::other)?;
+        next.ok_or_else(|| io::Error::other("the server closed the stream"))
     }
 
-    /// The next answer, which must come soon.
-    pub(crate) async fn soon(&mut self) -> io::Result<A> {
-        in_time(self.patience, self.next()).await
+    /// Waits for the next response, up to the client's timeout.
+    pub(crate) async fn next_with_timeout(&mut self) -> io::Result<A> {
+        with_timeout(self.time_limit, self.next()).await
     }
 }
 
-async fn in_time<T>(
-    patience: Duration,
-    answer: impl Future<Output = io::Result<T>>,
+async fn with_timeout<T>(
+    time_limit: Duration,
+    response: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    let late = |_| io::Error::other(format!("no answer within {patience:?}"));
-    timeout(patience, answer).await.map_err(late)?
+    let timed_out = |_| io::Error::other(format!("no response within {time_limit:?}"));
+    timeout(time_limit, response).await.map_err(timed_out)?
 }
 
-/// Returns when any of these servers has done what it is asked for. They are asked again and again,
-/// and the first answer counts: a member of etcd leaves questions that it has sent to a dead
-/// leader unanswered for seconds.
+/// Sends a request to all `servers` repeatedly, and returns on the first success. Attempts overlap
+/// because an etcd member stalls for seconds on requests that it has forwarded to a dead leader.
 ///
 /// # Errors
-/// When none does it in time.
-pub(crate) async fn first_done<F>(
+/// When no request succeeds in time.
+pub(crate) async fn first_success<F>(
     servers: &[Client],
-    patience: Duration,
-    ask: impl Fn(Client) -> F,
+    time_limit: Duration,
+    request: impl Fn(Client) -> F,
 ) -> io::Result<()>
 where
     F: Future<Output = io::Result<()>> + Send + 'static,
 {
-    let (mut asked, mut again) = (JoinSet::new(), interval(AGAIN));
-    again.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut in_flight = JoinSet::new();
+    let mut retry_timer = interval(RETRY_INTERVAL);
+    retry_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let done = async {
         loop {
             tokio::select! {
-                _ = again.tick() => {
+                _ = retry_timer.tick() => {
                     for server in servers {
-                        asked.spawn(ask(server.clone()));
+                        in_flight.spawn(request(server.clone()));
                     }
                 }
-                Some(answer) = asked.join_next() => {
-                    if matches!(answer, Ok(Ok(()))) {
+                Some(response) = in_flight.join_next() => {
+                    if matches!(response, Ok(Ok(()))) {
                         return Ok(());
                     }
                 }
             }
         }
     };
-    in_time(patience, done).await
+    with_timeout(time_limit, done).await
 }

@@ -1,5 +1,5 @@
-//! Measurements: `cargo xtask bench` runs this program. The servers are real processes on this
-//! machine; ours and the others take turns in one run.
+//! The benchmarks behind `cargo xtask bench`. All servers are real local processes. Tenure and the
+//! other systems are interleaved within one run.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod case;
@@ -19,30 +19,30 @@ use clap::{Parser, Subcommand};
 use xtask::failure::Outcome;
 
 #[derive(Parser)]
-#[command(name = "cargo xtask bench", about = "Measures ours beside others")]
+#[command(name = "cargo xtask bench", about = "Benchmarks Tenure against other systems")]
 struct Arguments {
     #[command(subcommand)]
     task: Task,
 }
 
-/// The benches.
+/// The benchmarks.
 #[derive(Subcommand)]
 enum Task {
-    /// A leader is killed, resigns or hands over, until the next one holds a committed grant and
-    /// every node shows it: ours, etcd and the floor
+    /// Time from a leader's kill, resignation or handover until its successor holds a committed
+    /// grant and every node shows it: Tenure, etcd and the floor (a minimal mock)
     Failover(failover::FailoverArgs),
-    /// Clusters of 3 to 1000 processes: time to form, cost at rest, kills
+    /// Clusters of 3 to 1000 processes: time to form, idle cost, failover time
     Scale(scale::ScaleArgs),
-    /// Identical clients of etcd at our nodes and at etcd: what a put, a transaction, a renewal and
-    /// a watch cost, memory, and the first write after the quorum leader was killed
+    /// The same etcd clients against Tenure and etcd: cost of a put, a transaction, a renewal and a
+    /// watch, memory, and time to the first write after killing the quorum leader
     Port(port::PortArgs),
-    /// Ours beside etcd, ZooKeeper and Redis: until the last of many watchers is told of a new
-    /// leader, processor time of a grant and of a renewal
+    /// Tenure against etcd, ZooKeeper and Redis: time to notify the last of many watchers of a new
+    /// leader, and CPU time per grant and renewal
     Peers(peers::PeersArgs),
-    /// A process that `failover` starts (not for people)
+    /// Internal: a child process of `failover`
     #[command(hide = true)]
     FloorNode(failover::floor_node::NodeArgs),
-    /// A process that `failover` starts (not for people)
+    /// Internal: a child process of `failover`
     #[command(hide = true)]
     EtcdCandidate(failover::candidate::CandidateArgs),
 }

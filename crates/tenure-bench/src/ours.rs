@@ -1,6 +1,6 @@
-//! Ours: a cluster of `tenure dev`, heard through its JSON events. The nodes
-//! stamp their events themselves (`mono_ns`, CLOCK_MONOTONIC of this machine),
-//! so how late the bench reads them counts for nothing.
+//! Benchmarks Tenure through a `tenure dev` cluster and its JSON events. The nodes timestamp their
+//! own events (`mono_ns`, the host's CLOCK_MONOTONIC), so a delay in reading them does not affect
+//! the results.
 
 #[cfg(test)]
 mod tests;
@@ -17,37 +17,37 @@ use serde::Deserialize;
 use xtask::failure::{Failure, Outcome};
 
 use crate::case::{Case, Timing};
-use crate::process::{Line, Process, Talker, any_phase, await_lines, now};
-use crate::report::fresh;
+use crate::process::{ChildProcess, PidfdProcess, TaggedLine, await_lines, now, random_delay};
+use crate::report::fresh_dir;
 
 const ELECTION: &str = "demo";
-const PATIENCE: Duration = Duration::from_secs(20);
-/// Nodes that come up in a second at the very least, on a machine that does other things, too.
-const PER_SECOND: usize = 4;
-/// For how long at least nothing happens before a kill, so that it hits a calm cluster at
-/// any phase of its keepalives.
-const CALM: Duration = Duration::from_millis(150);
-/// Like [`CALM`], in a cluster with relays, which has more to finish.
-const CALM_OF_MANY: Duration = Duration::from_millis(500);
-/// How often the leaderships are arranged when they do not stay so.
-const ATTEMPTS: usize = 5;
+const BASE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Minimum number of nodes that start per second, even on a busy host.
+const MIN_NODE_STARTS_PER_SECOND: usize = 4;
+/// Minimum idle time before a kill, so that it hits a quiet cluster at a random phase of its
+/// keepalives.
+const QUIET_PERIOD: Duration = Duration::from_millis(150);
+/// Like [`QUIET_PERIOD`], for a cluster with relays, which takes longer to settle.
+const QUIET_PERIOD_WITH_RELAYS: Duration = Duration::from_millis(500);
+/// Maximum number of attempts to place the election leader and the quorum leader.
+const MAX_ARRANGE_ATTEMPTS: usize = 5;
 
-/// Clusters of one size, a new one for each turn.
-pub(crate) struct Ours {
+/// A cluster configuration. Each round starts a new cluster.
+pub(crate) struct TenureSystem {
     program: PathBuf,
     dir: PathBuf,
     nodes: usize,
     ttl: &'static str,
 }
 
-/// The events of `tenure dev --json` that matter here; others are passed over.
+/// The relevant events of `tenure dev --json`. Others are ignored.
 #[derive(Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 enum Event {
     Ready {
-        nodes: Vec<StartLine>,
+        nodes: Vec<StartedNode>,
     },
-    NodeStarted(StartLine),
+    NodeStarted(StartedNode),
     NodeExited {
         node: String,
     },
@@ -64,7 +64,7 @@ enum Event {
         mono_ns: u64,
         term: u64,
     },
-    /// The leader, or the node it told, has taken up a resign or a transfer.
+    /// The leader, or the node it contacted, has started a resignation or a transfer.
     HandOver {
         mono_ns: u64,
     },
@@ -73,7 +73,7 @@ enum Event {
 }
 
 #[derive(Deserialize)]
-struct StartLine {
+struct StartedNode {
     node: String,
     pid: u32,
 }
@@ -91,53 +91,53 @@ struct Leader {
     token: u64,
 }
 
-/// A running cluster and what its nodes have said.
+/// A running cluster and the state that its nodes have reported.
 pub(crate) struct Cluster<'a> {
-    ours: &'a Ours,
+    system: &'a TenureSystem,
     data: PathBuf,
-    dev: Talker,
-    lines: Receiver<Line>,
-    told: Roster,
+    dev: ChildProcess,
+    lines: Receiver<TaggedLine>,
+    state: ClusterState,
 }
 
 #[derive(Default)]
-struct Roster {
-    nodes: BTreeMap<String, Process>,
+struct ClusterState {
+    nodes: BTreeMap<String, PidfdProcess>,
     ready: bool,
     /// Node, time and token of the last grant of the election.
     elected: Option<(String, u64, u64)>,
-    /// Time and token of each node's own view; no token when it is not led.
+    /// Time and token of each node's view. The token is `None` if it shows no leader.
     views: BTreeMap<String, (u64, Option<u64>)>,
     /// Node, time and term of the quorum's last leader.
     quorum: Option<(String, u64, u64)>,
     hand_over: Option<u64>,
 }
 
-impl Ours {
-    /// `dir` is where the data of the clusters goes, and `ttl` the length of the leases.
+impl TenureSystem {
+    /// `dir` holds the clusters' data, and `ttl` is the lease duration.
     pub(crate) fn new(
         program: &Path,
         dir: &Path,
         nodes: usize,
         ttl: &'static str,
     ) -> Outcome<Self> {
-        let dir = fresh(dir, &format!("ours-{nodes}"))?;
+        let dir = fresh_dir(dir, &format!("ours-{nodes}"))?;
         Ok(Self { program: program.to_path_buf(), dir, nodes, ttl })
     }
 
-    fn patience(&self) -> Duration {
-        PATIENCE + Duration::from_secs((self.nodes / PER_SECOND) as u64)
+    fn timeout(&self) -> Duration {
+        BASE_TIMEOUT + Duration::from_secs((self.nodes / MIN_NODE_STARTS_PER_SECOND) as u64)
     }
 
-    /// Starts a cluster, plays the cases, ends it.
-    pub(crate) fn turn(&mut self, cases: &[Case]) -> Outcome<Vec<(Case, Outcome<Timing>)>> {
+    /// Starts a cluster, runs the cases, and stops it.
+    pub(crate) fn run_round(&mut self, cases: &[Case]) -> Outcome<Vec<(Case, Outcome<Timing>)>> {
         let mut cluster = Cluster::start(self)?;
         let mut results = Vec::new();
         for case in cases {
-            let result = cluster.play(*case);
-            let broken = result.is_err();
+            let result = cluster.run_case(*case);
+            let failed = result.is_err();
             results.push((*case, result));
-            if broken {
+            if failed {
                 break;
             }
         }
@@ -147,188 +147,206 @@ impl Ours {
 }
 
 impl<'a> Cluster<'a> {
-    pub(crate) fn start(ours: &'a Ours) -> Outcome<Self> {
-        let data = ours.dir.join("data");
+    pub(crate) fn start(system: &'a TenureSystem) -> Outcome<Self> {
+        let data = system.dir.join("data");
         let _ = std::fs::remove_dir_all(&data);
-        let (send, lines) = mpsc::channel();
-        let mut command = Command::new(&ours.program);
+        let (sender, lines) = mpsc::channel();
+        let mut command = Command::new(&system.program);
         command
-            .args(["dev", "--json", "--ttl", ours.ttl, "--nodes", &ours.nodes.to_string(), "--dir"])
+            .args([
+                "dev",
+                "--json",
+                "--ttl",
+                system.ttl,
+                "--nodes",
+                &system.nodes.to_string(),
+                "--dir",
+            ])
             .arg(&data);
-        let dev = Talker::start(&mut command, 0, &send, &ours.dir.join("dev.log"))?;
-        let mut cluster = Self { ours, data, dev, lines, told: Roster::default() };
-        cluster.until("the cluster to be ready", |told| told.ready.then_some(()))?;
+        let dev = ChildProcess::start(&mut command, 0, &sender, &system.dir.join("dev.log"))?;
+        let mut cluster = Self { system, data, dev, lines, state: ClusterState::default() };
+        cluster.wait_until("the cluster to be ready", |state| state.ready.then_some(()))?;
         cluster.settle()?;
         Ok(cluster)
     }
 
     /// The processes of the nodes, by name.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = (&str, Pid)> {
-        self.told.nodes.iter().map(|(name, node)| (name.as_str(), node.pid))
+        self.state.nodes.iter().map(|(name, node)| (name.as_str(), node.pid))
     }
 
     pub(crate) fn stop(self) {
         self.dev.stop(Duration::from_secs(5));
     }
 
-    /// Reads events until `done` finds what it looks for in what was told.
-    fn until<T>(&mut self, what: &str, mut done: impl FnMut(&Roster) -> Option<T>) -> Outcome<T> {
-        let told = &mut self.told;
-        if let Some(value) = done(told) {
+    /// Reads events until `done` returns a value.
+    fn wait_until<T>(
+        &mut self,
+        description: &str,
+        mut done: impl FnMut(&ClusterState) -> Option<T>,
+    ) -> Outcome<T> {
+        let state = &mut self.state;
+        if let Some(value) = done(state) {
             return Ok(value);
         }
-        await_lines(&self.lines, self.ours.patience(), what, |_, line| {
-            told.hear(line);
-            done(told)
+        await_lines(&self.lines, self.system.timeout(), description, |_, line| {
+            state.record(line);
+            done(state)
         })
     }
 
     /// Waits until every node is up and shows the same leader.
     fn settle(&mut self) -> Outcome {
-        let size = self.ours.nodes;
-        self.until("every node to show the same leader", |told| {
-            let (leader, _, token) = told.elected.as_ref()?;
-            let (quorum, _, _) = told.quorum.as_ref()?;
-            let up = told.nodes.len() == size
-                && told.nodes.contains_key(leader)
-                && told.nodes.contains_key(quorum);
-            (up && told.shown(*token).is_some()).then_some(())
+        let size = self.system.nodes;
+        self.wait_until("every node to show the same leader", |state| {
+            let (leader, _, token) = state.elected.as_ref()?;
+            let (quorum, _, _) = state.quorum.as_ref()?;
+            let up = state.nodes.len() == size
+                && state.nodes.contains_key(leader)
+                && state.nodes.contains_key(quorum);
+            (up && state.all_seen_at(*token).is_some()).then_some(())
         })
     }
 
-    pub(crate) fn play(&mut self, case: Case) -> Outcome<Timing> {
-        let calm = if self.ours.nodes > 5 { CALM_OF_MANY } else { CALM };
-        self.arrange(case, calm + any_phase(calm * 2))?;
+    pub(crate) fn run_case(&mut self, case: Case) -> Outcome<Timing> {
+        let quiet_period =
+            if self.system.nodes > 5 { QUIET_PERIOD_WITH_RELAYS } else { QUIET_PERIOD };
+        self.arrange(case, quiet_period + random_delay(quiet_period * 2))?;
         match case {
             Case::Leader | Case::Both => {
-                let (leader, _, token) = self.told.leading()?;
+                let (leader, _, token) = self.state.current_leader()?;
                 let start = self.kill(&leader)?;
-                let (grant, view) = self.succession(token)?;
+                let (grant, view) = self.wait_for_successor(token)?;
                 self.restart(&leader)?;
                 Ok(Timing::between(start, Some(grant), Some(view)))
             }
             Case::Quorum => self.kill_quorum_leader(),
             Case::Resign => self.hand_over(None),
             Case::Transfer => {
-                let to = self.told.other_than(&self.told.leading()?.0)?;
+                let to = self.state.other_than(&self.state.current_leader()?.0)?;
                 self.hand_over(Some(&to))
             }
         }
     }
 
-    /// Brings the two leaderships into one process, or apart, as the case needs, and leaves the
-    /// cluster alone for this long. On a busy machine the quorum may elect another leader
-    /// meanwhile: then once more.
-    fn arrange(&mut self, case: Case, calm: Duration) -> Outcome {
-        for _ in 0..ATTEMPTS {
+    /// Puts the election leader and the quorum leader in the same process or in different ones, as
+    /// the case requires, then idles for `quiet_period`. Retries if the quorum elects another
+    /// leader meanwhile, which can happen on a busy host.
+    fn arrange(&mut self, case: Case, quiet_period: Duration) -> Outcome {
+        for _ in 0..MAX_ARRANGE_ATTEMPTS {
             self.settle()?;
-            if let Some(heir) = self.told.heir(case)? {
-                self.hand_over(Some(&heir))?;
+            if let Some(transfer_target) = self.state.transfer_target(case)? {
+                self.hand_over(Some(&transfer_target))?;
             }
-            thread::sleep(calm);
-            self.catch_up();
-            if self.told.heir(case)?.is_none() {
+            thread::sleep(quiet_period);
+            self.drain_events();
+            if self.state.transfer_target(case)?.is_none() {
                 return Ok(());
             }
         }
         Err(Failure::new(
-            "the two leaderships do not stay where they are needed",
-            format!("they moved within {calm:?}, {ATTEMPTS} times in a row"),
-            "try again when the machine has less to do",
+            "cannot place the election leader and the quorum leader",
+            format!("they moved within {quiet_period:?}, {MAX_ARRANGE_ATTEMPTS} times in a row"),
+            "try again when the host is less busy",
         ))
     }
 
-    /// The quorum leader dies: until its successor has committed. Nobody
-    /// else's tenure may end by it.
+    /// Kills the quorum leader and measures until its successor has committed. This must not end
+    /// another node's tenure.
     fn kill_quorum_leader(&mut self) -> Outcome<Timing> {
-        let (quorum, _, term) = self.told.quorum_leader()?;
-        let (_, _, token) = self.told.leading()?;
+        let (quorum, _, term) = self.state.quorum_leader()?;
+        let (_, _, token) = self.state.current_leader()?;
         let start = self.kill(&quorum)?;
-        let at = self.until("the quorum's next leader", |told| {
-            told.quorum.as_ref().filter(|(_, _, now)| *now > term).map(|(_, at, _)| *at)
+        let timestamp = self.wait_until("the quorum's next leader", |state| {
+            state
+                .quorum
+                .as_ref()
+                .filter(|(_, _, new_term)| *new_term > term)
+                .map(|(_, timestamp, _)| *timestamp)
         })?;
         self.restart(&quorum)?;
-        if self.told.leading()?.2 != token {
+        if self.state.current_leader()?.2 != token {
             return Err(Failure::new(
                 "the death of the quorum leader ended somebody else's tenure",
                 format!("the token is no longer {token}"),
-                format!("see {}", self.ours.dir.display()),
+                format!("see {}", self.system.dir.display()),
             ));
         }
-        Ok(Timing::between(start, Some(at), None))
+        Ok(Timing::between(start, Some(timestamp), None))
     }
 
     fn kill(&mut self, name: &str) -> Outcome<u64> {
-        let node = self.told.nodes.remove(name).ok_or_else(|| {
+        let node = self.state.nodes.remove(name).ok_or_else(|| {
             Failure::new(format!("no node {name}"), "it is not running", "see dev.log")
         })?;
-        self.told.views.remove(name);
+        self.state.views.remove(name);
         Ok(node.kill())
     }
 
-    /// Waits for a token above `old` that every live node shows: when it was granted, and when the
-    /// last of them showed it.
-    fn succession(&mut self, old: u64) -> Outcome<(u64, u64)> {
-        self.until("the next leader", |told| {
-            let (_, at, token) = told.elected.as_ref().filter(|(_, _, token)| *token > old)?;
-            Some((*at, told.shown(*token)?))
+    /// Waits until every live node shows a token above `old`. Returns when it was granted and when
+    /// the last node showed it.
+    fn wait_for_successor(&mut self, old: u64) -> Outcome<(u64, u64)> {
+        self.wait_until("the next leader", |state| {
+            let (_, timestamp, token) =
+                state.elected.as_ref().filter(|(_, _, token)| *token > old)?;
+            Some((*timestamp, state.all_seen_at(*token)?))
         })
     }
 
-    /// Starts a node that was killed.
+    /// Restarts a killed node.
     fn restart(&mut self, name: &str) -> Outcome {
         self.dev_command(&["restart", name])?;
         self.settle()
     }
 
-    /// Asks the leader to step down, or to hand over to `to`, and sees it done.
+    /// Asks the leader to resign, or to hand over to `to`, and waits for completion.
     ///
-    /// The start is the stamp of the process that takes the request up; when
-    /// none comes, the time just before the command was started.
+    /// The start time is the timestamp from the process that handles the request. If it reports
+    /// none, the time just before running the command is used.
     fn hand_over(&mut self, to: Option<&str>) -> Outcome<Timing> {
-        let token = self.told.leading()?.2;
-        self.told.hand_over = None;
-        let asked = now();
+        let token = self.state.current_leader()?.2;
+        self.state.hand_over = None;
+        let requested_at = now();
         match to {
             Some(to) => self.dev_command(&["transfer", "--to", to])?,
             None => self.dev_command(&["resign"])?,
         }
-        let at = self.succession(token)?;
-        let start = self.told.hand_over.unwrap_or(asked);
+        let times = self.wait_for_successor(token)?;
+        let start = self.state.hand_over.unwrap_or(requested_at);
         self.settle()?;
-        Ok(Timing::between(start, Some(at.0), Some(at.1)))
+        Ok(Timing::between(start, Some(times.0), Some(times.1)))
     }
 
-    /// Runs `tenure dev` with these words on this cluster.
-    fn dev_command(&self, words: &[&str]) -> Outcome {
-        let what = format!("`tenure dev {}` failed", words.join(" "));
-        let log = self.ours.dir.join("dev.log");
-        let next = format!("see {}", log.display());
-        let output = Command::new(&self.ours.program)
+    /// Runs a `tenure dev` subcommand on this cluster.
+    fn dev_command(&self, args: &[&str]) -> Outcome {
+        let summary = format!("`tenure dev {}` failed", args.join(" "));
+        let log = self.system.dir.join("dev.log");
+        let hint = format!("see {}", log.display());
+        let output = Command::new(&self.system.program)
             .arg("dev")
-            .args(words)
+            .args(args)
             .arg("--dir")
             .arg(&self.data)
             .stdin(Stdio::null())
             .output()
-            .map_err(|why| Failure::new(what.clone(), why, next.clone()))?;
+            .map_err(|error| Failure::new(summary.clone(), error, hint.clone()))?;
         if output.status.success() {
             return Ok(());
         }
-        Err(Failure::new(what, String::from_utf8_lossy(&output.stderr).trim(), next))
+        Err(Failure::new(summary, String::from_utf8_lossy(&output.stderr).trim(), hint))
     }
 
-    /// Takes in what has been said meanwhile.
-    fn catch_up(&mut self) {
+    /// Processes all pending events.
+    fn drain_events(&mut self) {
         while let Ok((_, line)) = self.lines.try_recv() {
-            self.told.hear(&line);
+            self.state.record(&line);
         }
     }
 }
 
-impl Roster {
-    fn hear(&mut self, line: &str) {
-        // A line this bench does not know must not end it.
+impl ClusterState {
+    fn record(&mut self, line: &str) {
+        // Ignore lines that cannot be parsed.
         let Ok(event) = serde_json::from_str::<Event>(line) else { return };
         match event {
             Event::Ready { nodes } => {
@@ -361,22 +379,22 @@ impl Roster {
         }
     }
 
-    fn start(&mut self, started: StartLine) {
-        if let Some(held) = Process::new(started.pid) {
-            self.nodes.insert(started.node, held);
+    fn start(&mut self, started: StartedNode) {
+        if let Some(process) = PidfdProcess::new(started.pid) {
+            self.nodes.insert(started.node, process);
         }
     }
 
     /// When the last live node's view showed the token, if all do.
-    fn shown(&self, token: u64) -> Option<u64> {
-        let at = |node| match self.views.get(node) {
-            Some((at, Some(shown))) if *shown == token => Some(*at),
+    fn all_seen_at(&self, token: u64) -> Option<u64> {
+        let seen_at = |node| match self.views.get(node) {
+            Some((timestamp, Some(shown))) if *shown == token => Some(*timestamp),
             _ => None,
         };
-        self.nodes.keys().map(at).collect::<Option<Vec<_>>>()?.into_iter().max()
+        self.nodes.keys().map(seen_at).collect::<Option<Vec<_>>>()?.into_iter().max()
     }
 
-    fn leading(&self) -> Outcome<(String, u64, u64)> {
+    fn current_leader(&self) -> Outcome<(String, u64, u64)> {
         self.elected.clone().ok_or_else(|| {
             Failure::new("nobody leads", "no node said it was elected", "see dev.log")
         })
@@ -388,9 +406,10 @@ impl Roster {
         })
     }
 
-    /// To whom the election must pass, if the two leaderships are not as the case needs them.
-    fn heir(&self, case: Case) -> Outcome<Option<String>> {
-        let leader = self.leading()?.0;
+    /// The node to transfer the election to, if the two leaders are not placed as the case
+    /// requires.
+    fn transfer_target(&self, case: Case) -> Outcome<Option<String>> {
+        let leader = self.current_leader()?.0;
         let quorum = self.quorum_leader()?.0;
         match case {
             Case::Leader | Case::Quorum if leader == quorum => self.other_than(&leader).map(Some),

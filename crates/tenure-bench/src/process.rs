@@ -1,4 +1,4 @@
-//! Processes of a bench: started, heard line by line, killed, reaped, and what they cost.
+//! Child processes of a benchmark: spawning, reading output, killing, and measuring CPU and memory.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
@@ -16,39 +16,39 @@ use rustix::process::{
 };
 use xtask::failure::{Failure, Outcome};
 
-/// Nanoseconds of CLOCK_MONOTONIC, the one clock of every measurement: all processes of a run are
-/// on one machine.
+/// CLOCK_MONOTONIC in nanoseconds. All measurements use this clock, since all processes run on one
+/// host.
 pub(crate) use tenure_testkit::candidate::monotonic_nanos as now;
 
-/// One line a child wrote, with the tag the child was started under.
-pub(crate) type Line = (usize, String);
+/// A line of a child's stdout, with that child's tag.
+pub(crate) type TaggedLine = (usize, String);
 
-/// A running child whose output arrives as [`Line`]s. Dropping it kills it.
-pub(crate) struct Talker {
+/// A running child whose output arrives as [`TaggedLine`]s. Dropping it kills it.
+pub(crate) struct ChildProcess {
     child: Child,
     stdin: Option<ChildStdin>,
 }
 
-impl Talker {
+impl ChildProcess {
     /// Starts a command; its standard output goes to `lines`, its standard
     /// error to the file `log`.
     pub(crate) fn start(
         command: &mut Command,
         tag: usize,
-        lines: &Sender<Line>,
+        lines: &Sender<TaggedLine>,
         log: &Path,
     ) -> Outcome<Self> {
         let name = command.get_program().to_string_lossy().into_owned();
-        let cannot = |why: io::Error| {
-            Failure::new(format!("cannot start {name}"), why, "check that the program runs")
+        let start_failure = |error: io::Error| {
+            Failure::new(format!("cannot start {name}"), error, "check that the program runs")
         };
-        let log = fs::File::options().create(true).append(true).open(log).map_err(cannot)?;
+        let log = fs::File::options().create(true).append(true).open(log).map_err(start_failure)?;
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log)
             .spawn()
-            .map_err(cannot)?;
+            .map_err(start_failure)?;
         let stdin = child.stdin.take();
         if let Some(stdout) = child.stdout.take() {
             let lines = lines.clone();
@@ -64,27 +64,27 @@ impl Talker {
     }
 
     /// Writes a line to the child's standard input.
-    pub(crate) fn tell(&mut self, line: &str) -> Outcome {
+    pub(crate) fn send_line(&mut self, line: &str) -> Outcome {
         let Some(stdin) = &mut self.stdin else { return Ok(()) };
-        stdin.write_all(format!("{line}\n").as_bytes()).map_err(|why| {
-            Failure::new("a process of the bench does not listen", why, "see its log file")
+        stdin.write_all(format!("{line}\n").as_bytes()).map_err(|error| {
+            Failure::new("cannot write to a child process", error, "see its log file")
         })
     }
 
-    /// kill -9; returns the time just before.
+    /// Sends SIGKILL. Returns the time just before.
     pub(crate) fn kill(&mut self) -> u64 {
-        let at = now();
-        // Ours and not yet waited for, so the number cannot be another's.
+        let killed_at = now();
+        // The child has not been reaped, so its pid cannot have been reused.
         let _ = self.child.kill();
-        at
+        killed_at
     }
 
-    /// Closes its standard input, which ends a well-behaved child; kills it
-    /// when that takes longer than `patience`.
-    pub(crate) fn stop(mut self, patience: Duration) {
+    /// Closes stdin, which makes a well-behaved child exit. Kills it if that takes longer than
+    /// `timeout`.
+    pub(crate) fn stop(mut self, timeout: Duration) {
         drop(self.stdin.take());
-        let until = Instant::now() + patience;
-        while Instant::now() < until {
+        let deadline = Instant::now() + timeout;
+        while Instant::now() < deadline {
             if matches!(self.child.try_wait(), Ok(Some(_))) {
                 return;
             }
@@ -93,111 +93,111 @@ impl Talker {
     }
 }
 
-impl Drop for Talker {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// A process that somebody else started, held by its pidfd from the moment its
-/// number was told, so that a signal can never hit a later owner of the number.
-pub(crate) struct Process {
+/// A process that is not our child. Its pidfd is opened as soon as the pid is reported, so that a
+/// later signal cannot hit a process that reuses the pid.
+pub(crate) struct PidfdProcess {
     pub(crate) pid: Pid,
     pidfd: OwnedFd,
 }
 
-impl Process {
-    /// Takes hold of a process; none when it has ended.
+impl PidfdProcess {
+    /// Opens a pidfd. Returns `None` if the process has exited.
     pub(crate) fn new(pid: u32) -> Option<Self> {
         let pid = i32::try_from(pid).ok().and_then(Pid::from_raw)?;
         Some(Self { pid, pidfd: pidfd_open(pid, PidfdFlags::empty()).ok()? })
     }
 
-    /// kill -9; returns the time just before.
+    /// Sends SIGKILL. Returns the time just before.
     pub(crate) fn kill(&self) -> u64 {
-        let at = now();
+        let killed_at = now();
         // The process may have ended a moment ago.
         let _ = pidfd_send_signal(&self.pidfd, Signal::KILL);
-        at
+        killed_at
     }
 }
 
-/// This program once more, as a hidden child: the very file that runs now, even
-/// if a build has replaced it meanwhile.
-pub(crate) fn myself(task: &str) -> Command {
+/// A command that re-executes this binary with a hidden subcommand, even if a build has replaced
+/// the file meanwhile.
+pub(crate) fn self_command(task: &str) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("tenure-bench").arg(task);
     command
 }
 
-/// Feeds lines to `step` until it returns a value.
+/// Feeds lines to `on_line` until it returns a value.
 ///
 /// # Errors
-/// When `patience` has passed first; `what` names what was awaited.
+/// On timeout. The error says that `description` was awaited.
 pub(crate) fn await_lines<T>(
-    lines: &Receiver<Line>,
-    patience: Duration,
-    what: &str,
-    mut step: impl FnMut(usize, &str) -> Option<T>,
+    lines: &Receiver<TaggedLine>,
+    timeout: Duration,
+    description: &str,
+    mut on_line: impl FnMut(usize, &str) -> Option<T>,
 ) -> Outcome<T> {
-    let until = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     loop {
-        let left = until.saturating_duration_since(Instant::now());
-        let Ok((tag, line)) = lines.recv_timeout(left) else {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let Ok((tag, line)) = lines.recv_timeout(remaining) else {
             return Err(Failure::new(
-                format!("waited in vain for {what}"),
-                format!("it did not happen within {patience:?}"),
+                format!("timed out waiting for {description}"),
+                format!("it did not happen within {timeout:?}"),
                 "see the log files in the bench's directory",
             ));
         };
-        if let Some(value) = step(tag, &line) {
+        if let Some(value) = on_line(tag, &line) {
             return Ok(value);
         }
     }
 }
 
-/// A duration between zero and `longest`, different at each call: kills fall
-/// on any phase of a renewal interval.
-pub(crate) fn any_phase(longest: Duration) -> Duration {
-    let span = u64::try_from(longest.as_nanos()).unwrap_or(u64::MAX).max(1);
+/// A pseudo-random duration below `max`, so that kills land on any phase of a renewal interval.
+pub(crate) fn random_delay(max: Duration) -> Duration {
+    let span = u64::try_from(max.as_nanos()).unwrap_or(u64::MAX).max(1);
     // The clock's low digits, spread by a multiplicative hash.
     Duration::from_nanos(now().wrapping_mul(0x9E37_79B9_7F4A_7C15) % span)
 }
 
-/// Lets this process, and what it starts, hold a descriptor for each node and connection.
-pub(crate) fn allow_many_files() {
+/// Raises the open-file limit of this process and its children, which need a descriptor per node
+/// and connection.
+pub(crate) fn raise_fd_limit() {
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
-/// Runs the clients of a bench, all on this thread.
+/// Runs a benchmark's clients on this thread.
 ///
 /// # Errors
-/// With what they say.
-pub(crate) fn clients<T>(work: impl Future<Output = io::Result<T>>) -> Outcome<T> {
+/// When a client fails.
+pub(crate) fn run_clients<T>(work: impl Future<Output = io::Result<T>>) -> Outcome<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let done = runtime.and_then(|runtime| runtime.block_on(work));
-    done.map_err(|why| Failure::new("the bench failed", why, "see the logs in its directory"))
+    let result = runtime.and_then(|runtime| runtime.block_on(work));
+    result.map_err(|error| Failure::new("the bench failed", error, "see the logs in its directory"))
 }
 
-/// Time on a core of these processes so far, with that of threads that have ended. A single change
-/// is too short for the clock ticks of `stat`.
-pub(crate) fn cpu(of: &[Pid]) -> Duration {
-    let spent = |pid: &Pid| {
+/// Total CPU time of these processes, including exited threads. The clock ticks in `stat` are too
+/// coarse for a single change.
+pub(crate) fn cpu_time(pids: &[Pid]) -> Duration {
+    let cpu_time_of = |pid: &Pid| {
         let pid = nix::unistd::Pid::from_raw(pid.as_raw_nonzero().get());
         ClockId::pid_cpu_clock_id(pid).and_then(ClockId::now).map(Duration::from).ok()
     };
-    of.iter().filter_map(spent).sum()
+    pids.iter().filter_map(cpu_time_of).sum()
 }
 
-/// Memory of a process in decimal megabytes, by fields of its `smaps_rollup`.
+/// Sums the given `smaps_rollup` fields of a process, in decimal megabytes.
 pub(crate) fn megabytes(pid: Pid, fields: &[&str]) -> f64 {
     let path = format!("/proc/{}/smaps_rollup", pid.as_raw_nonzero());
     let text = fs::read_to_string(path).unwrap_or_default();
-    let of = |field: &&str| {
+    let kilobytes = |field: &&str| {
         let line = text.lines().find_map(|line| line.strip_prefix(*field))?;
         line.split_whitespace().next()?.parse::<f64>().ok()
     };
-    fields.iter().filter_map(of).sum::<f64>() * 1024.0 / 1e6
+    fields.iter().filter_map(kilobytes).sum::<f64>() * 1024.0 / 1e6
 }

@@ -1,4 +1,4 @@
-//! What the reports of all benches have in common: options, figures, tables and goals.
+//! Shared by all benchmark reports: options, statistics, tables and goals.
 
 use std::fmt::Write;
 use std::fs;
@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 use xtask::failure::{Failure, Outcome};
 use xtask::install;
 
-/// Options that every bench has.
+/// Options shared by all benchmarks.
 #[derive(Args)]
-pub(crate) struct Common {
+pub(crate) struct CommonArgs {
     /// Print the report as JSON
     #[arg(long)]
     json: bool,
-    /// Where data and logs go; a real disk, or the flushes mean nothing
+    /// Directory for data and logs; use a real disk, or fsync times are meaningless
     #[arg(long)]
     out: Option<PathBuf>,
     /// Measure this `tenure` binary instead of building one
@@ -25,36 +25,40 @@ pub(crate) struct Common {
     tenure: Option<PathBuf>,
 }
 
-impl Common {
-    /// The directory for data and logs. It does not depend on where one stands: children run
-    /// elsewhere.
+impl CommonArgs {
+    /// The directory for data and logs. The path is absolute, because children have another working
+    /// directory.
     pub(crate) fn dir(&self) -> Outcome<PathBuf> {
         let dir = self.out.clone().unwrap_or_else(|| install::target().join("bench"));
-        fs::create_dir_all(&dir).and_then(|()| dir.canonicalize()).map_err(|why| {
-            Failure::new(format!("cannot write to {}", dir.display()), why, "choose another --out")
+        fs::create_dir_all(&dir).and_then(|()| dir.canonicalize()).map_err(|cause| {
+            Failure::new(
+                format!("cannot write to {}", dir.display()),
+                cause,
+                "choose another --out",
+            )
         })
     }
 
     /// The program that is measured.
     pub(crate) fn tenure(&self) -> Outcome<PathBuf> {
         if let Some(given) = &self.tenure {
-            return existing(given);
+            return resolve_program(given);
         }
-        eprintln!("building ours: cargo build --profile dist -p tenure-cli -j2");
-        let next = "mend the build, or give a program with --tenure";
-        let built = install::cargo()
+        eprintln!("building tenure: cargo build --profile dist -p tenure-cli -j2");
+        let hint = "fix the build, or pass a binary with --tenure";
+        let status = install::cargo()
             .args(["build", "--profile", "dist", "-p", "tenure-cli", "-j2"])
             .current_dir(install::workspace())
             .status()
-            .map_err(|why| Failure::new("cannot run cargo", why, next))?;
-        if !built.success() {
-            let why = format!("cargo ended with {built}");
-            return Err(Failure::new("cannot build ours", why, next));
+            .map_err(|cause| Failure::new("cannot run cargo", cause, hint))?;
+        if !status.success() {
+            let cause = format!("cargo ended with {status}");
+            return Err(Failure::new("cannot build tenure", cause, hint));
         }
-        existing(&install::target().join("dist/tenure"))
+        resolve_program(&install::target().join("dist/tenure"))
     }
 
-    /// Prints a report: its text and what became of the goals, or all figures as JSON.
+    /// Prints a report as text followed by the goal results, or as JSON.
     pub(crate) fn print(&self, text: &str, mut figures: Value, goals: &[Goal]) {
         if self.json {
             figures["goals"] = json!(goals);
@@ -69,24 +73,24 @@ impl Common {
     }
 }
 
-/// The full path of a program that a flag names.
-pub(crate) fn existing(program: &Path) -> Outcome<PathBuf> {
-    program.canonicalize().map_err(|why| {
-        Failure::new(format!("cannot find {}", program.display()), why, "give another path")
+/// Resolves a program path from a flag to an absolute path.
+pub(crate) fn resolve_program(program: &Path) -> Outcome<PathBuf> {
+    program.canonicalize().map_err(|cause| {
+        Failure::new(format!("cannot find {}", program.display()), cause, "give another path")
     })
 }
 
-/// An empty directory of this name.
-pub(crate) fn fresh(dir: &Path, name: &str) -> Outcome<PathBuf> {
+/// Creates an empty directory `name` in `dir`, replacing any existing one.
+pub(crate) fn fresh_dir(dir: &Path, name: &str) -> Outcome<PathBuf> {
     let dir = dir.join(name);
     let _ = fs::remove_dir_all(&dir);
-    fs::create_dir_all(&dir).map_err(|why| {
-        Failure::new(format!("cannot create {}", dir.display()), why, "choose another --out")
+    fs::create_dir_all(&dir).map_err(|cause| {
+        Failure::new(format!("cannot create {}", dir.display()), cause, "choose another --out")
     })?;
     Ok(dir)
 }
 
-/// Least, median, 99th percentile and greatest of some figures.
+/// Minimum (`least`), median, 99th percentile and maximum (`most`) of a set of samples.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Summary {
     pub(crate) n: usize,
@@ -97,21 +101,22 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// `None` when there are no figures.
-    pub(crate) fn of(figures: impl IntoIterator<Item = f64>) -> Option<Self> {
-        let mut sorted: Vec<f64> = figures.into_iter().collect();
+    /// Returns `None` if there are no samples.
+    pub(crate) fn from_samples(samples: impl IntoIterator<Item = f64>) -> Option<Self> {
+        let mut sorted: Vec<f64> = samples.into_iter().collect();
         sorted.sort_by(f64::total_cmp);
-        // Nearest rank: with few figures the 99th percentile is the greatest.
+        // Nearest-rank method: with few samples, the 99th percentile is the maximum.
         let rank = |percent: usize| {
             let rank = (sorted.len() * percent).div_ceil(100).max(1);
             sorted.get(rank - 1).copied()
         };
-        let (least, most) = (*sorted.first()?, *sorted.last()?);
+        let least = *sorted.first()?;
+        let most = *sorted.last()?;
         Some(Self { n: sorted.len(), least, median: rank(50)?, p99: rank(99)?, most })
     }
 }
 
-/// A claim of the project: a figure and its bound.
+/// A performance goal: a measured value and its bound.
 #[derive(Debug, Serialize)]
 pub(crate) struct Goal {
     claim: String,
@@ -121,7 +126,7 @@ pub(crate) struct Goal {
 }
 
 impl Goal {
-    /// The figure must not be greater than the bound; none without a figure.
+    /// A goal with an upper bound. Returns `None` if nothing was measured.
     pub(crate) fn at_most(
         claim: impl Into<String>,
         figure: Option<f64>,
@@ -131,7 +136,7 @@ impl Goal {
         Some(Self { claim: claim.into(), figure, bound, holds: figure <= bound })
     }
 
-    /// The figure must not be less than the bound; none without a figure.
+    /// A goal with a lower bound. Returns `None` if nothing was measured.
     pub(crate) fn at_least(
         claim: impl Into<String>,
         figure: Option<f64>,
@@ -147,8 +152,7 @@ impl Goal {
     }
 }
 
-/// A table in Markdown. Names stand in its first column; what follows are figures, at the right of
-/// their cells.
+/// Formats a Markdown table. The first column is left-aligned, and the others are right-aligned.
 pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     let head = head.map(str::to_owned);
     let width = |column: usize| {
@@ -173,7 +177,7 @@ pub(crate) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> St
     text
 }
 
-/// A time in milliseconds, for people.
+/// Formats a time in milliseconds for display.
 pub(crate) fn ms(ms: f64) -> String {
     match ms {
         _ if ms >= 10_000.0 => format!("{:.1} s", ms / 1000.0),
@@ -189,17 +193,17 @@ fn load_average() -> String {
     text.split(' ').take(3).collect::<Vec<_>>().join(" ")
 }
 
-/// Which version a program is, by its own word: what follows `before` in the answer to `--version`.
-pub(crate) fn version(program: &Path, before: &str) -> Outcome<String> {
-    let cannot = |why: String| {
-        let what = format!("{} does not say which version it is", program.display());
-        Failure::new(what, why, "give another program")
+/// Runs `program --version` and returns the text after `prefix`.
+pub(crate) fn version(program: &Path, prefix: &str) -> Outcome<String> {
+    let failure = |cause: String| {
+        let summary = format!("{} did not report its version", program.display());
+        Failure::new(summary, cause, "give another program")
     };
-    let said = Command::new(program).arg("--version").output();
-    let said = said.map_err(|error| cannot(error.to_string()))?;
-    let said = String::from_utf8_lossy(&said.stdout);
-    let version = said.lines().find_map(|line| line.strip_prefix(before));
-    version.map(str::to_owned).ok_or_else(|| cannot(format!("it says {said:?}")))
+    let output = Command::new(program).arg("--version").output();
+    let output = output.map_err(|error| failure(error.to_string()))?;
+    let output = String::from_utf8_lossy(&output.stdout);
+    let version = output.lines().find_map(|line| line.strip_prefix(prefix));
+    version.map(str::to_owned).ok_or_else(|| failure(format!("it printed {output:?}")))
 }
 
 #[cfg(test)]
@@ -208,11 +212,14 @@ mod tests {
 
     #[test]
     fn quantiles_are_nearest_ranks() {
-        let of = |n: u32| Summary::of((1..=n).rev().map(f64::from)).map(|it| (it.median, it.p99));
-        assert_eq!(of(0), None);
-        assert_eq!(of(1), Some((1.0, 1.0)));
-        assert_eq!(of(4), Some((2.0, 4.0)));
-        assert_eq!(of(200), Some((100.0, 198.0)));
+        let quantiles = |n: u32| {
+            Summary::from_samples((1..=n).rev().map(f64::from))
+                .map(|summary| (summary.median, summary.p99))
+        };
+        assert_eq!(quantiles(0), None);
+        assert_eq!(quantiles(1), Some((1.0, 1.0)));
+        assert_eq!(quantiles(4), Some((2.0, 4.0)));
+        assert_eq!(quantiles(200), Some((100.0, 198.0)));
     }
 
     #[test]

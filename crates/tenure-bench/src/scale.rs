@@ -1,5 +1,5 @@
-//! `cargo xtask bench scale`: the same measurements on clusters of growing size, all of them
-//! real processes on this machine.
+//! `cargo xtask bench scale`: the same measurements on clusters of increasing size, all made of
+//! real local processes.
 
 use std::path::Path;
 use std::thread;
@@ -12,39 +12,39 @@ use serde_json::json;
 use xtask::failure::Outcome;
 
 use crate::case::Case;
-use crate::ours::{Cluster, Ours};
-use crate::process::{allow_many_files, cpu, megabytes};
-use crate::report::{Common, Goal, Summary, ms, table};
+use crate::ours::{Cluster, TenureSystem};
+use crate::process::{cpu_time, megabytes, raise_fd_limit};
+use crate::report::{CommonArgs, Goal, Summary, ms, table};
 
 /// Nodes that vote; the others are relays.
 const VOTERS: usize = 5;
-/// A cluster is left alone for this long before it is called idle.
-const CALM: Duration = Duration::from_secs(5);
+/// How long a cluster settles before its idle cost is measured.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
-/// Options of the bench.
+/// Options of the benchmark.
 #[derive(Args)]
 pub(crate) struct ScaleArgs {
     /// Sizes of the clusters
     #[arg(long, value_delimiter = ',', default_values_t = [3, 10, 100, 300, 1000])]
     sizes: Vec<usize>,
-    /// How often each kill is played on each size
+    /// Number of kills of each kind per cluster size
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds to watch each idle cluster
     #[arg(long, default_value_t = 20)]
     idle: u64,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
-/// What one size showed. Times are in milliseconds.
+/// The results for one cluster size. Times are in milliseconds.
 #[derive(Serialize)]
-struct Size {
+struct SizeResult {
     nodes: usize,
     /// From the start of `tenure dev` until every node runs and shows one leader.
     form: f64,
-    voter: Cost,
-    relay: Option<Cost>,
+    voter: IdleCost,
+    relay: Option<IdleCost>,
     /// The election's leader killed: until the successor holds a committed grant.
     grant: Option<Summary>,
     /// The election's leader killed: until the last live node shows the successor.
@@ -54,21 +54,22 @@ struct Size {
     failed: Vec<String>,
 }
 
-/// What the dearest of the idle nodes costs.
+/// The highest resource usage among the idle nodes.
 #[derive(Clone, Copy, Default, Serialize)]
-struct Cost {
+struct IdleCost {
     /// Percent of one core.
     cpu: f64,
-    /// Megabytes that are resident.
+    /// Resident memory in megabytes.
     resident: f64,
-    /// Megabytes of it that belong to no other process: what one more node costs.
+    /// Private memory in megabytes: the cost of one more node.
     own: f64,
 }
 
-/// Runs the bench and prints its report.
+/// Runs the benchmark and prints its report.
 pub(crate) fn run(args: &ScaleArgs) -> Outcome {
-    allow_many_files();
-    let (program, dir) = (args.common.tenure()?, args.common.dir()?);
+    raise_fd_limit();
+    let program = args.common.tenure()?;
+    let dir = args.common.dir()?;
     let mut sizes = Vec::new();
     for &nodes in &args.sizes {
         sizes.push(measure(&program, &dir, nodes, args)?);
@@ -78,17 +79,18 @@ pub(crate) fn run(args: &ScaleArgs) -> Outcome {
     Ok(())
 }
 
-fn measure(program: &Path, dir: &Path, nodes: usize, args: &ScaleArgs) -> Outcome<Size> {
-    let ours = Ours::new(program, dir, nodes, "2s")?;
-    let begun = Instant::now();
+fn measure(program: &Path, dir: &Path, nodes: usize, args: &ScaleArgs) -> Outcome<SizeResult> {
+    let ours = TenureSystem::new(program, dir, nodes, "2s")?;
+    let started = Instant::now();
     let mut cluster = Cluster::start(&ours)?;
-    let form = begun.elapsed().as_secs_f64() * 1e3;
+    let form = started.elapsed().as_secs_f64() * 1e3;
     eprintln!("{nodes} nodes: formed in {}", ms(form));
-    let [voter, relay] = idle(&cluster, Duration::from_secs(args.idle));
-    let (mut timings, mut failed) = ([Vec::new(), Vec::new()], Vec::new());
+    let [voter, relay] = measure_idle(&cluster, Duration::from_secs(args.idle));
+    let mut timings = [Vec::new(), Vec::new()];
+    let mut failed = Vec::new();
     for (case, timings) in [Case::Leader, Case::Quorum].into_iter().zip(&mut timings) {
         for round in 1..=args.rounds {
-            match cluster.play(case) {
+            match cluster.run_case(case) {
                 Ok(timing) => {
                     let grant = timing.grant_ms.map(ms).unwrap_or_default();
                     eprintln!("{nodes} nodes: [{round}/{}] {case:?} {grant}", args.rounds);
@@ -103,39 +105,40 @@ fn measure(program: &Path, dir: &Path, nodes: usize, args: &ScaleArgs) -> Outcom
     }
     cluster.stop();
     let [leader, quorum] = timings;
-    Ok(Size {
+    Ok(SizeResult {
         nodes,
         form,
         voter: voter.unwrap_or_default(),
         relay,
-        grant: Summary::of(leader.iter().filter_map(|timing| timing.grant_ms)),
-        last: Summary::of(leader.iter().filter_map(|timing| timing.view_ms)),
-        quorum: Summary::of(quorum.iter().filter_map(|timing| timing.grant_ms)),
+        grant: Summary::from_samples(leader.iter().filter_map(|timing| timing.grant_ms)),
+        last: Summary::from_samples(leader.iter().filter_map(|timing| timing.view_ms)),
+        quorum: Summary::from_samples(quorum.iter().filter_map(|timing| timing.grant_ms)),
         failed,
     })
 }
 
-/// What voters and relays cost when nothing happens.
-fn idle(cluster: &Cluster<'_>, time: Duration) -> [Option<Cost>; 2] {
-    thread::sleep(CALM);
-    let votes =
-        |name: &str| name.trim_start_matches('n').parse().is_ok_and(|it: usize| it <= VOTERS);
-    let nodes: Vec<(bool, Pid)> = cluster.nodes().map(|(name, pid)| (votes(name), pid)).collect();
-    let before: Vec<_> = nodes.iter().map(|(_, pid)| (cpu(&[*pid]), Instant::now())).collect();
+/// Measures the idle cost of voters and relays.
+fn measure_idle(cluster: &Cluster<'_>, time: Duration) -> [Option<IdleCost>; 2] {
+    thread::sleep(SETTLE_TIME);
+    let is_voter =
+        |name: &str| name.trim_start_matches('n').parse().is_ok_and(|value: usize| value <= VOTERS);
+    let nodes: Vec<(bool, Pid)> =
+        cluster.nodes().map(|(name, pid)| (is_voter(name), pid)).collect();
+    let before: Vec<_> = nodes.iter().map(|(_, pid)| (cpu_time(&[*pid]), Instant::now())).collect();
     thread::sleep(time);
-    let mut dearest = [None; 2];
-    for ((votes, pid), (before, begun)) in nodes.into_iter().zip(before) {
-        let used = cpu(&[pid]).saturating_sub(before).as_secs_f64();
-        let dearest = dearest[usize::from(!votes)].get_or_insert(Cost::default());
-        dearest.cpu = dearest.cpu.max(used / begun.elapsed().as_secs_f64() * 100.0);
-        dearest.resident = dearest.resident.max(megabytes(pid, &["Rss:"]));
+    let mut max_cost = [None; 2];
+    for ((is_voter, pid), (before, started)) in nodes.into_iter().zip(before) {
+        let used = cpu_time(&[pid]).saturating_sub(before).as_secs_f64();
+        let max_cost = max_cost[usize::from(!is_voter)].get_or_insert(IdleCost::default());
+        max_cost.cpu = max_cost.cpu.max(used / started.elapsed().as_secs_f64() * 100.0);
+        max_cost.resident = max_cost.resident.max(megabytes(pid, &["Rss:"]));
         let own = megabytes(pid, &["Private_Clean:", "Private_Dirty:"]);
-        dearest.own = dearest.own.max(own);
+        max_cost.own = max_cost.own.max(own);
     }
-    dearest
+    max_cost
 }
 
-fn text(sizes: &[Size], rounds: usize) -> String {
+fn text(sizes: &[SizeResult], rounds: usize) -> String {
     let head = [
         "nodes",
         "form",
@@ -149,11 +152,11 @@ fn text(sizes: &[Size], rounds: usize) -> String {
         "most",
         "quorum's killed",
     ];
-    let row = |size: &Size| {
-        let percent = |cost: Cost| format!("{:.2} %", cost.cpu);
+    let row = |size: &SizeResult| {
+        let percent = |cost: IdleCost| format!("{:.2} %", cost.cpu);
         let mb = |mb: f64| format!("{mb:.1} MB");
-        let time = |of: Option<Summary>, figure: fn(Summary) -> f64| {
-            of.map(|summary| ms(figure(summary))).unwrap_or_default()
+        let time = |stats: Option<Summary>, figure: fn(Summary) -> f64| {
+            stats.map(|summary| ms(figure(summary))).unwrap_or_default()
         };
         [
             size.nodes.to_string(),
@@ -162,11 +165,11 @@ fn text(sizes: &[Size], rounds: usize) -> String {
             mb(size.voter.resident),
             size.relay.map(percent).unwrap_or_default(),
             size.relay.map(|relay| mb(relay.own)).unwrap_or_default(),
-            time(size.grant, |it| it.median),
-            time(size.grant, |it| it.most),
-            time(size.last, |it| it.median),
-            time(size.last, |it| it.most),
-            time(size.quorum, |it| it.median),
+            time(size.grant, |value| value.median),
+            time(size.grant, |value| value.most),
+            time(size.last, |value| value.median),
+            time(size.last, |value| value.most),
+            time(size.quorum, |value| value.median),
         ]
     };
     let mut text = format!(
@@ -175,15 +178,15 @@ fn text(sizes: &[Size], rounds: usize) -> String {
         table(head, &sizes.iter().map(row).collect::<Vec<_>>())
     );
     for size in sizes {
-        for why in &size.failed {
-            text += &format!("FAILED with {} nodes: {why}\n", size.nodes);
+        for error in &size.failed {
+            text += &format!("FAILED with {} nodes: {error}\n", size.nodes);
         }
     }
     text
 }
 
-/// What the project promises of small clusters, and of large ones.
-fn goals(sizes: &[Size]) -> Vec<Goal> {
+/// The project's goals for small and large clusters.
+fn goals(sizes: &[SizeResult]) -> Vec<Goal> {
     let mut goals = Vec::new();
     for size in sizes {
         let mut at_most = |claim: &str, figure: Option<f64>, bound: f64| {
@@ -195,7 +198,7 @@ fn goals(sizes: &[Size]) -> Vec<Goal> {
         } else {
             at_most("an idle voter, % of a core", Some(size.voter.cpu), 5.0);
             at_most("seconds to form", Some(size.form / 1e3), 60.0);
-            at_most("last node knows, ms at most", size.last.map(|it| it.most), 1000.0);
+            at_most("last node knows, ms at most", size.last.map(|value| value.most), 1000.0);
         }
     }
     goals

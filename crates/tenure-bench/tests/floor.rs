@@ -1,4 +1,4 @@
-//! The bench end to end on its smallest system: real processes, one round.
+//! End-to-end test of the benchmark on its smallest system: real processes, one round.
 #![allow(missing_docs)]
 
 use std::process::Command;
@@ -13,8 +13,8 @@ fn one_round_of_the_floor_measures_every_case() {
         .arg(dir.path())
         .output()
         .expect("the bench starts");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
     let report: Value = serde_json::from_slice(&output.stdout).expect("a report in JSON");
     let samples = report["samples"].as_array().expect("samples");
     assert_eq!(samples.len(), 10, "five cases with three and with five nodes");

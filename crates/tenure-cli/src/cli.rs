@@ -1,12 +1,12 @@
-//! The command line: one table of flags, nothing else.
+//! Command-line definition and parsing.
 
 use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches, Parser, error::ErrorKind, parser::ValueSource};
 use tenure_command::{
-    given,
     global::Global,
     help::{ALL_EXITS, epilogue},
+    sanitize,
 };
 
 use tenure_core::backend::StoreUrl;
@@ -48,72 +48,78 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// Reads the command line and the environment.
-    pub(crate) fn read() -> Result<Self, clap::Error> {
-        let words = words(std::env::args_os());
-        let read = |known: clap::Command| {
-            let known = if tenure_run::is_inside() { nameless(known) } else { known };
-            known.try_get_matches_from(&words)
+    /// Parses the command line and the environment.
+    pub(crate) fn parse_args() -> Result<Self, clap::Error> {
+        let argv = rewrite_help_command(std::env::args_os());
+        let try_parse = |command: clap::Command| {
+            let command =
+                if tenure_run::is_nested() { without_identity_env(command) } else { command };
+            command.try_get_matches_from(&argv)
         };
-        let matches = read(tree()).map_err(|error| match error.kind() {
+        let matches = try_parse(tree()).map_err(|error| match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-                let mut own = words.iter().take_while(|word| *word != "--");
-                let is_brief = !own.any(|word| word == "--help");
-                read(brief::for_help(tree(), is_brief)).err().unwrap_or(error)
+                let mut own_args = argv.iter().take_while(|arg| *arg != "--");
+                let is_brief = !own_args.any(|arg| arg == "--help");
+                try_parse(help_layout::for_help(tree(), is_brief)).err().unwrap_or(error)
             }
-            _ => given::explained(error),
+            _ => sanitize::explain_blank_variable(error),
         })?;
         let mut cli =
             Self::from_arg_matches(&matches).map_err(|error| error.format(&mut tree()))?;
-        let idle_flags: &[(&str, &str)] = match &cli.command {
-            Command::Cluster(args) => args.idle_flags(),
+        let unused_flags: &[(&str, &str)] = match &cli.command {
+            Command::Cluster(args) => args.unused_flags(),
             _ => &[],
         };
-        given::settle(&mut cli.global, &matches, idle_flags.is_empty())?;
-        // A --url that was typed must name a place.
+        sanitize::sanitize_target(&mut cli.global, &matches, unused_flags.is_empty())?;
+        // An explicit --url must not be empty.
         cli.global.lacks_url = matches.value_source("url") == Some(ValueSource::CommandLine)
             && cli.global.url.as_ref().is_some_and(StoreUrl::is_empty);
-        // What the environment holds is for other commands.
-        let typed =
+        // Reject only explicit flags: environment variables may be set for other commands.
+        let is_explicit =
             |flag: &&(&str, _)| matches.value_source(flag.0) == Some(ValueSource::CommandLine);
-        if let Some((_, flag)) = idle_flags.iter().find(typed) {
-            return Err(idle(flag));
+        if let Some((_, flag)) = unused_flags.iter().find(is_explicit) {
+            return Err(unused_flag_error(flag));
         }
-        if let (Command::Node(args), Some((_, own))) = (&mut cli.command, matches.subcommand()) {
-            args.settle(own)?;
+        if let (Command::Node(args), Some((_, sub_matches))) =
+            (&mut cli.command, matches.subcommand())
+        {
+            args.resolve_join_conflict(sub_matches)?;
         }
-        if let (Command::Job(job), Some((_, own))) = (&mut cli.command, matches.subcommand()) {
-            job.settle(&mut cli.global, own)?;
+        if let (Command::Job(job), Some((_, sub_matches))) =
+            (&mut cli.command, matches.subcommand())
+        {
+            job.resolve_store_flags(&mut cli.global, sub_matches)?;
         }
         Ok(cli)
     }
 }
 
-/// The command line without `TENURE_ID` and `TENURE_VALUE`. Inside of a `tenure run` they name that
-/// process, and two of one name are in each other's way.
-fn nameless(command: clap::Command) -> clap::Command {
+/// Makes the parser ignore `TENURE_ID` and `TENURE_VALUE`. Inside `tenure run` they identify that
+/// process, and two candidates with the same id would conflict.
+fn without_identity_env(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|argument| {
         let variable = argument.get_env();
-        match variable.is_some_and(|name| name == "TENURE_ID" || name == "TENURE_VALUE") {
-            true => argument.env(None::<&str>),
-            false => argument,
+        if variable.is_some_and(|name| name == "TENURE_ID" || name == "TENURE_VALUE") {
+            argument.env(None::<&str>)
+        } else {
+            argument
         }
     });
-    command.mut_subcommands(nameless)
+    command.mut_subcommands(without_identity_env)
 }
 
-/// What was typed; `tenure help run` is `tenure run --help`. As a command of its own it would
-/// double the completions, and be in the manual of every command that has others.
-fn words(typed: impl Iterator<Item = OsString>) -> Vec<OsString> {
-    let mut words: Vec<_> = typed.collect();
-    if words.get(1).is_some_and(|word| word == "help") {
-        words.remove(1);
-        words.push(OsString::from("--help"));
+/// Rewrites `tenure help run` to `tenure run --help`. A real `help` subcommand would double the
+/// completions and appear in the man page of every command that has subcommands.
+fn rewrite_help_command(raw_args: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut argv: Vec<_> = raw_args.collect();
+    if argv.get(1).is_some_and(|arg| arg == "help") {
+        argv.remove(1);
+        argv.push(OsString::from("--help"));
     }
-    words
+    argv
 }
 
-fn idle(flag: &str) -> clap::Error {
+fn unused_flag_error(flag: &str) -> clap::Error {
     let text = format!(
         "{flag} does nothing here\nthis command works on one local node's data (--data-dir), and \
          finds everything else there"
@@ -121,14 +127,14 @@ fn idle(flag: &str) -> clap::Error {
     clap::Error::raw(ErrorKind::ArgumentConflict, text)
 }
 
-/// The whole command line, for completions and manual pages.
+/// The full command tree, for completions and man pages.
 pub(crate) fn tree() -> clap::Command {
     Cli::command()
 }
 
-mod brief;
 #[cfg(test)]
-mod documented;
+mod doc_examples;
+mod help_layout;
 
 #[cfg(test)]
 mod tests {
@@ -137,54 +143,55 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_of_flags_is_sound() {
+    fn clap_definition_is_valid() {
         tree().debug_assert();
     }
 
-    /// Scripts call these; a line that was released stays for good. With a release, what this test
-    /// prints (`--nocapture`) is added.
+    /// Released commands and flags. Scripts depend on them, so never remove a line. At each
+    /// release, append what this test prints (`--nocapture`).
     const RELEASED: &str = include_str!("cli/released.txt");
 
     #[test]
-    fn no_command_and_no_flag_that_was_released_is_gone() {
-        fn look(command: &clap::Command, path: &str, found: &mut BTreeSet<String>) {
+    fn released_commands_and_flags_still_exist() {
+        fn visit(command: &clap::Command, path: &str, found: &mut BTreeSet<String>) {
             found.insert(path.to_owned());
-            // Flags of every command are listed once.
-            let own = |argument: &&clap::Arg| path == "tenure" || !argument.is_global_set();
-            for argument in command.get_arguments().filter(own) {
+            // List global flags only once.
+            let is_own = |argument: &&clap::Arg| path == "tenure" || !argument.is_global_set();
+            for argument in command.get_arguments().filter(is_own) {
                 let long = argument.get_long_and_visible_aliases().unwrap_or_default();
                 found.extend(long.iter().map(|name| format!("{path} --{name}")));
                 found.extend(argument.get_short().map(|name| format!("{path} -{name}")));
-                if let Some(place) = argument.get_index() {
-                    found.insert(format!("{path} [{place}]"));
+                if let Some(index) = argument.get_index() {
+                    found.insert(format!("{path} [{index}]"));
                 }
             }
             for child in command.get_subcommands() {
-                look(child, &format!("{path} {}", child.get_name()), found);
+                visit(child, &format!("{path} {}", child.get_name()), found);
             }
         }
-        let (mut tree, mut found) = (tree(), BTreeSet::new());
+        let mut tree = tree();
+        let mut found = BTreeSet::new();
         tree.build();
-        look(&tree, "tenure", &mut found);
+        visit(&tree, "tenure", &mut found);
         let released: BTreeSet<_> = RELEASED.lines().map(str::to_owned).collect();
-        let gone: Vec<_> = released.difference(&found).collect();
-        assert!(gone.is_empty(), "somebody's script breaks without {gone:#?}");
+        let removed: Vec<_> = released.difference(&found).collect();
+        assert!(removed.is_empty(), "released commands or flags were removed: {removed:#?}");
         let new: Vec<_> = found.difference(&released).map(String::as_str).collect();
         println!("{}", new.join("\n"));
     }
 
     #[test]
     fn every_command_shows_an_example_and_its_exit_codes() {
-        fn look(command: &clap::Command, path: &str) {
+        fn visit(command: &clap::Command, path: &str) {
             for child in command.get_subcommands() {
                 let path = format!("{path} {}", child.get_name());
                 let help = child.get_after_help().map(ToString::to_string).unwrap_or_default();
                 assert!(help.contains("Examples:"), "{path}");
                 assert!(help.contains("Exit codes:"), "{path}");
                 assert!(help.contains(path.as_str()), "{path} is not in its own examples");
-                look(child, &path);
+                visit(child, &path);
             }
         }
-        look(&tree(), "tenure");
+        visit(&tree(), "tenure");
     }
 }

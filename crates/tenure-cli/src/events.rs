@@ -1,20 +1,20 @@
-//! What a node process prints with `--json`, one event per line; `tenure dev` reads it back.
+//! The events that a node prints with `--json`, one per line. `tenure dev` parses them.
 
 use serde::{Deserialize, Serialize};
 use tenure_command::{
-    ask::RaftRole,
+    cluster_client::RaftRole,
     output::{json, time},
 };
 use tenure_core::{CandidateId, ElectionName, NodeName, Sighting, Token, View};
 use tenure_quorum::clock;
 
-/// What happened in a node process.
+/// An event in a node process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub(crate) enum NodeEvent {
-    /// The node listens.
+    /// The node is listening.
     NodeStarted {
-        /// The node's number in the cluster.
+        /// The node's id in the cluster.
         id: u64,
         /// The node's address.
         addr: String,
@@ -23,35 +23,35 @@ pub(crate) enum NodeEvent {
         socket: Option<String>,
         /// The cluster.
         cluster: String,
-        /// Where the node answers HTTP.
+        /// The URL of the node's HTTP server.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         http: Option<String>,
-        /// The node has founded that cluster without anybody else.
+        /// The node founded the cluster on its own.
         #[serde(default, skip_serializing_if = "core::ops::Not::not")]
         alone: bool,
     },
-    /// The node serves clients of etcd.
+    /// The node's etcd listener has started.
     EtcdStarted {
-        /// Where those clients reach the node.
+        /// The URL for etcd clients.
         url: String,
     },
-    /// The node has no quorum, and does not hear these nodes.
+    /// The node has no quorum, and cannot reach these nodes.
     NodesAwaited {
-        /// The names of the nodes that are not heard.
+        /// The unreachable nodes.
         nodes: Vec<NodeName>,
     },
-    /// The node has a quorum, and hears these nodes, for which it waited.
+    /// The node has a quorum, and can now reach the nodes that it waited for.
     NodesHeard {
-        /// The names of the nodes that are heard now.
+        /// The nodes that became reachable.
         nodes: Vec<NodeName>,
     },
-    /// The node's part in the Raft group changed.
+    /// The node's Raft role changed.
     Role {
-        /// The new part.
+        /// The new role.
         role: RaftRole,
         /// The term.
         term: u64,
-        /// Number of the quorum leader.
+        /// The id of the quorum leader.
         leader: Option<u64>,
     },
     /// The node is the quorum leader, and a quorum has confirmed that.
@@ -63,66 +63,66 @@ pub(crate) enum NodeEvent {
     View {
         /// The election.
         election: ElectionName,
-        /// What the node believes.
+        /// The node's view.
         #[serde(flatten)]
-        belief: Belief,
+        belief: ElectionView,
     },
-    /// The node's own candidate leads.
+    /// The node's own candidate was elected.
     Elected {
         /// The election.
         election: ElectionName,
         /// The token.
         token: Token,
     },
-    /// The node's own candidate does not lead any more.
+    /// The node's own candidate lost leadership.
     Lost {
         /// The election.
         election: ElectionName,
-        /// The token that is over.
+        /// The token of the tenure that ended.
         token: Token,
-        /// How.
+        /// Why it ended.
         reason: String,
     },
-    /// The node's own candidate was asked to hand over, and does.
+    /// The node's own candidate is handing over on request.
     HandOver {
         /// The election.
         election: ElectionName,
         /// The token that is about to end.
         token: Token,
     },
-    /// The lease of the node's own candidate, as it is renewed. Only with `--lease-events`.
+    /// The remaining lease of the node's own candidate. Only with `--lease-events`.
     Lease {
         /// The election.
         election: ElectionName,
         /// The token.
         token: Token,
-        /// How long it lasts from `mono_ns` if it is never renewed again.
+        /// Time from `mono_ns` until the lease expires, unless it is renewed.
         remaining_ms: u64,
     },
-    /// The node ends.
+    /// The node is stopping.
     Stopping {
-        /// Why.
+        /// The signal or error that stops it.
         reason: String,
     },
-    /// Something that a newer version says.
+    /// An event from a newer version.
     #[serde(other)]
     Other,
 }
 
-/// What a node believes about an election, in one word.
+/// The state of an election, as a node sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ViewKind {
-    /// Somebody leads.
+    /// The election has a leader.
     Led,
-    /// Nobody leads.
+    /// The election has no leader.
     Vacant,
     /// The node does not know.
     Unknown,
 }
 
 impl ViewKind {
-    /// The word.
+    /// The name used in output.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Led => "led",
@@ -132,19 +132,19 @@ impl ViewKind {
     }
 }
 
-/// A leader, as short as it can be named.
+/// A leader's id and token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaderTag {
     /// The candidate that leads.
     pub(crate) id: CandidateId,
-    /// With which token.
+    /// The leader's token.
     pub(crate) token: Token,
 }
 
-/// What a node believes about an election.
+/// A node's view of an election.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Belief {
-    /// In one word.
+pub(crate) struct ElectionView {
+    /// Whether there is a leader.
     pub(crate) view: ViewKind,
     /// The leader, when there is one.
     pub(crate) leader: Option<LeaderTag>,
@@ -155,7 +155,7 @@ pub(crate) struct Belief {
     pub(crate) reason: Option<String>,
 }
 
-impl From<&Sighting> for Belief {
+impl From<&Sighting> for ElectionView {
     fn from(sighting: &Sighting) -> Self {
         let view = match sighting.view {
             View::Led(_) => ViewKind::Led,
@@ -169,19 +169,19 @@ impl From<&Sighting> for Belief {
     }
 }
 
-impl Belief {
-    /// In a few words.
+impl ElectionView {
+    /// A short human-readable description.
     pub(crate) fn human(&self) -> String {
         match (&self.leader, &self.reason) {
             (Some(leader), _) => format!("led by {} with token {}", leader.id, leader.token),
-            (None, Some(why)) => format!("{} ({why})", self.view.as_str()),
+            (None, Some(reason)) => format!("{} ({reason})", self.view.as_str()),
             (None, None) => self.view.as_str().to_owned(),
         }
     }
 }
 
-/// A part in the Raft group, in one word.
-pub(crate) fn role_word(role: RaftRole) -> &'static str {
+/// The name of a Raft role, as used in output.
+pub(crate) fn role_name(role: RaftRole) -> &'static str {
     match role {
         RaftRole::Leader => "leader",
         RaftRole::Follower => "follower",
@@ -192,69 +192,75 @@ pub(crate) fn role_word(role: RaftRole) -> &'static str {
     }
 }
 
-fn names(nodes: &[NodeName]) -> String {
+fn join_names(nodes: &[NodeName]) -> String {
     nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// What every line of a node has.
+/// The fields that every node event has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stamp {
+pub(crate) struct EventHeader {
     /// The node.
     pub(crate) node: NodeName,
-    /// The node's process.
+    /// The node's process id.
     pub(crate) pid: u32,
-    /// Wall time, for people.
+    /// Wall-clock time, for humans.
     pub(crate) at: String,
-    /// CLOCK_MONOTONIC in nanoseconds: comparable on one machine.
+    /// CLOCK_MONOTONIC in nanoseconds. Comparable between processes on one host.
     pub(crate) mono_ns: u64,
 }
 
-impl Stamp {
-    /// Something that happened to this process at that time.
+impl EventHeader {
+    /// Creates a header for an event of this process at `mono_ns`.
     pub(crate) fn at(node: &NodeName, mono_ns: u64) -> Self {
         let at = time::rfc3339(clock::wall());
         Self { node: node.clone(), pid: std::process::id(), at, mono_ns }
     }
 }
 
-/// One line, read back.
+/// A parsed line of node output.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub(crate) struct NodeLine {
-    /// Which node, and when.
+pub(crate) struct NodeRecord {
+    /// The node and timestamp.
     #[serde(flatten)]
-    pub(crate) stamp: Stamp,
-    /// What.
+    pub(crate) stamp: EventHeader,
+    /// The event.
     #[serde(flatten)]
     pub(crate) event: NodeEvent,
 }
 
-impl NodeLine {
-    /// One line of text.
-    pub(crate) fn print(stamp: &Stamp, event: &NodeEvent) -> String {
-        json::line(event, stamp)
+impl NodeRecord {
+    /// Formats an event as one line of JSON.
+    pub(crate) fn format_json(header: &EventHeader, event: &NodeEvent) -> String {
+        json::line(event, header)
     }
 
-    /// One line for people; none for what would only make noise.
-    pub(crate) fn human(stamp: &Stamp, event: &NodeEvent) -> Option<String> {
-        let what = match event {
+    /// Formats an event for humans. Returns `None` for events that are too noisy.
+    pub(crate) fn human(header: &EventHeader, event: &NodeEvent) -> Option<String> {
+        let description = match event {
             NodeEvent::NodeStarted { addr, cluster, http, alone, .. } => {
-                let founds =
+                let founding =
                     format!(" and founds cluster {cluster}, alone: others join with --join {addr}");
-                let founds = alone.then_some(founds).unwrap_or_default();
+                let founding = alone.then_some(founding).unwrap_or_default();
                 let page = http.as_ref().map(|page| format!("; see {page}")).unwrap_or_default();
-                format!("is reached at {addr}{founds}{page}")
+                format!("is reached at {addr}{founding}{page}")
             }
             NodeEvent::EtcdStarted { url } => format!("serves clients of etcd at {url}"),
-            NodeEvent::NodesAwaited { nodes } => format!("waits for {}", names(nodes)),
+            NodeEvent::NodesAwaited { nodes } => format!("waits for {}", join_names(nodes)),
             NodeEvent::NodesHeard { nodes } => {
-                format!("{} {} there", names(nodes), if nodes.len() == 1 { "is" } else { "are" })
+                format!(
+                    "{} {} there",
+                    join_names(nodes),
+                    if nodes.len() == 1 { "is" } else { "are" }
+                )
             }
             NodeEvent::Role { role: RaftRole::Relay, .. } => {
                 String::from("member: it asks a voter and keeps no log")
             }
-            NodeEvent::Role { role, term, .. } => format!("{} in term {term}", role_word(*role)),
+            NodeEvent::Role { role, term, .. } => format!("{} in term {term}", role_name(*role)),
             NodeEvent::QuorumLeader { term } => format!("leads the quorum in term {term}"),
-            NodeEvent::View { election, belief } => format!("sees {election} {}", belief.human()),
+            NodeEvent::View { election, belief: view } => {
+                format!("sees {election} {}", view.human())
+            }
             NodeEvent::Elected { election, token } => {
                 format!("is elected leader of {election} with token {token}")
             }
@@ -267,11 +273,11 @@ impl NodeLine {
             NodeEvent::Stopping { reason } => format!("stops ({reason})"),
             NodeEvent::Lease { .. } | NodeEvent::Other => return None,
         };
-        let clock = time::of_day(&stamp.at);
-        Some(format!("{clock}  {:<4} {what}", stamp.node))
+        let clock = time::time_of_day(&header.at);
+        Some(format!("{clock}  {:<4} {description}", header.node))
     }
 
-    /// Reads one line of text; none when it is something else.
+    /// Parses one line of JSON. Returns `None` if it is not an event.
     pub(crate) fn parse(line: &str) -> Option<Self> {
         serde_json::from_str(line).ok()
     }
@@ -281,25 +287,25 @@ impl NodeLine {
 mod tests {
     use super::*;
 
-    fn stamp() -> Stamp {
-        Stamp { node: NodeName::new("n1").unwrap(), pid: 7, at: "now".into(), mono_ns: 5 }
+    fn header() -> EventHeader {
+        EventHeader { node: NodeName::new("n1").unwrap(), pid: 7, at: "now".into(), mono_ns: 5 }
     }
 
     fn round_trip(event: &NodeEvent) -> String {
-        let line = NodeLine::print(&stamp(), event);
-        let read = NodeLine::parse(&line).unwrap_or_else(|| panic!("cannot read {line}"));
-        assert_eq!((&read.stamp, &read.event), (&stamp(), event));
+        let line = NodeRecord::format_json(&header(), event);
+        let read = NodeRecord::parse(&line).unwrap_or_else(|| panic!("cannot read {line}"));
+        assert_eq!((&read.stamp, &read.event), (&header(), event));
         line
     }
 
     #[test]
-    fn lines_can_be_read_back() {
+    fn events_round_trip() {
         let election = ElectionName::new("demo").unwrap();
         let leader = LeaderTag { id: CandidateId::new("n2").unwrap(), token: Token::new(42) };
-        let belief =
-            Belief { view: ViewKind::Led, leader: Some(leader), revision: 7, reason: None };
+        let view =
+            ElectionView { view: ViewKind::Led, leader: Some(leader), revision: 7, reason: None };
         assert_eq!(
-            round_trip(&NodeEvent::View { election: election.clone(), belief }),
+            round_trip(&NodeEvent::View { election: election.clone(), belief: view }),
             concat!(
                 r#"{"v":1,"event":"view","node":"n1","pid":7,"at":"now","mono_ns":5,"#,
                 r#""election":"demo","view":"led","leader":{"id":"n2","token":42},"revision":7}"#
@@ -311,16 +317,17 @@ mod tests {
         let nodes = ["n2", "n3"].map(|name| NodeName::new(name).unwrap()).to_vec();
         let awaited = NodeEvent::NodesAwaited { nodes: nodes.clone() };
         assert!(round_trip(&awaited).ends_with(r#""nodes":["n2","n3"]}"#));
-        assert!(NodeLine::human(&stamp(), &awaited).unwrap().ends_with(" waits for n2, n3"));
+        assert!(NodeRecord::human(&header(), &awaited).unwrap().ends_with(" waits for n2, n3"));
         let heard = NodeEvent::NodesHeard { nodes };
-        assert!(NodeLine::human(&stamp(), &heard).unwrap().ends_with(" n2, n3 are there"));
+        assert!(NodeRecord::human(&header(), &heard).unwrap().ends_with(" n2, n3 are there"));
         for alone in [false, true] {
-            let (addr, cluster) = ("a:1".into(), "00".into());
+            let addr = "a:1".into();
+            let cluster = "00".into();
             let http = Some("http://a:2/".into());
             let started =
                 NodeEvent::NodeStarted { id: 1, addr, socket: None, cluster, http, alone };
             assert_eq!(round_trip(&started).contains("alone"), alone);
-            let line = NodeLine::human(&stamp(), &started).unwrap();
+            let line = NodeRecord::human(&header(), &started).unwrap();
             assert!(
                 line.contains("alone") == alone && line.ends_with("; see http://a:2/"),
                 "{line}"
@@ -329,9 +336,9 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_a_newer_version_are_passed_over_and_garbage_is_no_line() {
+    fn unknown_events_parse_as_other_and_garbage_is_rejected() {
         let line = r#"{"v":2,"event":"sneezed","node":"n1","pid":7,"at":"now","mono_ns":5,"x":1}"#;
-        assert_eq!(NodeLine::parse(line).unwrap().event, NodeEvent::Other);
-        assert_eq!(NodeLine::parse("thread panicked"), None);
+        assert_eq!(NodeRecord::parse(line).unwrap().event, NodeEvent::Other);
+        assert_eq!(NodeRecord::parse("thread panicked"), None);
     }
 }

@@ -1,12 +1,12 @@
-//! Limits of this process that the kernel sets low by default.
+//! Resource limits whose kernel defaults are too low.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Allows as many open files as the user may have: a node holds two for each process of its
-/// machine, and asking a thousand nodes takes a thousand. Not for programs that start others:
-/// some of those cannot live with many.
+/// Raises the open file limit to the hard limit. A node holds two descriptors for each local
+/// process, and querying a thousand nodes takes a thousand. Do not call this before starting other
+/// programs: some of them break with a high limit.
 pub(crate) fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
-    // What may not be raised stays; a command that runs out of files says so then.
+    // Ignore errors: a command that runs out of descriptors reports that itself.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }

@@ -1,5 +1,4 @@
-//! `tenure`: the command line of a leader-election system. Everything here is glue; what
-//! leadership means lives in the libraries.
+//! The `tenure` command line. This crate is glue: the election logic lives in the libraries.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod cli;
@@ -9,9 +8,9 @@ mod events;
 mod explain;
 mod lab;
 mod limits;
-mod look;
 mod proxy;
 mod serve;
+mod theme;
 mod top;
 mod work;
 
@@ -20,35 +19,37 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use tenure_command::{
     error::{Exit, Failure},
-    given,
     output::{Color, Output},
+    sanitize,
 };
 
 use crate::cli::Cli;
 
 fn main() -> ExitCode {
-    die_of_panics();
-    say_the_name();
-    if let Some(code) = tenure_run::enter() {
+    abort_on_panic();
+    set_process_name();
+    if let Some(code) = tenure_run::dispatch_helper() {
         return code;
     }
-    let cli = match Cli::read() {
+    let cli = match Cli::parse_args() {
         Ok(cli) => cli,
-        Err(error) => return misuse(&error).into(),
+        Err(error) => return handle_clap_error(&error).into(),
     };
-    let global = cli.global.settled();
+    let global = cli.global.with_env_defaults();
     let output = global.output();
     if global.lacks_url {
         output.failure(&Failure::new(
-            misused(),
+            usage_exit(),
             "--url is empty",
             "--url says where the election is; without it each host would elect its own leader. \
              Perhaps a variable in the command line is not set",
             "give a URL, or leave --url out to elect among the processes of this machine",
         ));
         return match cli.command {
-            command::Command::Check(_) => command::check::misused("--url is empty").into(),
-            _ => misused().into(),
+            command::Command::Check(_) => {
+                command::check::report_usage_error("--url is empty").into()
+            }
+            _ => usage_exit().into(),
         };
     }
     match command::run(cli.command, &global, cli::tree) {
@@ -60,118 +61,130 @@ fn main() -> ExitCode {
     }
 }
 
-/// Nodes and others of ours are started as /proc/self/exe, and would be called `exe` in `ps`.
-fn say_the_name() {
-    const NAME: &str = "/proc/self/comm";
-    if std::fs::read_to_string(NAME).is_ok_and(|name| name.trim_end() == "exe") {
-        // The name is for people only, so a failure does not matter.
-        let _ = std::fs::write(NAME, "tenure");
+/// Child processes such as nodes are started through /proc/self/exe, so `ps` would show them as
+/// `exe`.
+fn set_process_name() {
+    const COMM_PATH: &str = "/proc/self/comm";
+    if std::fs::read_to_string(COMM_PATH).is_ok_and(|name| name.trim_end() == "exe") {
+        // The name is cosmetic, so ignore errors.
+        let _ = std::fs::write(COMM_PATH, "tenure");
     }
 }
 
-/// A panic in any thread ends the process: half a node must not go on renewing leases. Its
-/// death is proved to the others at once.
-fn die_of_panics() {
-    let report = std::panic::take_hook();
+/// Aborts the process when any thread panics, so that a half-dead node cannot keep renewing leases.
+/// The exit gives the other nodes immediate proof of death.
+fn abort_on_panic() {
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
-        report(info);
+        default_hook(info);
         std::process::abort();
     }));
 }
 
-/// What runs a command, and ends with its exit code.
-const RUNS: [&str; 3] = ["tenure run", "tenure lock", "tenure address"];
-/// The commands among `RUNS` that are given a command to run.
-const RUNS_JOBS: [&str; 2] = ["tenure run", "tenure lock"];
+/// Subcommands that run a command and exit with its exit code.
+const WRAPPER_COMMANDS: [&str; 3] = ["tenure run", "tenure lock", "tenure address"];
+/// The subcommands in `WRAPPER_COMMANDS` that take the command to run as an argument.
+const JOB_COMMANDS: [&str; 2] = ["tenure run", "tenure lock"];
 
-/// How a mistake in the command line ends. Where the exit code is that of a command which runs, a
-/// low number would be taken for its own.
-fn misused() -> Exit {
-    let runs = RUNS.contains(&meant().as_str());
-    if runs { Exit::Tool } else { Exit::Usage }
+/// The exit code for a usage error. Wrapper commands use a high code, because a low one would be
+/// mistaken for the exit code of the wrapped command.
+fn usage_exit() -> Exit {
+    let is_wrapper = WRAPPER_COMMANDS.contains(&subcommand_path().as_str());
+    if is_wrapper { Exit::Tool } else { Exit::Usage }
 }
 
-/// Help, the version, or a command line that makes no sense.
-fn misuse(error: &clap::Error) -> u8 {
-    let exit = explain_misuse(error);
-    if exit == Exit::Usage && meant() == "tenure check" {
-        // What monitoring calls has codes of its own, and is read from standard output.
-        return command::check::misused("the command line makes no sense; see tenure check --help");
+/// Handles `--help`, `--version` and usage errors, and returns the exit code.
+fn handle_clap_error(error: &clap::Error) -> u8 {
+    let exit = print_clap_error(error);
+    if exit == Exit::Usage && subcommand_path() == "tenure check" {
+        // `tenure check` is a monitoring plugin: it has its own exit codes and reports on stdout.
+        return command::check::report_usage_error(
+            "the command line makes no sense; see tenure check --help",
+        );
     }
     exit.code()
 }
 
-fn explain_misuse(error: &clap::Error) -> Exit {
+fn print_clap_error(error: &clap::Error) -> Exit {
     let wants_json = std::env::args_os().any(|argument| argument == "--json");
     if !error.use_stderr() {
-        // Nobody can be told that the place to print help is gone.
+        // Ignore a closed stdout.
         let _ = error.print();
         return Exit::Yes;
     }
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand && !wants_json {
         let _ = error.print();
-        return misused();
+        return usage_exit();
     }
     let output = Output { json: wants_json, quiet: false, color: Color::Auto };
-    let known = lacks_quotes(error)
-        .or_else(|| counts_holders(error))
-        .or_else(|| lacks_dashes(error))
-        .or_else(|| lacks_name(error));
-    if let Some(failure) = known {
+    let hint = unquoted_script_hint(error)
+        .or_else(|| holder_count_hint(error))
+        .or_else(|| missing_dashes_hint(error))
+        .or_else(|| missing_name_hint(error));
+    if let Some(failure) = hint {
         output.failure(&failure);
-        return misused();
+        return usage_exit();
     }
-    let text = given::told(error);
+    let text = sanitize::redact_error(error);
     let lines = text.lines().map(|line| line.trim().trim_start_matches("tip: "));
-    let told = |line: &&str| !line.is_empty() && !line.starts_with("For more information");
-    let mut lines = lines.filter(told).filter(|line| !line.starts_with("Usage: "));
+    let is_relevant = |line: &&str| !line.is_empty() && !line.starts_with("For more information");
+    let mut lines = lines.filter(is_relevant).filter(|line| !line.starts_with("Usage: "));
     let first =
         lines.next().unwrap_or_default().trim_start_matches("error: ").trim_end_matches(':');
-    let (what, reason) = match error.kind() {
+    let (summary, reason) = match error.kind() {
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => ("a command is missing", ""),
         ErrorKind::ValueValidation => first.split_once("': ").unwrap_or((first, "")),
         _ => (first, ""),
     };
-    let what = if reason.is_empty() { what.to_owned() } else { format!("{what}'") };
-    let mut why: Vec<_> = [reason].into_iter().filter(|why| !why.is_empty()).chain(lines).collect();
+    let summary = if reason.is_empty() { summary.to_owned() } else { format!("{summary}'") };
+    let mut details: Vec<_> =
+        [reason].into_iter().filter(|details| !details.is_empty()).chain(lines).collect();
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        why = vec!["there is nothing to do without a command"];
-    } else if why.is_empty() && error.kind() == ErrorKind::InvalidSubcommand {
-        why.push(if first.contains("'log") {
+        details = vec!["there is nothing to do without a command"];
+    } else if details.is_empty() && error.kind() == ErrorKind::InvalidSubcommand {
+        details.push(if first.contains("'log") {
             "Tenure stores no logs; try history, jobs or watch"
         } else {
             "there is no such command"
         });
-    } else if why.is_empty() {
-        why.push("this command does not take that");
+    } else if details.is_empty() {
+        details.push("this command does not take that");
     }
-    let failure = Failure::new(misused(), what, why.join("\n"), format!("{} --help", meant()));
+    let failure = Failure::new(
+        usage_exit(),
+        summary,
+        details.join("\n"),
+        format!("{} --help", subcommand_path()),
+    );
     output.failure(&failure);
-    misused()
+    usage_exit()
 }
 
-/// Of `tenure run nightly -c echo hi`, the shell would be given `echo` alone.
-fn lacks_quotes(error: &clap::Error) -> Option<Failure> {
-    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg) else { return None };
-    let command = meant();
-    if error.kind() != ErrorKind::UnknownArgument || !RUNS.contains(&command.as_str()) {
+/// Detects `tenure run nightly -c echo hi`, where the shell would receive only `echo`.
+fn unquoted_script_hint(error: &clap::Error) -> Option<Failure> {
+    let Some(ContextValue::String(invalid_arg)) = error.get(ContextKind::InvalidArg) else {
+        return None;
+    };
+    let command = subcommand_path();
+    if error.kind() != ErrorKind::UnknownArgument || !WRAPPER_COMMANDS.contains(&command.as_str()) {
         return None;
     }
-    let words = std::env::args_os().skip(1).take_while(|it| it != "--");
-    let mut words = words.map(|it| it.to_string_lossy().into_owned());
-    // Also behind others, as in -nc.
-    words.find(|it| {
-        let flags = it.strip_prefix('-').unwrap_or_default();
+    let args = std::env::args_os().skip(1).take_while(|arg| arg != "--");
+    let mut args = args.map(|arg| arg.to_string_lossy().into_owned());
+    // Also match combined flags such as -nc.
+    args.find(|arg| {
+        let flags = arg.strip_prefix('-').unwrap_or_default();
         flags.ends_with('c') && flags.chars().all(|flag| flag.is_ascii_alphabetic())
     })?;
-    let (script, behind) = (words.next()?, words.collect::<Vec<_>>());
-    let next = behind.first()?;
-    let is_flag_of_script = next.starts_with(word.as_str()) && !next.starts_with("--");
-    let is_word_of_script = !word.starts_with('-') && behind.contains(word);
-    (is_flag_of_script || is_word_of_script).then(|| {
-        let script = given::shown(&format!("{script} {next}"));
+    let script = args.next()?;
+    let rest = args.collect::<Vec<_>>();
+    let next = rest.first()?;
+    let is_script_flag = next.starts_with(invalid_arg.as_str()) && !next.starts_with("--");
+    let is_script_arg = !invalid_arg.starts_with('-') && rest.contains(invalid_arg);
+    (is_script_flag || is_script_arg).then(|| {
+        let script = sanitize::redact(&format!("{script} {next}"));
         Failure::new(
-            misused(),
+            usage_exit(),
             "what follows -c is not quoted",
             "-c takes one argument: the whole line that a shell is to run",
             format!("{command} ... -c '{script} ...'"),
@@ -179,67 +192,74 @@ fn lacks_quotes(error: &clap::Error) -> Option<Failure> {
     })
 }
 
-/// As `consul lock -n 3` has it. Taken for the command, the number would be run.
-fn counts_holders(error: &clap::Error) -> Option<Failure> {
-    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg) else { return None };
-    let command = meant();
-    let is_word = error.kind() == ErrorKind::UnknownArgument && !word.starts_with('-');
-    if !is_word || !RUNS_JOBS.contains(&command.as_str()) {
+/// Detects `-n 3`, as in `consul lock -n 3`. Otherwise the number would be taken for the command.
+fn holder_count_hint(error: &clap::Error) -> Option<Failure> {
+    let Some(ContextValue::String(invalid_arg)) = error.get(ContextKind::InvalidArg) else {
+        return None;
+    };
+    let command = subcommand_path();
+    let is_positional = error.kind() == ErrorKind::UnknownArgument && !invalid_arg.starts_with('-');
+    if !is_positional || !JOB_COMMANDS.contains(&command.as_str()) {
         return None;
     }
-    let mut words = std::env::args_os().take_while(|it| it != "--").skip_while(|it| it != "-n");
-    let holders: u16 = words.nth(1)?.to_str()?.parse().ok()?;
+    let mut args = std::env::args_os().take_while(|arg| arg != "--").skip_while(|arg| arg != "-n");
+    let holders: u16 = args.nth(1)?.to_str()?.parse().ok()?;
     Some(Failure::new(
-        misused(),
+        usage_exit(),
         "no number follows -n",
         "-n means not to wait; --slots sets how many may lead at once",
         format!("{command} NAME --slots {holders} -- COMMAND"),
     ))
 }
 
-/// What everybody tries first: `tenure run nightly ./job`.
-fn lacks_dashes(error: &clap::Error) -> Option<Failure> {
-    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg) else { return None };
-    let command = meant();
-    let runs = RUNS.contains(&command.as_str());
-    let is_command = error.kind() == ErrorKind::UnknownArgument && !word.starts_with('-');
-    let word = given::shown(word);
-    (runs && is_command).then(|| {
+/// Detects the common mistake `tenure run nightly ./job`.
+fn missing_dashes_hint(error: &clap::Error) -> Option<Failure> {
+    let Some(ContextValue::String(invalid_arg)) = error.get(ContextKind::InvalidArg) else {
+        return None;
+    };
+    let command = subcommand_path();
+    let is_wrapper = WRAPPER_COMMANDS.contains(&command.as_str());
+    let is_command = error.kind() == ErrorKind::UnknownArgument && !invalid_arg.starts_with('-');
+    let invalid_arg = sanitize::redact(invalid_arg);
+    (is_wrapper && is_command).then(|| {
         Failure::new(
-            misused(),
-            format!("-- is missing before {word}"),
+            usage_exit(),
+            format!("-- is missing before {invalid_arg}"),
             "-- ends tenure's options, and your command follows it",
-            format!("{command} ... -- {word} ..."),
+            format!("{command} ... -- {invalid_arg} ..."),
         )
     })
 }
 
-/// Written like `nohup ./job`: `tenure run -- ./job`.
-fn lacks_name(error: &clap::Error) -> Option<Failure> {
+/// Detects `tenure run -- ./job`, written in the style of `nohup ./job`.
+fn missing_name_hint(error: &clap::Error) -> Option<Failure> {
     let Some(ContextValue::Strings(missing)) = error.get(ContextKind::InvalidArg) else {
         return None;
     };
-    let is_name = |word: &String| ["<ELECTION>", "<NAME>"].contains(&word.as_str());
-    let lacks = error.kind() == ErrorKind::MissingRequiredArgument && missing.iter().any(is_name);
-    let command = meant();
-    (lacks && RUNS_JOBS.contains(&command.as_str())).then(|| {
-        let job = std::env::args_os().skip_while(|it| it != "--").nth(1);
-        let job = job.map_or_else(|| String::from("./job"), |it| it.to_string_lossy().into_owned());
+    let is_name = |name: &String| ["<ELECTION>", "<NAME>"].contains(&name.as_str());
+    let is_missing =
+        error.kind() == ErrorKind::MissingRequiredArgument && missing.iter().any(is_name);
+    let command = subcommand_path();
+    (is_missing && JOB_COMMANDS.contains(&command.as_str())).then(|| {
+        let job = std::env::args_os().skip_while(|arg| arg != "--").nth(1);
+        let job =
+            job.map_or_else(|| String::from("./job"), |arg| arg.to_string_lossy().into_owned());
         Failure::new(
-            misused(),
+            usage_exit(),
             "the name is missing",
             "processes with the same name run their command one at a time",
-            format!("{command} NAME -- {} ...", given::shown(&job)),
+            format!("{command} NAME -- {} ...", sanitize::redact(&job)),
         )
     })
 }
 
-/// The command that was meant.
-fn meant() -> String {
+/// Returns the subcommand named on the command line, such as `tenure cluster remove`.
+fn subcommand_path() -> String {
     let tree = cli::tree();
-    let (mut command, mut path) = (&tree, String::from("tenure"));
-    // What follows -- is a command of somebody else's.
-    for argument in std::env::args_os().skip(1).take_while(|it| it != "--") {
+    let mut command = &tree;
+    let mut path = String::from("tenure");
+    // Arguments after -- belong to the wrapped command.
+    for argument in std::env::args_os().skip(1).take_while(|arg| arg != "--") {
         let Some(argument) = argument.to_str() else { continue };
         if let Some(child) = command.find_subcommand(argument) {
             command = child;

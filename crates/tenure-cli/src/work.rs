@@ -1,4 +1,4 @@
-//! Jobs and services in words, and their records in external stores.
+//! Text summaries of jobs and services, and access to job records in external stores.
 
 use std::collections::BTreeMap;
 
@@ -20,16 +20,16 @@ use tenure_core::{
 use tenure_serve::work::WorkView;
 
 /// A job's record, or why it is unreadable.
-pub(crate) type Record = Result<Job, String>;
+pub(crate) type JobRecord = Result<Job, String>;
 
 /// The state of an election's work in one phrase.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Summary {
+pub(crate) struct WorkSummary {
     pub(crate) text: String,
     pub(crate) is_problem: bool,
 }
 
-impl Summary {
+impl WorkSummary {
     pub(crate) fn new(work: WorkView<'_>, now: WallTime) -> Self {
         let text = match work {
             WorkView::Service(status) => service(status, now),
@@ -45,9 +45,9 @@ impl Summary {
         if self.is_problem { paint.bad(&self.text) } else { self.text.clone() }
     }
 
-    /// An unreadable record is ignored while somebody leads: that may be a service, whose user
-    /// has no right to read run records.
-    pub(crate) fn of_record(record: &Record, view: &View, now: WallTime) -> Option<Self> {
+    /// Ignores an unreadable record unless the election is vacant: the leader may be a service
+    /// whose user may not read run records.
+    pub(crate) fn from_record(record: &JobRecord, view: &View, now: WallTime) -> Option<Self> {
         match record {
             Ok(job) => Some(Self::new(WorkView::Job(job), now)),
             Err(_) if *view != View::Vacant => None,
@@ -88,7 +88,7 @@ pub(crate) async fn list(
     url: &StoreUrl,
     prefix: &str,
     global: &Global,
-) -> Outcome<BTreeMap<ElectionName, Record>> {
+) -> Outcome<BTreeMap<ElectionName, JobRecord>> {
     let elector = connect(url, global).await?;
     let jobs = list_with(&elector, prefix).await;
     elector.close();
@@ -99,7 +99,7 @@ pub(crate) async fn list(
 pub(crate) async fn list_with(
     elector: &Elector,
     prefix: &str,
-) -> Outcome<BTreeMap<ElectionName, Record>> {
+) -> Outcome<BTreeMap<ElectionName, JobRecord>> {
     let jobs = elector.jobs(prefix).await.map_err(|error| unavailable(&error))?;
     let record = |job: Result<Job, StoreError>| job.map_err(|error| error.to_string());
     Ok(jobs.into_iter().map(|(name, job)| (name, record(job))).collect())
@@ -110,7 +110,7 @@ pub(crate) async fn read(
     url: &StoreUrl,
     name: &ElectionName,
     global: &Global,
-) -> Outcome<Option<Record>> {
+) -> Outcome<Option<JobRecord>> {
     let elector = connect(url, global).await?;
     let job = elector.job(name.as_str()).await;
     elector.close();

@@ -1,4 +1,4 @@
-//! Small things that appear on command lines: durations, drift, lists of nodes.
+//! Parsers for command-line values: durations, drift, sizes and node addresses.
 
 use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 
@@ -8,24 +8,24 @@ use tenure_core::{
     timing::{Drift, Ttl, adaptive::TtlRange},
 };
 
-/// A value without blanks, line ends, a byte order mark and one pair of quotes around it.
+/// Strips surrounding whitespace, byte order marks and one pair of quotes.
 pub fn trimmed(text: &str) -> &str {
-    let around = |it: char| it.is_whitespace() || it == '\u{feff}';
-    let text = text.trim_matches(around);
+    let is_padding = |c: char| c.is_whitespace() || c == '\u{feff}';
+    let text = text.trim_matches(is_padding);
     let inner =
         ['"', '\''].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
-    inner.unwrap_or(text).trim_matches(around)
+    inner.unwrap_or(text).trim_matches(is_padding)
 }
 
-/// A directory that the environment names.
+/// Reads a directory path from an environment variable.
 pub fn directory(variable: &str) -> Option<PathBuf> {
-    let given = std::env::var_os(variable).map(PathBuf::from)?;
-    let text = given.to_str().map(|text| PathBuf::from(trimmed(text)));
-    Some(text.unwrap_or(given)).filter(|path| !path.as_os_str().is_empty())
+    let path = std::env::var_os(variable).map(PathBuf::from)?;
+    let text = path.to_str().map(|text| PathBuf::from(trimmed(text)));
+    Some(text.unwrap_or(path)).filter(|path| !path.as_os_str().is_empty())
 }
 
-/// A duration with a unit, for example `300ms`, `5s`, `1m 30s`, `2d` or `1 day`. Nothing needs no
-/// unit. Days and weeks have no other length in UTC than so many hours.
+/// Parses a duration with a unit, for example `300ms`, `5s`, `1m 30s`, `2d` or `1 day`. `0` needs
+/// no unit. A day is always 24 hours.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let text = trimmed(text);
     if text == "0" {
@@ -40,24 +40,25 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Like [`duration`], but a number without a unit counts seconds, as with `flock -w`.
-pub fn or_seconds(text: &str) -> Result<Duration, String> {
+pub fn duration_or_seconds(text: &str) -> Result<Duration, String> {
     let seconds = trimmed(text).parse::<f64>().ok();
     let seconds = seconds.and_then(|number| Duration::try_from_secs_f64(number).ok());
     seconds.map_or_else(|| duration(text), Ok)
 }
 
-/// A duration above zero.
-pub fn some_time(text: &str) -> Result<Duration, String> {
+/// Parses a non-zero duration.
+pub fn positive_duration(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => Err(format!("{text:?} is zero: give a longer time, like 300ms or 5s")),
-        more => Ok(more),
+        length => Ok(length),
     }
 }
 
-/// Two durations, the shorter one first, for example `1s..30s`.
-pub fn span(text: &str) -> Result<(Duration, Duration), String> {
+/// Parses a range of durations, for example `1s..30s`.
+pub fn duration_range(text: &str) -> Result<(Duration, Duration), String> {
     let (from, to) = text.split_once("..").unwrap_or((text, text));
-    let (from, to) = (some_time(from)?, some_time(to)?);
+    let from = positive_duration(from)?;
+    let to = positive_duration(to)?;
     if from > to {
         Err(format!("{text:?} must name the shorter time first"))
     } else {
@@ -65,20 +66,19 @@ pub fn span(text: &str) -> Result<(Duration, Duration), String> {
     }
 }
 
-/// The length of a lease.
+/// Parses a lease TTL.
 pub fn ttl(text: &str) -> Result<Ttl, String> {
     let length = duration(text)?;
     Ttl::new(length).map_err(|_| format!("{text:?} is not a valid lease: give 10ms to 1d"))
 }
 
-/// The length of a lease, or the bounds between which it adapts, for example `5s` or
-/// `300ms..5s`.
+/// Parses a fixed TTL such as `5s`, or an adaptive range such as `300ms..5s`.
 pub fn lease(text: &str) -> Result<TtlRange, String> {
-    let Some((shortest, longest)) = text.split_once("..") else { return ttl(text).map(Into::into) };
-    TtlRange::new(ttl(shortest)?, ttl(longest)?).map_err(|error| error.to_string())
+    let Some((min, max)) = text.split_once("..") else { return ttl(text).map(Into::into) };
+    TtlRange::new(ttl(min)?, ttl(max)?).map_err(|error| error.to_string())
 }
 
-/// The bounds, as the library takes them.
+/// Converts a TTL range to the type that the library takes.
 pub fn bounds(lease: TtlRange) -> RangeInclusive<Duration> {
     lease.shortest().get()..=lease.longest().get()
 }
@@ -104,7 +104,7 @@ pub fn drift(text: &str) -> Result<Drift, String> {
 
 /// A number of bytes, like `64KiB`, `100MiB` or `1GiB`.
 pub fn size(text: &str) -> Result<u64, String> {
-    let wrong = || format!("{text:?} is not a size like 64KiB, 100MiB or 1GiB");
+    let invalid = || format!("{text:?} is not a size like 64KiB, 100MiB or 1GiB");
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let factor: u64 = match unit.trim() {
@@ -112,43 +112,43 @@ pub fn size(text: &str) -> Result<u64, String> {
         "KiB" => 1 << 10,
         "MiB" => 1 << 20,
         "GiB" => 1 << 30,
-        _ => return Err(wrong()),
+        _ => return Err(invalid()),
     };
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    number.checked_mul(factor).ok_or_else(wrong)
+    let number: u64 = number.parse().map_err(|_| invalid())?;
+    number.checked_mul(factor).ok_or_else(invalid)
 }
 
-/// A node and where it is, for example `n1=10.0.0.1:7400`.
-pub fn node_at(text: &str) -> Result<(NodeName, String), String> {
-    // Around a whole list, a quotation mark is at one end of its first and last entry.
+/// Parses `NAME=HOST:PORT`, for example `n1=10.0.0.1:7400`.
+pub fn named_address(text: &str) -> Result<(NodeName, String), String> {
+    // If the whole list was quoted, its first and last entries each keep one quote.
     let text = trimmed(text).trim_matches(['"', '\'']);
     let (name, address) = text
         .split_once('=')
         .ok_or_else(|| format!("{text:?} is not NAME=HOST:PORT, like n1=10.0.0.1:7400"))?;
     let name = NodeName::new(name.trim()).map_err(|error| error.to_string())?;
-    Ok((name, address_of(address)?))
+    Ok((name, host_port(address)?))
 }
 
 /// An address with a port, for example `10.0.0.1:7400` or `[::1]:7400`.
-pub fn address_of(text: &str) -> Result<String, String> {
+pub fn host_port(text: &str) -> Result<String, String> {
     let text = text.trim();
-    let wrong = || format!("{text:?} is not HOST:PORT, like 10.0.0.1:7400 or [::1]:7400");
-    let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
+    let invalid = || format!("{text:?} is not HOST:PORT, like 10.0.0.1:7400 or [::1]:7400");
+    let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
     let bare_v6 = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
-    // The name of a node before it is for lists of nodes.
-    let named = host.contains(['=', '/', '@']) || host.contains(char::is_whitespace);
-    if host.is_empty() || bare_v6 || named || port.parse::<u16>().is_err() {
-        return Err(wrong());
+    // A `NAME=` prefix is valid only in node lists.
+    let has_invalid_char = host.contains(['=', '/', '@']) || host.contains(char::is_whitespace);
+    if host.is_empty() || bare_v6 || has_invalid_char || port.parse::<u16>().is_err() {
+        return Err(invalid());
     }
     Ok(text.to_owned())
 }
 
-/// A node to ask. In a list like that of --peers, its name stands before the address.
+/// Parses a contact address, ignoring a `NAME=` prefix as used by `--peers`.
 pub fn contact(text: &str) -> Result<String, String> {
-    node_at(text).map(|(_, address)| address).or_else(|_| address_of(text))
+    named_address(text).map(|(_, address)| address).or_else(|_| host_port(text))
 }
 
-/// The host of an address, without the brackets of IPv6.
+/// Returns the host of an address, without IPv6 brackets.
 pub fn host(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_surrounds_a_value_is_no_part_of_it() {
+    fn trimmed_strips_whitespace_bom_and_quotes() {
         for text in [
             "file:///a b",
             " file:///a b\r\n",
@@ -191,28 +191,28 @@ mod tests {
         for (text, days) in [("2d", 2), ("1 day", 1), ("2w", 14), ("P1D", 1), ("1d24h", 2)] {
             assert_eq!(duration(text), Ok(days * day), "{text}");
         }
-        assert!(some_time("0s").is_err());
+        assert!(positive_duration("0s").is_err());
         for bad in ["5", "", "soon", "-1s", "5 parsecs", "1 month"] {
             assert!(duration(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn seconds_need_no_unit_where_flock_has_none() {
+    fn bare_number_is_seconds_as_in_flock() {
         for (text, millis) in [("10", 10_000), ("0.5", 500), ("0", 0), ("300ms", 300)] {
-            assert_eq!(or_seconds(text), Ok(Duration::from_millis(millis)), "{text}");
+            assert_eq!(duration_or_seconds(text), Ok(Duration::from_millis(millis)), "{text}");
         }
         for bad in ["", "soon", "-1", "inf", "NaN", "1e300"] {
-            assert!(or_seconds(bad).is_err(), "{bad}");
+            assert!(duration_or_seconds(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn spans_go_upwards() {
-        assert_eq!(span("1s..2s"), Ok((Duration::from_secs(1), Duration::from_secs(2))));
-        assert_eq!(span("3s"), Ok((Duration::from_secs(3), Duration::from_secs(3))));
-        assert!(span("2s..1s").is_err());
-        assert!(span("0s..1s").is_err());
+    fn duration_range_must_be_ascending() {
+        assert_eq!(duration_range("1s..2s"), Ok((Duration::from_secs(1), Duration::from_secs(2))));
+        assert_eq!(duration_range("3s"), Ok((Duration::from_secs(3), Duration::from_secs(3))));
+        assert!(duration_range("2s..1s").is_err());
+        assert!(duration_range("0s..1s").is_err());
     }
 
     #[test]
@@ -225,18 +225,19 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_one_length_or_two() {
+    fn lease_is_fixed_ttl_or_range() {
         let ms = Duration::from_millis;
         assert_eq!(lease("5s").map(bounds), Ok(ms(5000)..=ms(5000)));
         assert_eq!(lease("300ms..5s").map(bounds), Ok(ms(300)..=ms(5000)));
-        for (bad, why) in [("5s..300ms", "longer"), ("1ms..1s", "10ms"), ("1s..", "a number")] {
+        for (bad, expected) in [("5s..300ms", "longer"), ("1ms..1s", "10ms"), ("1s..", "a number")]
+        {
             let error = lease(bad).unwrap_err();
-            assert!(error.contains(why), "{bad}: {error}");
+            assert!(error.contains(expected), "{bad}: {error}");
         }
     }
 
     #[test]
-    fn drift_is_a_share() {
+    fn drift_parses_percent_and_ppm() {
         assert_eq!(drift("1%"), Ok(Drift::from_ppm(10_000)));
         assert_eq!(drift("0.05%"), Ok(Drift::from_ppm(500)));
         assert_eq!(drift("500ppm"), Ok(Drift::from_ppm(500)));
@@ -246,15 +247,15 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_names_with_addresses() {
-        let (name, address) = node_at("n1=10.0.0.1:7400").unwrap();
+    fn parses_named_addresses() {
+        let (name, address) = named_address("n1=10.0.0.1:7400").unwrap();
         assert_eq!((name.as_str(), address.as_str()), ("n1", "10.0.0.1:7400"));
-        assert!(node_at("n1=[::1]:7400").is_ok());
+        assert!(named_address("n1=[::1]:7400").is_ok());
         for bad in ["n1", "=h:1", "n1=h", "n1=h:99999", "n 1=h:1", "n1=::1:7400", "n1=:7400"] {
-            assert!(node_at(bad).is_err(), "{bad}");
+            assert!(named_address(bad).is_err(), "{bad}");
         }
         for bad in ["n1=h:1", "h/x:1", "me@h:1", "a b:1"] {
-            assert!(address_of(bad).is_err(), "{bad}");
+            assert!(host_port(bad).is_err(), "{bad}");
         }
         for good in ["n1=h:1", "h:1", " h:1"] {
             assert_eq!(contact(good).as_deref(), Ok("h:1"), "{good}");

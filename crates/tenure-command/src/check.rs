@@ -64,14 +64,14 @@ impl Check {
     }
 }
 
-async fn execute(CommandLine(words): &CommandLine) -> Result<(), String> {
-    let mut command = Command::new(&words[0]);
+async fn execute(CommandLine(argv): &CommandLine) -> Result<(), String> {
+    let mut command = Command::new(&argv[0]);
     // Standard output carries the caller's events.
-    command.args(&words[1..]).stdin(Stdio::null()).stdout(std::io::stderr()).kill_on_drop(true);
+    command.args(&argv[1..]).stdin(Stdio::null()).stdout(std::io::stderr()).kill_on_drop(true);
     match command.status().await {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("{}: {status}", words[0])),
-        Err(error) => Err(format!("cannot start {}: {error}", words[0])),
+        Ok(status) => Err(format!("{}: {status}", argv[0])),
+        Err(error) => Err(format!("cannot start {}: {error}", argv[0])),
     }
 }
 

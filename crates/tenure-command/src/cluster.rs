@@ -1,4 +1,4 @@
-//! A quorum of Tenure nodes as its clients know it: where to ask, and with which certificates.
+//! Connection settings for a Tenure cluster: endpoints and certificates.
 
 use std::path::PathBuf;
 
@@ -12,51 +12,51 @@ use tenure_quorum::{
 
 use crate::error::{Failure, Outcome};
 
-/// Where a cluster is.
+/// How to connect to a cluster.
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    /// Where to ask, the best first.
+    /// Endpoints, in order of preference.
     pub endpoints: Vec<Endpoint>,
-    /// What the directory of `tenure dev` says about the nodes, when the cluster is that one.
+    /// The nodes listed in the `tenure dev` directory, if this is that cluster.
     pub nodes: Vec<LocalNode>,
-    /// The certificates for it; a local cluster needs none.
+    /// Client certificates. A local cluster needs none.
     pub certificates: Option<Files>,
-    /// The only cluster that is meant, when the URL says so.
+    /// The required cluster id, if the URL specifies one.
     pub id: Option<ClusterId>,
 }
 
 impl Cluster {
-    /// Whichever cluster answers at these endpoints.
-    pub fn at(endpoints: Vec<Endpoint>, certificates: Option<Files>) -> Self {
+    /// Accepts any cluster at these endpoints.
+    pub fn new(endpoints: Vec<Endpoint>, certificates: Option<Files>) -> Self {
         Self { endpoints, nodes: Vec::new(), certificates, id: None }
     }
 
-    /// The cluster that a URL names. Certificates that the URL names outweigh the usual ones.
-    pub fn parse(url: &StoreUrl, usual: Option<Files>) -> Outcome<Self> {
-        let unclear = |error: &dyn core::fmt::Display| {
+    /// Parses a cluster URL. Certificates in the URL override the default ones.
+    pub fn parse(url: &StoreUrl, default_certs: Option<Files>) -> Outcome<Self> {
+        let invalid = |error: &dyn core::fmt::Display| {
             Failure::usage(
-                format!("{url:?} does not say where a cluster is"),
+                format!("{url:?} is not a valid cluster URL"),
                 error,
                 "give --url tenure://HOST:PORT[,HOST:PORT...] with the addresses of some nodes",
             )
         };
-        url.check().map_err(|error| unclear(&error))?;
+        url.check().map_err(|error| invalid(&error))?;
         let Address { endpoints, certificates, cluster } =
-            Address::parse(url.expose()).map_err(|error| unclear(&error))?;
-        Ok(Self { id: cluster, ..Self::at(endpoints, certificates.or(usual)) })
+            Address::parse(url.expose()).map_err(|error| invalid(&error))?;
+        Ok(Self { id: cluster, ..Self::new(endpoints, certificates.or(default_certs)) })
     }
 
-    /// Connects an elector with the cluster.
-    pub async fn reach(self, how: ElectorBuilder) -> Result<Elector, Error> {
-        let how = match self.certificates {
-            Some(files) => how.certificates(files),
-            None => how,
+    /// Connects an elector to the cluster.
+    pub async fn connect(self, builder: ElectorBuilder) -> Result<Elector, Error> {
+        let builder = match self.certificates {
+            Some(files) => builder.certificates(files),
+            None => builder,
         };
-        let how = match self.id {
-            Some(id) => how.cluster(id),
-            None => how,
+        let builder = match self.id {
+            Some(id) => builder.cluster(id),
+            None => builder,
         };
-        how.reach(self.endpoints).await
+        builder.reach(self.endpoints).await
     }
 }
 
@@ -65,7 +65,7 @@ impl Cluster {
 pub struct LocalNode {
     /// The node's name.
     pub node: NodeName,
-    /// The node's process, while it runs.
+    /// The node's process id, if it is running.
     pub pid: Option<u32>,
     /// The node's address; kept over restarts.
     pub addr: String,
@@ -74,7 +74,7 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    /// How to reach the node, the best way first.
+    /// The node's endpoints, in order of preference.
     pub fn endpoints(&self) -> Vec<Endpoint> {
         let socket = self.socket.iter().map(|path| Endpoint::Unix(PathBuf::from(path)));
         socket.chain([Endpoint::Tcp(self.addr.clone())]).collect()

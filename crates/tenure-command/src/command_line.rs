@@ -82,8 +82,8 @@ mod tests {
         ] {
             assert_eq!(parse(text).unwrap().0, expected, "{text}");
         }
-        for wrong in ["", "  ", "sh -c 'exit 0", "a \"b", "a\\"] {
-            assert!(parse(wrong).is_err(), "{wrong}");
+        for invalid in ["", "  ", "sh -c 'exit 0", "a \"b", "a\\"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -105,7 +105,7 @@ mod tests {
             "kill -0 `cat pid`",
             "find . -exec a {} ; ; b",
         ] {
-            assert!(parse(text).is_err_and(|why| why.contains("sh -c")), "{text}");
+            assert!(parse(text).is_err_and(|error| error.contains("sh -c")), "{text}");
         }
     }
 

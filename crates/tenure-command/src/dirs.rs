@@ -1,15 +1,15 @@
-//! Directories of this user that follow `HOME` and `XDG_*`.
+//! Per-user directories, derived from `HOME` and `XDG_*`.
 
 use std::{env, ffi::OsString, path::PathBuf};
 
 use tenure_core::NodeName;
 
-/// Where `tenure dev` keeps a cluster that is given no directory.
+/// The default directory of `tenure dev`.
 pub(crate) fn default_dev_dir() -> PathBuf {
-    dev_dir_by(|name| env::var_os(name))
+    dev_dir_from_env(|name| env::var_os(name))
 }
 
-fn dev_dir_by(var: impl Fn(&str) -> Option<OsString>) -> PathBuf {
+fn dev_dir_from_env(var: impl Fn(&str) -> Option<OsString>) -> PathBuf {
     let absolute = |name: &str| var(name).map(PathBuf::from).filter(|path| path.is_absolute());
     if let Some(runtime) = absolute("XDG_RUNTIME_DIR") {
         return runtime.join("tenure/dev");
@@ -22,7 +22,7 @@ fn dev_dir_by(var: impl Fn(&str) -> Option<OsString>) -> PathBuf {
     }
 }
 
-/// Where a node that is not told otherwise keeps its data.
+/// The default data directory of a node.
 pub fn default_data_dir(name: &NodeName) -> PathBuf {
     nodes_dir().join(name.as_str().replace('/', "_"))
 }
@@ -37,14 +37,14 @@ pub fn unnamed_node_file() -> PathBuf {
     nodes_dir().with_file_name("node-name")
 }
 
-/// Where versions up to 0.1 kept the elections of this user, by what the environment says; what
-/// other commands keep beside them stays there.
+/// The election directory of versions up to 0.1, which depends on the environment. Other commands
+/// still store their files next to it.
 pub fn elections_dir() -> PathBuf {
-    let nowhere = || PathBuf::from(format!("/tmp/tenure-{}", rustix::process::getuid().as_raw()));
-    state_dir().unwrap_or_else(nowhere).join("tenure/elections")
+    let fallback = || PathBuf::from(format!("/tmp/tenure-{}", rustix::process::getuid().as_raw()));
+    state_dir().unwrap_or_else(fallback).join("tenure/elections")
 }
 
-/// Where candidates write down which cluster they found at the addresses of a URL; none without a home.
+/// Where candidates record the cluster id found at each URL. `None` without a home directory.
 pub(crate) fn clusters_dir() -> Option<PathBuf> {
     state_dir().map(|state| state.join("tenure/clusters"))
 }
@@ -58,20 +58,20 @@ fn state_dir() -> Option<PathBuf> {
 mod tests {
     use super::*;
 
-    fn found(variables: &[(&str, &str)]) -> String {
+    fn dev_dir(variables: &[(&str, &str)]) -> String {
         let var = |name: &str| {
-            variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).into())
+            variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).into())
         };
-        dev_dir_by(var).display().to_string()
+        dev_dir_from_env(var).display().to_string()
     }
 
     #[test]
-    fn the_default_directory_follows_the_environment() {
+    fn default_dev_dir_follows_environment() {
         let home = ("HOME", "/people/x");
-        assert_eq!(found(&[("XDG_RUNTIME_DIR", "/run/user/7"), home]), "/run/user/7/tenure/dev");
-        assert_eq!(found(&[("XDG_STATE_HOME", "/state"), home]), "/state/tenure/dev");
-        assert_eq!(found(&[home]), "/people/x/.local/state/tenure/dev");
-        assert!(found(&[]).starts_with("/tmp/tenure-"));
-        assert!(found(&[("XDG_RUNTIME_DIR", "relative")]).starts_with("/tmp/tenure-"));
+        assert_eq!(dev_dir(&[("XDG_RUNTIME_DIR", "/run/user/7"), home]), "/run/user/7/tenure/dev");
+        assert_eq!(dev_dir(&[("XDG_STATE_HOME", "/state"), home]), "/state/tenure/dev");
+        assert_eq!(dev_dir(&[home]), "/people/x/.local/state/tenure/dev");
+        assert!(dev_dir(&[]).starts_with("/tmp/tenure-"));
+        assert!(dev_dir(&[("XDG_RUNTIME_DIR", "relative")]).starts_with("/tmp/tenure-"));
     }
 }

@@ -1,5 +1,4 @@
-//! What the program says when it cannot do what it was asked: what happened, why, and what to
-//! do next, with one documented exit code.
+//! User-facing errors: a message, its cause, a suggested fix and a documented exit code.
 
 use std::{fmt::Display, io, process::ExitCode};
 
@@ -7,24 +6,24 @@ use serde_json::json;
 
 use crate::output::{json, plain::visible};
 
-/// How the program ends. The numbers are documented and stay.
+/// Exit codes. The numbers are documented and stable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// Yes, or done.
+    /// Success, or a positive result.
     Yes,
-    /// No: vacant, not the leader, nobody to hand over to.
+    /// A negative result: vacant, not the leader, or no successor.
     No,
-    /// The command line makes no sense.
+    /// Invalid command line.
     Usage,
-    /// No quorum, no answer in time, or an outcome that is not known.
+    /// No quorum, a timeout, or an unknown outcome.
     Unavailable,
-    /// Somebody else was faster, or has it already.
+    /// A concurrent change, or a resource that is already in use.
     Conflict,
     /// Not allowed.
     Denied,
-    /// There is no such thing.
+    /// Not found.
     NotFound,
-    /// A node is in no cluster, and another start as it is would not change that.
+    /// The node belongs to no cluster, and a plain restart would not fix that.
     NoCluster,
     /// The tool itself failed.
     Tool,
@@ -33,7 +32,7 @@ pub enum Exit {
 }
 
 impl Exit {
-    /// The number.
+    /// The numeric exit code.
     pub fn code(self) -> u8 {
         match self {
             Self::Yes => 0,
@@ -49,8 +48,8 @@ impl Exit {
         }
     }
 
-    /// How the program ends when it cannot listen at an address.
-    pub fn of_listening(error: &io::Error) -> Self {
+    /// The exit code for a failure to bind an address.
+    pub fn from_bind_error(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::AddrInUse => Self::Conflict,
             io::ErrorKind::PermissionDenied => Self::Denied,
@@ -58,12 +57,12 @@ impl Exit {
         }
     }
 
-    /// How a process ends that was running until this signal came.
-    pub fn of_signal(name: &str) -> Self {
+    /// The exit code for a process that was stopped by this signal.
+    pub fn from_signal(name: &str) -> Self {
         if name == "SIGINT" { Self::Interrupted } else { Self::Yes }
     }
 
-    /// The kind of a failure of another process of ours, by its number.
+    /// Decodes the exit code of another `tenure` process that failed.
     pub(crate) fn from_code(code: i64) -> Self {
         match code {
             1 => Self::No,
@@ -85,87 +84,87 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// The result of a command: how it ended, or what it says instead.
+/// The result of a command.
 pub type Outcome<T = Exit> = Result<T, Failure>;
 
-/// One clear message.
+/// A user-facing error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// How the program ends.
+    /// The exit code.
     pub exit: Exit,
     /// What happened.
-    pub what: String,
-    /// Why.
+    pub message: String,
+    /// The cause.
     pub why: String,
     /// What to do next.
     pub next: String,
 }
 
 impl Failure {
-    /// What happened, why, and what to do next.
-    pub fn new(exit: Exit, what: impl Display, why: impl Display, next: impl Display) -> Self {
-        Self { exit, what: what.to_string(), why: why.to_string(), next: next.to_string() }
+    /// Creates a failure from its message, cause and suggested fix.
+    pub fn new(exit: Exit, message: impl Display, why: impl Display, next: impl Display) -> Self {
+        Self { exit, message: message.to_string(), why: why.to_string(), next: next.to_string() }
     }
 
-    /// The command line makes no sense.
-    pub fn usage(what: impl Display, why: impl Display, next: impl Display) -> Self {
-        Self::new(Exit::Usage, what, why, next)
+    /// An invalid command line.
+    pub fn usage(message: impl Display, why: impl Display, next: impl Display) -> Self {
+        Self::new(Exit::Usage, message, why, next)
     }
 
-    /// The operating system refused something.
-    pub fn io(what: impl Display, error: &io::Error, next: impl Display) -> Self {
+    /// An operating system error.
+    pub fn io(message: impl Display, error: &io::Error, next: impl Display) -> Self {
         let exit = match error.kind() {
             io::ErrorKind::PermissionDenied => Exit::Denied,
             _ => Exit::Tool,
         };
-        Self::new(exit, what, error, next)
+        Self::new(exit, message, error, next)
     }
 
-    /// The kernel refused a thread, a timer or another thing that every process can have.
-    pub fn lacking(what: &str, error: impl Into<io::Error>) -> Self {
-        Self::io(what, &error.into(), "check the user's resource limits, then try again")
+    /// The kernel refused a basic resource, such as a thread or a timer.
+    pub fn out_of_resources(message: &str, error: impl Into<io::Error>) -> Self {
+        Self::io(message, &error.into(), "check the user's resource limits, then try again")
     }
 
-    /// The reader of our output went away; nothing is left to say.
-    pub fn unread() -> Self {
+    /// Stdout was closed: exit successfully and print nothing.
+    pub fn broken_pipe() -> Self {
         Self::new(Exit::Yes, "", "", "")
     }
 
-    /// For people: three lines, the words before the colon in colour when asked for.
+    /// Formats the failure as up to three labelled lines, optionally with coloured labels.
     pub fn human(&self, colour: bool) -> String {
-        if self.what.is_empty() {
+        if self.message.is_empty() {
             return String::new();
         }
-        let head = |word: &str, code: &str| {
+        let label = |word: &str, code: &str| {
             if colour { format!("\x1b[{code}m{word}:\x1b[0m") } else { format!("{word}:") }
         };
-        let mut text = format!("{} {}\n", head("error", "1;31"), visible(&self.what));
+        let mut text = format!("{} {}\n", label("error", "1;31"), visible(&self.message));
         for (word, line) in [("why", &self.why), ("next", &self.next)] {
             if !line.is_empty() {
                 let indented = visible(line).replace('\n', "\n       ");
-                text.push_str(&format!("  {:<4} {indented}\n", head(word, "1")));
+                text.push_str(&format!("  {:<4} {indented}\n", label(word, "1")));
             }
         }
         text
     }
 
-    /// For programs: one object.
+    /// Formats the failure as one JSON object.
     pub fn json(&self) -> String {
         json::text(&json!({
-            "error": self.what,
+            "error": self.message,
             "why": self.why,
             "next": self.next,
             "code": self.exit.code(),
         }))
     }
 
-    /// Reads what [`Failure::json`] wrote.
+    /// Parses the output of [`Failure::json`].
     pub fn from_json(line: &str) -> Option<Self> {
         let value: serde_json::Value = serde_json::from_str(line).ok()?;
         let text = |key: &str| value.get(key)?.as_str().map(str::to_owned);
         Some(Self {
             exit: Exit::from_code(value.get("code")?.as_i64()?),
-            what: text("error")?,
+            message: text("error")?,
             why: text("why").unwrap_or_default(),
             next: text("next").unwrap_or_default(),
         })
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_says_what_why_and_what_next() {
+    fn human_format_has_error_why_and_next() {
         insta::assert_snapshot!(failure().human(false), @r"
         error: who leads is not known
           why: no quorum
@@ -190,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn as_json_it_is_one_object_that_can_be_read_back() {
+    fn json_format_round_trips() {
         let line = failure().json();
         assert!(!line.contains('\n'));
         assert_eq!(Failure::from_json(&line), Some(failure()));

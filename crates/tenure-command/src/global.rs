@@ -11,8 +11,8 @@ use crate::{
     output::{Color, Output},
 };
 
-/// Longest wait for one answer when nobody chooses.
-pub const PATIENCE: Duration = Duration::from_secs(5);
+/// Default request timeout.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Flags of every command.
 #[derive(Debug, Clone, Args)]
@@ -20,11 +20,11 @@ pub const PATIENCE: Duration = Duration::from_secs(5);
 pub struct Global {
     /// Where the elections are: tenure://HOST:PORT[,HOST:PORT...], file:///DIR, or another store
     /// [default: this machine] [env: TENURE_URL=]
-    // clap would print what the variable holds, and that may be a password.
+    // clap would print the variable's value, which may contain a password.
     #[arg(short, long, env = "TENURE_URL", hide_env = true, value_name = "URL", global = true)]
     pub url: Option<StoreUrl>,
     /// Directory of a local cluster (see `tenure dev`) [env: TENURE_DIR=]
-    // Read from the environment by `settled`, not by clap: `tenure man` has a --dir of its own.
+    // Read from the environment by `settled`, not by clap: `tenure man` has its own --dir.
     #[arg(long, value_name = "DIR", global = true)]
     pub dir: Option<PathBuf>,
     /// Directory with certificates from `tenure certs issue`
@@ -35,7 +35,7 @@ pub struct Global {
         long,
         env = "TENURE_TIMEOUT",
         value_name = "DUR",
-        value_parser = args::some_time,
+        value_parser = args::positive_duration,
         global = true
     )]
     pub timeout: Option<Duration>,
@@ -61,48 +61,48 @@ pub struct Global {
         global = true
     )]
     pub log_format: LogFormat,
-    /// `--url` was written, and nothing behind it.
+    /// `--url` was given without a value.
     #[arg(skip)]
     pub lacks_url: bool,
-    /// `--dir` was written, and something that outweighs it says where this is.
+    /// `--dir` was given, but another option overrides it.
     #[arg(skip)]
     pub idle_dir: bool,
 }
 
 impl Global {
-    /// Fills in what the environment says and the command line does not.
-    pub fn settled(mut self) -> Self {
+    /// Fills in unset options from the environment.
+    pub fn with_env_defaults(mut self) -> Self {
         self.dir = self.dir.or_else(|| args::directory("TENURE_DIR"));
         self.url = self.url.filter(|url| !url.is_empty());
         self
     }
 
-    /// Says so when a directory that was written is not where this is.
-    pub fn warn_of_idle_dir(&self) {
+    /// Warns if an explicit `--dir` is overridden.
+    pub fn warn_if_dir_ignored(&self) {
         if self.idle_dir {
             tracing::warn!(
-                "--dir does nothing here: --url, --peers or their variables say where this is"
+                "--dir is ignored: --url, --peers or their environment variables override it"
             );
         }
     }
 
-    /// Longest wait for one answer.
-    pub fn patience(&self) -> Duration {
-        self.timeout.unwrap_or(PATIENCE)
+    /// The timeout for each request.
+    pub fn request_timeout(&self) -> Duration {
+        self.timeout.unwrap_or(DEFAULT_TIMEOUT)
     }
 
-    /// How to talk.
+    /// The output settings.
     pub fn output(&self) -> Output {
         Output { json: self.json, quiet: self.quiet, color: self.color }
     }
 
-    /// The certificates of this process, when there are any.
+    /// This process's certificates, if any.
     pub fn certificates(&self) -> Option<Files> {
         self.certs.as_deref().map(Files::within)
     }
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
     /// For people.

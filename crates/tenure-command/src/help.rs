@@ -2,7 +2,7 @@
 
 use crate::error::Exit;
 
-/// Every exit code there is.
+/// All exit codes.
 pub const ALL_EXITS: [(Exit, &str); 10] = [
     (Exit::Yes, "yes, or done"),
     (Exit::No, "no: the election has no leader, or no successor"),
@@ -16,34 +16,36 @@ pub const ALL_EXITS: [(Exit, &str); 10] = [
     (Exit::Interrupted, "interrupted"),
 ];
 
-/// Longer examples do not push the explanations of the others aside.
-const LONG_EXAMPLE: usize = 48;
+/// Longer examples are ignored when aligning the descriptions.
+const MAX_ALIGNED_EXAMPLE_LEN: usize = 48;
 
 /// The end of a help text: examples, then exit codes.
 pub fn epilogue(examples: &[(&str, &str)], exits: &[(Exit, &str)]) -> String {
-    let exits: Vec<_> = exits.iter().map(|(exit, what)| (exit.code().to_string(), *what)).collect();
-    let exits: Vec<_> = exits.iter().map(|(exit, what)| (exit.as_str(), *what)).collect();
-    epilogue_of(examples, &exits)
+    let exits: Vec<_> =
+        exits.iter().map(|(exit, description)| (exit.code().to_string(), *description)).collect();
+    let exits: Vec<_> =
+        exits.iter().map(|(exit, description)| (exit.as_str(), *description)).collect();
+    epilogue_with_codes(examples, &exits)
 }
 
-/// Like [`epilogue`], for a command with exit codes of its own.
-pub fn epilogue_of(examples: &[(&str, &str)], exits: &[(&str, &str)]) -> String {
+/// Like [`epilogue`], for a command with custom exit codes.
+pub fn epilogue_with_codes(examples: &[(&str, &str)], exits: &[(&str, &str)]) -> String {
     let lengths = examples.iter().map(|(line, _)| line.len());
-    let width = lengths.filter(|length| *length <= LONG_EXAMPLE).max().unwrap_or(0);
+    let width = lengths.filter(|length| *length <= MAX_ALIGNED_EXAMPLE_LEN).max().unwrap_or(0);
     let mut text = String::from("Examples:\n");
-    for (line, what) in examples {
-        text.push_str(format!("  {line:<width$}  {what}").trim_end());
+    for (line, description) in examples {
+        text.push_str(format!("  {line:<width$}  {description}").trim_end());
         text.push('\n');
     }
     text.push_str("\nExit codes:\n");
-    for (exit, what) in exits {
-        text.push_str(&format!("  {exit:>3}  {what}\n"));
+    for (exit, description) in exits {
+        text.push_str(&format!("  {exit:>3}  {description}\n"));
     }
     text
 }
 
-/// Exit codes of a command that asks a cluster, after those of its own.
-pub fn asking<'a>(own: &[(Exit, &'a str)]) -> Vec<(Exit, &'a str)> {
+/// Adds the exit codes common to all cluster clients to a command's own.
+pub fn client_exits<'a>(own: &[(Exit, &'a str)]) -> Vec<(Exit, &'a str)> {
     let mut all = own.to_vec();
     all.push((Exit::Usage, "the command line makes no sense"));
     if own.iter().all(|(exit, _)| *exit != Exit::Unavailable) {

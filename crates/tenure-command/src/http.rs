@@ -1,4 +1,4 @@
-//! Pages for others on this machine: load balancers, probes, Prometheus.
+//! A minimal HTTP server for local load balancers, probes and Prometheus.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -17,84 +17,87 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
 };
 
-/// Connections at once; more wait.
-const CONNECTIONS: usize = 64;
-/// Longest time for the head of a request.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// Until the next attempt when no connection could be taken.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Maximum number of concurrent connections. Further ones wait.
+const MAX_CONNECTIONS: usize = 64;
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(5);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Type of a page for programs.
+/// Content type for JSON.
 pub const JSON: &str = "application/json";
-/// Type of a page for people and for Prometheus.
+/// Content type for plain text and Prometheus metrics.
 pub const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// What a path shows.
+/// The response for one path.
 #[derive(Debug)]
 pub struct Page {
-    /// The status of the answer.
+    /// The status code.
     pub code: StatusCode,
     /// The content type.
-    pub kind: &'static str,
+    pub content_type: &'static str,
     /// The body.
     pub text: String,
 }
 
-/// Where pages are asked for.
+/// A socket that accepts HTTP connections.
 #[derive(Debug)]
-pub enum Listening {
-    /// At a port.
+pub enum HttpListener {
+    /// A TCP port.
     Tcp(TcpListener),
-    /// At a unix socket.
+    /// A unix socket.
     Unix(UnixListener),
 }
 
-impl Listening {
-    /// Answers every request with the page of its path, until it is dropped.
-    pub async fn show(self, page: impl Fn(&str) -> Page + Send + Sync + 'static) {
-        let (places, page) = (Arc::new(Semaphore::new(CONNECTIONS)), Arc::new(page));
-        while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+impl HttpListener {
+    /// Serves `page(path)` for every request, until the future is dropped.
+    pub async fn serve(self, page: impl Fn(&str) -> Page + Send + Sync + 'static) {
+        let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let page = Arc::new(page);
+        while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
             let page = Arc::clone(&page);
             let accepted = match &self {
                 Self::Tcp(listener) => {
                     let accepted = listener.accept().await;
-                    accepted.map(|(stream, _)| drop(tokio::spawn(answer(stream, page, place))))
+                    accepted.map(|(stream, _)| {
+                        drop(tokio::spawn(serve_connection(stream, page, permit)));
+                    })
                 }
                 Self::Unix(listener) => {
                     let accepted = listener.accept().await;
-                    accepted.map(|(stream, _)| drop(tokio::spawn(answer(stream, page, place))))
+                    accepted.map(|(stream, _)| {
+                        drop(tokio::spawn(serve_connection(stream, page, permit)));
+                    })
                 }
             };
             if accepted.is_err() {
-                // Out of files, for example: no reason to spin.
-                tokio::time::sleep(PAUSE).await;
+                // Do not spin on errors such as EMFILE.
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// Answers one connection, which has a place of those that there are.
-async fn answer(
+/// Serves one connection, holding its permit.
+async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     page: Arc<impl Fn(&str) -> Page>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 ) {
     let service = service_fn(move |request: Request<Incoming>| {
         let page = match *request.method() {
-            // HAProxy asks with OPTIONS unless it is told otherwise.
+            // HAProxy checks with OPTIONS by default.
             Method::GET | Method::HEAD | Method::OPTIONS => page(request.uri().path()),
             _ => {
                 let text = String::from("only GET and HEAD\n");
-                Page { code: StatusCode::METHOD_NOT_ALLOWED, kind: TEXT, text }
+                Page { code: StatusCode::METHOD_NOT_ALLOWED, content_type: TEXT, text }
             }
         };
         async move { Ok::<_, Infallible>(response(page)) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(PATIENCE)
+        .header_read_timeout(HEADER_READ_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service);
-    // The client has gone, or has not said in time what it wants.
+    // An error means that the client disconnected or timed out.
     let _ = connection.await;
 }
 
@@ -102,7 +105,7 @@ fn response(page: Page) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(page.text)));
     *response.status_mut() = page.code;
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(page.kind));
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(page.content_type));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
     response

@@ -1,16 +1,15 @@
-//! What every command of `tenure` stands on: the flags that all have, what goes out, what is said
-//! when something fails, and [where an election is](place).
+//! Shared code of all `tenure` commands: global flags, output, error reporting, and [target
+//! resolution](place).
 //!
-//! This crate is a part of the program `tenure`, and promises nobody else a stable interface.
+//! This crate is internal to the `tenure` binary and has no stable API.
 
 pub mod args;
-pub mod ask;
 pub mod check;
 pub mod cluster;
+pub mod cluster_client;
 pub mod command_line;
 pub mod dirs;
 pub mod error;
-pub mod given;
 pub mod global;
 pub mod help;
 pub mod http;
@@ -18,10 +17,11 @@ pub mod log;
 pub mod name;
 pub mod node;
 pub mod output;
-pub mod place;
 pub mod process;
 pub mod realtime;
 pub mod runtime;
+pub mod sanitize;
 pub mod service;
 pub mod store;
+pub mod targets;
 pub mod web;

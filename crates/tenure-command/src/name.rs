@@ -1,4 +1,4 @@
-//! What a candidate or a node is called that is given no name.
+//! Default names for candidates and nodes.
 
 use std::hash::{BuildHasher, Hasher};
 
@@ -6,18 +6,18 @@ use tenure_core::CandidateId;
 
 use crate::error::{Failure, Outcome};
 
-/// What this host calls itself.
+/// This machine's host name.
 pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// A name that no other process has: host, process and chance.
-pub fn random_id(process: u32) -> Outcome<CandidateId> {
+/// Builds a unique candidate id from the host name, the pid and a random suffix.
+pub fn random_id(pid: u32) -> Outcome<CandidateId> {
     let host: String =
         host_name().chars().filter(|c| c.is_ascii_alphanumeric() || "._-".contains(*c)).collect();
-    let chance = std::hash::RandomState::new().build_hasher().finish() & 0xffff;
-    let name = format!("{host}-{process}-{chance:04x}");
+    let suffix = std::hash::RandomState::new().build_hasher().finish() & 0xffff;
+    let name = format!("{host}-{pid}-{suffix:04x}");
     CandidateId::new(name).map_err(|error| {
-        Failure::usage("this host's name is no candidate id", error, "give one with --id")
+        Failure::usage("this host's name is not a valid candidate id", error, "give one with --id")
     })
 }

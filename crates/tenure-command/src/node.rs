@@ -1,4 +1,4 @@
-//! A node inside this process, as `tenure node` and `tenure run --peers` both start one.
+//! Helpers for starting an embedded node, shared by `tenure node` and `tenure run --peers`.
 
 mod etcd;
 mod timing;
@@ -13,15 +13,15 @@ use tenure_quorum::{node::NodeError, storage::StorageError, transport::BindError
 
 use crate::{
     args::host,
-    ask,
+    cluster_client,
     error::{Exit, Failure, Outcome},
     name::host_name,
 };
 pub use etcd::EtcdArgs;
 pub use timing::Timing;
 
-/// Without certificates, nobody but this machine may reach a node.
-pub fn refuse_open(address: &str, name: &NodeName) -> Outcome<()> {
+/// Without certificates, a node must be reachable only from this host.
+pub fn require_loopback(address: &str, name: &NodeName) -> Outcome<()> {
     if tenure_quorum::client::is_loopback(address) {
         return Ok(());
     }
@@ -36,14 +36,14 @@ pub fn refuse_open(address: &str, name: &NodeName) -> Outcome<()> {
     ))
 }
 
-/// Which of the peers this process is: three hosts are to need three identical command lines.
-pub fn peer_here(peers: &[(NodeName, String)], flag: &str) -> Outcome<NodeName> {
+/// Finds this process in the peer list, so that all hosts can use the same command line.
+pub fn local_peer(peers: &[(NodeName, String)], flag: &str) -> Outcome<NodeName> {
     let host_name = host_name();
     if let Some((name, _)) = peers.iter().find(|(name, _)| name.as_str() == host_name) {
         return Ok(name.clone());
     }
-    let mut here = peers.iter().filter(|(_, address)| is_here(address));
-    match (here.next(), here.next()) {
+    let mut local = peers.iter().filter(|(_, address)| is_local_address(address));
+    match (local.next(), local.next()) {
         (Some((name, _)), None) => Ok(name.clone()),
         (first, _) => Err(Failure::usage(
             "tenure cannot tell which of the peers this process is",
@@ -56,16 +56,16 @@ pub fn peer_here(peers: &[(NodeName, String)], flag: &str) -> Outcome<NodeName> 
     }
 }
 
-fn is_here(address: &str) -> bool {
-    let ours = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
+fn is_local_address(address: &str) -> bool {
+    let can_bind = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
     let resolved = (host(address), 0).to_socket_addrs();
-    resolved.is_ok_and(|mut all| all.any(|address| ours(address.ip())))
+    resolved.is_ok_and(|mut all| all.any(|address| can_bind(address.ip())))
 }
 
-/// Why a node could not start, with its exit code.
-pub fn cannot_start(error: &NodeError) -> Failure {
-    let what = "the node cannot start";
-    let failed = |exit, next: &str| Failure::new(exit, what, error, next);
+/// Converts a node startup error into a failure.
+pub fn start_failure(error: &NodeError) -> Failure {
+    let message = "the node cannot start";
+    let failed = |exit, next: &str| Failure::new(exit, message, error, next);
     match error {
         NodeError::Config(_) => failed(Exit::Usage, "tenure node --help"),
         NodeError::NotInPeers { .. } => failed(
@@ -79,10 +79,12 @@ pub fn cannot_start(error: &NodeError) -> Failure {
         NodeError::Moved { .. } => {
             failed(Exit::Conflict, "give its new address: --advertise HOST:PORT")
         }
-        NodeError::Storage(source) => disk(source),
+        NodeError::Storage(source) => storage_failure(source),
         NodeError::Bind(source) => failed(bind_exit(source), bind_advice(source)),
-        NodeError::Join { source, .. } if ask::unanswered(source).exit == Exit::Denied => {
-            failed(Exit::Denied, &ask::unanswered(source).next)
+        NodeError::Join { source, .. }
+            if cluster_client::client_failure(source).exit == Exit::Denied =>
+        {
+            failed(Exit::Denied, &cluster_client::client_failure(source).next)
         }
         NodeError::Join { .. } => {
             failed(Exit::Unavailable, "check that one of the nodes in --join runs, then try again")
@@ -98,7 +100,7 @@ fn bind_exit(error: &BindError) -> Exit {
     match error {
         BindError::InUse { .. } => Exit::Conflict,
         BindError::Tcp { source, .. } | BindError::Unix { source, .. } => {
-            Exit::of_listening(source)
+            Exit::from_bind_error(source)
         }
     }
 }
@@ -115,7 +117,7 @@ fn bind_advice(error: &BindError) -> &'static str {
     }
 }
 
-fn disk(error: &StorageError) -> Failure {
+fn storage_failure(error: &StorageError) -> Failure {
     let exit = match error {
         StorageError::NotADirectory { .. } => Exit::Usage,
         StorageError::Locked { .. }
@@ -138,24 +140,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_address_is_refused() {
+    fn non_loopback_address_is_refused() {
         let name = NodeName::new("n1").unwrap();
-        assert!(refuse_open("127.0.0.1:1", &name).is_ok());
-        assert_eq!(refuse_open("0.0.0.0:1", &name).unwrap_err().exit, Exit::Usage);
+        assert!(require_loopback("127.0.0.1:1", &name).is_ok());
+        assert_eq!(require_loopback("0.0.0.0:1", &name).unwrap_err().exit, Exit::Usage);
     }
 
     #[test]
-    fn a_peer_is_found_by_its_address() {
+    fn local_peer_is_found_by_address() {
         let peer = |name: &str, address: &str| (NodeName::new(name).unwrap(), address.to_owned());
-        // TEST-NET-2 is on nobody's machine.
+        // No host has a TEST-NET-2 address.
         let peers =
             [peer("a", "198.51.100.1:1"), peer("b", "127.0.0.1:1"), peer("c", "198.51.100.2:1")];
-        assert_eq!(peer_here(&peers, "--node-id").unwrap().as_str(), "b");
+        assert_eq!(local_peer(&peers, "--node-id").unwrap().as_str(), "b");
         let error =
-            peer_here(&[peer("a", "127.0.0.1:1"), peer("b", "127.0.0.1:2")], "--id").unwrap_err();
+            local_peer(&[peer("a", "127.0.0.1:1"), peer("b", "127.0.0.1:2")], "--id").unwrap_err();
         assert!(error.why.contains("several"), "{error:?}");
         assert!(
-            peer_here(&[peer("a", "198.51.100.1:1")], "--node-id")
+            local_peer(&[peer("a", "198.51.100.1:1")], "--node-id")
                 .unwrap_err()
                 .next
                 .contains("--node-id")

@@ -1,29 +1,30 @@
-//! Numbers of processes, and a process that ends with its parent.
+//! Pid conversions and the parent death signal.
 
 use std::io;
 
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
-/// The number of a process as the kernel takes it; none for a number that no process can have.
-pub fn pid_of(number: u32) -> Option<Pid> {
+/// Converts a `std` process id to a [`Pid`]. `None` if it is out of range.
+pub fn to_pid(number: u32) -> Option<Pid> {
     i32::try_from(number).ok().and_then(Pid::from_raw)
 }
 
-/// The number of a process as the standard library has it.
-pub fn number_of(pid: Pid) -> u32 {
+/// Converts a [`Pid`] to a `std` process id.
+pub fn from_pid(pid: Pid) -> u32 {
     pid.as_raw_nonzero().get().unsigned_abs()
 }
 
-/// Has the kernel send this process a signal when its parent ends.
+/// Asks the kernel to send `signal` to this process when its parent exits.
 ///
 /// # Errors
-/// [`io::ErrorKind::NotFound`] when that process is not the parent (any more); otherwise what the
-/// kernel says.
-pub fn end_with(parent: u32, signal: Signal) -> io::Result<()> {
+/// [`io::ErrorKind::NotFound`] if `parent` is not, or no longer, the parent; otherwise the error of
+/// `prctl`.
+pub fn die_with_parent(parent: u32, signal: Signal) -> io::Result<()> {
     set_parent_process_death_signal(Some(signal))?;
-    // The parent may have ended before the kernel was told.
-    match getppid().map_or(0, number_of) == parent {
-        true => Ok(()),
-        false => Err(io::Error::new(io::ErrorKind::NotFound, "it ended just now")),
+    // The parent may have exited before the `prctl` call.
+    if getppid().map_or(0, from_pid) == parent {
+        Ok(())
+    } else {
+        Err(io::Error::new(io::ErrorKind::NotFound, "it ended just now"))
     }
 }

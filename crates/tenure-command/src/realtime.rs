@@ -1,9 +1,8 @@
-//! Threads that the kernel lets run before all ordinary work.
+//! Real-time scheduling for latency-critical threads.
 //!
-//! A lease is renewed, and a leader's death noticed, by a thread that needs a few microseconds
-//! now and then, and needs them in time. On a machine that has too much to do it waits for its
-//! turn like everybody else. Never used for the work of others: what they start would inherit it,
-//! and a loop of theirs would starve the machine.
+//! The threads that renew leases and detect a leader's death need little CPU, but need it promptly,
+//! even on an overloaded host. Never use this for user workloads: their children would inherit the
+//! policy, and a busy loop would starve the host.
 
 use std::io;
 
@@ -15,59 +14,58 @@ use thread_priority::{
 
 use crate::error::{Exit, Failure, Outcome};
 
-/// What a thread does first.
+/// A function that runs when a thread starts.
 pub type ThreadHook = fn() -> io::Result<()>;
 
-/// Among priorities from 1 to 99: above all ordinary work, below the threads of the kernel that
-/// serve the network and the disk.
+/// On the scale of 1 to 99: above all normal threads, below the kernel's network and disk threads.
 const PRIORITY: u8 = 10;
 
 /// Schedules this thread, and those that it starts, in real time.
-pub(crate) fn this_thread() -> io::Result<()> {
+pub(crate) fn enable_for_current_thread() -> io::Result<()> {
     let priority = ThreadPriorityValue::try_from(PRIORITY).map_err(io::Error::other)?;
     let policy = ThreadSchedulePolicy::Realtime(Fifo);
-    let set = set_thread_priority_and_policy(
+    let result = set_thread_priority_and_policy(
         thread_native_id(),
         ThreadPriority::Crossplatform(priority),
         policy,
     );
-    set.map_err(|error| match error {
-        Error::OS(number) => io::Error::from_raw_os_error(number),
+    result.map_err(|error| match error {
+        Error::OS(errno) => io::Error::from_raw_os_error(errno),
         other => io::Error::other(other),
     })
 }
 
-/// Whether the kernel allows it: a thread that ends at once tries.
-pub fn allowed() -> io::Result<()> {
-    let tried = std::thread::Builder::new().spawn(this_thread)?;
-    tried.join().unwrap_or_else(|_| Err(io::Error::other("a thread ended")))
+/// Checks on a throwaway thread whether the kernel permits real-time scheduling.
+pub fn check_allowed() -> io::Result<()> {
+    let probe = std::thread::Builder::new().spawn(enable_for_current_thread)?;
+    probe.join().unwrap_or_else(|_| Err(io::Error::other("a thread ended")))
 }
 
-/// What the threads in question do first, when it is asked for. Refused before anything is
-/// started: a user who asks for it counts on it.
-pub fn wanted(wanted: bool) -> Outcome<Option<ThreadHook>> {
-    if !wanted {
+/// Returns the thread hook if real-time scheduling is requested. Fails before anything starts if it
+/// is not permitted, because the user relies on it.
+pub fn hook_if_enabled(hook_if_enabled: bool) -> Outcome<Option<ThreadHook>> {
+    if !hook_if_enabled {
         return Ok(None);
     }
-    allowed().map_err(|error| {
+    check_allowed().map_err(|error| {
         Failure::new(
             Exit::Denied,
             "--realtime is not allowed here",
             format!("the kernel refused to schedule a thread in real time: {error}"),
-            format!("allow it: {ALLOW}; or leave --realtime out"),
+            format!("allow it: {PERMISSION_HINT}; or leave --realtime out"),
         )
     })?;
-    Ok(Some(this_thread))
+    Ok(Some(enable_for_current_thread))
 }
 
-/// An elector whose own thread does this first.
-pub fn elector(how: ElectorBuilder, first: Option<ThreadHook>) -> ElectorBuilder {
-    match first {
-        Some(first) => how.on_thread_start(first),
-        None => how,
+/// Sets the hook that runs when the elector's thread starts.
+pub fn with_hook(builder: ElectorBuilder, hook: Option<ThreadHook>) -> ElectorBuilder {
+    match hook {
+        Some(hook) => builder.on_thread_start(hook),
+        None => builder,
     }
 }
 
-/// How to allow it.
-pub const ALLOW: &str = "LimitRTPRIO=10 in a systemd unit, rtprio 10 in limits.conf, or the capability CAP_SYS_NICE \
+/// How to grant the permission.
+pub const PERMISSION_HINT: &str = "LimitRTPRIO=10 in a systemd unit, rtprio 10 in limits.conf, or the capability CAP_SYS_NICE \
      (a container: --cap-add SYS_NICE)";

@@ -1,4 +1,4 @@
-//! What a command runs on: one thread, and the signals that end it.
+//! The single-threaded runtime of a command, and its stop signals.
 
 use std::future::Future;
 
@@ -13,7 +13,7 @@ pub fn block_on<T>(future: impl Future<Output = Outcome<T>>) -> Outcome<T> {
         Failure::io("cannot start", &error, "free some memory or file descriptors, then try again")
     })?;
     let outcome = runtime.block_on(future);
-    // Whatever still runs in the background must not hold up the end.
+    // Background tasks must not delay the exit.
     runtime.shutdown_background();
     outcome
 }
@@ -27,7 +27,7 @@ pub struct StopSignals {
 }
 
 impl StopSignals {
-    /// From now on these signals do not kill.
+    /// Installs the handlers, so that these signals no longer kill the process.
     pub fn listen() -> Outcome<Self> {
         let listen = |kind| {
             signal(kind).map_err(|error| {
@@ -41,8 +41,8 @@ impl StopSignals {
         })
     }
 
-    /// Waits for one of them and says which.
-    pub async fn name(&mut self) -> &'static str {
+    /// Waits for a signal and returns its name.
+    pub async fn recv(&mut self) -> &'static str {
         tokio::select! {
             _ = self.interrupt.recv() => "SIGINT",
             _ = self.terminate.recv() => "SIGTERM",

@@ -1,4 +1,4 @@
-//! Commands on stores that are no quorum of Tenure nodes: `redis://`, `file:///`, ...
+//! Helpers for stores other than a quorum of Tenure nodes: `redis://`, `file:///`, ...
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tenure_core::{
 };
 
 use crate::{
-    args, ask, dirs,
+    args, cluster_client, dirs,
     error::{Exit, Failure, Outcome},
     global::Global,
 };
@@ -20,46 +20,47 @@ pub(crate) fn is_store(url: &str) -> bool {
     url.split_once("://").is_some_and(|(scheme, _)| !matches!(scheme, "tenure" | "tenure+unix"))
 }
 
-/// What Redis takes for the longest lease of any candidate unless the URL says so.
-const LONGEST_AT_REDIS: Duration = Duration::from_secs(10);
+/// The maximum TTL on Redis, unless the URL sets `longest=`.
+const REDIS_DEFAULT_MAX_TTL: Duration = Duration::from_secs(10);
 
-fn is_any(url: &StoreUrl, begins: &[&str]) -> bool {
-    begins.iter().any(|begins| url.scheme().starts_with(begins))
+fn has_scheme(url: &StoreUrl, prefixes: &[&str]) -> bool {
+    prefixes.iter().any(|prefix| url.scheme().starts_with(prefix))
 }
 
 fn is_zookeeper(url: &StoreUrl) -> bool {
-    is_any(url, &["zk", "zookeeper"])
+    has_scheme(url, &["zk", "zookeeper"])
 }
 
-/// How long renewals need to come through after a silence, where that is longer than elsewhere. The
-/// client of ZooKeeper pauses between its attempts to connect. With several servers a renewal takes
-/// three quarters of a tick besides, also the one that was under way when the silence began.
-pub fn recovers_in(url: &StoreUrl) -> Option<Duration> {
+/// How long renewals need to succeed after an outage, for stores that are unusually slow at that.
+/// The ZooKeeper client backs off between connection attempts. With an ensemble, each renewal also
+/// takes three quarters of a tick, including the one in flight when the outage began.
+pub fn recovery_time(url: &StoreUrl) -> Option<Duration> {
     let is_ensemble = url.expose().contains(',');
     is_zookeeper(url).then(|| Duration::from_millis(if is_ensemble { 3500 } else { 1000 }))
 }
 
 /// Whether the URL names Leases of Kubernetes.
 pub fn is_kubernetes(url: &StoreUrl) -> bool {
-    is_any(url, &["k8s", "kubernetes"])
+    has_scheme(url, &["k8s", "kubernetes"])
 }
 
 fn is_redis(url: &StoreUrl) -> bool {
-    is_any(url, &["redis", "valkey", "unix"])
+    has_scheme(url, &["redis", "valkey", "unix"])
 }
 
-/// The longest lease that can be had there, if there is one.
-pub fn longest_lease(url: &StoreUrl) -> Option<Ttl> {
+/// The store's maximum TTL, if it has one.
+pub fn max_ttl(url: &StoreUrl) -> Option<Ttl> {
     if !is_redis(url) {
         return None;
     }
-    let (_, told) = url.without("longest");
-    let told = told.first().and_then(|told| args::duration(told).ok());
-    Ttl::new(told.unwrap_or(LONGEST_AT_REDIS)).ok()
+    let (_, configured) = url.without("longest");
+    let configured = configured.first().and_then(|configured| args::duration(configured).ok());
+    Ttl::new(configured.unwrap_or(REDIS_DEFAULT_MAX_TTL)).ok()
 }
 
-/// When such a store lets nobody lead for a while. Whether that is so just now it does not say.
-pub fn rests(url: &StoreUrl) -> Option<&'static str> {
+/// Describes when this store grants no leases for a while. The store does not report whether that
+/// applies right now.
+pub fn blackout_reason(url: &StoreUrl) -> Option<&'static str> {
     if is_redis(url) {
         return Some(
             "Redis elects no leader for longest= (10s by default) after its start, a flush, a \
@@ -69,27 +70,28 @@ pub fn rests(url: &StoreUrl) -> Option<&'static str> {
     if is_kubernetes(url) {
         return Some("a Lease that was abandoned or deleted is waited out for its whole ttl");
     }
-    is_any(url, &["postgres"])
+    has_scheme(url, &["postgres"])
         .then_some("PostgreSQL elects no leader for the longest ttl after a failover")
 }
 
-/// How much later than others such a store ends the lease of a lost host, with its usual settings.
-pub fn is_late(url: &StoreUrl) -> Option<&'static str> {
-    if is_any(url, &["etcd", "http"]) {
+/// Describes the extra time that this store needs, with default settings, to expire a lost host's
+/// lease.
+pub fn expiry_delay_note(url: &StoreUrl) -> Option<&'static str> {
+    if has_scheme(url, &["etcd", "http"]) {
         return Some("and 1.2 s that etcd needs, which counts whole seconds");
     }
     is_zookeeper(url).then_some("and up to 4 s that ZooKeeper needs, which counts ticks")
 }
 
-/// What one says that waits although nobody leads.
-pub fn waits(rests: Option<&str>) -> String {
-    let why = rests.map(|why| format!(": {why}")).unwrap_or_default();
+/// The status of a candidate that waits although there is no leader.
+pub fn waiting_message(blackout: Option<&str>) -> String {
+    let why = blackout.map(|why| format!(": {why}")).unwrap_or_default();
     format!("waits until it may lead{why}")
 }
 
-/// An elector for whatever the command line names, with its certificates.
+/// An elector builder with the timeout and certificates from the command line.
 pub fn elector(global: &Global) -> ElectorBuilder {
-    let elector = Elector::builder().timeout(global.patience());
+    let elector = Elector::builder().timeout(global.request_timeout());
     match global.certificates() {
         Some(files) => elector.certificates(files),
         None => elector,
@@ -108,7 +110,7 @@ pub async fn observe(
     Ok((elector, observer))
 }
 
-/// The elections whose name begins with this and how they stand, if the store can tell.
+/// Lists elections by prefix, with their state, if the store supports that.
 pub async fn list(
     url: &StoreUrl,
     prefix: &str,
@@ -116,7 +118,7 @@ pub async fn list(
 ) -> Outcome<Vec<(ElectionName, Sighting)>> {
     let elector = elector(global).only_looks(true).connect(url.expose()).await;
     let elector = elector.map_err(|error| failed(&error))?;
-    let listed = tokio::time::timeout(global.patience(), elector.elections(prefix));
+    let listed = tokio::time::timeout(global.request_timeout(), elector.elections(prefix));
     let listed = listed.await.map_err(|_| {
         let why = "no answer in time";
         Failure::new(Exit::Unavailable, "the store does not list its elections", why, "try again")
@@ -125,7 +127,8 @@ pub async fn list(
     listed.map_err(|error| failed(&error))
 }
 
-/// How an election stands; with `wait`, once somebody leads, or after that long.
+/// Reads an election's state. With `wait`, waits for a leader, up to the inner timeout if there is
+/// one.
 pub async fn sighting(
     url: &StoreUrl,
     election: &ElectionName,
@@ -135,55 +138,60 @@ pub async fn sighting(
     let (elector, mut observer) = observe(url, election, global).await?;
     let mut refusals = elector.refusals();
     let mut last = None;
-    let seen = async {
+    let observed = async {
         while let Some(sighting) = observer.changed().await {
-            let enough = match wait {
+            let is_done = match wait {
                 Some(_) => sighting.view.leader().is_some(),
                 None => true,
             };
-            if enough {
+            if is_done {
                 return Some(sighting);
             }
             last = Some(sighting);
         }
         None
     };
-    // A command that waits gives the store time to change its mind.
-    let seen = async {
+    // A waiting command ignores refusals, which may be temporary.
+    let observed = async {
         tokio::select! {
-            seen = seen => seen,
+            observed = observed => observed,
             Some(_) = refusals.next(), if wait.is_none() => None,
         }
     };
     let limit = match wait {
         Some(limit) => limit,
-        None => Some(global.patience()),
+        None => Some(global.request_timeout()),
     };
-    let seen = match limit {
-        Some(limit) => tokio::time::timeout(limit, seen).await.unwrap_or_default(),
-        None => seen.await,
+    let observed = match limit {
+        Some(limit) => tokio::time::timeout(limit, observed).await.unwrap_or_default(),
+        None => observed.await,
     };
-    match seen.or(last) {
+    match observed.or(last) {
         Some(sighting) if sighting.view != View::Unknown => Ok(sighting),
         unknown => {
             let refused = tokio::time::timeout(Duration::ZERO, elector.refusals().next()).await;
             if let Ok(Some(why)) = refused {
-                let what = "the store does not say who leads";
-                return Err(Failure::new(Exit::Unavailable, what, why, "fix that, and ask again"));
+                let message = "the store does not say who leads";
+                return Err(Failure::new(
+                    Exit::Unavailable,
+                    message,
+                    why,
+                    "fix that, and ask again",
+                ));
             }
-            Err(unknown_to_it(unknown.and_then(|sighting| sighting.reason)))
+            Err(leader_unknown(unknown.and_then(|sighting| sighting.reason)))
         }
     }
 }
 
-/// What a store says that cannot tell who leads.
-pub fn unknown_to_it(reason: Option<String>) -> Failure {
+/// The failure for a store that cannot tell who leads.
+pub fn leader_unknown(reason: Option<String>) -> Failure {
     let why = reason.unwrap_or_else(|| String::from("no answer in time"));
     let next = "check that the store runs, and try again";
     Failure::new(Exit::Unavailable, "who leads is not known", why, next)
 }
 
-/// Why a store refuses, for a sentence that says already that it does.
+/// The reason for a refusal, without the "refused" prefix.
 pub fn reason(error: &Error) -> String {
     match error {
         Error::Refused(refusal) => refusal.to_string(),
@@ -191,16 +199,17 @@ pub fn reason(error: &Error) -> String {
     }
 }
 
-/// The settings with which a candidate begins: it refuses another cluster where an earlier one has contended.
-pub fn contender() -> ElectorBuilder {
+/// An elector builder that remembers cluster ids, and so rejects a different cluster at a known
+/// URL.
+pub fn candidate_builder() -> ElectorBuilder {
     dirs::clusters_dir().into_iter().fold(Elector::builder(), ElectorBuilder::remember_clusters_in)
 }
 
-/// What to say when an elector or a campaign fails.
+/// Converts an elector or campaign error into a failure.
 pub fn failed(error: &Error) -> Failure {
     match error {
-        Error::Refused(refusal) => ask::refused(refusal),
-        Error::Client(error) => ask::unanswered(error),
+        Error::Refused(refusal) => cluster_client::refused(refusal),
+        Error::Client(error) => cluster_client::client_failure(error),
         Error::OtherCluster { at, known, found } => Failure::new(
             Exit::Denied,
             format!("another cluster answers at {at}"),
@@ -226,7 +235,7 @@ pub fn failed(error: &Error) -> Failure {
             };
             Failure::usage("cannot contend", error, next)
         }
-        Error::Store(store) => unconnected(store),
+        Error::Store(store) => connect_failure(store),
         Error::List(StoreError::Refused { why }) => Failure::usage(
             "this store does not say which elections it has",
             why,
@@ -239,7 +248,7 @@ pub fn failed(error: &Error) -> Failure {
     }
 }
 
-fn unconnected(error: &ConnectError) -> Failure {
+fn connect_failure(error: &ConnectError) -> Failure {
     match error {
         ConnectError::Url { .. } => {
             Failure::usage("the URL does not name a store", error, "give another --url")
@@ -251,7 +260,7 @@ fn unconnected(error: &ConnectError) -> Failure {
             "check that it runs at the address of --url, and try again",
         ),
         ConnectError::Unusable { .. } => {
-            Failure::new(Exit::Denied, "the store cannot be used", error, "mend that first")
+            Failure::new(Exit::Denied, "the store cannot be used", error, "fix that first")
         }
     }
 }
@@ -261,9 +270,9 @@ mod tests {
     use super::*;
     use tenure_core::{CandidateId, ledger::Refusal};
 
-    /// "refused for now: refused: candidate b is banned".
+    /// Regression: "refused for now: refused: candidate b is banned".
     #[test]
-    fn a_refusal_is_called_one_once() {
+    fn refusal_reason_has_no_refused_prefix() {
         let election = ElectionName::new("billing").unwrap();
         let refusal = Refusal::Banned { election, candidate: CandidateId::new("b").unwrap() };
         assert!(reason(&Error::Refused(refusal)).starts_with("candidate b is banned"));

@@ -1,26 +1,26 @@
-//! The port for browsers, load balancers, monitoring and programs without our library.
+//! The HTTP port for browsers, load balancers, monitoring and non-Rust clients.
 
 use std::{io::ErrorKind, path::PathBuf};
 
 use clap::Args;
-pub use tenure_serve::http::Setup;
-use tenure_serve::http::{BindError, Bound, Places, Reach};
+pub use tenure_serve::http::ServerSetup;
+use tenure_serve::http::{BindError, BoundServer, ListenConfig, StoreAccess};
 
 use crate::{
     args,
     cluster::Cluster,
     error::{Exit, Failure, Outcome},
-    place::Place,
+    targets::Target,
 };
 
-/// Where it is.
+/// The HTTP flags.
 #[derive(Debug, Clone, Default, Args)]
 pub struct HttpArgs {
     /// Serve the dashboard, metrics and the HTTP API at this address, like 127.0.0.1:7480
-    #[arg(long, value_name = "HOST:PORT", value_parser = args::address_of)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = args::host_port)]
     pub http: Option<String>,
     /// Serve only /livez, /readyz and /leader at this address, to any machine
-    #[arg(long, value_name = "HOST:PORT", value_parser = args::address_of)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = args::host_port)]
     pub http_probes: Option<String>,
     /// File with a token that lets any user on any machine use --http
     #[arg(long, value_name = "FILE")]
@@ -31,7 +31,7 @@ pub struct HttpArgs {
 }
 
 impl HttpArgs {
-    /// Refuses what would do nothing.
+    /// Rejects options that would have no effect.
     pub fn check(&self) -> Outcome<()> {
         if self.http_token_file.is_none() || self.http.is_some() {
             return Ok(());
@@ -43,36 +43,36 @@ impl HttpArgs {
         ))
     }
 
-    /// Takes the addresses, so that nothing is started when they are taken.
-    pub fn bind(&self) -> Outcome<Bound> {
+    /// Binds the addresses early, so that nothing starts if they are in use.
+    pub fn bind(&self) -> Outcome<BoundServer> {
         self.check()?;
         let Self { http, http_probes, http_token_file, http_certs } = self.clone();
-        let places = Places {
+        let options = ListenConfig {
             all: http,
             probes: http_probes,
             token: http_token_file,
             certificates: http_certs,
         };
-        Bound::bind(&places).map_err(|error| cannot_bind(&error))
+        BoundServer::bind(&options).map_err(|error| bind_failure(&error))
     }
 }
 
-fn cannot_bind(error: &BindError) -> Failure {
-    let what = "cannot open the HTTP port";
+fn bind_failure(error: &BindError) -> Failure {
+    let message = "cannot open the HTTP port";
     match error {
         BindError::Open { .. } => Failure::usage(
-            what,
+            message,
             error,
             "give --http-token-file FILE with a secret in it, or --http-certs DIR with a ca.crt; for \
              probes alone, --http-probes",
         ),
         BindError::Certificates(why) => {
             let next = "put tls.crt and tls.key there, in PEM format, and ca.crt for clients' ones";
-            Failure::new(Exit::Usage, what, why, next)
+            Failure::new(Exit::Usage, message, why, next)
         }
         BindError::Token { .. } => {
             let next = "make one: head -c 24 /dev/urandom | base64 > FILE; chmod 600 FILE";
-            Failure::new(Exit::Usage, what, error, next)
+            Failure::new(Exit::Usage, message, error, next)
         }
         BindError::Address { source, .. } => {
             let (exit, next) = match source.kind() {
@@ -82,31 +82,31 @@ fn cannot_bind(error: &BindError) -> Failure {
                 ErrorKind::PermissionDenied => (Exit::Denied, "give a port above 1023 with --http"),
                 _ => (Exit::Tool, "give an address of this machine with --http"),
             };
-            Failure::new(exit, what, error, next)
+            Failure::new(exit, message, error, next)
         }
     }
 }
 
-/// How a port without a node of its own reaches the elections of a place.
-pub fn reach(place: Place) -> Reach {
-    match place {
-        Place::Store(url) => Reach::Leases(url),
-        Place::Cluster(Cluster { endpoints, certificates, id, .. }) => {
-            Reach::Nodes { endpoints, certificates, cluster: id, for_all: false }
+/// How a port without an embedded node connects to a target.
+pub fn backend(target: Target) -> StoreAccess {
+    match target {
+        Target::Store(url) => StoreAccess::Leases(url),
+        Target::Cluster(Cluster { endpoints, certificates, id, .. }) => {
+            StoreAccess::Nodes { endpoints, certificates, cluster: id, for_all: false }
         }
     }
 }
 
-/// Answers from now on that this process is alive, and not ready.
-pub fn begin(bound: &mut Bound) -> Outcome<()> {
-    bound.begin().map_err(|error| no_thread(&error))
+/// Starts reporting that this process is live but not ready.
+pub fn serve_probes(bound: &mut BoundServer) -> Outcome<()> {
+    bound.begin().map_err(|error| spawn_failure(&error))
 }
 
-/// Answers everything from now on.
-pub fn serve(bound: Bound, setup: Setup) -> Outcome<()> {
-    bound.serve(setup).map_err(|error| no_thread(&error))
+/// Starts serving all routes.
+pub fn serve(bound: BoundServer, setup: ServerSetup) -> Outcome<()> {
+    bound.serve(setup).map_err(|error| spawn_failure(&error))
 }
 
-fn no_thread(error: &std::io::Error) -> Failure {
+fn spawn_failure(error: &std::io::Error) -> Failure {
     Failure::io("cannot open the HTTP port", error, "check the user's resource limits")
 }

@@ -1,16 +1,16 @@
-//! What leadership means in Tenure, without a clock, a disk or a socket.
+//! Tenure's leader-election logic, free of clocks and I/O.
 //!
-//! - [`ledger`]: the reference meaning of leadership as a deterministic state machine.
-//! - [`candidate`]: what one contending process may believe about itself, and until when.
-//! - [`backend`]: the port through which elections are held on stores that know only leases.
-//! - [`partitions`]: which member of a family of elections contends for which of them.
-//! - [`timing`]: the arithmetic of leases: from when each side counts, and with which margin.
-//! - [`work`]: the runs of jobs and the state of services, as their leaders report them.
-//! - the vocabulary both share: names, identities, tokens, moments and views.
+//! - [`ledger`]: the deterministic state machine that defines the semantics of an election.
+//! - [`candidate`]: the client state machine: whether this process leads, and until when.
+//! - [`backend`]: the interface to external stores that only provide leases.
+//! - [`partitions`]: assignment of a family of elections to its participants.
+//! - [`timing`]: lease deadlines and clock drift margins.
+//! - [`work`]: job runs and service states, as reported by leaders.
+//! - shared types: names, ids, tokens, timestamps and views.
 //!
-//! **Invariant:** nothing in this crate asks for the time, draws a random number, reads a
-//! file or opens a socket. Moments, wall times and identities are arguments; effects are
-//! values. The crate is `no_std` so that the compiler holds the promise.
+//! **Invariant:** nothing in this crate reads a clock, generates random numbers or does I/O. Times
+//! and ids are arguments, and effects are returned as values. The crate is `no_std` so that the
+//! compiler enforces this.
 #![no_std]
 
 extern crate alloc;
@@ -18,6 +18,7 @@ extern crate alloc;
 pub mod backend;
 mod by_name;
 pub mod candidate;
+mod compat;
 mod identity;
 pub mod ledger;
 mod name;

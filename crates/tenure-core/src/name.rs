@@ -1,4 +1,4 @@
-//! Names that people choose: checked once, at construction.
+//! User-chosen names, validated at construction.
 
 mod text;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use text::Text;
 
-/// Why a name was refused.
+/// Why a name is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// The name has no characters.
@@ -27,7 +27,7 @@ pub enum NameError {
         /// Bytes allowed.
         max: usize,
     },
-    /// The name holds a character outside the allowed set.
+    /// The name contains a character outside the allowed set.
     #[error("{what} {name:?} holds {character:?}: allowed {}", allowed(what))]
     Character {
         /// Which kind of name.
@@ -62,8 +62,8 @@ fn check(what: &'static str, name: &str, max: usize) -> Result<(), NameError> {
     if name.bytes().all(allowed) {
         return Ok(());
     }
-    let refused = name.chars().find(|c| !u8::try_from(*c).is_ok_and(allowed));
-    let character = refused.unwrap_or_default();
+    let invalid = name.chars().find(|c| !u8::try_from(*c).is_ok_and(allowed));
+    let character = invalid.unwrap_or_default();
     Err(NameError::Character { what, name: name.to_owned(), character })
 }
 
@@ -77,10 +77,10 @@ macro_rules! name {
         pub struct $type(Text);
 
         impl $type {
-            /// Longest name allowed, in bytes.
+            /// Maximum length, in bytes.
             pub const MAX_BYTES: usize = $max;
 
-            /// Checks and keeps a name.
+            /// Validates a name.
             ///
             /// # Errors
             /// [`NameError`] when the name is empty, too long, or holds a character other than
@@ -144,7 +144,7 @@ name!(
     255
 );
 name!(
-    /// Name under which one process contends, for example `worker-7`.
+    /// The id of a candidate, for example `worker-7`.
     CandidateId,
     "candidate id",
     255
@@ -157,24 +157,23 @@ name!(
 );
 
 name!(
-    /// Where a node is, as far as failures go: what lies in one zone may fail together. For
-    /// example `eu-west-1a` or `rack-12`.
+    /// A node's failure domain, for example `eu-west-1a` or `rack-12`.
     Zone,
     "zone",
     63
 );
 
-/// What a leader tells observers about itself, for example `10.0.0.2:8080`: text of at most
-/// 4096 bytes without control characters. A clone shares the text.
+/// The value that a leader publishes to observers, for example `10.0.0.2:8080`: at most 4096 bytes
+/// of text without control characters. A clone shares the text.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(transparent)]
 pub struct Value(Text);
 
 impl Value {
-    /// Longest value allowed, in bytes.
+    /// Maximum length, in bytes.
     pub const MAX_BYTES: usize = 4096;
 
-    /// Checks and keeps a value. An empty value is allowed.
+    /// Validates a value. An empty value is allowed.
     ///
     /// # Errors
     /// [`NameError`] when the value is too long or holds a control character.
@@ -205,7 +204,9 @@ impl TryFrom<String> for Value {
 impl core::str::FromStr for Value {
     type Err = NameError;
     fn from_str(value: &str) -> Result<Self, NameError> {
-        let (what, length, max) = (VALUE, value.len(), Self::MAX_BYTES);
+        let what = VALUE;
+        let length = value.len();
+        let max = Self::MAX_BYTES;
         if length > max {
             return Err(NameError::TooLong { what, length, max });
         }
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_name_in_data_from_outside_is_an_error_and_not_a_name() {
+    fn deserialization_rejects_an_invalid_name() {
         let parsed: Result<ElectionName, _> = serde_json::from_str("\"a\\u0000b\"");
         assert!(parsed.is_err());
     }

@@ -1,4 +1,4 @@
-//! Numbers that only go up.
+//! Monotonic counters: tokens and revisions.
 
 use core::fmt;
 use serde::{Deserialize, Serialize};
@@ -13,13 +13,13 @@ macro_rules! counter {
         pub struct $type(u64);
 
         impl $type {
-            /// Wraps a number that a store gave out.
+            /// Wraps a number issued by a store.
             #[must_use]
             pub const fn new(number: u64) -> Self {
                 Self(number)
             }
 
-            /// The number itself.
+            /// The raw number.
             #[must_use]
             pub const fn get(self) -> u64 {
                 self.0
@@ -62,7 +62,7 @@ impl From<Revision> for Token {
     }
 }
 
-/// For databases, whose integers have a sign. No store gives out a token that does not fit.
+/// For databases with signed integers. No store issues a token that does not fit.
 impl TryFrom<Token> for i64 {
     type Error = core::num::TryFromIntError;
     fn try_from(token: Token) -> Result<Self, Self::Error> {

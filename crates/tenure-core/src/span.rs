@@ -1,4 +1,4 @@
-//! Durations for people.
+//! Human-readable durations.
 
 use core::{fmt, time::Duration};
 
@@ -9,7 +9,8 @@ pub struct Span(pub Duration);
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(length) = self;
-        let (micros, seconds) = (length.as_micros(), length.as_secs());
+        let micros = length.as_micros();
+        let seconds = length.as_secs();
         match micros {
             0 => f.write_str("0 s"),
             1..1_000 => write!(f, "{micros} µs"),

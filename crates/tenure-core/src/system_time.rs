@@ -1,4 +1,4 @@
-//! The one module that sees the standard library: it names a type, and reads no clock.
+//! Conversion to `SystemTime`. The only module that uses `std`; it reads no clock.
 
 extern crate std;
 

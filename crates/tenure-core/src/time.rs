@@ -1,4 +1,4 @@
-//! Time as an argument.
+//! Monotonic and wall-clock timestamps. Callers read the clocks and pass these in.
 
 use core::{
     fmt,
@@ -7,10 +7,10 @@ use core::{
 };
 use serde::{Deserialize, Serialize};
 
-/// A point on a process's own clock, in nanoseconds since an arbitrary start. On Linux the
-/// shell reads it from `CLOCK_BOOTTIME`, which goes on while the machine is suspended.
+/// A point on a process's monotonic clock, in nanoseconds since an arbitrary start. On Linux it
+/// comes from `CLOCK_BOOTTIME`, which keeps counting during suspend.
 ///
-/// Moments of two processes must never be compared: only durations travel.
+/// Never compare moments from different processes: only durations may be sent between them.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(u64);
 
@@ -56,7 +56,7 @@ impl fmt::Debug for Moment {
 
 /// Microseconds since 1970-01-01 UTC by the wall clock of the process that stamped it.
 ///
-/// For people and history only: no deadline is ever computed from it.
+/// For display and history only: no deadline is ever computed from it.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,11 +1,10 @@
-//! The arithmetic of leases.
+//! Lease deadline arithmetic.
 //!
-//! Two clocks judge one lease. The holder counts from the moment it *sent* the renewal that
-//! was acknowledged; the granting side counts from the moment it *received* it. Receipt is
-//! never before sending, so delay, jitter and stalls on the way can shorten what the holder
-//! has, but never let it believe in a lease that the granting side has ended. What is left is
-//! the *rate* of the two clocks, covered by the drift. Source: C. Gray, D. Cheriton, "Leases"
-//! (SOSP 1989), with the holder's count moved to the send.
+//! Two clocks measure each lease. The holder counts from when it *sent* the acknowledged renewal;
+//! the grantor counts from when it *received* it. Receipt never precedes sending, so delays and
+//! stalls can shorten the holder's lease, but never keep it valid locally after the grantor has
+//! ended it. That leaves the difference in clock *rates*, which the drift margin covers. Source: C.
+//! Gray, D. Cheriton, "Leases" (SOSP 1989), with the holder counting from the send.
 
 pub mod adaptive;
 
@@ -19,30 +18,31 @@ use crate::Moment;
 #[serde(try_from = "u64", into = "u64")]
 pub struct Ttl(u32);
 
-/// A lease length that cannot be used.
+/// A ttl outside the allowed range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a ttl of {given:?} is outside {:?} to {:?}", Ttl::MIN.get(), Ttl::MAX.get())]
 pub struct TtlError {
-    /// What was asked for.
+    /// The requested duration.
     pub given: Duration,
 }
 
 impl Ttl {
-    /// Shortest lease.
+    /// The minimum ttl.
     pub const MIN: Self = Self(10);
-    /// Longest lease.
+    /// The maximum ttl.
     pub const MAX: Self = Self(86_400_000);
-    /// The lease of a service when nobody chooses one. Its store may be silent for three seconds, with
-    /// 0.3 s left to stop a command; a lost host is replaced within five.
+    /// The default ttl of a service. It tolerates a store outage of three seconds with 0.3 s left
+    /// to stop a command, and replaces a lost host within five seconds.
     pub const USUAL: Self = Self(4_800);
-    /// The lease of a job when nobody chooses one. Its store may be silent for ten seconds; a lost host
-    /// is replaced within twenty.
+    /// The default ttl of a job. It tolerates a store outage of ten seconds, and replaces a lost
+    /// host within twenty.
     pub const OF_JOBS: Self = Self(15_000);
-    /// The lease of a service on Kubernetes when nobody chooses one. It outlasts a restart of the API
-    /// server, and with [`SLACK`](crate::backend::judge::SLACK) it is what client-go's users mostly have.
+    /// The default ttl of a service on Kubernetes. It outlasts a restart of the API server, and
+    /// with [`LEASE_PADDING`](crate::backend::judge::LEASE_PADDING) it equals the duration that
+    /// most client-go users have.
     pub const ON_KUBERNETES: Self = Self(14_000);
 
-    /// Checks and keeps a lease length; parts of a millisecond are dropped.
+    /// Validates a ttl, truncating it to whole milliseconds.
     ///
     /// # Errors
     /// [`TtlError`] when the length is outside [`Ttl::MIN`] to [`Ttl::MAX`].
@@ -59,15 +59,15 @@ impl Ttl {
         Duration::from_millis(self.0 as u64)
     }
 
-    /// How often a holder renews. At least every quarter of the lease, so that two renewals in a row
-    /// may be lost, and a third may be slow, before the lease is.
+    /// The renewal interval. At most a quarter of the ttl, so that the lease survives two lost
+    /// renewals in a row and a slow third.
     ///
-    /// A longer lease is there for a store that falls silent, and what is left of it then counts: it is
-    /// renewed every half second, or every tenth of it where that is more.
+    /// A long ttl exists to ride out store outages, so what matters is how much of it is left when
+    /// one starts. It is renewed every half second, or every tenth of the ttl if that is longer.
     #[must_use]
     pub fn renew_interval(self) -> Duration {
-        let often = (self.get() / 10).max(Duration::from_millis(500));
-        often.min(self.get() / 4)
+        let interval = (self.get() / 10).max(Duration::from_millis(500));
+        interval.min(self.get() / 4)
     }
 }
 
@@ -120,8 +120,8 @@ impl Drift {
         Self(if ppm > 200_000 { 200_000 } else { ppm })
     }
 
-    /// What a holder takes off when the store counts the bare ttl instead of lengthening it by
-    /// the drift: the drift of both clocks, and a little for their product.
+    /// The holder's margin if the store does not pad the ttl: the drift of both clocks, plus a
+    /// little for their product.
     #[must_use]
     pub const fn of_both_sides(self) -> Self {
         Self::from_ppm_uncapped(self.0 * 21 / 10)
@@ -137,15 +137,15 @@ impl Drift {
     }
 }
 
-/// Until when a holder may believe in its lease: counted from the *sending* of the renewal
-/// that was acknowledged, shortened by the drift.
+/// Until when the lease is valid for its holder: the ttl minus the drift, counted from when the
+/// acknowledged renewal was *sent*.
 #[must_use]
 pub fn holder_deadline(sent: Moment, ttl: Ttl, drift: Drift) -> Moment {
     sent + ttl.get().saturating_sub(drift.of(ttl.get()))
 }
 
-/// From when on the granting side may end a lease: counted from the *receipt* of the last
-/// renewal, or from its own takeover, lengthened by the drift.
+/// When the grantor may expire a lease: the ttl plus the drift, counted from the *receipt* of the
+/// last renewal or from the grantor's own takeover.
 #[must_use]
 pub fn grantor_deadline(received: Moment, ttl: Ttl, drift: Drift) -> Moment {
     received + (ttl.get() + drift.of(ttl.get()))
@@ -162,10 +162,10 @@ mod tests {
     }
 
     proptest! {
-        /// Promise 1 in one line: whatever the delay and the two clock rates inside the bound,
-        /// the holder's belief ends before the granting side lets go, in true time.
+        /// The core safety property: for any delay and any clock rates within the bound, the
+        /// holder's deadline precedes the grantor's in real time.
         #[test]
-        fn the_holder_stops_before_the_grantor_lets_go(
+        fn holder_deadline_precedes_grantor_deadline(
             ttl_ms in 10u64..86_400_000,
             drift_ppm in 0i64..200_000,
             holder_share in -100i64..=100,
@@ -192,8 +192,8 @@ mod tests {
 
     #[test]
     fn a_long_lease_is_renewed_early() {
-        let every = |ttl: u64| Ttl::try_from(ttl).unwrap().renew_interval().as_millis();
+        let interval_ms = |ttl: u64| Ttl::try_from(ttl).unwrap().renew_interval().as_millis();
         let lengths = [1_000, 2_000, 4_800, 5_000, 15_000, 60_000];
-        assert_eq!(lengths.map(every), [250, 500, 500, 500, 1_500, 6_000]);
+        assert_eq!(lengths.map(interval_ms), [250, 500, 500, 500, 1_500, 6_000]);
     }
 }

@@ -1,27 +1,27 @@
-//! What an observer knows.
+//! An observer's view of an election.
 
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{CandidateId, Revision, Token, Value, WallTime, timing::Ttl};
 
-/// The holder of an election, as observers are told.
+/// The leader of an election, as published to observers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
-    /// The id under which the leader contends.
+    /// The leader's candidate id.
     pub id: CandidateId,
-    /// What the leader tells observers about itself.
+    /// The value that the leader publishes.
     pub value: Value,
     /// The tenure's fencing token.
     pub token: Token,
-    /// Length of its lease.
+    /// The leader's ttl.
     pub ttl: Ttl,
-    /// Wall time of the grant, for people.
+    /// Wall time of the grant, for display.
     pub since: WallTime,
 }
 
-/// What an observer knows about who leads. `Unknown` is not `Vacant`: it means that no recent word
-/// of the store is known.
+/// An observer's view of who leads. `Unknown` is not `Vacant`: it means that there is no recent
+/// response from the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum View {
@@ -44,16 +44,16 @@ impl View {
     }
 }
 
-/// A view with what is needed to judge it: its revision, which never goes back, and its age.
+/// A view with its revision, which never decreases, and its age.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sighting {
-    /// What is known.
+    /// The view.
     pub view: View,
     /// Revision of the last change to this election.
     pub revision: Revision,
-    /// How long ago this was last known to be the latest word of the quorum.
+    /// How long ago the view was last confirmed to be current.
     pub age: Duration,
-    /// Why the view is `Unknown`, in words.
+    /// Why the view is `Unknown`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<alloc::string::String>,
 }

@@ -1,5 +1,4 @@
-//! This process's own candidacies: which keys it wants in etcd, and which it does not want
-//! any more.
+//! Tracks this process's candidacies: which of its etcd keys are current and which are stray.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +9,19 @@ use tenure_core::{
 
 use crate::keys::{Keys, lease_of};
 
-/// Sessions that are remembered. While the work of a lost tenure goes on, nobody closes its
-/// session: it runs out in etcd, with all its keys.
-const SESSIONS: usize = 8;
+/// Maximum number of tracked sessions. A session is not closed while the work of a lost tenure is
+/// still running; it expires in etcd along with its keys.
+const MAX_SESSIONS: usize = 8;
 
 /// One candidacy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) key: Vec<u8>,
-    /// What its key says, or is to say.
+    /// The value that is, or will be, stored under the key.
     pub(crate) record: Record,
-    /// The revision that created the key, and the place in the queue then, once they are known.
+    /// The key's create revision and queue position, once etcd has confirmed the write.
     pub(crate) joined: Option<Candidacy>,
-    /// The candidacy is given up; etcd has not confirmed yet that the key is gone.
+    /// The candidacy was withdrawn, but etcd has not yet confirmed the deletion.
     leaving: bool,
 }
 
@@ -36,19 +35,19 @@ pub(crate) struct Candidacy {
 /// All candidacies of this process.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
-    of: BTreeMap<(ElectionName, SessionId), Claim>,
+    entries: BTreeMap<(ElectionName, SessionId), Claim>,
     leases: BTreeMap<SessionId, i64>,
-    made: u64,
+    key_counter: u64,
 }
 
 impl Claims {
-    /// The session's lease may exist from now on.
-    pub(crate) fn opens(&mut self, session: SessionId) {
+    /// Records that the session's lease may exist from now on.
+    pub(crate) fn add_session(&mut self, session: SessionId) {
         self.leases.insert(session, lease_of(session));
-        while self.leases.len() > SESSIONS
-            && let Some((over, _)) = self.leases.pop_first()
+        while self.leases.len() > MAX_SESSIONS
+            && let Some((oldest, _)) = self.leases.pop_first()
         {
-            self.closes(over);
+            self.remove_session(oldest);
         }
     }
 
@@ -57,25 +56,26 @@ impl Claims {
         self.leases.values().copied().collect()
     }
 
-    /// Nothing is wanted any more that rode on the session.
-    pub(crate) fn closes(&mut self, session: SessionId) {
-        self.of.retain(|(_, claimant), _| *claimant != session);
+    /// Drops all candidacies of the session.
+    pub(crate) fn remove_session(&mut self, session: SessionId) {
+        self.entries.retain(|(_, claimant), _| *claimant != session);
     }
 
-    /// The candidacy of a bid, a new one when there is none or it says something else.
-    pub(crate) fn of(&mut self, bid: &Bid, keys: &Keys, now: WallTime) -> Claim {
-        let at = (bid.election.clone(), bid.session);
-        if self.of.get(&at).is_some_and(|claim| claim.leaving) {
-            // The key of a candidacy that is given up may be deleted at any moment.
-            self.of.remove(&at);
+    /// Returns the candidacy for a bid, creating it if needed and updating its record if the bid
+    /// has changed.
+    pub(crate) fn get_or_create(&mut self, bid: &Bid, keys: &Keys, now: WallTime) -> Claim {
+        let id = (bid.election.clone(), bid.session);
+        if self.entries.get(&id).is_some_and(|claim| claim.leaving) {
+            // The key of a withdrawn candidacy may be deleted at any time, so do not reuse it.
+            self.entries.remove(&id);
         }
-        let claim = self.of.entry(at).or_insert_with(|| {
-            self.made += 1;
-            let key = keys.candidacy(&bid.election, lease_of(bid.session), self.made);
+        let claim = self.entries.entry(id).or_insert_with(|| {
+            self.key_counter += 1;
+            let key = keys.candidacy(&bid.election, lease_of(bid.session), self.key_counter);
             Claim { key, record: Record::of(bid, Some(now)), joined: None, leaving: false }
         });
         if !claim.record.is_of(bid) {
-            // The key is written once more; its place in the queue is kept.
+            // Rewrite the same key, which keeps its queue position.
             claim.record = Record::of(bid, Some(now));
             claim.joined = None;
         }
@@ -83,56 +83,57 @@ impl Claims {
     }
 
     pub(crate) fn get(&self, session: SessionId, election: &ElectionName) -> Option<&Claim> {
-        self.of.get(&(election.clone(), session))
+        self.entries.get(&(election.clone(), session))
     }
 
-    /// etcd has confirmed what the claim says, unless it has changed meanwhile.
-    pub(crate) fn joined(
+    /// Records that etcd confirmed the claim, unless the claim has changed in the meantime.
+    pub(crate) fn confirm(
         &mut self,
         session: SessionId,
         election: &ElectionName,
         claim: &Claim,
         joined: Candidacy,
     ) {
-        if let Some(known) = self.of.get_mut(&(election.clone(), session))
-            && known.key == claim.key
-            && known.record == claim.record
+        if let Some(current) = self.entries.get_mut(&(election.clone(), session))
+            && current.key == claim.key
+            && current.record == claim.record
         {
-            known.joined = Some(joined);
+            current.joined = Some(joined);
         }
     }
 
-    /// A candidacy is given up: gives its key, which is to be deleted. From now on nobody wants it,
-    /// also when a late request writes it once more before etcd's answer is here.
-    pub(crate) fn leaves(
+    /// Withdraws a candidacy and returns the key to delete. The key counts as stray from now on,
+    /// even if a delayed request rewrites it before etcd responds.
+    pub(crate) fn mark_leaving(
         &mut self,
         session: SessionId,
         election: &ElectionName,
     ) -> Option<Vec<u8>> {
-        let claim = self.of.get_mut(&(election.clone(), session))?;
+        let claim = self.entries.get_mut(&(election.clone(), session))?;
         claim.leaving = true;
         Some(claim.key.clone())
     }
 
-    /// The key is not there any more, or was never seen.
-    pub(crate) fn end(&mut self, session: SessionId, election: &ElectionName, key: &[u8]) {
-        let at = (election.clone(), session);
-        if self.of.get(&at).is_some_and(|claim| claim.key == key) {
-            self.of.remove(&at);
+    /// Forgets a candidacy whose key was deleted or never observed.
+    pub(crate) fn remove(&mut self, session: SessionId, election: &ElectionName, key: &[u8]) {
+        let id = (election.clone(), session);
+        if self.entries.get(&id).is_some_and(|claim| claim.key == key) {
+            self.entries.remove(&id);
         }
     }
 
-    /// A key of one of this process's sessions that nobody wants: what a request left behind
-    /// that took effect after its candidacy was over.
+    /// Whether the key belongs to one of this process's sessions but to no current candidacy. A
+    /// request that is applied after its candidacy ended leaves such a key behind.
     pub(crate) fn is_stray(&self, keys: &Keys, key: &[u8]) -> bool {
-        let Some(parts) = keys.parts(key) else { return false };
+        let Some(parts) = keys.parse(key) else { return false };
         let wanted = |((election, _), claim): (&(ElectionName, SessionId), &Claim)| {
             *election == parts.election && claim.key == key && !claim.leaving
         };
         let first = SessionId { process: tenure_core::Incarnation::from_random(0), number: 0 };
         let from = (parts.election.clone(), first);
-        let mut same = self.of.range(from..).take_while(|((name, _), _)| *name == parts.election);
-        self.leases.values().any(|lease| *lease == parts.lease) && !same.any(wanted)
+        let mut same_election =
+            self.entries.range(from..).take_while(|((name, _), _)| *name == parts.election);
+        self.leases.values().any(|lease| *lease == parts.lease) && !same_election.any(wanted)
     }
 }
 
@@ -152,66 +153,74 @@ mod tests {
     }
 
     #[test]
-    fn each_candidacy_has_a_key_of_its_own_and_only_the_present_one_is_wanted() {
-        let (mut claims, keys) = (Claims::default(), Keys::below(String::from("t/")));
+    fn each_candidacy_gets_a_new_key_and_old_keys_are_stray() {
+        let mut claims = Claims::default();
+        let keys = Keys::new(String::from("t/"));
         let bid = bid("v");
-        claims.opens(bid.session);
-        let first = claims.of(&bid, &keys, WallTime::from_micros(1));
-        assert_eq!(claims.of(&bid, &keys, WallTime::from_micros(2)), first, "a repeated bid");
+        claims.add_session(bid.session);
+        let first = claims.get_or_create(&bid, &keys, WallTime::from_micros(1));
+        assert_eq!(
+            claims.get_or_create(&bid, &keys, WallTime::from_micros(2)),
+            first,
+            "a repeated bid"
+        );
         assert!(!claims.is_stray(&keys, &first.key));
-        claims.end(bid.session, &bid.election, &first.key);
+        claims.remove(bid.session, &bid.election, &first.key);
         assert!(claims.is_stray(&keys, &first.key));
-        let second = claims.of(&bid, &keys, WallTime::from_micros(3));
+        let second = claims.get_or_create(&bid, &keys, WallTime::from_micros(3));
         assert_ne!(first.key, second.key);
         assert!(claims.is_stray(&keys, &first.key) && !claims.is_stray(&keys, &second.key));
         let foreign = keys.candidacy(&bid.election, 99, 1);
-        assert!(!claims.is_stray(&keys, &foreign), "somebody else's");
-        claims.closes(bid.session);
+        assert!(!claims.is_stray(&keys, &foreign), "another process's key");
+        claims.remove_session(bid.session);
         assert!(claims.is_stray(&keys, &second.key));
     }
 
     #[test]
-    fn nobody_wants_a_key_from_the_moment_that_it_is_to_be_deleted() {
-        let (mut claims, keys) = (Claims::default(), Keys::below(String::from("t/")));
+    fn key_is_stray_as_soon_as_withdrawal_starts() {
+        let mut claims = Claims::default();
+        let keys = Keys::new(String::from("t/"));
         let bid = bid("v");
-        claims.opens(bid.session);
-        let first = claims.of(&bid, &keys, WallTime::from_micros(1));
-        // As often as it takes until there is an answer.
+        claims.add_session(bid.session);
+        let first = claims.get_or_create(&bid, &keys, WallTime::from_micros(1));
+        // The withdrawal is retried until etcd responds.
         for _ in 0..2 {
-            let key = claims.leaves(bid.session, &bid.election);
+            let key = claims.mark_leaving(bid.session, &bid.election);
             assert_eq!(key.as_ref(), Some(&first.key));
             assert!(claims.is_stray(&keys, &first.key));
         }
-        let second = claims.of(&bid, &keys, WallTime::from_micros(2));
+        let second = claims.get_or_create(&bid, &keys, WallTime::from_micros(2));
         assert_ne!(first.key, second.key);
         assert!(claims.is_stray(&keys, &first.key) && !claims.is_stray(&keys, &second.key));
     }
 
     #[test]
-    fn sessions_that_nobody_closes_are_forgotten() {
-        let (mut claims, keys) = (Claims::default(), Keys::below(String::from("t/")));
+    fn unclosed_sessions_are_evicted() {
+        let mut claims = Claims::default();
+        let keys = Keys::new(String::from("t/"));
         for number in 1..=100 {
             let session = SessionId { number, ..bid("v").session };
-            claims.opens(session);
-            claims.of(&Bid { session, ..bid("v") }, &keys, WallTime::from_micros(1));
+            claims.add_session(session);
+            claims.get_or_create(&Bid { session, ..bid("v") }, &keys, WallTime::from_micros(1));
         }
-        assert_eq!((claims.leases().len(), claims.of.len()), (SESSIONS, SESSIONS));
+        assert_eq!((claims.leases().len(), claims.entries.len()), (MAX_SESSIONS, MAX_SESSIONS));
         let last = SessionId { number: 100, ..bid("v").session };
         assert!(claims.get(last, &bid("v").election).is_some());
     }
 
     #[test]
-    fn another_value_is_written_under_the_same_key() {
-        let (mut claims, keys) = (Claims::default(), Keys::below(String::from("t/")));
-        let first = claims.of(&bid("v"), &keys, WallTime::from_micros(1));
+    fn changed_value_reuses_the_key() {
+        let mut claims = Claims::default();
+        let keys = Keys::new(String::from("t/"));
+        let first = claims.get_or_create(&bid("v"), &keys, WallTime::from_micros(1));
         let joined = Candidacy { created: 5, position: 1 };
-        claims.joined(bid("v").session, &bid("v").election, &first, joined);
-        let known = claims.get(bid("v").session, &bid("v").election).unwrap();
-        assert_eq!(known.joined, Some(joined));
-        let second = claims.of(&bid("w"), &keys, WallTime::from_micros(2));
+        claims.confirm(bid("v").session, &bid("v").election, &first, joined);
+        let current = claims.get(bid("v").session, &bid("v").election).unwrap();
+        assert_eq!(current.joined, Some(joined));
+        let second = claims.get_or_create(&bid("w"), &keys, WallTime::from_micros(2));
         assert_eq!((&second.key, second.joined), (&first.key, None));
-        // The answer to the first comes late.
-        claims.joined(bid("v").session, &bid("v").election, &first, joined);
-        assert_eq!(claims.of(&bid("w"), &keys, WallTime::from_micros(3)).joined, None);
+        // The response to the first write arrives late.
+        claims.confirm(bid("v").session, &bid("v").election, &first, joined);
+        assert_eq!(claims.get_or_create(&bid("w"), &keys, WallTime::from_micros(3)).joined, None);
     }
 }

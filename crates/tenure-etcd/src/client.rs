@@ -1,8 +1,8 @@
-//! Calls to whichever member of etcd answers.
+//! An etcd client that fails over between members.
 //!
-//! Every call of ours may be repeated, so one that fails or hangs is made again to the next
-//! member until its time is up. A member that does not answer in time is connected to anew: a
-//! connection whose other end was lost without a word would hang for minutes.
+//! Every call that Tenure makes is safe to retry, so a call that fails or hangs is retried on the
+//! next member until its deadline. After a timeout the member's connection is replaced, because a
+//! connection whose peer vanished silently would hang for minutes.
 
 use core::{
     error::Error as _,
@@ -16,7 +16,7 @@ use http::uri::PathAndQuery;
 use prost::Message;
 use tenure_core::{
     Span,
-    backend::{ConnectError, Pem, StoreError, distrust, pem},
+    backend::{ConnectError, PemKind, StoreError, normalize_pem, tls_error_hint},
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_stream::Stream;
@@ -29,33 +29,33 @@ use tonic::{
 use tonic_prost::ProstCodec;
 
 use crate::{
-    url::{Credentials, Target, Tls},
+    url::{Credentials, EtcdConfig, TlsFiles},
     wire::{AuthenticateRequest, AuthenticateResponse, path},
 };
 
 /// etcd closes connections that are pinged more often than every 5 s.
-const PING: Duration = Duration::from_secs(6);
-/// First pause between two rounds over all members.
-const PAUSE: Duration = Duration::from_millis(20);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(6);
+/// Initial backoff after every member has been tried once.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
 /// A member, and the connection to it.
 struct Member {
     name: String,
-    /// None for the application's channel, which connects anew by itself.
+    /// `None` if the application supplied the channel, which reconnects by itself.
     endpoint: Option<Endpoint>,
     channel: Mutex<Channel>,
 }
 
-/// The way to etcd.
+/// Connections to the members of one etcd cluster.
 pub(crate) struct Client {
     members: Vec<Member>,
     current: AtomicUsize,
     credentials: Option<Credentials>,
     token: Mutex<Option<MetadataValue<Ascii>>>,
-    /// Longest wait for one member.
-    pub(crate) attempt: Duration,
-    /// Longest time for a call.
-    limit: Duration,
+    /// Timeout for one attempt on one member.
+    pub(crate) attempt_timeout: Duration,
+    /// Timeout for a call, including retries.
+    call_timeout: Duration,
 }
 
 impl fmt::Debug for Client {
@@ -65,14 +65,14 @@ impl fmt::Debug for Client {
     }
 }
 
-/// What a failure means for the call.
-enum Verdict {
-    /// Another member, or the same one later, may do better.
-    Elsewhere(String),
+/// How to proceed after a failed attempt.
+enum RetryAction {
+    /// Retry on another member, or on the same one later.
+    Failover(String),
     /// Log in again.
-    Login,
-    /// etcd has answered.
-    Final(Status),
+    Reauthenticate,
+    /// etcd rejected the request; do not retry.
+    Fail(Status),
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -80,36 +80,37 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Client {
-    /// `limit` is the longest time for one call. Nothing is sent yet.
+    /// Creates a client without connecting. `call_timeout` bounds each call, including retries.
     ///
     /// # Errors
-    /// When the files for TLS cannot be used.
+    /// If the TLS files cannot be used.
     pub(crate) fn new(
-        target: &Target,
-        given: Option<&Channel>,
-        limit: Duration,
+        target: &EtcdConfig,
+        app_channel: Option<&Channel>,
+        call_timeout: Duration,
     ) -> Result<Self, ConnectError> {
-        // Time for every member once, and for the first one again.
-        let attempt = limit / u32::try_from(target.members.len() + 1).unwrap_or(u32::MAX);
-        let tls = target.tls.as_ref().map(|tls| settings(tls, target)).transpose()?;
+        // Leave time to try every member once and the first one twice.
+        let attempt_timeout =
+            call_timeout / u32::try_from(target.members.len() + 1).unwrap_or(u32::MAX);
+        let tls = target.tls.as_ref().map(|tls| tls_config(tls, target)).transpose()?;
         let member = |name: &String| {
-            if let Some(channel) = given {
+            if let Some(channel) = app_channel {
                 let channel = Mutex::new(channel.clone());
                 return Ok(Member { name: name.clone(), endpoint: None, channel });
             }
-            let bad = |error: tonic::transport::Error| ConnectError::Url {
+            let invalid_url = |error: tonic::transport::Error| ConnectError::Url {
                 what: name.clone(),
-                why: told(&error),
+                why: error_chain(&error),
             };
             let scheme = if tls.is_some() { "https" } else { "http" };
             let mut endpoint = Endpoint::from_shared(format!("{scheme}://{name}"))
-                .map_err(bad)?
-                .connect_timeout(attempt)
-                .http2_keep_alive_interval(PING)
-                .keep_alive_timeout(attempt)
+                .map_err(invalid_url)?
+                .connect_timeout(attempt_timeout)
+                .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
+                .keep_alive_timeout(attempt_timeout)
                 .tcp_nodelay(true);
             if let Some(tls) = &tls {
-                endpoint = endpoint.tls_config(tls.clone()).map_err(bad)?;
+                endpoint = endpoint.tls_config(tls.clone()).map_err(invalid_url)?;
             }
             let channel = Mutex::new(endpoint.connect_lazy());
             Ok(Member { name: name.clone(), endpoint: Some(endpoint), channel })
@@ -119,129 +120,144 @@ impl Client {
             current: AtomicUsize::new(0),
             credentials: target.credentials.clone(),
             token: Mutex::new(None),
-            attempt,
-            limit,
+            attempt_timeout,
+            call_timeout,
         })
     }
 
     fn current(&self) -> (usize, &Member) {
-        let at = self.current.load(Ordering::Relaxed) % self.members.len();
-        (at, &self.members[at])
+        let index = self.current.load(Ordering::Relaxed) % self.members.len();
+        (index, &self.members[index])
     }
 
-    /// The member whose number this is does not answer: the next call goes to another one.
-    pub(crate) fn leave(&self, at: usize) {
-        let member = &self.members[at];
+    /// Marks the member with this index as unresponsive, so that the next call goes to another one.
+    pub(crate) fn fail_over(&self, index: usize) {
+        let member = &self.members[index];
         if let Some(endpoint) = &member.endpoint {
             *lock(&member.channel) = endpoint.connect_lazy();
         }
-        let next = (at + 1) % self.members.len();
-        // Another call that has noticed has moved on already.
-        let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+        let next = (index + 1) % self.members.len();
+        // If this fails, a concurrent call has already failed over.
+        let _ = self.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    /// A call with one answer; repeated until it has one or the time is up.
-    pub(crate) async fn call<Q, A>(&self, path: &'static str, message: Q) -> Result<A, Failure>
+    /// Makes a unary call, retrying until it gets a response or times out.
+    pub(crate) async fn call<Req, Resp>(
+        &self,
+        path: &'static str,
+        message: Req,
+    ) -> Result<Resp, CallError>
     where
-        Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
+        Req: Message + Clone + 'static,
+        Resp: Message + Default + 'static,
     {
-        let until = Instant::now() + self.limit;
-        let (mut pause, mut tried, mut logged_in) = (PAUSE, 0, false);
+        let call_deadline = Instant::now() + self.call_timeout;
+        let mut backoff = INITIAL_BACKOFF;
+        let mut attempts = 0;
+        let mut logged_in = false;
         loop {
-            let (at, member) = self.current();
-            let deadline = until.min(Instant::now() + self.attempt);
-            let once = async {
+            let (index, member) = self.current();
+            let deadline = call_deadline.min(Instant::now() + self.attempt_timeout);
+            let attempt = async {
                 self.login(member).await?;
-                self.once(member, path, message.clone()).await
+                self.call_once(member, path, message.clone()).await
             };
-            let verdict = match timeout_at(deadline, once).await {
-                Ok(Ok(answer)) => return Ok(answer),
-                Ok(Err(status)) => verdict(status),
-                Err(_) => Verdict::Elsewhere(format!("nothing came within {}", Span(self.attempt))),
+            let action = match timeout_at(deadline, attempt).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(status)) => classify(status),
+                Err(_) => RetryAction::Failover(format!(
+                    "no response within {}",
+                    Span(self.attempt_timeout)
+                )),
             };
-            let trouble = match verdict {
-                Verdict::Final(status) => return Err(Failure::Answered(status)),
-                Verdict::Login if self.credentials.is_some() && !logged_in => {
+            let reason = match action {
+                RetryAction::Fail(status) => return Err(CallError::Rejected(status)),
+                RetryAction::Reauthenticate if self.credentials.is_some() && !logged_in => {
                     logged_in = true;
                     *lock(&self.token) = None;
                     continue;
                 }
-                Verdict::Login => format!("{} does not accept the login", member.name),
-                Verdict::Elsewhere(why) => format!("{}: {why}", member.name),
+                RetryAction::Reauthenticate => format!("{} does not accept the login", member.name),
+                RetryAction::Failover(why) => format!("{}: {why}", member.name),
             };
-            self.leave(at);
-            tried += 1;
-            // What one member says of certificates, the others would say, too: waiting would change nothing.
-            if tried >= self.members.len() && distrust(&trouble).is_some() {
-                return Err(Failure::Untrusted(trouble));
+            self.fail_over(index);
+            attempts += 1;
+            // Every member has been tried, and retrying does not fix a certificate error.
+            if attempts >= self.members.len() && tls_error_hint(&reason).is_some() {
+                return Err(CallError::Untrusted(reason));
             }
-            if tried % self.members.len() == 0 {
-                sleep(pause).await;
-                pause = (pause * 2).min(self.attempt / 2);
+            if attempts % self.members.len() == 0 {
+                sleep(backoff).await;
+                backoff = (backoff * 2).min(self.attempt_timeout / 2);
             }
-            if Instant::now() + PAUSE >= until {
-                return Err(Failure::Silent(trouble));
+            if Instant::now() + INITIAL_BACKOFF >= call_deadline {
+                return Err(CallError::NoResponse(reason));
             }
         }
     }
 
-    async fn once<Q, A>(&self, member: &Member, path: &'static str, ask: Q) -> Result<A, Status>
+    async fn call_once<Req, Resp>(
+        &self,
+        member: &Member,
+        path: &'static str,
+        request: Req,
+    ) -> Result<Resp, Status>
     where
-        Q: Message + 'static,
-        A: Message + Default + 'static,
+        Req: Message + 'static,
+        Resp: Message + Default + 'static,
     {
         let mut grpc = self.grpc(member).await?;
-        let codec: ProstCodec<Q, A> = ProstCodec::default();
+        let codec: ProstCodec<Req, Resp> = ProstCodec::default();
         let path_and_query = PathAndQuery::from_static(path);
         if path == path::KEEP_ALIVE {
-            // A stream by its signature; one question and one answer at a time, so that a
-            // stream that hangs is noticed by the deadline of the call.
-            let asks = self.request(tokio_stream::once(ask));
-            let answers = grpc.streaming(asks, path_and_query, codec).await?;
-            let answer = answers.into_inner().message().await?;
-            return answer.ok_or_else(|| Status::unavailable("the stream ended without an answer"));
+            // KeepAlive is a streaming RPC. Use one stream per request, so that the call's deadline
+            // detects a hung stream.
+            let requests = self.request(tokio_stream::once(request));
+            let responses = grpc.streaming(requests, path_and_query, codec).await?;
+            let response = responses.into_inner().message().await?;
+            return response
+                .ok_or_else(|| Status::unavailable("the stream ended without a response"));
         }
-        Ok(grpc.unary(self.request(ask), path_and_query, codec).await?.into_inner())
+        Ok(grpc.unary(self.request(request), path_and_query, codec).await?.into_inner())
     }
 
-    /// Opens a stream to the present member, whose number comes with it. The stream ends when
-    /// the member has lost its leader.
-    pub(crate) async fn stream<Q, A>(
+    /// Opens a stream to the current member and returns it with the member's index. The stream ends
+    /// if the member loses its leader.
+    pub(crate) async fn stream<Req, Resp>(
         &self,
         path: &'static str,
-        asks: impl Stream<Item = Q> + Send + 'static,
-    ) -> (usize, Result<Streaming<A>, String>)
+        requests: impl Stream<Item = Req> + Send + 'static,
+    ) -> (usize, Result<Streaming<Resp>, String>)
     where
-        Q: Message + 'static,
-        A: Message + Default + 'static,
+        Req: Message + 'static,
+        Resp: Message + Default + 'static,
     {
-        let (at, member) = self.current();
+        let (index, member) = self.current();
         let opened = async {
             self.login(member).await?;
             let mut grpc = self.grpc(member).await?;
-            let mut asks = self.request(asks);
+            let mut requests = self.request(requests);
             let leader = MetadataValue::from_static("true");
-            asks.metadata_mut().insert("hasleader", leader);
-            let codec: ProstCodec<Q, A> = ProstCodec::default();
-            grpc.streaming(asks, PathAndQuery::from_static(path), codec).await
+            requests.metadata_mut().insert("hasleader", leader);
+            let codec: ProstCodec<Req, Resp> = ProstCodec::default();
+            grpc.streaming(requests, PathAndQuery::from_static(path), codec).await
         };
-        let opened = match timeout(self.attempt, opened).await {
-            Ok(Ok(answers)) => Ok(answers.into_inner()),
+        let opened = match timeout(self.attempt_timeout, opened).await {
+            Ok(Ok(responses)) => Ok(responses.into_inner()),
             Ok(Err(status)) => {
-                if matches!(verdict(status.clone()), Verdict::Login) {
+                if matches!(classify(status.clone()), RetryAction::Reauthenticate) {
                     *lock(&self.token) = None;
                 }
-                Err(said(&status))
+                Err(describe_status(&status))
             }
-            Err(_) => Err(format!("nothing came within {}", Span(self.attempt))),
+            Err(_) => Err(format!("no response within {}", Span(self.attempt_timeout))),
         };
-        (at, opened)
+        (index, opened)
     }
 
     async fn grpc(&self, member: &Member) -> Result<Grpc<Channel>, Status> {
         let mut grpc = Grpc::new(lock(&member.channel).clone());
-        grpc.ready().await.map_err(|error| Status::unavailable(told(&error)))?;
+        grpc.ready().await.map_err(|error| Status::unavailable(error_chain(&error)))?;
         Ok(grpc)
     }
 
@@ -253,68 +269,69 @@ impl Client {
         request
     }
 
-    /// Logs in when there is a password and no token yet.
+    /// Authenticates if credentials are configured and no token is cached.
     async fn login(&self, member: &Member) -> Result<(), Status> {
         let Some(Credentials { user, password }) = &self.credentials else { return Ok(()) };
         if lock(&self.token).is_some() {
             return Ok(());
         }
-        let ask =
+        let request =
             AuthenticateRequest { name: user.clone(), password: password.expose().to_owned() };
-        let answer: AuthenticateResponse = self.once(member, path::AUTHENTICATE, ask).await?;
-        let token = answer.token.parse();
-        let token = token.map_err(|_| Status::internal("etcd gave a token that cannot be sent"))?;
+        let response: AuthenticateResponse =
+            self.call_once(member, path::AUTHENTICATE, request).await?;
+        let token = response.token.parse();
+        let token = token.map_err(|_| Status::internal("etcd returned a malformed token"))?;
         *lock(&self.token) = Some(token);
         Ok(())
     }
 }
 
-/// Why a call has no answer that is of use.
+/// Why a call failed.
 #[derive(Debug)]
-pub(crate) enum Failure {
-    /// Nobody answered; what became of it is unknown.
-    Silent(String),
-    /// The two ends do not trust each other; nothing was asked.
+pub(crate) enum CallError {
+    /// No member responded, so the outcome is unknown.
+    NoResponse(String),
+    /// Certificate verification failed, so the request was not sent.
     Untrusted(String),
-    /// etcd refused it.
-    Answered(Status),
+    /// etcd rejected the request.
+    Rejected(Status),
 }
 
-impl Failure {
-    /// In the words of the port, with what to do about it.
-    pub(crate) fn told(&self) -> StoreError {
+impl CallError {
+    /// Converts to a `StoreError`, with a suggested fix.
+    pub(crate) fn to_store_error(&self) -> StoreError {
         match self {
-            Self::Silent(why) | Self::Untrusted(why) => {
+            Self::NoResponse(why) | Self::Untrusted(why) => {
                 StoreError::Unavailable { why: why.clone() }
             }
-            Self::Answered(status) => StoreError::Refused { why: advice(status) },
+            Self::Rejected(status) => StoreError::Refused { why: with_hint(status) },
         }
     }
 
     /// Whether etcd does not know the lease.
     pub(crate) fn is_unknown_lease(&self) -> bool {
-        let Self::Answered(status) = self else { return false };
+        let Self::Rejected(status) = self else { return false };
         status.code() == Code::NotFound && status.message().contains("lease not found")
     }
 
     /// Whether the lease exists already.
     pub(crate) fn is_known_lease(&self) -> bool {
-        let Self::Answered(status) = self else { return false };
+        let Self::Rejected(status) = self else { return false };
         status.code() == Code::FailedPrecondition && status.message().contains("lease already")
     }
 }
 
-fn verdict(status: Status) -> Verdict {
+fn classify(status: Status) -> RetryAction {
     let message = status.message();
     let login = status.code() == Code::Unauthenticated
         || message.contains("invalid auth token")
         || message.contains("revision of auth store is old");
     match status.code() {
-        _ if login => Verdict::Login,
-        // The member is a learner: it has no vote yet, and serves no elections.
-        _ if message.contains("for learner") => Verdict::Elsewhere(said(&status)),
+        _ if login => RetryAction::Reauthenticate,
+        // Learners do not serve requests for elections.
+        _ if message.contains("for learner") => RetryAction::Failover(describe_status(&status)),
         Code::ResourceExhausted if message.contains("too many requests") => {
-            Verdict::Elsewhere(said(&status))
+            RetryAction::Failover(describe_status(&status))
         }
         Code::Unavailable
         | Code::DeadlineExceeded
@@ -322,20 +339,20 @@ fn verdict(status: Status) -> Verdict {
         | Code::Unknown
         | Code::Internal
         | Code::Aborted
-        | Code::DataLoss => Verdict::Elsewhere(said(&status)),
-        _ => Verdict::Final(status),
+        | Code::DataLoss => RetryAction::Failover(describe_status(&status)),
+        _ => RetryAction::Fail(status),
     }
 }
 
-/// What etcd refused, and what to do about it.
-fn advice(status: &Status) -> String {
+/// Returns etcd's error message followed by a suggested fix.
+fn with_hint(status: &Status) -> String {
     let message = status.message();
-    let next = if message.contains("user name is empty") {
-        "it asks for a login: write etcd://user:password@host:port"
+    let hint = if message.contains("user name is empty") {
+        "it requires authentication: write etcd://user:password@host:port"
     } else if message.contains("authentication failed") {
         "check the user and the password in the URL, where % is written as %25"
     } else if message.contains("authentication is not enabled") {
-        "it has no logins: take user:password@ out of the URL, or enable them in etcd"
+        "remove user:password@ from the URL, or enable authentication in etcd"
     } else if status.code() == Code::PermissionDenied {
         "give the user's role readwrite permission on the prefix (etcdctl role \
          grant-permission ROLE readwrite --prefix=true tenure/, or whatever prefix= in the URL says)"
@@ -347,50 +364,50 @@ fn advice(status: &Status) -> String {
     } else {
         "see etcd's own log for more"
     };
-    format!("{message}; {next}")
+    format!("{message}; {hint}")
 }
 
-fn said(status: &Status) -> String {
+fn describe_status(status: &Status) -> String {
     match status.source() {
-        // The status itself would show its cause as programmers see it.
-        Some(cause) => told(cause),
+        // `Status` would print its cause in `Debug` format.
+        Some(cause) => error_chain(cause),
         None => status.message().to_owned(),
     }
 }
 
-/// An error with whatever caused it.
-fn told(error: &dyn core::error::Error) -> String {
-    let mut told = error.to_string();
+/// Formats an error with its chain of causes.
+fn error_chain(error: &dyn core::error::Error) -> String {
+    let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        let words = error.to_string();
-        if !told.contains(&words) {
-            told = format!("{told}: {words}");
+        let cause_text = error.to_string();
+        if !text.contains(&cause_text) {
+            text = format!("{text}: {cause_text}");
         }
         cause = error.source();
     }
-    told
+    text
 }
 
-fn settings(tls: &Tls, target: &Target) -> Result<ClientTlsConfig, ConnectError> {
-    let read = |file: &String, what| {
+fn tls_config(tls: &TlsFiles, target: &EtcdConfig) -> Result<ClientTlsConfig, ConnectError> {
+    let read = |file: &String, pem_kind| {
         let read = std::fs::read(file);
         let read = read.map_err(|error| format!("cannot be read: {error}; the URL names it"));
-        let plain = read.and_then(|bytes| pem(&bytes, what));
+        let decoded = read.and_then(|bytes| normalize_pem(&bytes, pem_kind));
         let unusable =
-            |why| ConnectError::Unusable { store: target.shown(), why: format!("{file} {why}") };
-        plain.map_err(unusable)
+            |why| ConnectError::Unusable { store: target.label(), why: format!("{file} {why}") };
+        decoded.map_err(unusable)
     };
-    let mut settings = match &tls.ca {
+    let mut config = match &tls.ca {
         Some(ca) => ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(read(ca, Pem::Certificates)?)),
+            .ca_certificate(Certificate::from_pem(read(ca, PemKind::Certificates)?)),
         None => ClientTlsConfig::new().with_native_roots(),
     };
     if let Some((certificate, key)) = &tls.identity {
-        let certificate = read(certificate, Pem::Certificates)?;
-        settings = settings.identity(Identity::from_pem(certificate, read(key, Pem::Key)?));
+        let certificate = read(certificate, PemKind::Certificates)?;
+        config = config.identity(Identity::from_pem(certificate, read(key, PemKind::Key)?));
     }
-    Ok(settings)
+    Ok(config)
 }
 
 #[cfg(test)]
@@ -398,9 +415,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_way_to_etcd_is_told_in_words() {
+    fn transport_error_is_described_by_its_cause() {
         let cause = std::io::Error::other("the cable is cut");
-        assert_eq!(said(&Status::from_error(Box::new(cause))), "the cable is cut");
-        assert_eq!(said(&Status::unavailable("etcdserver: no leader")), "etcdserver: no leader");
+        assert_eq!(describe_status(&Status::from_error(Box::new(cause))), "the cable is cut");
+        assert_eq!(
+            describe_status(&Status::unavailable("etcdserver: no leader")),
+            "etcdserver: no leader"
+        );
     }
 }

@@ -1,65 +1,65 @@
-//! What is kept in etcd, and under which keys.
+//! The key layout in etcd.
 //!
-//! A candidacy is one key, `PREFIX ELECTION # LEASE . NUMBER`, that lives as long as the lease
-//! of its session. `#` occurs in no election's name, so the keys of `a` are never among those of
-//! `a/b`. The number makes each candidacy's key one of its own: a request that takes effect late
-//! can never touch, or be taken for, the next candidacy of the same session.
+//! A candidacy is one key, `PREFIX ELECTION # LEASE . NUMBER`, attached to its session's lease.
+//! Election names cannot contain `#`, so the key ranges of `a` and `a/b` never overlap. The number
+//! makes each candidacy's key unique, so a delayed request can never modify, or be mistaken for,
+//! the session's next candidacy.
 
 use tenure_core::{ElectionName, SessionId};
 
-/// The lease of a session. The same for each attempt to open it, so that an attempt whose answer
-/// was lost is found again; different for all sessions of a process, and by chance alone the
-/// same for two processes (63 bits).
+/// The lease ID of a session. It is deterministic, so a retry finds the lease of an attempt whose
+/// response was lost. IDs are unique within a process, and collide between processes only by chance
+/// (63 bits).
 pub(crate) fn lease_of(session: SessionId) -> i64 {
-    // An odd factor keeps the sessions of one process apart.
+    // Multiplying by an odd constant keeps distinct session numbers distinct.
     let mixed = u64::from(session.number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let id = (session.process.get() ^ mixed) & i64::MAX.unsigned_abs();
     // Zero asks etcd to choose.
     i64::try_from(id).unwrap_or(1).max(1)
 }
 
-/// The names of the keys below one prefix.
+/// Builds and parses the keys under one prefix.
 #[derive(Debug, Clone)]
 pub(crate) struct Keys(String);
 
-/// A candidacy's key, taken apart.
+/// A parsed candidacy key.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Parts {
+pub(crate) struct CandidacyKey {
     pub(crate) election: ElectionName,
     pub(crate) lease: i64,
 }
 
 impl Keys {
-    pub(crate) fn below(prefix: String) -> Self {
+    pub(crate) fn new(prefix: String) -> Self {
         Self(prefix)
     }
 
-    /// First key, and the one after the last, of all elections.
+    /// The half-open key range of all elections.
     pub(crate) fn all(&self) -> (Vec<u8>, Vec<u8>) {
-        range(self.0.clone().into_bytes())
+        prefix_range(self.0.clone().into_bytes())
     }
 
-    /// First key, and the one after the last, of the elections whose names begin with `prefix`.
-    pub(crate) fn beginning(&self, prefix: &str) -> (Vec<u8>, Vec<u8>) {
-        range(format!("{}{prefix}", self.0).into_bytes())
+    /// The half-open key range of the elections whose names start with `prefix`.
+    pub(crate) fn with_name_prefix(&self, prefix: &str) -> (Vec<u8>, Vec<u8>) {
+        prefix_range(format!("{}{prefix}", self.0).into_bytes())
     }
 
     /// The election that a candidacy or a slot belongs to.
-    pub(crate) fn named(&self, key: &[u8]) -> Option<ElectionName> {
+    pub(crate) fn election_of(&self, key: &[u8]) -> Option<ElectionName> {
         let key = core::str::from_utf8(key).ok()?.strip_prefix(&self.0)?;
         ElectionName::new(key.split_once(['#', '!'])?.0).ok()
     }
 
-    /// First key, and the one after the last, of one election.
+    /// The half-open key range of one election's candidacies.
     pub(crate) fn election(&self, election: &ElectionName) -> (Vec<u8>, Vec<u8>) {
-        range(format!("{}{election}#", self.0).into_bytes())
+        prefix_range(format!("{}{election}#", self.0).into_bytes())
     }
 
     pub(crate) fn candidacy(&self, election: &ElectionName, lease: i64, number: u64) -> Vec<u8> {
         format!("{}{election}#{lease:016x}.{number}", self.0).into_bytes()
     }
 
-    /// The last slot of its work that was taken. `!` occurs in no election's name either.
+    /// The key of the election's last claimed slot. Election names cannot contain `!` either.
     pub(crate) fn slot(&self, election: &ElectionName) -> Vec<u8> {
         format!("{}{election}!slot", self.0).into_bytes()
     }
@@ -69,18 +69,18 @@ impl Keys {
         format!("{}{election}!runs", self.0).into_bytes()
     }
 
-    /// None for a key that no candidate wrote.
-    pub(crate) fn parts(&self, key: &[u8]) -> Option<Parts> {
+    /// Returns `None` if the key is not a candidacy key.
+    pub(crate) fn parse(&self, key: &[u8]) -> Option<CandidacyKey> {
         let key = core::str::from_utf8(key).ok()?.strip_prefix(&self.0)?;
         let (election, candidacy) = key.split_once('#')?;
         let (lease, _) = candidacy.split_once('.')?;
         let lease = i64::from_str_radix(lease, 16).ok()?;
-        Some(Parts { election: ElectionName::new(election).ok()?, lease })
+        Some(CandidacyKey { election: ElectionName::new(election).ok()?, lease })
     }
 }
 
-/// All keys that begin like this.
-fn range(start: Vec<u8>) -> (Vec<u8>, Vec<u8>) {
+/// The range of all keys with this prefix.
+fn prefix_range(start: Vec<u8>) -> (Vec<u8>, Vec<u8>) {
     let mut end = start.clone();
     while let Some(last) = end.pop() {
         if last < u8::MAX {
@@ -88,7 +88,7 @@ fn range(start: Vec<u8>) -> (Vec<u8>, Vec<u8>) {
             break;
         }
     }
-    // A lone zero stands for the end of all keys.
+    // In etcd, a `range_end` of a single zero byte means no upper bound.
     if end.is_empty() {
         end.push(0);
     }
@@ -106,8 +106,8 @@ mod tests {
     }
 
     #[test]
-    fn an_election_is_never_among_those_of_another() {
-        let keys = Keys::below(String::from("tenure/"));
+    fn election_ranges_do_not_overlap() {
+        let keys = Keys::new(String::from("tenure/"));
         let (start, end) = keys.election(&ElectionName::new("a").unwrap());
         let own = keys.candidacy(&ElectionName::new("a").unwrap(), 5, 1);
         let other = keys.candidacy(&ElectionName::new("a/b").unwrap(), 5, 1);
@@ -118,32 +118,33 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_taken_apart_as_it_was_made() {
-        let keys = Keys::below(String::from("x#/"));
+    fn keys_round_trip() {
+        let keys = Keys::new(String::from("x#/"));
         let election = ElectionName::new("billing/nightly").unwrap();
         let key = keys.candidacy(&election, 0x7fff_0000_0000_0001, 12);
-        assert_eq!(keys.named(&key), Some(election.clone()));
-        assert_eq!(keys.named(&keys.slot(&election)), Some(election.clone()));
-        assert_eq!(keys.parts(&key), Some(Parts { election, lease: 0x7fff_0000_0000_0001 }));
-        assert_eq!(keys.parts(b"x#/billing"), None);
-        assert_eq!(keys.parts(b"other/a#1.2"), None);
+        assert_eq!(keys.election_of(&key), Some(election.clone()));
+        assert_eq!(keys.election_of(&keys.slot(&election)), Some(election.clone()));
+        assert_eq!(keys.parse(&key), Some(CandidacyKey { election, lease: 0x7fff_0000_0000_0001 }));
+        assert_eq!(keys.parse(b"x#/billing"), None);
+        assert_eq!(keys.parse(b"other/a#1.2"), None);
     }
 
     #[test]
-    fn a_range_ends_after_the_last_key_also_at_the_highest_byte() {
-        assert_eq!(range(vec![b'a', 0xff]), (vec![b'a', 0xff], vec![b'b']));
-        assert_eq!(range(vec![0xff]).1, [0]);
-        assert_eq!(range(Vec::new()).1, [0]);
+    fn prefix_range_handles_trailing_0xff() {
+        assert_eq!(prefix_range(vec![b'a', 0xff]), (vec![b'a', 0xff], vec![b'b']));
+        assert_eq!(prefix_range(vec![0xff]).1, [0]);
+        assert_eq!(prefix_range(Vec::new()).1, [0]);
     }
 
     proptest! {
         #[test]
-        fn leases_of_one_process_differ_and_etcd_accepts_them(
+        fn lease_ids_are_positive_and_unique_per_process(
             process: u64, one in 1u32.., other in 1u32..
         ) {
-            let (a, b) = (lease_of(session(process, one)), lease_of(session(process, other)));
+            let a = lease_of(session(process, one));
+            let b = lease_of(session(process, other));
             prop_assert!(a > 0 && b > 0);
-            // Zero, which is not a lease, is told apart as one: the only pair that can meet.
+            // Zero is not a valid lease ID and maps to one, which is the only possible collision.
             prop_assert!(one == other || a != b || a == 1);
         }
     }

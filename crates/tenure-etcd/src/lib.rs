@@ -1,8 +1,8 @@
-//! Elections on etcd. `docs/stores/etcd.md` says what holds, and
-//! `internals/stores.md` what the store keeps.
+//! The etcd backend. See `docs/stores/etcd.md` for its guarantees and `internals/stores.md` for the
+//! data layout.
 //!
-//! The client underneath is our own and small: the messages are written by hand, so that nobody
-//! needs `protoc`, and every call has a deadline and moves on to the next member by itself.
+//! It uses a small client of its own. The messages are hand-written to avoid a dependency on
+//! `protoc`, and every call has a deadline and fails over to the next member.
 
 mod claims;
 mod client;
@@ -18,35 +18,37 @@ use std::sync::Arc;
 
 use tenure_core::{
     SessionId,
-    backend::{Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError, distrust},
+    backend::{
+        Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError, tls_error_hint,
+    },
 };
 
 pub use tonic::transport::Channel;
 
-use client::{Client, Failure};
+use client::{CallError, Client};
 use keys::{Keys, lease_of};
 use store::{Etcd, StoreState};
-use url::Target;
+use url::EtcdConfig;
 use wire::{
     GrantRequest, GrantResponse, Operation, PutRequest, RevokeRequest, RevokeResponse,
     StatusRequest, StatusResponse, path,
 };
 
-/// How long etcd may take from the end of a lease to the deletion of its keys: it looks for
-/// leases that have run out every half a second.
+/// Maximum delay between the expiry of a lease and the deletion of its keys. etcd checks for
+/// expired leases every 500 ms.
 const EXPIRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Connects to etcd, and finds out what it grants.
+/// Connects to etcd and probes its minimum lease TTL.
 ///
 /// # Errors
-/// [`ConnectError`], with what to do about it: a URL that cannot be used, nobody there, a wrong
-/// password, a missing permission, something else than etcd.
+/// [`ConnectError`], with a suggested fix, if the URL is invalid, no member responds, the password
+/// is wrong, a permission is missing, or the server is not etcd.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
     open(connect, None).await
 }
 
-/// Like [`connect`], but through a channel that knows the members and the certificates. Of the URL
-/// only the login and the settings count; its host names the store in messages.
+/// Like [`connect`], but uses a channel that is already configured with endpoints and certificates.
+/// Only the credentials and settings of the URL apply; its host names the store in messages.
 ///
 /// # Errors
 /// As [`connect`].
@@ -61,56 +63,62 @@ async fn open(
     connect: &Connect,
     channel: Option<Channel>,
 ) -> Result<Arc<dyn Backend>, ConnectError> {
-    let target = Target::parse(&connect.url)?;
-    // A little less than what the caller waits, so that the reason is heard and not only that
-    // there was no answer.
-    let limit = connect.timeout.min(connect.ttl.get()) * 9 / 10;
-    let client = Client::new(&target, channel.as_ref(), limit)?;
-    let shared = Arc::new(StoreState::new(client, Keys::below(target.prefix.clone())));
-    let begun = tokio::time::Instant::now();
-    let shortest = loop {
+    let target = EtcdConfig::parse(&connect.url)?;
+    // Slightly below the caller's timeout, so that the caller sees the cause instead of a bare
+    // timeout.
+    let call_timeout = connect.timeout.min(connect.ttl.get()) * 9 / 10;
+    let client = Client::new(&target, channel.as_ref(), call_timeout)?;
+    let shared = Arc::new(StoreState::new(client, Keys::new(target.prefix.clone())));
+    let started = tokio::time::Instant::now();
+    let min_ttl = loop {
         match probe(&shared, connect).await {
-            Ok(shortest) => break shortest,
+            Ok(min_ttl) => break min_ttl,
             // On a slow etcd the probe's short lease can expire before it is used.
             Err(failure) if failure.is_unknown_lease() || failure.is_known_lease() => {
                 let why =
                     String::from("it is so slow that a short lease expired before its first use");
-                return Err(ConnectError::Unavailable { store: target.shown(), why });
+                return Err(ConnectError::Unavailable { store: target.label(), why });
             }
-            Err(Failure::Answered(status)) => {
-                let StoreError::Refused { why } = Failure::Answered(status).told() else {
+            Err(CallError::Rejected(status)) => {
+                let StoreError::Refused { why } = CallError::Rejected(status).to_store_error()
+                else {
                     continue;
                 };
-                return Err(ConnectError::Unusable { store: target.shown(), why });
+                return Err(ConnectError::Unusable { store: target.label(), why });
             }
-            Err(Failure::Untrusted(why)) => {
-                let why = format!("{why}; {}", distrust(&why).unwrap_or_default());
-                return Err(ConnectError::Unusable { store: target.shown(), why });
+            Err(CallError::Untrusted(why)) => {
+                let why = format!("{why}; {}", tls_error_hint(&why).unwrap_or_default());
+                return Err(ConnectError::Unusable { store: target.label(), why });
             }
-            Err(Failure::Silent(why)) if begun.elapsed() + limit > connect.timeout => {
-                return Err(ConnectError::Unavailable { store: target.shown(), why: away(&why) });
+            Err(CallError::NoResponse(why))
+                if started.elapsed() + call_timeout > connect.timeout =>
+            {
+                return Err(ConnectError::Unavailable {
+                    store: target.label(),
+                    why: with_unreachable_hint(&why),
+                });
             }
-            Err(Failure::Silent(_)) => {}
+            Err(CallError::NoResponse(_)) => {}
         }
     };
-    let beat = (connect.ttl.get() / 4).max(shared.client.attempt);
-    let watch = tokio::spawn(watch::watch(Arc::clone(&shared), beat));
-    Ok(Arc::new(Etcd::new(shared, capabilities(shortest), watch)))
+    let idle_timeout = (connect.ttl.get() / 4).max(shared.client.attempt_timeout);
+    let watch = tokio::spawn(watch::watch(Arc::clone(&shared), idle_timeout));
+    Ok(Arc::new(Etcd::new(shared, capabilities(min_ttl), watch)))
 }
 
-/// Asks for the shortest lease there is and writes a key on it: what etcd raises it to is the
-/// shortest that it grants, and a user that may do that may hold elections.
-async fn probe(shared: &StoreState, connect: &Connect) -> Result<Duration, Failure> {
+/// Requests a one-second lease and writes a key with it. etcd rounds the TTL up to its minimum, and
+/// the write verifies that the user has the permissions needed for elections.
+async fn probe(shared: &StoreState, connect: &Connect) -> Result<Duration, CallError> {
     let status: Result<StatusResponse, _> =
         shared.client.call(path::STATUS, StatusRequest {}).await;
     match status {
         Ok(status) if is_too_old(&status.version) => {
             let why = format!("it is etcd {}", status.version);
-            return Err(Failure::Answered(tonic::Status::unimplemented(why)));
+            return Err(CallError::Rejected(tonic::Status::unimplemented(why)));
         }
         Ok(_) => {}
-        // 3.6.0 to 3.6.11 tell their version to nobody but root.
-        Err(Failure::Answered(status)) if status.code() == tonic::Code::PermissionDenied => {}
+        // In 3.6.0 to 3.6.11, only root may read the version.
+        Err(CallError::Rejected(status)) if status.code() == tonic::Code::PermissionDenied => {}
         Err(failure) => return Err(failure),
     }
     // No session has the number 0.
@@ -119,16 +127,16 @@ async fn probe(shared: &StoreState, connect: &Connect) -> Result<Duration, Failu
         shared.client.call(path::GRANT, GrantRequest { ttl: 1, id }).await;
     let ttl = match granted {
         Ok(granted) => granted.ttl,
-        // An earlier attempt left it behind.
+        // Left over from an earlier attempt.
         Err(failure) if failure.is_known_lease() => {
             revoke(shared, id).await?;
-            let again = GrantRequest { ttl: 1, id };
-            let granted: GrantResponse = shared.client.call(path::GRANT, again).await?;
+            let request = GrantRequest { ttl: 1, id };
+            let granted: GrantResponse = shared.client.call(path::GRANT, request).await?;
             granted.ttl
         }
         Err(failure) => return Err(failure),
     };
-    // Not in the form of a candidacy, so nobody takes it for one.
+    // This key does not parse as a candidacy, so other clients ignore it.
     let mut key = shared.keys.all().0;
     key.extend(format!("#probe-{id:016x}").into_bytes());
     let put = PutRequest { key, value: Vec::new(), lease: id };
@@ -138,7 +146,7 @@ async fn probe(shared: &StoreState, connect: &Connect) -> Result<Duration, Failu
     Ok(Duration::from_secs(u64::try_from(ttl).unwrap_or(0).max(1)))
 }
 
-async fn revoke(shared: &StoreState, id: i64) -> Result<(), Failure> {
+async fn revoke(shared: &StoreState, id: i64) -> Result<(), CallError> {
     let revoked: Result<RevokeResponse, _> =
         shared.client.call(path::REVOKE, RevokeRequest { id }).await;
     match revoked {
@@ -147,32 +155,32 @@ async fn revoke(shared: &StoreState, id: i64) -> Result<(), Failure> {
     }
 }
 
-/// Before 3.4, a watch cannot be asked how far it has come.
+/// etcd before 3.4 does not support watch progress requests.
 fn is_too_old(version: &str) -> bool {
     let mut numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) < (3, 4)
 }
 
-fn away(why: &str) -> String {
-    let next = if why.contains("for learner") {
-        "name members that vote: a learner serves no elections"
+fn with_unreachable_hint(why: &str) -> String {
+    let hint = if why.contains("for learner") {
+        "list voting members: a learner cannot serve elections"
     } else if why.contains("refused") {
         "is it running, and is the port right?"
     } else if why.contains("http2") || why.contains("frame") || why.contains("broken pipe") {
         "another service may be listening there, or etcd with TLS (then write etcds://). http:// \
          selects etcd; for Tenure nodes write tenure://HOST:7400"
     } else if why.contains("tls handshake") {
-        "it may speak without TLS (then write etcd://)"
+        "it may not use TLS (then write etcd://)"
     } else {
-        "is it running, and has it a quorum?"
+        "is it running, and does it have a quorum?"
     };
-    format!("{why}; {next}")
+    format!("{why}; {hint}")
 }
 
-fn capabilities(shortest: Duration) -> Capabilities {
+fn capabilities(min_ttl: Duration) -> Capabilities {
     Capabilities {
         store: String::from("etcd"),
-        shortest_ttl: shortest,
+        shortest_ttl: min_ttl,
         ttl_step: Duration::from_secs(1),
         expired_by: String::from("the monotonic clock of etcd's leader"),
         one_holder: Guarantee::If(String::from(
@@ -201,8 +209,10 @@ mod tests {
     }
 
     #[test]
-    fn encryption_on_one_side_alone_is_told_apart() {
-        assert!(away("transport error: tls handshake eof").contains("write etcd://"));
-        assert!(away("http2 error").contains("write etcds://"));
+    fn tls_mismatch_suggests_the_other_scheme() {
+        assert!(
+            with_unreachable_hint("transport error: tls handshake eof").contains("write etcd://")
+        );
+        assert!(with_unreachable_hint("http2 error").contains("write etcds://"));
     }
 }

@@ -1,4 +1,4 @@
-//! The port, on etcd.
+//! The `Backend` implementation for etcd.
 
 mod runs;
 
@@ -26,27 +26,27 @@ use tokio::{task::JoinHandle, time::sleep};
 
 use crate::{
     claims::{Candidacy, Claim, Claims},
-    client::{Client, Failure},
+    client::{CallError, Client},
     keys::{Keys, lease_of},
     watch_filter::WatchFilter,
     wire::{
-        ASCEND, BY_CREATION, Compare, DeleteRequest, GrantRequest, GrantResponse, KeepAliveRequest,
-        KeepAliveResponse, KeyValue, MODIFIED, Operation, PutRequest, RangeRequest, RangeResponse,
-        RequestOp, RevokeRequest, RevokeResponse, TimeToLiveRequest, TimeToLiveResponse,
-        TxnRequest, TxnResponse, path,
+        COMPARE_TARGET_MOD, Compare, DeleteRequest, GrantRequest, GrantResponse, KeepAliveRequest,
+        KeepAliveResponse, KeyValue, Operation, PutRequest, RangeRequest, RangeResponse, RequestOp,
+        RevokeRequest, RevokeResponse, SORT_ORDER_ASCEND, SORT_TARGET_CREATE, TimeToLiveRequest,
+        TimeToLiveResponse, TxnRequest, TxnResponse, path,
     },
 };
 
-/// Operations in one transaction; etcd allows 128 unless told otherwise.
-const BATCH: usize = 100;
-/// Keys in one answer: well below the 4 MiB that a client takes.
-const PAGE: i64 = 5000;
-/// Of a change to a slot that somebody else changes at the same time.
-const ATTEMPTS: usize = 16;
-/// Holds whose keys are looked at with each renewal.
-const CHECKED: usize = 64;
+/// Maximum operations per transaction. etcd's default limit is 128.
+const MAX_TXN_OPS: usize = 100;
+/// Maximum keys per response, which keeps it well below the client's 4 MiB limit.
+const PAGE_SIZE: i64 = 5000;
+/// Maximum attempts to update a slot that is being modified concurrently.
+const MAX_CAS_ATTEMPTS: usize = 16;
+/// Maximum number of holds whose keys are verified per renewal.
+const MAX_HOLDS_CHECKED: usize = 64;
 
-/// What the operations and the watch share.
+/// State shared by the operations and the watch task.
 #[derive(Debug)]
 pub(crate) struct StoreState {
     pub(crate) client: Client,
@@ -61,12 +61,12 @@ pub(crate) struct StoreState {
 pub(crate) struct Etcd {
     shared: Arc<StoreState>,
     capabilities: Capabilities,
-    /// Where the next renewal begins to look at keys.
-    check_from: AtomicUsize,
+    /// Index of the first hold that the next renewal verifies.
+    check_cursor: AtomicUsize,
     watch: JoinHandle<()>,
 }
 
-/// How the first candidate of an election stands at a revision.
+/// The head of an election's queue at a given revision.
 struct QueueHead<'a> {
     kv: Option<&'a KeyValue>,
     count: i64,
@@ -77,13 +77,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn wall() -> WallTime {
+fn wall_now() -> WallTime {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     WallTime::from_micros(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// Revisions of etcd are never negative.
-fn number(revision: i64) -> u64 {
+/// etcd revisions are never negative.
+fn to_unsigned(revision: i64) -> u64 {
     u64::try_from(revision).unwrap_or(0)
 }
 
@@ -110,15 +110,15 @@ impl StoreState {
         lock(&self.watch_filter)
     }
 
-    pub(crate) async fn txn(&self, asks: Vec<Operation>) -> Result<TxnResponse, Failure> {
-        self.client.call(path::TXN, transaction(asks)).await
+    pub(crate) async fn txn(&self, operations: Vec<Operation>) -> Result<TxnResponse, CallError> {
+        self.client.call(path::TXN, transaction(operations)).await
     }
 
-    async fn delete(&self, key: Vec<u8>) -> Result<(), Failure> {
+    async fn delete(&self, key: Vec<u8>) -> Result<(), CallError> {
         self.txn(vec![Operation::Delete(DeleteRequest { key })]).await.map(|_| ())
     }
 
-    /// Deletes a key of this process that nobody wants.
+    /// Deletes the key in the background if it is a stray key of this process.
     pub(crate) fn delete_if_stray(self: &Arc<Self>, key: &[u8]) -> bool {
         let stray = self.claims().is_stray(&self.keys, key);
         if stray {
@@ -126,157 +126,159 @@ impl StoreState {
                 transaction(vec![Operation::Delete(DeleteRequest { key: key.to_vec() })]);
             let shared = Arc::clone(self);
             tokio::spawn(async move {
-                shared.insist::<_, TxnResponse>(path::TXN, deletion).await;
+                shared.call_until_response::<_, TxnResponse>(path::TXN, deletion).await;
             });
         }
         stray
     }
 
-    /// Deletes all stray keys of this process, after some may have been written unseen: without a
-    /// watch, only a look at their elections would find them. etcd's leader, which knows the
-    /// leases, may be a moment behind the other members, so it is asked after a `pause`.
-    pub(crate) async fn delete_strays(self: Arc<Self>, pause: Duration) {
+    /// Deletes all of this process's stray keys after the watch may have missed events. Otherwise
+    /// they would only be found by reading their elections. Waits for `delay` first, because etcd's
+    /// leader, which serves lease queries, may lag slightly behind the other members.
+    pub(crate) async fn delete_strays(self: Arc<Self>, delay: Duration) {
         let leases = self.claims().leases();
-        sleep(pause).await;
+        sleep(delay).await;
         for id in leases {
-            let ask = TimeToLiveRequest { id, keys: true };
-            let answer = self.insist::<_, TimeToLiveResponse>(path::TIME_TO_LIVE, ask).await;
-            for key in answer.into_iter().flat_map(|answer| answer.keys) {
+            let request = TimeToLiveRequest { id, keys: true };
+            let response = self
+                .call_until_response::<_, TimeToLiveResponse>(path::TIME_TO_LIVE, request)
+                .await;
+            for key in response.into_iter().flat_map(|response| response.keys) {
                 self.delete_if_stray(&key);
             }
         }
     }
 
-    /// Asks until etcd has answered, however long that takes: as long as a key that nobody wants is
-    /// there and its session lives, the election would stay without a leader.
-    async fn insist<Q, A>(&self, path: &'static str, ask: Q) -> Option<A>
+    /// Retries until etcd responds, without a deadline: a stray key whose session is alive would
+    /// leave the election without a leader.
+    async fn call_until_response<Req, Resp>(&self, path: &'static str, request: Req) -> Option<Resp>
     where
-        Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
+        Req: Message + Clone + 'static,
+        Resp: Message + Default + 'static,
     {
         loop {
-            match self.client.call(path, ask.clone()).await {
-                Ok(answer) => return Some(answer),
-                Err(Failure::Answered(status)) => {
-                    tracing::warn!(%status, "etcd refuses to rid itself of a key of this process");
+            match self.client.call(path, request.clone()).await {
+                Ok(response) => return Some(response),
+                Err(CallError::Rejected(status)) => {
+                    tracing::warn!(%status, "etcd refused to clean up a stray key of this process");
                     return None;
                 }
-                // An untrusted certificate fails at once: without a pause this loop would spin.
-                Err(Failure::Silent(_) | Failure::Untrusted(_)) => {
-                    sleep(self.client.attempt).await;
+                // A certificate error fails immediately, so without a delay this loop would spin.
+                Err(CallError::NoResponse(_) | CallError::Untrusted(_)) => {
+                    sleep(self.client.attempt_timeout).await;
                 }
             }
         }
     }
 
-    async fn keep_alive(&self, session: SessionId) -> Result<bool, Failure> {
-        let ask = KeepAliveRequest { id: lease_of(session) };
-        let answer: KeepAliveResponse = self.client.call(path::KEEP_ALIVE, ask).await?;
-        Ok(answer.ttl > 0)
+    async fn keep_alive(&self, session: SessionId) -> Result<bool, CallError> {
+        let request = KeepAliveRequest { id: lease_of(session) };
+        let response: KeepAliveResponse = self.client.call(path::KEEP_ALIVE, request).await?;
+        Ok(response.ttl > 0)
     }
 
-    fn ask_first(&self, election: &ElectionName) -> Operation {
+    fn read_head_op(&self, election: &ElectionName) -> Operation {
         let (key, range_end) = self.keys.election(election);
         Operation::Range(RangeRequest {
             key,
             range_end,
             limit: 1,
-            sort_order: ASCEND,
-            sort_target: BY_CREATION,
+            sort_order: SORT_ORDER_ASCEND,
+            sort_target: SORT_TARGET_CREATE,
             keys_only: false,
         })
     }
 
-    /// What the first of the queue means for an election. `asks` is the candidacy that asks.
-    fn holding(self: &Arc<Self>, election: &ElectionName, first: &QueueHead<'_>) -> Holding {
-        let at = first.kv.map(|kv| (kv.key.as_slice(), kv.create_revision));
-        let (revision, passed) = self.watch_filter().answered(election, at, first.revision);
-        if passed {
+    /// Derives an election's state from the head of its queue.
+    fn holding(self: &Arc<Self>, election: &ElectionName, head: &QueueHead<'_>) -> Holding {
+        let head_key = head.kv.map(|kv| (kv.key.as_slice(), kv.create_revision));
+        let (revision, stale) = self.watch_filter().on_read(election, head_key, head.revision);
+        if stale {
             self.hints().changed(election.clone());
         }
-        let holder = first.kv.and_then(|kv| {
+        let holder = head.kv.and_then(|kv| {
             if self.delete_if_stray(&kv.key) {
                 return None;
             }
             let Ok(record) = serde_json::from_slice::<Record>(&kv.value) else {
                 let key = String::from_utf8_lossy(&kv.key);
-                tracing::warn!(%key, "no candidate wrote this key, and it is first in the queue");
+                tracing::warn!(%key, "the first key in the queue was not written by a candidate");
                 return None;
             };
             Some((
                 record.session(),
-                record.leader(Token::new(number(kv.create_revision)), WallTime::default()),
+                record.leader(Token::new(to_unsigned(kv.create_revision)), WallTime::default()),
             ))
         });
-        Holding { holder, revision: Revision::new(number(revision)), position: 1, again: None }
+        Holding { holder, revision: Revision::new(to_unsigned(revision)), position: 1, again: None }
     }
 
     async fn open(&self, session: SessionId, ttl: Ttl) -> Result<(), StoreError> {
-        self.claims().opens(session);
-        let asked = i64::try_from(ttl.get().as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
-        let ask = GrantRequest { ttl: asked, id: lease_of(session) };
-        let granted: Result<GrantResponse, _> = self.client.call(path::GRANT, ask).await;
+        self.claims().add_session(session);
+        let ttl_secs = i64::try_from(ttl.get().as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
+        let request = GrantRequest { ttl: ttl_secs, id: lease_of(session) };
+        let granted: Result<GrantResponse, _> = self.client.call(path::GRANT, request).await;
         match granted {
-            Ok(granted) if granted.ttl >= asked => Ok(()),
+            Ok(granted) if granted.ttl >= ttl_secs => Ok(()),
             Ok(granted) => Err(StoreError::Refused {
-                why: format!("it grants {} s when asked for a lease of {asked} s", granted.ttl),
+                why: format!("requested a lease of {ttl_secs} s, but got {} s", granted.ttl),
             }),
-            // An earlier attempt, whose answer was lost.
+            // An earlier attempt succeeded, but its response was lost.
             Err(failure) if failure.is_known_lease() => match self.keep_alive(session).await {
                 Ok(true) => Ok(()),
                 Ok(false) => Err(StoreError::Unavailable {
-                    why: String::from("the lease of the first attempt has run out already"),
+                    why: String::from("the lease of the first attempt has already expired"),
                 }),
-                Err(failure) => Err(failure.told()),
+                Err(failure) => Err(failure.to_store_error()),
             },
-            Err(failure) => Err(failure.told()),
+            Err(failure) => Err(failure.to_store_error()),
         }
     }
 
     async fn close(&self, session: SessionId) -> Result<(), StoreError> {
-        self.claims().closes(session);
-        let ask = RevokeRequest { id: lease_of(session) };
-        let revoked: Result<RevokeResponse, _> = self.client.call(path::REVOKE, ask).await;
+        self.claims().remove_session(session);
+        let request = RevokeRequest { id: lease_of(session) };
+        let revoked: Result<RevokeResponse, _> = self.client.call(path::REVOKE, request).await;
         match revoked {
-            Err(failure) if !failure.is_unknown_lease() => Err(failure.told()),
+            Err(failure) if !failure.is_unknown_lease() => Err(failure.to_store_error()),
             _ => Ok(()),
         }
     }
 
     async fn acquire(self: &Arc<Self>, bid: &Bid) -> Result<Holding, StoreError> {
-        // Twice when somebody has deleted the key.
+        // Retry once if another client deleted the key.
         for _ in 0..2 {
-            let claim = self.claims().of(bid, &self.keys, wall());
-            let answer = match self.txn(self.ask_acquire(bid, &claim)).await {
-                Ok(answer) => answer,
+            let claim = self.claims().get_or_create(bid, &self.keys, wall_now());
+            let response = match self.txn(self.acquire_ops(bid, &claim)).await {
+                Ok(response) => response,
                 Err(failure) if failure.is_unknown_lease() => {
-                    self.claims().closes(bid.session);
+                    self.claims().remove_session(bid.session);
                     return Err(StoreError::NoSession { session: bid.session });
                 }
-                Err(failure) => return Err(failure.told()),
+                Err(failure) => return Err(failure.to_store_error()),
             };
-            let revision = answer.header.as_ref().map_or(0, |header| header.revision);
+            let revision = response.header.as_ref().map_or(0, |header| header.revision);
             let ranges: Vec<&RangeResponse> =
-                answer.responses.iter().filter_map(|answer| answer.range.as_ref()).collect();
-            let [own, first] = ranges[..] else { return Err(strange()) };
+                response.responses.iter().filter_map(|response| response.range.as_ref()).collect();
+            let [own, head] = ranges[..] else { return Err(unexpected_response()) };
             let Some(own) = own.kvs.first() else {
-                self.claims().end(bid.session, &bid.election, &claim.key);
+                self.claims().remove(bid.session, &bid.election, &claim.key);
                 continue;
             };
-            let first = QueueHead { kv: first.kvs.first(), count: first.count, revision };
-            return Ok(self.joined(bid, &claim, own, &first));
+            let head = QueueHead { kv: head.kvs.first(), count: head.count, revision };
+            return Ok(self.confirm_candidacy(bid, &claim, own, &head));
         }
         let why =
             String::from("another client deletes this candidate's keys; who else uses the prefix?");
         Err(StoreError::Refused { why })
     }
 
-    /// The own key is written only when etcd may not have it: a waiter that asks again costs
-    /// nobody a write. The own key and the first one are read at the same revision, so that
-    /// nobody wins with a key that is gone.
-    fn ask_acquire(&self, bid: &Bid, claim: &Claim) -> Vec<Operation> {
+    /// Writes our key only if etcd may not have it yet, so that polling causes no writes. Our key
+    /// and the queue head are read at the same revision, so a candidate cannot win with a deleted
+    /// key.
+    fn acquire_ops(&self, bid: &Bid, claim: &Claim) -> Vec<Operation> {
         let put = claim.joined.is_none().then(|| {
-            // A record of names and numbers is always JSON.
+            // Serializing strings and numbers cannot fail.
             let value = serde_json::to_vec(&claim.record).unwrap_or_default();
             Operation::Put(PutRequest {
                 key: claim.key.clone(),
@@ -284,21 +286,21 @@ impl StoreState {
                 lease: lease_of(bid.session),
             })
         });
-        put.into_iter().chain([ask_own(&claim.key), self.ask_first(&bid.election)]).collect()
+        put.into_iter().chain([read_key_op(&claim.key), self.read_head_op(&bid.election)]).collect()
     }
 
-    fn joined(
+    fn confirm_candidacy(
         self: &Arc<Self>,
         bid: &Bid,
         claim: &Claim,
         own: &KeyValue,
-        first: &QueueHead<'_>,
+        head: &QueueHead<'_>,
     ) -> Holding {
-        let ahead = u32::try_from(first.count - 1).unwrap_or(u32::MAX).max(1);
+        let ahead = u32::try_from(head.count - 1).unwrap_or(u32::MAX).max(1);
         let position = claim.joined.map_or(ahead, |joined| joined.position.min(ahead));
         let joined = Candidacy { created: own.create_revision, position };
-        self.claims().joined(bid.session, &bid.election, claim, joined);
-        let mut holding = self.holding(&bid.election, first);
+        self.claims().confirm(bid.session, &bid.election, claim, joined);
+        let mut holding = self.holding(&bid.election, head);
         holding.position = position;
         holding
     }
@@ -308,10 +310,10 @@ impl StoreState {
         session: SessionId,
         election: &ElectionName,
     ) -> Result<(), StoreError> {
-        let key = self.claims().leaves(session, election);
+        let key = self.claims().mark_leaving(session, election);
         let Some(key) = key else { return Ok(()) };
-        self.delete(key.clone()).await.map_err(|failure| failure.told())?;
-        self.claims().end(session, election, &key);
+        self.delete(key.clone()).await.map_err(|failure| failure.to_store_error())?;
+        self.claims().remove(session, election, &key);
         Ok(())
     }
 
@@ -328,27 +330,28 @@ impl StoreState {
         let claims = self.claims();
         let claim = claims.get(hold.session, &hold.election)?;
         let created = claim.joined?.created;
-        (number(created) == hold.token.get()).then(|| claim.key.clone())
+        (to_unsigned(created) == hold.token.get()).then(|| claim.key.clone())
     }
 
-    /// The elections of the holds whose keys are gone.
+    /// Returns the elections of the holds whose keys no longer exist.
     async fn lapsed(&self, holds: &[Hold]) -> Result<Vec<ElectionName>, StoreError> {
-        let (mut lapsed, mut asked) = (Vec::new(), Vec::new());
+        let mut lapsed = Vec::new();
+        let mut pending = Vec::new();
         for hold in holds {
             match self.key_of(hold) {
-                Some(key) => asked.push((hold, key)),
+                Some(key) => pending.push((hold, key)),
                 None => lapsed.push(hold.election.clone()),
             }
         }
-        if asked.is_empty() {
+        if pending.is_empty() {
             return Ok(lapsed);
         }
-        let asks = asked.iter().map(|(_, key)| ask_own(key)).collect();
-        let answer = self.txn(asks).await.map_err(|failure| failure.told())?;
-        for ((hold, key), answer) in asked.iter().zip(&answer.responses) {
-            let own = answer.range.as_ref().and_then(|range| range.kvs.first());
-            if own.is_none_or(|own| number(own.create_revision) != hold.token.get()) {
-                self.claims().end(hold.session, &hold.election, key);
+        let operations = pending.iter().map(|(_, key)| read_key_op(key)).collect();
+        let response = self.txn(operations).await.map_err(|failure| failure.to_store_error())?;
+        for ((hold, key), response) in pending.iter().zip(&response.responses) {
+            let own = response.range.as_ref().and_then(|range| range.kvs.first());
+            if own.is_none_or(|own| to_unsigned(own.create_revision) != hold.token.get()) {
+                self.claims().remove(hold.session, &hold.election, key);
                 lapsed.push(hold.election.clone());
             }
         }
@@ -358,8 +361,8 @@ impl StoreState {
     async fn get(&self, key: &[u8]) -> Result<Option<KeyValue>, StoreError> {
         let request = RangeRequest { key: key.to_vec(), ..RangeRequest::default() };
         let response = self.txn(vec![Operation::Range(request)]).await;
-        let response = response.map_err(|failure| failure.told())?.responses.pop();
-        Ok(response.and_then(|response| response.range).ok_or_else(strange)?.kvs.pop())
+        let response = response.map_err(|failure| failure.to_store_error())?.responses.pop();
+        Ok(response.and_then(|response| response.range).ok_or_else(unexpected_response)?.kvs.pop())
     }
 
     /// Writes a key unless it has changed since `read` was returned by [`Self::get`].
@@ -370,20 +373,21 @@ impl StoreState {
         value: String,
     ) -> Result<bool, StoreError> {
         let mod_revision = read.map_or(0, |read| read.mod_revision);
-        let compare = vec![Compare { target: MODIFIED, key: key.clone(), mod_revision }];
+        let compare = vec![Compare { target: COMPARE_TARGET_MOD, key: key.clone(), mod_revision }];
         let put = PutRequest { key, value: value.into_bytes(), lease: 0 };
         let request = TxnRequest { compare, success: vec![RequestOp::from(Operation::Put(put))] };
         let response: Result<TxnResponse, _> = self.client.call(path::TXN, request).await;
-        Ok(response.map_err(|failure| failure.told())?.succeeded)
+        Ok(response.map_err(|failure| failure.to_store_error())?.succeeded)
     }
 
     async fn take(&self, slot: &Slot) -> Result<Slot, StoreError> {
         let key = self.keys.slot(&slot.election);
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_CAS_ATTEMPTS {
             let stored = self.get(&key).await?;
             let before = stored.as_ref().map(|stored| {
                 let text = core::str::from_utf8(&stored.value).ok();
-                text.and_then(|text| Slot::from_text(&slot.election, text)).ok_or_else(strange)
+                text.and_then(|text| Slot::from_text(&slot.election, text))
+                    .ok_or_else(unexpected_response)
             });
             let before = before.transpose()?;
             let taken = slot.clone().after(before.clone());
@@ -397,27 +401,29 @@ impl StoreState {
         Err(StoreError::Refused { why })
     }
 
-    /// The elections that somebody contends for, and those of which a slot was taken: nothing is
-    /// left of others.
+    /// Lists the elections that have a candidate, a claimed slot or a run record. Others leave no
+    /// keys behind.
     async fn list(&self, prefix: &str) -> Result<Vec<ElectionName>, StoreError> {
-        let (mut key, range_end) = self.keys.beginning(prefix);
+        let (mut key, range_end) = self.keys.with_name_prefix(prefix);
         let mut elections = BTreeSet::new();
         loop {
-            let ask = RangeRequest {
+            let request = RangeRequest {
                 key: core::mem::take(&mut key),
                 range_end: range_end.clone(),
-                limit: PAGE,
+                limit: PAGE_SIZE,
                 keys_only: true,
                 ..RangeRequest::default()
             };
-            let answer =
-                self.txn(vec![Operation::Range(ask)]).await.map_err(|failure| failure.told())?;
-            let range = answer.responses.first().and_then(|answer| answer.range.as_ref());
-            let keys = &range.ok_or_else(strange)?.kvs;
-            elections.extend(keys.iter().filter_map(|kv| self.keys.named(&kv.key)));
+            let response = self
+                .txn(vec![Operation::Range(request)])
+                .await
+                .map_err(|failure| failure.to_store_error())?;
+            let range = response.responses.first().and_then(|response| response.range.as_ref());
+            let keys = &range.ok_or_else(unexpected_response)?.kvs;
+            elections.extend(keys.iter().filter_map(|kv| self.keys.election_of(&kv.key)));
             match keys.last() {
-                Some(last) if i64::try_from(keys.len()).is_ok_and(|count| count >= PAGE) => {
-                    // The next one after it.
+                Some(last) if i64::try_from(keys.len()).is_ok_and(|count| count >= PAGE_SIZE) => {
+                    // Continue just after the last key.
                     key.extend(last.key.iter().chain(&[0]));
                 }
                 _ => return Ok(elections.into_iter().collect()),
@@ -425,34 +431,34 @@ impl StoreState {
         }
     }
 
-    async fn look(self: &Arc<Self>, all: &[ElectionName]) -> Result<Vec<Holding>, StoreError> {
+    async fn look(self: &Arc<Self>, names: &[ElectionName]) -> Result<Vec<Holding>, StoreError> {
         let mut holdings = Vec::new();
-        for elections in all.chunks(BATCH) {
-            let asks = elections.iter().map(|election| self.ask_first(election)).collect();
-            let answer = self.txn(asks).await.map_err(|failure| failure.told())?;
-            let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-            for (election, answer) in elections.iter().zip(&answer.responses) {
-                let range = answer.range.as_ref().ok_or_else(strange)?;
+        for elections in names.chunks(MAX_TXN_OPS) {
+            let operations = elections.iter().map(|election| self.read_head_op(election)).collect();
+            let response =
+                self.txn(operations).await.map_err(|failure| failure.to_store_error())?;
+            let revision = response.header.as_ref().map_or(0, |header| header.revision);
+            for (election, response) in elections.iter().zip(&response.responses) {
+                let range = response.range.as_ref().ok_or_else(unexpected_response)?;
                 let first = QueueHead { kv: range.kvs.first(), count: range.count, revision };
                 holdings.push(self.holding(election, &first));
             }
         }
-        if holdings.len() == all.len() { Ok(holdings) } else { Err(strange()) }
+        if holdings.len() == names.len() { Ok(holdings) } else { Err(unexpected_response()) }
     }
 }
 
-fn transaction(asks: Vec<Operation>) -> TxnRequest {
-    let success = asks.into_iter().map(RequestOp::from).collect();
+fn transaction(operations: Vec<Operation>) -> TxnRequest {
+    let success = operations.into_iter().map(RequestOp::from).collect();
     TxnRequest { success, compare: Vec::new() }
 }
 
-fn ask_own(key: &[u8]) -> Operation {
+fn read_key_op(key: &[u8]) -> Operation {
     Operation::Range(RangeRequest { key: key.to_vec(), keys_only: true, ..RangeRequest::default() })
 }
 
-fn strange() -> StoreError {
-    let why =
-        String::from("its answer has not the form that was asked for; is it etcd 3.4 or later?");
+fn unexpected_response() -> StoreError {
+    let why = String::from("unexpected response format; is it etcd 3.4 or later?");
     StoreError::Refused { why }
 }
 
@@ -462,16 +468,16 @@ impl Etcd {
         capabilities: Capabilities,
         watch: JoinHandle<()>,
     ) -> Self {
-        Self { shared, capabilities, check_from: AtomicUsize::new(0), watch }
+        Self { shared, capabilities, check_cursor: AtomicUsize::new(0), watch }
     }
 
-    /// The holds whose keys this renewal looks at: all of them, or each in its turn. The watch
-    /// tells of every key that is deleted; this finds it also when the watch is broken.
-    fn to_check(&self, holds: &[Hold]) -> Vec<Hold> {
-        let count = holds.len().min(CHECKED);
-        let from = self.check_from.fetch_add(count, Ordering::Relaxed);
-        let turn = holds.iter().cycle().skip(from % holds.len().max(1));
-        turn.take(count).cloned().collect()
+    /// Picks the holds that this renewal verifies, round-robin if there are too many. The watch
+    /// normally reports deleted keys; this check catches them when the watch is broken.
+    fn holds_to_check(&self, holds: &[Hold]) -> Vec<Hold> {
+        let count = holds.len().min(MAX_HOLDS_CHECKED);
+        let from = self.check_cursor.fetch_add(count, Ordering::Relaxed);
+        let rotation = holds.iter().cycle().skip(from % holds.len().max(1));
+        rotation.take(count).cloned().collect()
     }
 }
 
@@ -503,14 +509,14 @@ impl Backend for Etcd {
     }
 
     fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
-        let checked = self.to_check(&holds);
+        let checked = self.holds_to_check(&holds);
         Box::pin(async move {
-            let (kept, lapsed) =
+            let (alive, lapsed) =
                 tokio::join!(self.shared.keep_alive(session), self.shared.lapsed(&checked));
-            match kept {
+            match alive {
                 Ok(true) => lapsed,
                 Ok(false) => Err(StoreError::NoSession { session }),
-                Err(failure) => Err(failure.told()),
+                Err(failure) => Err(failure.to_store_error()),
             }
         })
     }

@@ -2,20 +2,18 @@
 
 use tenure_core::backend::{ConnectError, Host, Login, Secret, StoreUrl};
 
-/// Where etcd listens unless told otherwise.
-const PORT: u16 = 2379;
-/// Below which keys elections lie unless told otherwise.
-const PREFIX: &str = "tenure/";
+const DEFAULT_PORT: u16 = 2379;
+const DEFAULT_PREFIX: &str = "tenure/";
 
-/// What a URL says.
+/// A parsed etcd URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct EtcdConfig {
     /// `host:port` of each member.
     pub(crate) members: Vec<String>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) prefix: String,
-    /// Encrypted, and trusted how.
-    pub(crate) tls: Option<Tls>,
+    /// `None` for plaintext connections.
+    pub(crate) tls: Option<TlsFiles>,
 }
 
 /// A user and a password.
@@ -25,49 +23,50 @@ pub(crate) struct Credentials {
     pub(crate) password: Secret,
 }
 
-/// How the connection is encrypted.
+/// TLS settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Tls {
-    /// File with the authorities that are trusted, instead of the system's.
+pub(crate) struct TlsFiles {
+    /// CA file to trust instead of the system roots.
     pub(crate) ca: Option<String>,
-    /// Files with the own certificate and its key.
+    /// Client certificate and key files.
     pub(crate) identity: Option<(String, String)>,
 }
 
-impl Target {
+impl EtcdConfig {
     /// # Errors
     /// [`ConnectError::Url`], without the password.
     pub(crate) fn parse(url: &StoreUrl) -> Result<Self, ConnectError> {
-        let bad = |why: &str| {
+        let invalid = |why: &str| {
             url.refused(format!("{why}, for example etcd://10.0.0.1:2379,10.0.0.2:2379"))
         };
         let parts = url.parts()?;
-        // As etcdctl has it: http and https.
+        // Like etcdctl, accept http and https.
         let encrypted = matches!(parts.scheme.as_str(), "etcds" | "https");
         let mut hosts = parts.hosts;
         if !parts.path.is_empty() {
-            let why = "nothing follows the hosts but ?prefix=PREFIX of the keys";
-            hosts.extend(behind_slash(&parts.path).ok_or_else(|| bad(why))?);
+            let why = "a path is not allowed; set the key prefix with ?prefix=PREFIX";
+            hosts.extend(hosts_after_slash(&parts.path).ok_or_else(|| invalid(why))?);
         }
         let credentials = match parts.login {
             None => None,
             Some(Login { user, password: Some(password) }) if !user.is_empty() => {
                 Some(Credentials { user, password })
             }
-            Some(_) => return Err(bad("before the @ it needs user:password")),
+            Some(_) => return Err(invalid("expected user:password before the @")),
         };
         let mut target = Self {
-            members: hosts.iter().map(|host| host.at(PORT)).collect(),
+            members: hosts.iter().map(|host| host.at(DEFAULT_PORT)).collect(),
             credentials,
-            prefix: String::from(PREFIX),
-            tls: encrypted.then(Tls::default),
+            prefix: String::from(DEFAULT_PREFIX),
+            tls: encrypted.then(TlsFiles::default),
         };
-        target.settings(parts.settings).map_err(|why| bad(&why))?;
+        target.apply_settings(parts.settings).map_err(|why| invalid(&why))?;
         Ok(target)
     }
 
-    fn settings(&mut self, settings: Vec<(String, String)>) -> Result<(), String> {
-        let (mut certificate, mut key) = (None, None);
+    fn apply_settings(&mut self, settings: Vec<(String, String)>) -> Result<(), String> {
+        let mut certificate = None;
+        let mut key = None;
         for (name, value) in settings {
             match (name.as_str(), &mut self.tls) {
                 ("prefix", _) if value.is_empty() => {
@@ -98,31 +97,31 @@ impl Target {
         Ok(())
     }
 
-    /// The members, for people.
-    pub(crate) fn shown(&self) -> String {
+    /// Names the cluster in messages.
+    pub(crate) fn label(&self) -> String {
         format!("etcd at {}", self.members.join(", "))
     }
 }
 
-/// The other members when the first one has a slash behind it, as many a list of endpoints has:
-/// `http://a:2379/,http://b:2379/`.
-fn behind_slash(path: &str) -> Option<Vec<Host>> {
+/// Parses the remaining members when the first one has a trailing slash, as is common in endpoint
+/// lists: `http://a:2379/,http://b:2379/`.
+fn hosts_after_slash(path: &str) -> Option<Vec<Host>> {
     let others = path.strip_prefix(',')?.replace("/,", ",");
     let others = StoreUrl::from(format!("etcd://{others}")).parts().ok()?;
-    let are_all = others.path.is_empty() && others.login.is_none() && others.settings.is_empty();
-    are_all.then_some(others.hosts)
+    let only_hosts = others.path.is_empty() && others.login.is_none() && others.settings.is_empty();
+    only_hosts.then_some(others.hosts)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parsed(url: &str) -> Target {
-        Target::parse(&StoreUrl::from(url)).unwrap_or_else(|error| panic!("{url}: {error}"))
+    fn parsed(url: &str) -> EtcdConfig {
+        EtcdConfig::parse(&StoreUrl::from(url)).unwrap_or_else(|error| panic!("{url}: {error}"))
     }
 
     #[test]
-    fn a_full_url_is_understood() {
+    fn parses_full_url() {
         let url = "etcds://u%40x:p%3Aw@h1:1,[::1],h3/?prefix=a%2Fb/&ca=/c.pem&cert=/d&key=/e";
         let target = parsed(url);
         assert_eq!(target.members, ["h1:1", "[::1]:2379", "h3:2379"]);
@@ -130,7 +129,7 @@ mod tests {
         assert_eq!((credentials.user.as_str(), credentials.password.expose()), ("u@x", "p:w"));
         assert_eq!(target.prefix, "a/b/");
         let identity = Some((String::from("/d"), String::from("/e")));
-        assert_eq!(target.tls, Some(Tls { ca: Some(String::from("/c.pem")), identity }));
+        assert_eq!(target.tls, Some(TlsFiles { ca: Some(String::from("/c.pem")), identity }));
         let plain = parsed("http://h1:2379,http://h2:2379");
         assert_eq!((plain.members.join(" "), plain.tls), (String::from("h1:2379 h2:2379"), None));
         assert!(parsed("https://h1:2379").tls.is_some());
@@ -142,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_without_the_password() {
+    fn url_errors_omit_the_password() {
         for (url, why) in [
             ("etcd://u:secret@", "where its password ends"),
             ("etcd://u:secret@h:0", "where its password ends"),
@@ -155,7 +154,7 @@ mod tests {
             ("etcds://u:secret@h?cert=/x", "given together"),
             ("etcd://u:secret@h?prefix=", "prefix is empty"),
         ] {
-            let error = Target::parse(&StoreUrl::from(url)).unwrap_err().to_string();
+            let error = EtcdConfig::parse(&StoreUrl::from(url)).unwrap_err().to_string();
             assert!(error.contains(why), "{url}: {error}");
             assert!(!error.contains("secret"), "{error}");
         }

@@ -1,8 +1,8 @@
-//! Follows etcd's events, and turns them into hints.
+//! Watches etcd and turns its events into hints.
 //!
-//! One watch over all elections below the prefix, resumed from the revision after the last event
-//! whenever it breaks. It is never trusted to be alive because it is silent: it is asked how far
-//! it has come, and left for another member when it does not say.
+//! A single watch covers all elections under the prefix. If it breaks, it resumes from the revision
+//! after the last event. An idle watch is not assumed to be healthy: it gets a progress request,
+//! and fails over to another member if there is no response.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -16,106 +16,111 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::{
     store::StoreState,
     wire::{
-        DELETED, Event, WatchCreate, WatchProgress, WatchRequest, WatchResponse, Watching, path,
+        EVENT_TYPE_DELETE, Event, WatchCreate, WatchProgress, WatchRequest, WatchResponse,
+        Watching, path,
     },
 };
 
-/// Longest pause before the next attempt.
-const PAUSE: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Watches until it is aborted. `beat` is the longest silence.
-pub(crate) async fn watch(shared: Arc<StoreState>, beat: Duration) {
-    let mut watch = Watch { shared, beat, next: 0, pause: Duration::ZERO };
+/// Watches until the task is aborted. Sends a progress request after `idle_timeout` without a
+/// message.
+pub(crate) async fn watch(shared: Arc<StoreState>, idle_timeout: Duration) {
+    let mut watch = Watch { shared, idle_timeout, next_revision: 0, backoff: Duration::ZERO };
     loop {
-        let (at, why) = watch.once().await;
-        tracing::debug!(%why, "the watch has ended");
-        watch.shared.client.leave(at);
-        watch.pause = (watch.pause * 2 + Duration::from_millis(5)).min(PAUSE);
-        sleep(watch.pause).await;
+        let (member_index, reason) = watch.run_stream().await;
+        tracing::debug!(%reason, "the watch has ended");
+        watch.shared.client.fail_over(member_index);
+        watch.backoff = (watch.backoff * 2 + Duration::from_millis(5)).min(MAX_BACKOFF);
+        sleep(watch.backoff).await;
     }
 }
 
 struct Watch {
     shared: Arc<StoreState>,
-    beat: Duration,
-    /// The first revision that was not seen; 0 when events were missed.
-    next: i64,
-    pause: Duration,
+    idle_timeout: Duration,
+    /// The first revision not yet seen, or 0 if events were missed.
+    next_revision: i64,
+    backoff: Duration,
 }
 
-fn asking(watching: Watching) -> WatchRequest {
-    WatchRequest { watching: Some(watching) }
+fn watch_request(kind: Watching) -> WatchRequest {
+    WatchRequest { watching: Some(kind) }
 }
 
 impl Watch {
-    /// One stream; gives the member it came from, and why it has ended.
-    async fn once(&mut self) -> (usize, String) {
-        let (asks, asked) = mpsc::channel(4);
+    /// Runs one watch stream. Returns the member's index and the reason the stream ended.
+    async fn run_stream(&mut self) -> (usize, String) {
+        let (request_tx, request_rx) = mpsc::channel(4);
         let (key, range_end) = self.shared.keys.all();
-        let create = WatchCreate { key, range_end, start_revision: self.next };
-        // Four fit, and none is taken before the stream is open.
-        let _ = asks.try_send(asking(Watching::Create(create)));
+        let create = WatchCreate { key, range_end, start_revision: self.next_revision };
+        // Cannot fail: the channel is still empty.
+        let _ = request_tx.try_send(watch_request(Watching::Create(create)));
         let client = &self.shared.client;
-        let (at, opened) = client.stream(path::WATCH, ReceiverStream::new(asked)).await;
-        let mut answers: tonic::Streaming<WatchResponse> = match opened {
-            Ok(answers) => answers,
-            Err(why) => return (at, why),
+        let (member_index, opened) =
+            client.stream(path::WATCH, ReceiverStream::new(request_rx)).await;
+        let mut responses: tonic::Streaming<WatchResponse> = match opened {
+            Ok(responses) => responses,
+            Err(reason) => return (member_index, reason),
         };
-        let mut beat = self.beat;
+        let mut wait = self.idle_timeout;
         loop {
-            match timeout(beat, answers.message()).await {
-                Ok(Ok(Some(answer))) => {
-                    beat = self.beat;
-                    if let Err(why) = self.on(&answer) {
-                        return (at, why);
+            match timeout(wait, responses.message()).await {
+                Ok(Ok(Some(response))) => {
+                    wait = self.idle_timeout;
+                    if let Err(reason) = self.on_response(&response) {
+                        return (member_index, reason);
                     }
                 }
-                Ok(Ok(None)) => return (at, String::from("etcd has closed it")),
-                Ok(Err(status)) => return (at, status.message().to_owned()),
-                Err(_) if beat == self.beat && asks.try_send(progress()).is_ok() => {
-                    beat = self.shared.client.attempt;
+                Ok(Ok(None)) => return (member_index, String::from("etcd closed the stream")),
+                Ok(Err(status)) => return (member_index, status.message().to_owned()),
+                Err(_)
+                    if wait == self.idle_timeout
+                        && request_tx.try_send(progress_request()).is_ok() =>
+                {
+                    wait = self.shared.client.attempt_timeout;
                 }
-                Err(_) => return (at, String::from("it does not say how far it has come")),
+                Err(_) => return (member_index, String::from("no response to a progress request")),
             }
         }
     }
 
-    fn on(&mut self, answer: &WatchResponse) -> Result<(), String> {
-        if answer.canceled {
-            // Compacted: what happened since cannot be had any more.
-            self.next = 0;
-            return Err(format!("{} {}", answer.cancel_reason, answer.compact_revision));
+    fn on_response(&mut self, response: &WatchResponse) -> Result<(), String> {
+        if response.canceled {
+            // The revision was compacted, so the missed events cannot be replayed.
+            self.next_revision = 0;
+            return Err(format!("{} {}", response.cancel_reason, response.compact_revision));
         }
-        self.pause = Duration::ZERO;
-        if answer.created && self.next == 0 {
-            let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-            self.next = revision + 1;
-            self.shared.watch_filter().forget();
+        self.backoff = Duration::ZERO;
+        if response.created && self.next_revision == 0 {
+            let revision = response.header.as_ref().map_or(0, |header| header.revision);
+            self.next_revision = revision + 1;
+            self.shared.watch_filter().invalidate();
             self.shared.hints().everything();
-            tokio::spawn(Arc::clone(&self.shared).delete_strays(self.beat));
+            tokio::spawn(Arc::clone(&self.shared).delete_strays(self.idle_timeout));
         }
-        for event in &answer.events {
-            self.happened(event);
+        for event in &response.events {
+            self.on_event(event);
         }
         Ok(())
     }
 
-    fn happened(&mut self, event: &Event) {
+    fn on_event(&mut self, event: &Event) {
         let Some(kv) = &event.kv else { return };
-        self.next = self.next.max(kv.mod_revision + 1);
-        let Some(parts) = self.shared.keys.parts(&kv.key) else { return };
-        let deleted = event.kind == DELETED;
+        self.next_revision = self.next_revision.max(kv.mod_revision + 1);
+        let Some(parts) = self.shared.keys.parse(&kv.key) else { return };
+        let deleted = event.kind == EVENT_TYPE_DELETE;
         if !deleted {
             self.shared.delete_if_stray(&kv.key);
         }
         let hint =
-            self.shared.watch_filter().event(&parts.election, &kv.key, deleted, kv.mod_revision);
+            self.shared.watch_filter().on_event(&parts.election, &kv.key, deleted, kv.mod_revision);
         if hint {
             self.shared.hints().changed(parts.election);
         }
     }
 }
 
-fn progress() -> WatchRequest {
-    asking(Watching::Progress(WatchProgress {}))
+fn progress_request() -> WatchRequest {
+    watch_request(Watching::Progress(WatchProgress {}))
 }

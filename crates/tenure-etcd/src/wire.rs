@@ -1,11 +1,11 @@
-//! The messages of etcd's v3 interface that elections need, with the fields they need.
+//! The subset of etcd's v3 messages and fields that elections need.
 //!
-//! Written by hand, so that nobody needs `protoc`: a field that is not listed is skipped when it
-//! is read and has its default when it is sent, as protobuf demands.
+//! Hand-written to avoid a dependency on `protoc`. As usual in protobuf, omitted fields are skipped
+//! on decoding and take their default values at the receiver.
 
 use prost::{Message, Oneof};
 
-/// Where each call goes.
+/// gRPC method paths.
 pub(crate) mod path {
     pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
     pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
@@ -101,7 +101,7 @@ pub(crate) struct KeepAliveResponse {
 pub(crate) struct TimeToLiveRequest {
     #[prost(int64, tag = "1")]
     pub(crate) id: i64,
-    /// Whether its keys are to be named.
+    /// Whether to list the keys attached to the lease.
     #[prost(bool, tag = "2")]
     pub(crate) keys: bool,
 }
@@ -113,9 +113,9 @@ pub(crate) struct TimeToLiveResponse {
 }
 
 /// `SortOrder.ASCEND`.
-pub(crate) const ASCEND: i32 = 1;
+pub(crate) const SORT_ORDER_ASCEND: i32 = 1;
 /// `SortTarget.CREATE`.
-pub(crate) const BY_CREATION: i32 = 2;
+pub(crate) const SORT_TARGET_CREATE: i32 = 2;
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RangeRequest {
@@ -160,7 +160,7 @@ pub(crate) struct DeleteRequest {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RequestOp {
     #[prost(oneof = "Operation", tags = "1, 2, 3")]
-    pub(crate) ask: Option<Operation>,
+    pub(crate) request: Option<Operation>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
@@ -174,12 +174,12 @@ pub(crate) enum Operation {
 }
 
 impl From<Operation> for RequestOp {
-    fn from(ask: Operation) -> Self {
-        Self { ask: Some(ask) }
+    fn from(request: Operation) -> Self {
+        Self { request: Some(request) }
     }
 }
 
-/// Only the answer to a range is of interest.
+/// Only range responses are decoded.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ResponseOp {
     #[prost(message, optional, tag = "1")]
@@ -187,9 +187,9 @@ pub(crate) struct ResponseOp {
 }
 
 /// `CompareTarget.MOD`.
-pub(crate) const MODIFIED: i32 = 2;
+pub(crate) const COMPARE_TARGET_MOD: i32 = 2;
 
-/// The condition that a key was last changed at this revision; 0 when it must not be there.
+/// Requires that a key was last modified at this revision; 0 requires that it does not exist.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Compare {
     #[prost(int32, tag = "2")]
@@ -200,7 +200,7 @@ pub(crate) struct Compare {
     pub(crate) mod_revision: i64,
 }
 
-/// All of `success` happens at one revision, if all conditions hold, or nothing does.
+/// If all comparisons hold, applies `success` atomically at one revision. Otherwise does nothing.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct TxnRequest {
     #[prost(message, repeated, tag = "1")]
@@ -229,7 +229,7 @@ pub(crate) struct WatchRequest {
 pub(crate) enum Watching {
     #[prost(message, tag = "1")]
     Create(WatchCreate),
-    /// Asks how far the watch has come.
+    /// Requests a progress notification.
     #[prost(message, tag = "3")]
     Progress(WatchProgress),
 }
@@ -264,7 +264,7 @@ pub(crate) struct WatchResponse {
 }
 
 /// `EventType.DELETE`.
-pub(crate) const DELETED: i32 = 1;
+pub(crate) const EVENT_TYPE_DELETE: i32 = 1;
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Event {
@@ -279,19 +279,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_have_the_numbers_of_the_interface() {
+    fn field_tags_match_the_etcd_api() {
         // Field 1, bytes "k"; field 3, varint 7.
         let put = PutRequest { key: b"k".to_vec(), value: Vec::new(), lease: 7 };
         assert_eq!(put.encode_to_vec(), [0x0a, 1, b'k', 0x18, 7]);
         // Field 11 (events), length 6: field 1, varint 1; field 2, length 2: field 3, varint 9.
         let bytes = [0x5a, 6, 0x08, 1, 0x12, 2, 0x18, 9];
         let event = &WatchResponse::decode(&bytes[..]).unwrap().events[0];
-        assert_eq!(event.kind, DELETED);
+        assert_eq!(event.kind, EVENT_TYPE_DELETE);
         assert_eq!(event.kv.as_ref().unwrap().mod_revision, 9);
     }
 
     #[test]
-    fn what_is_not_listed_is_skipped() {
+    fn unknown_fields_are_skipped() {
         // The header's other fields: cluster, member, raft term.
         let bytes = [0x08, 1, 0x10, 2, 0x18, 3, 0x20, 4];
         assert_eq!(Header::decode(&bytes[..]).unwrap().revision, 3);

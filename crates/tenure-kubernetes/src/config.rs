@@ -12,7 +12,7 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use hyper::Uri;
 use serde_json::Value as Json;
-use tenure_core::backend::{Secret, saved_text};
+use tenure_core::backend::{Secret, decode_text};
 
 use crate::url::Target;
 
@@ -155,7 +155,7 @@ fn load(path: &Path) -> Result<Option<File>, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(|error| failed(format!("cannot be read: {error}")))?,
     };
-    let text = saved_text(&bytes).filter(|text| !text.contains('\0'));
+    let text = decode_text(&bytes).filter(|text| !text.contains('\0'));
     let text = text.ok_or_else(|| failed(String::from("is not text: save it as UTF-8")))?;
     // The parser's message could quote secrets from the file.
     let content = yaml::parse(&text).map_err(|error| {

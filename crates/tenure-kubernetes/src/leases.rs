@@ -16,7 +16,10 @@ use tenure_core::{
     ElectionName, Token,
     backend::{
         Hints, StoreError,
-        judge::{Edit, Errand, Judge, Lease, Move, Reply, Verdict, Wish},
+        judge::{
+            CasAction, CasOperation, CasOutcome, CasResponse, ExpiryTracker, Lease, LeaseEdit,
+            LeaseRequest,
+        },
     },
     timing::Ttl,
 };
@@ -41,7 +44,7 @@ pub(crate) struct LeaseEntry {
     full_name: String,
     /// The name of the Lease.
     pub(crate) name: String,
-    pub(crate) judge: Mutex<Judge<Document>>,
+    pub(crate) judge: Mutex<ExpiryTracker<Document>>,
     /// When the latest renewal was sent, until one has a response.
     renewing: watch::Sender<Option<Instant>>,
     /// The version that the latest renewal wrote and when that was sent, if it succeeded.
@@ -88,7 +91,7 @@ impl Leases {
         let followed = lock(&self.followed).get(&full_name).cloned();
         followed.unwrap_or_else(|| {
             let name = names::lease(&full_name);
-            let judge = Mutex::new(Judge::new(self.ttl));
+            let judge = Mutex::new(ExpiryTracker::new(self.ttl));
             Arc::new(LeaseEntry {
                 election: election.clone(),
                 full_name,
@@ -121,26 +124,30 @@ impl Leases {
         self.ttl.get() / 4
     }
 
-    pub(crate) async fn run(&self, entry: &LeaseEntry, wish: Wish) -> Result<Verdict, StoreError> {
-        let is_acquire = matches!(wish, Wish::Acquire(_));
-        let is_renewal = matches!(wish, Wish::Renew(..));
-        let mut errand = Errand::from(wish);
+    pub(crate) async fn run(
+        &self,
+        entry: &LeaseEntry,
+        request: LeaseRequest,
+    ) -> Result<CasOutcome, StoreError> {
+        let is_acquire = matches!(request, LeaseRequest::Acquire(_));
+        let is_renewal = matches!(request, LeaseRequest::Renew(..));
+        let mut operation = CasOperation::from(request);
         let started = Instant::now();
         loop {
             if is_renewal {
                 entry.wait_for_renewal(started, self.ttl.get() / 6).await;
             }
             let sent = Instant::now();
-            let next = errand.next(&lock(&entry.judge), clock::moment());
+            let next = operation.next(&lock(&entry.judge), clock::moment());
             let reply = match next {
-                Move::End(verdict) => return verdict,
-                Move::Read => self.read(entry).await?,
-                Move::Create(estate) => {
-                    let mut new = object::new(&entry.full_name, &estate, clock::stamp());
+                CasAction::End(verdict) => return verdict,
+                CasAction::Read => self.read(entry).await?,
+                CasAction::Create(carried_over) => {
+                    let mut new = object::new(&entry.full_name, &carried_over, clock::stamp());
                     entry.restore_runs(&mut new);
                     self.write(entry, Method::POST, &self.path(), &new).await?
                 }
-                Move::Write(before, edit) if is_renewal => {
+                CasAction::Write(before, edit) if is_renewal => {
                     entry.renewing.send_replace(Some(sent));
                     tokio::select! {
                         biased;
@@ -150,7 +157,7 @@ impl Leases {
                         () = entry.superseded(&before) => continue,
                     }
                 }
-                Move::Write(before, edit) => {
+                CasAction::Write(before, edit) => {
                     let _bid = is_acquire.then(|| self.acquisitions.subscribe());
                     self.update(entry, &before, &edit).await?
                 }
@@ -159,10 +166,10 @@ impl Leases {
             let now = clock::moment();
             let before = judge.holding(now).revision;
             let written = match &reply {
-                Reply::Written(lease) => Some((lease.version, sent)),
-                Reply::Read(_) | Reply::Conflict => None,
+                CasResponse::Written(lease) => Some((lease.version, sent)),
+                CasResponse::Read(_) | CasResponse::Conflict => None,
             };
-            errand.heard(&mut judge, reply, now);
+            operation.on_response(&mut judge, reply, now);
             if is_renewal {
                 entry.renewing.send_replace(None);
                 entry.renewed.send_replace(written);
@@ -181,7 +188,7 @@ impl Leases {
         election: &ElectionName,
         token: Token,
     ) -> Result<bool, StoreError> {
-        let holding = self.run(&self.entry(election), Wish::Look).await?.holding;
+        let holding = self.run(&self.entry(election), LeaseRequest::Look).await?.holding;
         Ok(holding.holder.is_some_and(|(_, leader)| leader.token == token))
     }
 
@@ -205,15 +212,17 @@ impl Leases {
         Ok(lease)
     }
 
-    async fn read(&self, entry: &LeaseEntry) -> Result<Reply<Document>, StoreError> {
+    async fn read(&self, entry: &LeaseEntry) -> Result<CasResponse<Document>, StoreError> {
         // Without a resourceVersion, the read bypasses the API server's cache.
         let response = self.api.get(&format!("{}/{}", self.path(), entry.name)).await?;
         match response.status {
             StatusCode::OK => {
-                Ok(Reply::Read(Some(self.decode(entry, response.body, response.date)?)))
+                Ok(CasResponse::Read(Some(self.decode(entry, response.body, response.date)?)))
             }
             // A proxy in front of the API server may return 404 for other reasons.
-            StatusCode::NOT_FOUND if response.body["reason"] == "NotFound" => Ok(Reply::Read(None)),
+            StatusCode::NOT_FOUND if response.body["reason"] == "NotFound" => {
+                Ok(CasResponse::Read(None))
+            }
             _ => Err(self.refusal(entry, &response)),
         }
     }
@@ -222,11 +231,11 @@ impl Leases {
         &self,
         entry: &LeaseEntry,
         before: &Json,
-        edit: &Edit,
-    ) -> Result<Reply<Document>, StoreError> {
+        edit: &LeaseEdit,
+    ) -> Result<CasResponse<Document>, StoreError> {
         let after = object::edited(before, &entry.full_name, edit, clock::stamp());
         let mut after = after.map_err(|why| StoreError::Refused { why })?;
-        if matches!(edit, Edit::Restore(_)) {
+        if matches!(edit, LeaseEdit::Restore(_)) {
             entry.restore_runs(&mut after);
         }
         self.write(entry, Method::PUT, &format!("{}/{}", self.path(), entry.name), &after).await
@@ -238,16 +247,16 @@ impl Leases {
         method: Method,
         path: &str,
         object: &Json,
-    ) -> Result<Reply<Document>, StoreError> {
+    ) -> Result<CasResponse<Document>, StoreError> {
         let is_new = method == Method::POST;
         let response = self.api.call(method, path, Some(object)).await?;
         match response.status {
             StatusCode::OK | StatusCode::CREATED => {
-                Ok(Reply::Written(self.decode(entry, response.body, response.date)?))
+                Ok(CasResponse::Written(self.decode(entry, response.body, response.date)?))
             }
-            StatusCode::CONFLICT => Ok(Reply::Conflict),
+            StatusCode::CONFLICT => Ok(CasResponse::Conflict),
             // The Lease was deleted, perhaps with its namespace. The next read shows which.
-            StatusCode::NOT_FOUND if !is_new => Ok(Reply::Conflict),
+            StatusCode::NOT_FOUND if !is_new => Ok(CasResponse::Conflict),
             StatusCode::NOT_FOUND => {
                 let namespace = &self.namespace;
                 let why =
@@ -270,7 +279,7 @@ impl Leases {
         };
         self.api.note_contact();
         let has_changed = match self.decode(&entry, object, date) {
-            Ok(lease) if !is_deleted => lock(&entry.judge).told(lease, clock::moment()),
+            Ok(lease) if !is_deleted => lock(&entry.judge).on_watch_event(lease, clock::moment()),
             _ => true,
         };
         if has_changed {

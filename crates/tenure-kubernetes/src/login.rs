@@ -8,7 +8,7 @@ use hyper::header::HeaderValue;
 use jiff::Timestamp;
 use rustls::ClientConfig;
 use serde_json::{Value as Json, json};
-use tenure_core::backend::saved_text;
+use tenure_core::backend::decode_text;
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
     process::Command,
@@ -107,7 +107,7 @@ async fn load(access: &ClusterConfig) -> Result<(Credentials, Duration), String>
 }
 
 fn bearer(bytes: &[u8]) -> Result<HeaderValue, String> {
-    let text = saved_text(bytes).unwrap_or_default();
+    let text = decode_text(bytes).unwrap_or_default();
     let token = Some(text.trim())
         .filter(|token| !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()));
     let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
@@ -159,7 +159,7 @@ async fn run(plugin: &Plugin, access: &ClusterConfig) -> Result<Json, String> {
     if let Some(status) = exit.ok().filter(|status| !status.success()) {
         return Err(format!("has failed ({status}): check whether kubectl can log in"));
     }
-    let output = saved_text(&output).and_then(|output| serde_json::from_str::<Json>(&output).ok());
+    let output = decode_text(&output).and_then(|output| serde_json::from_str::<Json>(&output).ok());
     let status = output.map(|output| output["status"].clone());
     let has_credentials = |status: &Json| {
         ["token", "clientKeyData"]

@@ -9,7 +9,7 @@ use tenure_core::{
     ElectionName, Incarnation, Leader, SessionId, Token, Value, WallTime,
     backend::{
         Record, Slot,
-        judge::{Edit, Estate, Holder, Lease, SLACK},
+        judge::{CarriedOver, Holder, LEASE_PADDING, Lease, LeaseEdit},
     },
     timing::Ttl,
 };
@@ -135,7 +135,7 @@ fn lease_duration(object: &Json) -> Ttl {
 }
 
 fn duration_seconds(ttl: Duration) -> Json {
-    json!((ttl + SLACK).as_millis().div_ceil(1_000))
+    json!((ttl + LEASE_PADDING).as_millis().div_ceil(1_000))
 }
 
 fn time(text: &Json) -> Option<Timestamp> {
@@ -151,24 +151,24 @@ pub(crate) fn time_text(time: WallTime) -> String {
 }
 
 /// Builds a new Lease.
-pub(crate) fn new(full: &str, estate: &Estate, now: WallTime) -> Json {
+pub(crate) fn new(full: &str, carried_over: &CarriedOver, now: WallTime) -> Json {
     let mut object = json!({
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
         "metadata": {"name": names::lease(full), "annotations": {ELECTION: full}},
         "spec": {},
     });
-    restore(&mut object, estate, &json!(time_text(now)));
+    restore(&mut object, carried_over, &json!(time_text(now)));
     object
 }
 
 /// Writes what is known of a deleted or overwritten Lease into one without a holder.
-fn restore(object: &mut Json, estate: &Estate, now: &Json) {
-    if estate.token != Token::default() {
-        annotate(object, TOKEN, Some(estate.token.to_string()));
+fn restore(object: &mut Json, carried_over: &CarriedOver, now: &Json) {
+    if carried_over.token != Token::default() {
+        annotate(object, TOKEN, Some(carried_over.token.to_string()));
     }
-    annotate(object, SLOT, estate.slot.as_ref().map(Slot::to_text));
-    if let Some(length) = estate.held_for {
+    annotate(object, SLOT, carried_over.slot.as_ref().map(Slot::to_text));
+    if let Some(length) = carried_over.held_for {
         let spec = &mut object["spec"];
         spec["holderIdentity"] = json!(PLACEHOLDER_HOLDER);
         spec["leaseDurationSeconds"] = duration_seconds(length);
@@ -181,20 +181,20 @@ fn restore(object: &mut Json, estate: &Estate, now: &Json) {
 pub(crate) fn edited(
     before: &Json,
     full: &str,
-    edit: &Edit,
+    edit: &LeaseEdit,
     now: WallTime,
 ) -> Result<Json, String> {
     let mut object = before.clone();
     let now = json!(time_text(now));
     match edit {
-        Edit::Grant(..) | Edit::Restore(_) if before["spec"]["strategy"].is_string() => {
+        LeaseEdit::Grant(..) | LeaseEdit::Restore(_) if before["spec"]["strategy"].is_string() => {
             return Err(format!(
                 "the Lease {} has a spec.strategy, so the API server chooses its holder \
                  (coordinated leader election): give the election another name",
                 names::lease(full)
             ));
         }
-        Edit::Grant(bid, token) => {
+        LeaseEdit::Grant(bid, token) => {
             let is_first = before["spec"]["acquireTime"].is_null();
             // The field has 32 bits.
             let count = (transitions(before) + i64::from(!is_first)) % i64::from(i32::MAX);
@@ -211,8 +211,8 @@ pub(crate) fn edited(
             annotate(&mut object, NEXT, None);
             annotate(&mut object, RESIGN, None);
         }
-        Edit::Renew => object["spec"]["renewTime"] = now,
-        Edit::Release(successor) => {
+        LeaseEdit::Renew => object["spec"]["renewTime"] = now,
+        LeaseEdit::Release(successor) => {
             let spec = &mut object["spec"];
             // As client-go releases.
             spec["holderIdentity"] = json!("");
@@ -221,10 +221,10 @@ pub(crate) fn edited(
             annotate(&mut object, RECORD, None);
             annotate(&mut object, NEXT, successor.as_ref().map(ToString::to_string));
         }
-        Edit::Slot(slot) => annotate(&mut object, SLOT, Some(slot.to_text())),
-        Edit::Restore(estate) => {
+        LeaseEdit::Slot(slot) => annotate(&mut object, SLOT, Some(slot.to_text())),
+        LeaseEdit::Restore(carried_over) => {
             annotate(&mut object, ELECTION, Some(full.to_owned()));
-            restore(&mut object, estate, &now);
+            restore(&mut object, carried_over, &now);
         }
     }
     Ok(object)
@@ -265,8 +265,13 @@ mod tests {
 
     fn held() -> Json {
         let now = WallTime::from_micros(NOON);
-        edited(&new("x", &Estate::default(), now), "x", &Edit::Grant(bid(), Token::new(40)), now)
-            .unwrap()
+        edited(
+            &new("x", &CarriedOver::default(), now),
+            "x",
+            &LeaseEdit::Grant(bid(), Token::new(40)),
+            now,
+        )
+        .unwrap()
     }
 
     /// Later releases must read this format, and share a Lease with those that write it.
@@ -323,7 +328,8 @@ mod tests {
     #[test]
     fn a_lease_whose_holder_the_server_chooses_is_not_taken() {
         let object = json!({"spec": {"strategy": "OldestEmulationVersion"}});
-        let taken = edited(&object, "x", &Edit::Grant(bid(), Token::new(1)), WallTime::default());
+        let taken =
+            edited(&object, "x", &LeaseEdit::Grant(bid(), Token::new(1)), WallTime::default());
         assert!(taken.unwrap_err().contains("spec.strategy"));
     }
 

@@ -13,7 +13,7 @@ use tenure_core::{
     CandidateId, ElectionName, SessionId, Token,
     backend::{
         Answer, Backend, Bid, Capabilities, Change, Hold, Holding, Slot, StoreError,
-        judge::{Verdict, Wish},
+        judge::{CasOutcome, LeaseRequest},
     },
     timing::Ttl,
 };
@@ -63,8 +63,12 @@ impl Kubernetes {
         }
     }
 
-    async fn run(&self, election: &ElectionName, wish: Wish) -> Result<Verdict, StoreError> {
-        let mut verdict = self.leases.run(&self.leases.entry(election), wish).await?;
+    async fn run(
+        &self,
+        election: &ElectionName,
+        request: LeaseRequest,
+    ) -> Result<CasOutcome, StoreError> {
+        let mut verdict = self.leases.run(&self.leases.entry(election), request).await?;
         if !lock(&self.watches).covers(election) {
             let poll = self.leases.poll();
             let again = &mut verdict.holding.again;
@@ -75,10 +79,10 @@ impl Kubernetes {
 
     async fn run_all(
         &self,
-        requests: Vec<(ElectionName, Wish)>,
-    ) -> Result<Vec<Verdict>, StoreError> {
+        requests: Vec<(ElectionName, LeaseRequest)>,
+    ) -> Result<Vec<CasOutcome>, StoreError> {
         let operations = stream::iter(requests)
-            .map(|(election, wish)| async move { self.run(&election, wish).await });
+            .map(|(election, request)| async move { self.run(&election, request).await });
         operations.buffered(MAX_CONCURRENT_REQUESTS).try_collect().await
     }
 
@@ -90,7 +94,7 @@ impl Kubernetes {
         successor: Option<CandidateId>,
     ) -> Result<bool, StoreError> {
         let key = (session, election);
-        let release = self.run(&key.1, Wish::Release(session, token, successor));
+        let release = self.run(&key.1, LeaseRequest::Release(session, token, successor));
         let held = token.or_else(|| lock(&self.candidacies).get(&key).copied().flatten());
         let (verdict, ()) = tokio::join!(release, self.retract(&key.1, held));
         let released = verdict?.written;
@@ -114,7 +118,7 @@ impl Kubernetes {
     async fn renew_idle_session(&self) -> Result<(), StoreError> {
         match self.leases.any_followed() {
             _ if self.leases.api.had_contact_within(self.leases.ttl.get() / 3) => {}
-            Some(entry) => ignore_refusal(self.leases.run(&entry, Wish::Look).await)?,
+            Some(entry) => ignore_refusal(self.leases.run(&entry, LeaseRequest::Look).await)?,
             None => drop(self.leases.api.get("/version").await?),
         }
         // The registrar repeats a grant that a later renewal has overtaken: where writes are slow
@@ -200,7 +204,8 @@ impl Backend for Kubernetes {
             self.publishers.iter().try_for_each(|publisher| publisher.bind(&bid.election))?;
             let key = (bid.session, bid.election.clone());
             lock(&self.candidacies).entry(key.clone()).or_default();
-            let holding = self.run(&bid.election, Wish::Acquire(bid.clone())).await?.holding;
+            let holding =
+                self.run(&bid.election, LeaseRequest::Acquire(bid.clone())).await?.holding;
             if let Some(token) = holding.token_of(bid.session)
                 && lock(&self.candidacies).insert(key, Some(token)) != Some(Some(token))
             {
@@ -222,8 +227,9 @@ impl Backend for Kubernetes {
                 return self.renew_idle_session().await.map(|()| Vec::new());
             }
             let asked = clock::moment();
-            let requests =
-                holds.iter().map(|hold| (hold.election.clone(), Wish::Renew(hold.clone(), asked)));
+            let requests = holds
+                .iter()
+                .map(|hold| (hold.election.clone(), LeaseRequest::Renew(hold.clone(), asked)));
             let verdicts = self.run_all(requests.collect()).await?;
             let mut lapsed = Vec::new();
             for (hold, verdict) in holds.into_iter().zip(verdicts) {
@@ -246,7 +252,8 @@ impl Backend for Kubernetes {
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
-        let requests = elections.into_iter().map(|election| (election, Wish::Look)).collect();
+        let requests =
+            elections.into_iter().map(|election| (election, LeaseRequest::Look)).collect();
         Box::pin(async move {
             Ok(self.run_all(requests).await?.into_iter().map(|verdict| verdict.holding).collect())
         })
@@ -275,13 +282,13 @@ impl Backend for Kubernetes {
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {
         Box::pin(async move {
-            let recorded = self.run(&slot.election, Wish::Take(slot.clone())).await?.slot;
+            let recorded = self.run(&slot.election, LeaseRequest::Take(slot.clone())).await?.slot;
             recorded.ok_or_else(|| crate::dial::unavailable(&"the slot was removed from the Lease"))
         })
     }
 
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
-        Box::pin(async move { Ok(self.run(&election, Wish::Look).await?.slot) })
+        Box::pin(async move { Ok(self.run(&election, LeaseRequest::Look).await?.slot) })
     }
 
     fn follow(&self, election: ElectionName) {

@@ -13,7 +13,7 @@ use rustls::{
     server::ParsedCertificate,
     sign::{CertifiedKey, SingleCertAndKey},
 };
-use tenure_core::backend::{Pem, pem};
+use tenure_core::backend::{PemKind, pem};
 
 use crate::config::{ClusterConfig, Source};
 
@@ -40,7 +40,7 @@ pub(crate) fn config(
     let key = key.read(|bytes| {
         // The parser's message could quote the key.
         let key =
-            PrivateKeyDer::from_pem_slice(&pem(bytes, Pem::Key)?).map_err(|_| "is damaged")?;
+            PrivateKeyDer::from_pem_slice(&pem(bytes, PemKind::Key)?).map_err(|_| "is damaged")?;
         provider
             .key_provider
             .load_private_key(key)
@@ -53,7 +53,7 @@ pub(crate) fn config(
 }
 
 fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let plain = pem(bytes, Pem::Certificates)?;
+    let plain = pem(bytes, PemKind::Certificates)?;
     let all = CertificateDer::pem_slice_iter(&plain).collect::<Result<_, _>>();
     all.map_err(|_| String::from("holds a damaged certificate"))
 }

@@ -1,38 +1,41 @@
-//! Compares all ways in one table: each meets the same faults from the same seeds.
+//! Runs all algorithms under the same faults and seeds, for a comparison table.
 
 use std::{fmt, str::FromStr};
 
 use serde::Serialize;
 
-use crate::{Deed, Setup, Tally, Timed, Way, Whom, run};
+use crate::{Action, Algorithm, NodeSelector, RunConfig, RunStats, TimedAction, run};
 
-/// How long a fault lasts, and what is left after it, in milliseconds.
-const LASTS: u64 = 6000;
-const AFTER: u64 = 8000;
+#[doc(hidden)]
+pub use crate::compat::compare::*;
 
-/// What goes wrong.
+/// How long a fault lasts, and how long the run continues after it.
+const FAULT_DURATION_MS: u64 = 6000;
+const RECOVERY_MS: u64 = 8000;
+
+/// A fault scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The leader's machine loses its power, and comes back.
+    /// The leader's host loses power, and restarts later.
     Kill,
-    /// The leader stands still, and goes on where it stood.
+    /// The leader is paused, and resumed later.
     Pause,
-    /// The leader and a minority are cut off.
+    /// The leader and a minority are partitioned from the rest.
     Cut,
-    /// The leader hears everybody, and nobody hears it.
+    /// The leader receives messages, but all that it sends are lost.
     Mute,
     /// Every fifth message is lost.
     Lose,
-    /// Everything from and to the leader takes 400 ms more.
+    /// Messages to and from the leader take 400 ms longer.
     Slow,
-    /// The leader's clock runs at half the rate, and the leader is cut off.
+    /// The leader's clock runs at half speed, and the leader is partitioned.
     Clock,
-    /// Three times in a row the leader is stopped in order and started again.
+    /// The leader is restarted gracefully, three times in a row.
     Deploy,
 }
 
 impl Fault {
-    /// All of them.
+    /// All faults.
     pub const ALL: [Self; 8] = [
         Self::Kill,
         Self::Pause,
@@ -44,7 +47,7 @@ impl Fault {
         Self::Deploy,
     ];
 
-    /// The fault's name in a command.
+    /// The fault's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -59,7 +62,7 @@ impl Fault {
         }
     }
 
-    /// What happens, in words.
+    /// A human-readable description.
     #[must_use]
     pub const fn title(self) -> &'static str {
         match self {
@@ -74,36 +77,46 @@ impl Fault {
         }
     }
 
-    /// The fault as deeds among so many nodes, beginning at `at` milliseconds.
+    /// The actions that inject this fault into a cluster of `nodes` nodes, starting at `start_ms`.
     #[must_use]
-    pub fn deeds(self, nodes: usize, at: u64) -> Vec<Timed> {
-        let heal = Timed::new(at + LASTS, Deed::Heal);
-        let (leader, same) = (Whom::Leader, Whom::Same);
+    pub fn actions(self, nodes: usize, start_ms: u64) -> Vec<TimedAction> {
+        let heal = TimedAction::new(start_ms + FAULT_DURATION_MS, Action::Heal);
+        let leader = NodeSelector::Leader;
+        let same = NodeSelector::Same;
         match self {
             Self::Kill => {
-                vec![Timed::new(at, Deed::Kill(leader)), Timed::new(at + LASTS, Deed::Start(same))]
+                vec![
+                    TimedAction::new(start_ms, Action::Kill(leader)),
+                    TimedAction::new(start_ms + FAULT_DURATION_MS, Action::Start(same)),
+                ]
             }
             Self::Pause => {
-                vec![Timed::new(at, Deed::Pause(leader)), Timed::new(at + LASTS, Deed::Wake(same))]
+                vec![
+                    TimedAction::new(start_ms, Action::Pause(leader)),
+                    TimedAction::new(start_ms + FAULT_DURATION_MS, Action::Wake(same)),
+                ]
             }
             Self::Cut => {
-                let others = (0..nodes.saturating_sub(1) / 2).skip(1).map(Whom::Node);
-                let away = others.chain([leader]).collect();
-                vec![Timed::new(at, Deed::Cut(away)), heal]
+                let others = (0..nodes.saturating_sub(1) / 2).skip(1).map(NodeSelector::Node);
+                let isolated = others.chain([leader]).collect();
+                vec![TimedAction::new(start_ms, Action::Cut(isolated)), heal]
             }
-            Self::Mute => vec![Timed::new(at, Deed::Mute(leader)), heal],
-            Self::Lose => vec![Timed::new(at, Deed::Lose(20)), heal],
-            Self::Slow => vec![Timed::new(at, Deed::Slow(leader, 400)), heal],
+            Self::Mute => vec![TimedAction::new(start_ms, Action::Mute(leader)), heal],
+            Self::Lose => vec![TimedAction::new(start_ms, Action::Lose(20)), heal],
+            Self::Slow => vec![TimedAction::new(start_ms, Action::Slow(leader, 400)), heal],
             Self::Clock => vec![
-                Timed::new(at, Deed::Skew(leader, 50)),
-                Timed::new(at, Deed::Cut(vec![same])),
+                TimedAction::new(start_ms, Action::Skew(leader, 50)),
+                TimedAction::new(start_ms, Action::Cut(vec![same])),
                 heal,
-                Timed::new(at + LASTS, Deed::Skew(same, 100)),
+                TimedAction::new(start_ms + FAULT_DURATION_MS, Action::Skew(same, 100)),
             ],
             Self::Deploy => (0..3)
-                .flat_map(|turn| {
-                    let at = at + turn * 2000;
-                    [Timed::new(at, Deed::Leave(leader)), Timed::new(at + 1500, Deed::Start(same))]
+                .flat_map(|round| {
+                    let start_ms = start_ms + round * 2000;
+                    [
+                        TimedAction::new(start_ms, Action::Leave(leader)),
+                        TimedAction::new(start_ms + 1500, Action::Start(same)),
+                    ]
                 })
                 .collect(),
         }
@@ -127,79 +140,79 @@ impl FromStr for Fault {
     }
 }
 
-/// One way under one fault. Times are milliseconds. Of several seeds, times and messages are the
-/// median, and what must not happen is the sum.
+/// The results of one algorithm under one fault. Times are in milliseconds. Across seeds, times and
+/// message counts are medians, and safety violations are sums.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Row {
-    /// Which election.
+    /// The algorithm's name.
     pub way: &'static str,
-    /// Nodes.
+    /// Number of nodes.
     pub nodes: usize,
-    /// What went wrong.
+    /// The fault's name.
     pub fault: &'static str,
-    /// Seeds, from 1.
+    /// Number of seeds, which start at 1.
     pub seeds: u64,
-    /// Until all nodes agreed for the first time; none when they did not before the fault.
+    /// Time until all nodes first agreed on a leader. `None` if they did not before the fault.
     pub agree_ms: Option<u64>,
-    /// Messages until then.
+    /// Messages sent until that agreement.
     pub agree_messages: u64,
-    /// Messages in a second in which nothing happens.
+    /// Messages per second when idle.
     pub rest_messages: u64,
     /// Time without a leader, because of the fault.
     pub leaderless_ms: u64,
-    /// Times at which a second leader began beside another one.
+    /// Number of times that a second leader started while another was leading.
     pub two_leaders: u64,
-    /// The longest that two led in one run.
+    /// The longest total time with two leaders in any run.
     pub two_leaders_ms: u64,
-    /// Writes that went over those of a later leader.
+    /// Stale writes that overwrote those of a later leader.
     pub overwrote: u64,
-    /// Writes that came after those of a later leader, and that a fence refused.
+    /// Stale writes that a fence rejected.
     pub refused: u64,
-    /// Runs at whose end all nodes agreed.
+    /// Number of runs that ended with all nodes in agreement.
     pub agreed_again: u64,
 }
 
-/// When the fault comes: long enough after the start for everybody to agree, also around a long
-/// ring.
+/// When the fault starts. Leaves enough time for all nodes to agree, even in a large ring.
 #[must_use]
-pub const fn begins(nodes: usize) -> u64 {
+pub const fn fault_start_ms(nodes: usize) -> u64 {
     5000 + nodes as u64 * 20
 }
 
-/// One row of the table. None when this way is not run with so many nodes.
+/// Computes one row. Returns `None` if the algorithm does not support this many nodes.
 #[must_use]
-pub fn row(way: Way, nodes: usize, fault: Fault, seeds: u64) -> Option<Row> {
-    if nodes > way.most_nodes() {
+pub fn row(algorithm: Algorithm, nodes: usize, fault: Fault, seeds: u64) -> Option<Row> {
+    if nodes > algorithm.max_nodes() {
         return None;
     }
-    let at = begins(nodes);
-    let tally = |seed| {
-        let deeds = fault.deeds(nodes, at);
-        let length = at + LASTS + AFTER + nodes as u64 * 20;
-        run(way, Setup { deeds, ..Setup::new(nodes, seed, length) }).tally
+    let start_ms = fault_start_ms(nodes);
+    let run_seed = |seed| {
+        let actions = fault.actions(nodes, start_ms);
+        let length = start_ms + FAULT_DURATION_MS + RECOVERY_MS + nodes as u64 * 20;
+        run(algorithm, RunConfig { deeds: actions, ..RunConfig::new(nodes, seed, length) }).tally
     };
-    let tallies: Vec<Tally> = (1..=seeds.max(1)).map(tally).collect();
-    let median = |of: fn(&Tally) -> u64| {
-        let mut all: Vec<u64> = tallies.iter().map(of).collect();
-        all.sort_unstable();
-        all[all.len() / 2]
+    let runs: Vec<RunStats> = (1..=seeds.max(1)).map(run_seed).collect();
+    let median = |metric: fn(&RunStats) -> u64| {
+        let mut values: Vec<u64> = runs.iter().map(metric).collect();
+        values.sort_unstable();
+        values[values.len() / 2]
     };
-    let sum = |of: fn(&Tally) -> u64| tallies.iter().map(of).sum::<u64>();
-    let agreed = tallies.iter().all(|it| it.agreed_at.is_some_and(|agreed| agreed < at * 1000));
+    let sum = |metric: fn(&RunStats) -> u64| runs.iter().map(metric).sum::<u64>();
+    let agreed =
+        runs.iter().all(|stats| stats.agreed_at.is_some_and(|agreed| agreed < start_ms * 1000));
     Some(Row {
-        way: way.name(),
+        way: algorithm.name(),
         nodes,
         fault: fault.name(),
         seeds,
-        agree_ms: agreed.then(|| median(|it| it.agreed_at.unwrap_or(0)) / 1000),
-        agree_messages: median(|it| it.messages_to_agree),
-        rest_messages: median(|it| it.at_rest),
-        leaderless_ms: median(|it| it.leaderless) / 1000,
-        two_leaders: sum(|it| it.doubles),
-        two_leaders_ms: tallies.iter().map(|it| it.doubled).max().unwrap_or(0) / 1000,
-        overwrote: sum(|it| it.overwrote),
-        refused: sum(|it| it.refused),
-        agreed_again: sum(|it| u64::from(it.agree_since.is_some())),
+        agree_ms: agreed.then(|| median(|stats| stats.agreed_at.unwrap_or(0)) / 1000),
+        agree_messages: median(|stats| stats.messages_to_agree),
+        rest_messages: median(|stats| stats.at_rest),
+        leaderless_ms: median(|stats| stats.leaderless) / 1000,
+        two_leaders: sum(|stats| stats.doubles),
+        two_leaders_ms: runs.iter().map(|stats| stats.doubled).max().unwrap_or(0) / 1000,
+        overwrote: sum(|stats| stats.overwrote),
+        refused: sum(|stats| stats.refused),
+        agreed_again: sum(|stats| u64::from(stats.agree_since.is_some())),
     })
 }
 
@@ -208,18 +221,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn adaptive_heartbeats_save_time_without_a_leader_and_cost_messages() {
-        let of = |way| row(way, 5, Fault::Kill, 5).unwrap();
-        let (fixed, adaptive) = (of(Way::Raft), of(Way::Adaptive));
+    fn adaptive_heartbeats_trade_messages_for_faster_failover() {
+        let row_for = |algorithm| row(algorithm, 5, Fault::Kill, 5).unwrap();
+        let fixed = row_for(Algorithm::Raft);
+        let adaptive = row_for(Algorithm::Adaptive);
         assert!(adaptive.leaderless_ms * 2 < fixed.leaderless_ms, "{adaptive:?}\n{fixed:?}");
         assert!(adaptive.rest_messages > fixed.rest_messages, "{adaptive:?}\n{fixed:?}");
         assert_eq!(adaptive.agreed_again, 5, "{adaptive:?}");
     }
 
     #[test]
-    fn where_few_vote_the_others_cost_little() {
-        let at_rest = |way| row(way, 20, Fault::Kill, 1).unwrap().rest_messages;
-        let (all, few) = (at_rest(Way::Raft), at_rest(Way::Lease));
+    fn non_voters_add_few_messages() {
+        let at_rest = |algorithm| row(algorithm, 20, Fault::Kill, 1).unwrap().rest_messages;
+        let all = at_rest(Algorithm::Raft);
+        let few = at_rest(Algorithm::Lease);
         assert!(few * 5 < all, "{few} where five vote, {all} where all do");
     }
 }

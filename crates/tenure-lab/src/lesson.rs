@@ -1,51 +1,51 @@
-//! What there is to learn, a minute each, and whether a run shows that the learner did it.
+//! One-minute interactive lessons, and checks for whether a run completes them.
 
 use serde::Serialize;
 
-use crate::Story;
+use crate::Trace;
 
-/// One lesson. Its texts are shown as they are.
+/// One lesson. Its texts are displayed verbatim.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Lesson {
-    /// The lesson's name in a link.
+    /// The lesson's name in a URL.
     pub name: &'static str,
     /// The lesson's title.
     pub title: &'static str,
     /// What the lesson is about.
     pub text: &'static str,
-    /// What to do.
+    /// The learner's task.
     pub task: &'static str,
-    /// What was learned, once it is done.
+    /// The conclusion, shown on completion.
     pub learned: &'static str,
-    /// With which election it begins.
+    /// The initial algorithm.
     pub way: &'static str,
-    /// With how many nodes.
+    /// The initial number of nodes.
     pub nodes: usize,
-    /// From which seed.
+    /// The initial seed.
     pub seed: u64,
     #[serde(skip)]
-    done: fn(&Story, &str) -> bool,
+    done: fn(&Trace, &str) -> bool,
 }
 
 impl Lesson {
-    /// Whether this run, of this way, shows what was to be done.
+    /// Whether this run of the given algorithm completes the task.
     #[must_use]
-    pub fn is_done(&self, way: &str, story: &Story) -> bool {
-        (self.done)(story, way)
+    pub fn is_done(&self, algorithm: &str, trace: &Trace) -> bool {
+        (self.done)(trace, algorithm)
     }
 }
 
-/// The lesson of this name.
+/// Looks up a lesson by name.
 #[must_use]
 pub fn lesson(name: &str) -> Option<&'static Lesson> {
     LESSONS.iter().find(|lesson| lesson.name == name)
 }
 
-/// With this seed, four nodes do not elect anybody in their first term. When the replica's times
-/// change, look for another one.
-const SPLIT: u64 = 246;
+/// With this seed, four nodes split the vote in their first term. Search for a new seed if the
+/// replica's timing changes.
+const SPLIT_VOTE_SEED: u64 = 246;
 
-/// All lessons, in the order in which they are best taken.
+/// All lessons, in the recommended order.
 pub const LESSONS: [Lesson; 9] = [
     Lesson {
         name: "first",
@@ -61,10 +61,10 @@ pub const LESSONS: [Lesson; 9] = [
         way: "lease",
         nodes: 5,
         seed: 1,
-        done: |story, _| {
-            let killed = leaders_when(story, "kill");
-            agreed(story)
-                && story.tally.leaders.iter().any(|at| !killed.contains(at))
+        done: |trace, _| {
+            let killed = leaders_hit_by(trace, "kill");
+            agreed(trace)
+                && trace.tally.leaders.iter().any(|at| !killed.contains(at))
                 && !killed.is_empty()
         },
     },
@@ -81,7 +81,7 @@ pub const LESSONS: [Lesson; 9] = [
         way: "lease",
         nodes: 5,
         seed: 1,
-        done: |story, way| way == "lease" && story.tally.overwrote > 0,
+        done: |trace, algorithm| algorithm == "lease" && trace.tally.overwrote > 0,
     },
     Lesson {
         name: "fence",
@@ -96,7 +96,7 @@ pub const LESSONS: [Lesson; 9] = [
         way: "fence",
         nodes: 5,
         seed: 1,
-        done: |story, way| way == "fence" && story.tally.refused > 0,
+        done: |trace, algorithm| algorithm == "fence" && trace.tally.refused > 0,
     },
     Lesson {
         name: "minority",
@@ -110,14 +110,14 @@ pub const LESSONS: [Lesson; 9] = [
         way: "fence",
         nodes: 5,
         seed: 2,
-        done: |story, way| {
-            let cut = story.deeds.iter().any(|(_, deed)| deed.starts_with("cut."));
-            let changes = led(story);
-            matches!(way, "lease" | "fence" | "raft")
+        done: |trace, algorithm| {
+            let cut = trace.deeds.iter().any(|(_, action)| action.starts_with("cut."));
+            let changes = leader_sequence(trace);
+            matches!(algorithm, "lease" | "fence" | "raft")
                 && cut
                 && changes.len() > 1
-                && story.tally.doubled == 0
-                && !story.tally.leaders.is_empty()
+                && trace.tally.doubled == 0
+                && !trace.tally.leaders.is_empty()
         },
     },
     Lesson {
@@ -131,7 +131,7 @@ pub const LESSONS: [Lesson; 9] = [
         way: "bully",
         nodes: 5,
         seed: 1,
-        done: |story, way| way == "bully" && story.tally.doubled > 0,
+        done: |trace, algorithm| algorithm == "bully" && trace.tally.doubled > 0,
     },
     Lesson {
         name: "ring",
@@ -144,9 +144,13 @@ pub const LESSONS: [Lesson; 9] = [
         way: "ring",
         nodes: 7,
         seed: 1,
-        done: |story, way| {
-            let killed = story.deeds.iter().filter(|(_, deed)| deed.starts_with("kill.")).count();
-            way == "ring" && killed >= 2 && !leaders_when(story, "kill").is_empty() && agreed(story)
+        done: |trace, algorithm| {
+            let killed =
+                trace.deeds.iter().filter(|(_, action)| action.starts_with("kill.")).count();
+            algorithm == "ring"
+                && killed >= 2
+                && !leaders_hit_by(trace, "kill").is_empty()
+                && agreed(trace)
         },
     },
     Lesson {
@@ -161,8 +165,8 @@ pub const LESSONS: [Lesson; 9] = [
                   it. That is why an election has no fixed length.",
         way: "raft",
         nodes: 4,
-        seed: SPLIT,
-        done: |story, way| way == "raft" && agreed(story) && !two_ask(story),
+        seed: SPLIT_VOTE_SEED,
+        done: |trace, algorithm| algorithm == "raft" && agreed(trace) && !has_split_vote(trace),
     },
     Lesson {
         name: "clock",
@@ -177,10 +181,10 @@ pub const LESSONS: [Lesson; 9] = [
         way: "fence",
         nodes: 5,
         seed: 3,
-        done: |story, way| {
-            let skewed = story.deeds.iter().any(|(_, deed)| deed.starts_with("skew."));
-            // The refused write is what the last words are about.
-            way == "fence" && skewed && story.tally.doubled > 0 && story.tally.refused > 0
+        done: |trace, algorithm| {
+            let skewed = trace.deeds.iter().any(|(_, action)| action.starts_with("skew."));
+            // The conclusion refers to the rejected write, so wait for it.
+            algorithm == "fence" && skewed && trace.tally.doubled > 0 && trace.tally.refused > 0
         },
     },
     Lesson {
@@ -195,55 +199,56 @@ pub const LESSONS: [Lesson; 9] = [
         way: "fence",
         nodes: 3,
         seed: 1,
-        done: |story, _| {
-            let all = |what: &str| {
-                let nodes = story.changes.iter().map(|change| change.node).max().unwrap_or(0);
+        done: |trace, _| {
+            let all = |verb: &str| {
+                let nodes = trace.changes.iter().map(|change| change.node).max().unwrap_or(0);
                 (0..=nodes).all(|at| {
-                    let wanted = format!("{what}.{}", at + 1);
-                    story.deeds.iter().any(|(_, deed)| *deed == wanted)
+                    let wanted = format!("{verb}.{}", at + 1);
+                    trace.deeds.iter().any(|(_, action)| *action == wanted)
                 })
             };
-            all("leave") && all("start") && agreed(story) && story.tally.leaderless < 1_500_000
+            all("leave") && all("start") && agreed(trace) && trace.tally.leaderless < 1_500_000
         },
     },
 ];
 
-fn agreed(story: &Story) -> bool {
-    story.tally.agree_since.is_some()
+fn agreed(trace: &Trace) -> bool {
+    trace.tally.agree_since.is_some()
 }
 
-/// The leaders, one after another.
-fn led(story: &Story) -> Vec<usize> {
-    let mut led: Vec<usize> =
-        story.changes.iter().filter(|change| change.leads).map(|change| change.node).collect();
-    led.dedup();
-    led
+/// The leaders, in order.
+fn leader_sequence(trace: &Trace) -> Vec<usize> {
+    let mut leaders: Vec<usize> =
+        trace.changes.iter().filter(|change| change.leads).map(|change| change.node).collect();
+    leaders.dedup();
+    leaders
 }
 
-/// The nodes that led when this was done to them.
-fn leaders_when(story: &Story, what: &str) -> Vec<usize> {
-    let done = story.deeds.iter().filter_map(|(at, deed)| {
-        let who = deed.strip_prefix(what)?.strip_prefix('.')?.parse::<usize>().ok()?;
-        Some((*at, who.checked_sub(1)?))
+/// The nodes that were leading when the given action was applied to them.
+fn leaders_hit_by(trace: &Trace, verb: &str) -> Vec<usize> {
+    let targets = trace.deeds.iter().filter_map(|(at, action)| {
+        let node = action.strip_prefix(verb)?.strip_prefix('.')?.parse::<usize>().ok()?;
+        Some((*at, node.checked_sub(1)?))
     });
-    done.filter(|(at, who)| {
-        let before = |change: &&crate::Change| change.node == *who && change.at <= *at;
-        // What was done is the last change; the one before says how it stood.
-        let mut changes = story.changes.iter().filter(before).rev();
-        changes.find(|change| change.life == "runs").is_some_and(|change| change.leads)
-    })
-    .map(|(_, who)| who)
-    .collect()
+    targets
+        .filter(|(at, node)| {
+            let before = |change: &&crate::StateChange| change.node == *node && change.at <= *at;
+            // The last change is the action itself. The one before it holds the previous state.
+            let mut changes = trace.changes.iter().filter(before).rev();
+            changes.find(|change| change.life == "runs").is_some_and(|change| change.leads)
+        })
+        .map(|(_, node)| node)
+        .collect()
 }
 
-fn two_ask(story: &Story) -> bool {
-    let mut asking = Vec::new();
-    for change in &story.changes {
-        asking.retain(|node| *node != change.node);
+fn has_split_vote(trace: &Trace) -> bool {
+    let mut candidates = Vec::new();
+    for change in &trace.changes {
+        candidates.retain(|node| *node != change.node);
         if change.stands == "asks for votes" {
-            asking.push(change.node);
+            candidates.push(change.node);
         }
-        if asking.len() > 1 {
+        if candidates.len() > 1 {
             return true;
         }
     }
@@ -253,10 +258,10 @@ fn two_ask(story: &Story) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Setup, Verdict, Way, deeds, run};
+    use crate::{Algorithm, RunConfig, WriteOutcome, parse_actions, run};
 
-    /// What a learner does. Each lesson must be done by it, and by nothing less.
-    const DONE: [(&str, &str); 9] = [
+    /// The actions that complete each lesson.
+    const SOLUTIONS: [(&str, &str); 9] = [
         ("first", "kill.leader@3000"),
         ("pause", "pause.leader@3000,wake.same@7000"),
         ("fence", "pause.leader@3000,wake.same@7000"),
@@ -272,17 +277,17 @@ mod tests {
     ];
 
     fn is_done(lesson: &Lesson, seed: u64, text: &str) -> bool {
-        let setup = Setup {
-            deeds: deeds(text).unwrap(),
+        let config = RunConfig {
+            deeds: parse_actions(text).unwrap(),
             recorded: Some(0),
-            ..Setup::new(lesson.nodes, seed, 12_000)
+            ..RunConfig::new(lesson.nodes, seed, 12_000)
         };
-        lesson.is_done(lesson.way, &run(lesson.way.parse().unwrap(), setup))
+        lesson.is_done(lesson.way, &run(lesson.way.parse().unwrap(), config))
     }
 
     #[test]
-    fn each_lesson_is_done_by_what_it_asks_for_and_not_before() {
-        for (lesson, (name, text)) in LESSONS.iter().zip(DONE) {
+    fn each_lesson_is_completed_only_by_its_solution() {
+        for (lesson, (name, text)) in LESSONS.iter().zip(SOLUTIONS) {
             assert_eq!(lesson.name, name);
             assert!(!is_done(lesson, lesson.seed, ""), "{name} is done before it begins");
             if name == "split" {
@@ -294,17 +299,20 @@ mod tests {
     }
 
     #[test]
-    fn the_slow_clock_is_learned_when_the_fence_has_refused_a_write_and_not_before() {
+    fn slow_clock_lesson_completes_at_the_first_rejected_write() {
         let lesson = lesson("clock").unwrap();
         let until = |length| {
-            let deeds = deeds("skew.leader.50@3000,cut.same@3100").unwrap();
-            let setup = Setup { deeds, recorded: Some(0), ..Setup::new(5, lesson.seed, length) };
-            run(Way::Fence, setup)
+            let deeds = parse_actions("skew.leader.50@3000,cut.same@3100").unwrap();
+            let config =
+                RunConfig { deeds, recorded: Some(0), ..RunConfig::new(5, lesson.seed, length) };
+            run(Algorithm::Fence, config)
         };
-        let story = until(12_000);
-        let refused = story.writes.iter().find(|write| write.verdict == Verdict::Refused).unwrap();
+        let trace = until(12_000);
+        let refused =
+            trace.writes.iter().find(|write| write.verdict == WriteOutcome::Refused).unwrap();
         let at = refused.arrived / 1000;
-        let (before, after) = (until(at - 1), until(at + 1));
+        let before = until(at - 1);
+        let after = until(at + 1);
         assert!(before.tally.doubled > 0, "two lead already: {:?}", before.tally);
         assert!(!lesson.is_done("fence", &before));
         assert!(lesson.is_done("fence", &after));

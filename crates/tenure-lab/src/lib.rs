@@ -1,30 +1,34 @@
-//! The elections of the field side by side: the same network, clocks and faults for each, in
-//! virtual time, from one seed.
+//! Compares well-known election algorithms in a deterministic simulation, with the same network,
+//! clocks and faults for each.
 //!
-//! - [`Way`]: which election. Each is a pure machine behind the one port [`port::Machine`], and
-//!   names the paper or page that it follows. Raft and leases are the code that ships.
-//! - [`Setup`] and [`Deed`]: how many nodes, from which seed, and what is done to them when.
-//! - [`run`]: one run, as a [`Story`].
-//! - [`compare`]: the same faults for every way, as one table.
-//! - [`lesson`]: what there is to learn, and whether a run shows it.
-//! - [`picture`]: runs and tables as SVG.
+//! - [`Algorithm`]: the algorithm. Each is a pure state machine that implements [`port::Machine`],
+//!   and cites its source. Raft and leases use the production code.
+//! - [`RunConfig`] and [`Action`]: the node count, the seed, and the faults to inject.
+//! - [`run`]: runs one simulation and returns a [`Trace`].
+//! - [`compare`]: runs every algorithm under the same faults.
+//! - [`lesson`]: interactive lessons, and their completion checks.
+//! - [`picture`]: renders runs and tables as SVG.
 //!
-//! **Invariant:** no clock, no randomness and no I/O in this crate: the same setup gives the same
-//! story to the byte, in a terminal and on a page.
+//! **Invariant:** this crate uses no clock, no randomness and no I/O. The same setup gives a
+//! byte-identical trace, in the terminal and in the browser.
 
+mod action;
+mod algorithms;
 pub mod compare;
-mod deed;
+mod compat;
 mod engine;
 pub mod lesson;
 pub mod picture;
 pub mod port;
-mod story;
-mod ways;
+mod trace;
 
-pub use deed::{Deed, DeedError, Timed, Whom, deeds};
-pub use engine::Setup;
-pub use story::{Change, Message, Story, Tally, Verdict, Write};
-pub use ways::{Way, run};
+pub use action::{Action, NodeSelector, ParseActionError, TimedAction, parse_actions};
+pub use algorithms::{Algorithm, run};
+pub use engine::RunConfig;
+pub use trace::{Message, RunStats, StateChange, Trace, Write, WriteOutcome};
 
-/// A millisecond, in the nanoseconds that everything here counts in.
+#[doc(hidden)]
+pub use crate::compat::root::*;
+
+/// One millisecond in nanoseconds, the simulation's unit of time.
 pub const MS: u64 = 1_000_000;

@@ -1,71 +1,74 @@
-//! What every election looks like from outside: a node is a pure machine.
+//! The interface that every election algorithm implements.
 
 use tenure_core::Moment;
 
-/// One node of an election.
+#[doc(hidden)]
+pub use crate::compat::port::*;
+
+/// One node of an election, as a pure state machine.
 ///
-/// It is told what happens, with the time by its own clock, and says through [`Hands`] what to
-/// send. After each call the engine asks for its next deadline and for what it believes.
+/// Each call passes the node's local time and collects outgoing messages through [`Context`]. After
+/// each call, the engine reads the node's next deadline and its view.
 pub trait Machine {
-    /// What nodes say to each other.
+    /// The messages that nodes exchange.
     type Message: Clone;
 
-    /// Messages go over connections: what the network loses comes late and in order, as with TCP.
-    /// Otherwise it is lost.
+    /// Whether messages use reliable connections. If so, a lost message arrives late and in order,
+    /// as with TCP. Otherwise it is dropped.
     const CONNECTED: bool;
 
-    /// A life begins. Nothing is left of the one before but what was on disk.
-    fn start(&mut self, hands: &mut Hands<Self::Message>);
+    /// Starts or restarts the node. Only state on disk survives a restart.
+    fn start(&mut self, ctx: &mut Context<Self::Message>);
 
-    /// A message arrived.
-    fn receive(&mut self, from: usize, message: Self::Message, hands: &mut Hands<Self::Message>);
+    /// Handles a message.
+    fn receive(&mut self, from: usize, message: Self::Message, ctx: &mut Context<Self::Message>);
 
-    /// Time has passed.
-    fn wake(&mut self, hands: &mut Hands<Self::Message>);
+    /// Handles a timer.
+    fn wake(&mut self, ctx: &mut Context<Self::Message>);
 
-    /// The node is about to end, in order. Ways that know no farewell do nothing.
-    fn leave(&mut self, _hands: &mut Hands<Self::Message>) {}
+    /// Begins a graceful shutdown. The default does nothing.
+    fn leave(&mut self, _ctx: &mut Context<Self::Message>) {}
 
     /// When [`Machine::wake`] must be called at the latest.
     fn next_deadline(&self) -> Option<Moment>;
 
-    /// What the node believes now.
-    fn belief(&self, now: Moment) -> Belief;
+    /// The node's current view of the election.
+    fn belief(&self, now: Moment) -> NodeView;
 
-    /// What a message is called.
+    /// The display name of a message.
     fn name(message: &Self::Message) -> &'static str;
 }
 
-/// What a node believes.
+/// A node's view of the election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Belief {
+pub struct NodeView {
     /// The leader, if the node knows one.
     pub leader: Option<usize>,
     /// The node itself leads, and may act.
     pub leads: bool,
-    /// Until when it may believe that it leads, by its own clock. None: until it hears otherwise.
+    /// The local deadline of its leadership. `None` means until it learns otherwise.
     pub until: Option<Moment>,
-    /// The number under which it leads, higher than that of every leader before.
+    /// The fencing token, which is higher than that of every earlier leader.
     pub token: Option<u64>,
-    /// How the node stands, in a word or two.
+    /// A short label for the node's state.
     pub stands: &'static str,
 }
 
-/// What a machine is given with every call.
+/// The context passed to each call of a state machine.
 #[derive(Debug)]
-pub struct Hands<M> {
-    /// The time by the node's own clock.
+pub struct Context<M> {
+    /// The node's local time.
     pub now: Moment,
-    pub(crate) sent: Vec<(usize, M)>,
+    pub(crate) outbox: Vec<(usize, M)>,
 }
 
-impl<M> Hands<M> {
+impl<M> Context<M> {
     pub(crate) fn new(now: Moment) -> Self {
-        Self { now, sent: Vec::new() }
+        Self { now, outbox: Vec::new() }
     }
 
-    /// Sends a message. One to the node itself does not go over the network.
+    /// Sends a message. A message to the node itself bypasses the network.
     pub fn send(&mut self, to: usize, message: M) {
-        self.sent.push((to, message));
+        self.outbox.push((to, message));
     }
 }

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use tenure_core::backend::{ConnectError, Host, Parts, StoreUrl};
+use tenure_core::backend::{ConnectError, Host, StoreUrl, UrlParts};
 use tokio_postgres::{
     Config,
     config::{LoadBalanceHosts, SslMode, SslNegotiation},
@@ -19,20 +19,20 @@ use crate::{
     ssl_settings::{SslParameters, SslSettings, unsupported},
 };
 
-/// Longest name of a schema or a table: both together name a channel, whose name may have 63
+/// Maximum length of a schema or table name. The channel name combines both and is limited to 63
 /// bytes.
-const LONGEST_NAME: usize = 30;
+const MAX_IDENTIFIER_LEN: usize = 30;
 const EXAMPLE: &str = "for example postgres://user@db1,db2/app?sslmode=verify-full&table=jobs";
-const PORT: u16 = 5432;
-/// Where a server of this machine has its socket, as Debian and as PostgreSQL itself have it.
-const SOCKETS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
+const DEFAULT_PORT: u16 = 5432;
+/// The default socket directories of Debian and of upstream PostgreSQL.
+const SOCKET_DIRS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
 
 /// One server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     /// The server's name, or the directory of its socket.
     pub(crate) host: Option<String>,
-    /// The server's address, when the name is not to be looked up.
+    /// The server's IP address, which bypasses name resolution.
     pub(crate) address: Option<IpAddr>,
     pub(crate) port: u16,
 }
@@ -45,8 +45,8 @@ impl Endpoint {
 
 /// A parsed URL.
 #[derive(Debug, Clone)]
-pub(crate) struct Address {
-    /// Everything but the server.
+pub(crate) struct ConnectionSettings {
+    /// All settings except the host and port.
     pub(crate) config: Config,
     pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) ssl: SslSettings,
@@ -57,13 +57,13 @@ pub(crate) struct Address {
     pub(crate) table: String,
     /// Create missing tables.
     pub(crate) migrate: bool,
-    /// Use `LISTEN` to hear of hand-overs.
+    /// Use `LISTEN` to be notified of handovers.
     pub(crate) listen: bool,
 }
 
 /// The parameters, sorted by what they configure.
 #[derive(Default)]
-struct Collected {
+struct RawParameters {
     hosts: Vec<String>,
     addresses: Vec<IpAddr>,
     ports: Vec<u16>,
@@ -75,31 +75,31 @@ struct Collected {
     listen: Option<bool>,
     application_name: Option<String>,
     tcp_user_timeout: Option<Duration>,
-    /// Those that tokio-postgres parses, as `name='value'`.
+    /// The parameters left to tokio-postgres, as `name='value'`.
     rest: String,
 }
 
-impl Collected {
+impl RawParameters {
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         match (name, value) {
             ("schema", _) => self.schema = Some(identifier(name, value)?),
             ("table", _) => self.table = Some(identifier(name, value)?),
-            ("migrate", _) => self.migrate = Some(yes_or_no(name, value)?),
-            ("listen", _) => self.listen = Some(yes_or_no(name, value)?),
+            ("migrate", _) => self.migrate = Some(parse_yes_no(name, value)?),
+            ("listen", _) => self.listen = Some(parse_yes_no(name, value)?),
             // As in libpq, an empty value selects the default.
             (_, "") => {}
-            // Prisma's way to say that a pooler is in between.
+            // Prisma's flag for connecting through a pooler.
             ("pgbouncer", _) => self.listen = Some(value != "true"),
             // These configure the pools of Prisma and sqlx.
             ("connection_limit" | "pool_timeout" | "statement-cache-capacity", _) => {}
             ("passfile", _) => self.passfile = Some(PathBuf::from(value)),
             ("host", _) => self.hosts = value.split(',').map(str::to_owned).collect(),
-            ("hostaddr", _) => self.addresses = numbers(name, value)?,
-            ("port", _) => self.ports = numbers(name, value)?,
+            ("hostaddr", _) => self.addresses = parse_list(name, value)?,
+            ("port", _) => self.ports = parse_list(name, value)?,
             ("fallback_application_name", _) => self.application_name = Some(value.to_owned()),
             // tokio-postgres would take libpq's milliseconds for seconds.
             ("tcp_user_timeout", _) => {
-                let millis = numbers(name, value)?.pop().filter(|millis| *millis > 0);
+                let millis = parse_list(name, value)?.pop().filter(|millis| *millis > 0);
                 self.tcp_user_timeout = millis.map(Duration::from_millis);
             }
             // All of these accept a primary, and Tenure always looks for one.
@@ -109,7 +109,7 @@ impl Collected {
                     "only a primary can grant leases: use target_session_attrs=primary",
                 ));
             }
-            // These hold as they are: Tenure speaks protocol 3.0 in UTF-8, and never GSSAPI.
+            // These need no action: Tenure uses protocol 3.0 in UTF-8, and never GSSAPI.
             ("client_encoding" | "max_protocol_version", _)
             | ("min_protocol_version", "3.0")
             | ("replication", "0" | "false" | "no" | "off")
@@ -129,7 +129,7 @@ impl Collected {
             }
             _ => {
                 let pair = format!("{name}={} ", quoted(value));
-                config(&pair)?;
+                parse_config(&pair)?;
                 self.rest.push_str(&pair);
             }
         }
@@ -137,38 +137,38 @@ impl Collected {
     }
 }
 
-fn config(parameters: &str) -> Result<Config, String> {
+fn parse_config(parameters: &str) -> Result<Config, String> {
     Config::from_str(parameters)
-        .map_err(|error| format!("{}; {EXAMPLE}", crate::trouble::chain(&error)))
+        .map_err(|error| format!("{}; {EXAMPLE}", crate::error::chain(&error)))
 }
 
-impl Address {
+impl ConnectionSettings {
     /// Parses a URL. No error contains a secret.
     pub(crate) fn parse(url: &StoreUrl, environment: &Environment) -> Result<Self, ConnectError> {
-        let mut address =
+        let mut settings =
             Self::from_parts(url.parts()?, environment).map_err(|why| url.refused(why))?;
-        for endpoint in &mut address.endpoints {
+        for endpoint in &mut settings.endpoints {
             if endpoint.host.is_none() && endpoint.address.is_none() {
                 endpoint.host = Some(local_socket(url, endpoint.port, environment)?);
             }
         }
-        Ok(address)
+        Ok(settings)
     }
 
-    fn from_parts(parts: Parts, environment: &Environment) -> Result<Self, String> {
+    fn from_parts(parts: UrlParts, environment: &Environment) -> Result<Self, String> {
         let (user, password) = parts.login.map(|login| (login.user, login.password)).unzip();
         let password = password.flatten();
-        let in_front = [
+        let url_parameters = [
             ("user", user.as_deref().unwrap_or_default()),
             ("password", password.as_ref().map_or("", |password| password.expose())),
             ("dbname", &parts.path),
         ];
-        let in_front = in_front.into_iter().filter(|(_, value)| !value.is_empty());
+        let url_parameters = url_parameters.into_iter().filter(|(_, value)| !value.is_empty());
         let query = parts.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let mut parameters: Vec<_> =
-            in_front.chain(query).map(|(name, value)| Parameter::new(name, value)).collect();
+            url_parameters.chain(query).map(|(name, value)| Parameter::new(name, value)).collect();
         environment.fill_in(&mut parameters);
-        let mut collected = Collected::default();
+        let mut collected = RawParameters::default();
         for Parameter { name, value, variable } in parameters {
             collected.set(&name, &value).map_err(|why| match variable {
                 Some(variable) => format!(
@@ -178,7 +178,7 @@ impl Address {
             })?;
         }
 
-        let mut config = config(&collected.rest)?;
+        let mut config = parse_config(&collected.rest)?;
         if config.get_dbname().is_none() {
             let database = config.get_user().unwrap_or(&environment.user);
             environment.check_default("PGDATABASE", "database", database)?;
@@ -243,7 +243,7 @@ impl Address {
         modes.iter().map(|mode| config.clone().ssl_mode(*mode).clone()).collect()
     }
 
-    /// The password from the password file, or why that has none.
+    /// Looks up the password in the password file. The error explains why there is none.
     pub(crate) fn stored_password(&self, endpoint: &Endpoint) -> Result<Vec<u8>, String> {
         let path = self.passfile.as_ref().ok_or("this user has no home directory")?;
         let user = self.config.get_user().unwrap_or(&self.default_user);
@@ -258,13 +258,13 @@ impl Address {
         })
     }
 
-    /// For people: which server and which table.
+    /// Names the servers and the database in messages.
     pub(crate) fn label(&self) -> String {
         let endpoint = |endpoint: &Endpoint| {
             let address = endpoint.address.map(|address| address.to_string());
             let host = endpoint.host.clone().or(address).unwrap_or_default();
             match endpoint.port {
-                PORT => host,
+                DEFAULT_PORT => host,
                 port => format!("{host}:{port}"),
             }
         };
@@ -278,10 +278,11 @@ impl Address {
 /// neither host nor address stands for the local socket.
 fn endpoints(
     mut hosts: Vec<Host>,
-    given: &Collected,
+    given: &RawParameters,
     environment: &Environment,
 ) -> Result<Vec<Endpoint>, String> {
-    let port = |at: usize| given.ports.get(if given.ports.len() == 1 { 0 } else { at }).copied();
+    let port =
+        |index: usize| given.ports.get(if given.ports.len() == 1 { 0 } else { index }).copied();
     // In libpq the parameters win. Earlier releases of Tenure preferred the other spelling.
     let names: Vec<_> = hosts.iter().map(|host| host.name.clone()).collect();
     if !given.hosts.is_empty() && names != given.hosts {
@@ -298,78 +299,78 @@ fn endpoints(
         environment.check_default("PGHOSTADDR", "hostaddr", names.join(",").as_str())?;
     }
     if given.ports.is_empty() && hosts.iter().all(|host| host.port.is_none()) {
-        environment.check_default("PGPORT", "port", &PORT.to_string())?;
+        environment.check_default("PGPORT", "port", &DEFAULT_PORT.to_string())?;
     }
-    let endpoint = |at: usize| {
-        let own_port = hosts.get(at).and_then(|host| host.port);
-        if own_port.zip(port(at)).is_some_and(|(own, other)| own != other) {
-            return Err(String::from("port= and the port behind the host differ: remove one"));
+    let endpoint = |index: usize| {
+        let host_port = hosts.get(index).and_then(|host| host.port);
+        if host_port.zip(port(index)).is_some_and(|(own, other)| own != other) {
+            return Err(String::from("port= and the port after the host differ: remove one"));
         }
         Ok(Endpoint {
-            host: hosts.get(at).map(|host| host.name.clone()).filter(|name| !name.is_empty()),
-            address: given.addresses.get(at).copied(),
-            port: own_port.or(port(at)).unwrap_or(PORT),
+            host: hosts.get(index).map(|host| host.name.clone()).filter(|name| !name.is_empty()),
+            address: given.addresses.get(index).copied(),
+            port: host_port.or(port(index)).unwrap_or(DEFAULT_PORT),
         })
     };
     (0..hosts.len().max(given.addresses.len()).max(1)).map(endpoint).collect()
 }
 
-/// The directory with the socket of this machine's server.
+/// Finds the directory that contains the local server's socket.
 fn local_socket(
     url: &StoreUrl,
     port: u16,
     environment: &Environment,
 ) -> Result<String, ConnectError> {
     let has_socket = |dir: &&str| Path::new(dir).join(format!(".s.PGSQL.{port}")).exists();
-    let found = SOCKETS.into_iter().find(has_socket);
+    let found = SOCKET_DIRS.into_iter().find(has_socket);
     // While the server is down, PGHOST may still name the directory in which it will be found.
-    let expected = found.or(environment.get("PGHOST").filter(|host| SOCKETS.contains(host)));
+    let expected = found.or(environment.get("PGHOST").filter(|host| SOCKET_DIRS.contains(host)));
     let checked = environment.check_default("PGHOST", "host", expected.unwrap_or_default());
     checked.map_err(|why| url.refused(why))?;
     // A server removes its socket while it restarts.
     found.map(str::to_owned).ok_or_else(|| ConnectError::Unavailable {
         store: url.to_string(),
         why: format!(
-            "the URL names no host, and no server of this machine has a socket for port {port} in \
+            "the URL names no host, and no local server has a socket for port {port} in \
              {}; {EXAMPLE}",
-            SOCKETS.join(" or ")
+            SOCKET_DIRS.join(" or ")
         ),
     })
 }
 
-/// Whether the servers are to be tried in no particular order.
+/// Whether `load_balance_hosts=random` is set.
 pub(crate) fn is_balanced(config: &Config) -> bool {
     config.get_load_balance_hosts() == LoadBalanceHosts::Random
 }
 
-fn numbers<T: FromStr>(name: &str, value: &str) -> Result<Vec<T>, String> {
+fn parse_list<T: FromStr>(name: &str, value: &str) -> Result<Vec<T>, String> {
     let all: Result<Vec<T>, _> = value.split(',').map(|text| text.trim().parse()).collect();
     all.map_err(|_| format!("{name}= cannot be used; {EXAMPLE}"))
 }
 
-/// As libpq's other form has a value: `name='value'`.
+/// Quotes a value for libpq's keyword/value format: `name='value'`.
 fn quoted(value: &str) -> String {
     format!("'{}'", value.replace('\\', "\\\\").replace('\'', "\\'"))
 }
 
-fn yes_or_no(key: &str, value: &str) -> Result<bool, String> {
+fn parse_yes_no(key: &str, value: &str) -> Result<bool, String> {
     match value {
         "yes" => Ok(true),
         "no" => Ok(false),
-        _ => Err(format!("{key}= is neither {key}=yes nor {key}=no")),
+        _ => Err(format!("{key}= must be yes or no")),
     }
 }
 
-/// A name that needs no quotes.
+/// Validates an SQL identifier that is safe to use unquoted.
 fn identifier(key: &str, value: &str) -> Result<String, String> {
-    let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
-    let starts = value.bytes().next().is_some_and(|byte| !byte.is_ascii_digit());
-    if starts && value.len() <= LONGEST_NAME && value.bytes().all(plain) {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+    let valid_start = value.bytes().next().is_some_and(|byte| !byte.is_ascii_digit());
+    if valid_start && value.len() <= MAX_IDENTIFIER_LEN && value.bytes().all(is_allowed) {
         return Ok(value.to_owned());
     }
     Err(format!(
-        "{key}={value} is no name: it takes 1 to {LONGEST_NAME} small letters, digits and _, \
-         and does not begin with a digit"
+        "{key}={value} is invalid: use 1 to {MAX_IDENTIFIER_LEN} lowercase letters, digits and _, \
+         and do not start with a digit"
     ))
 }
 

@@ -71,7 +71,7 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
-    pub(crate) fn of_this_process() -> Self {
+    pub(crate) fn from_process() -> Self {
         let variables = env::vars_os().filter_map(|(name, value)| {
             let name = name.into_string().ok().filter(|name| name.starts_with("PG"))?;
             Some((name, value.to_string_lossy().into_owned()))
@@ -96,8 +96,8 @@ impl Environment {
         }
     }
 
-    /// Fails if a variable would send libpq somewhere else than `used`, which is Tenure's default
-    /// for a `part` that the URL leaves out.
+    /// Fails if `variable` would make libpq connect to something other than `used`, which is
+    /// Tenure's default for a `part` that the URL leaves out.
     pub(crate) fn check_default(
         &self,
         variable: &str,

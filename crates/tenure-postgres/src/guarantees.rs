@@ -1,45 +1,46 @@
-//! What this server promises, as it is set up.
+//! The guarantees that a server provides, given its configuration.
 
 use core::time::Duration;
 
 use tenure_core::backend::{Capabilities, Guarantee};
 
-use crate::link::Server;
+use crate::connection::ServerInfo;
 
-/// Shorter leases would be lost to the first slow flush of a disk.
-const SHORTEST_TTL: Duration = Duration::from_millis(100);
+/// A shorter lease would be lost on the first slow fsync.
+const MIN_TTL: Duration = Duration::from_millis(100);
 
-/// How hand-overs are told, as it was tried when the store was connected.
+/// Whether `NOTIFY` works, as probed at connection time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Push {
-    Heard,
-    NotHeard,
-    NotAsked,
+pub(crate) enum NotifySupport {
+    Working,
+    NotDelivered,
+    Disabled,
 }
 
-pub(crate) fn capabilities(server: &Server, push: Push) -> Capabilities {
-    let forgets = match (server.fsync, server.full_pages) {
+pub(crate) fn capabilities(server: &ServerInfo, push: NotifySupport) -> Capabilities {
+    let unsafe_setting = match (server.fsync, server.full_page_writes) {
         (true, true) => None,
         (false, _) => Some("fsync is off"),
         (true, false) => Some("full_page_writes is off"),
     };
-    let one_holder = match forgets {
+    let one_holder = match unsafe_setting {
         Some(setting) => Guarantee::No(format!(
             "{setting} on the server: a crash of its host can forget leases that were granted"
         )),
         None => Guarantee::If(String::from(
             "nobody sets the server's clock forward while a lease is held (a candidate that \
              was waiting already is safe even then), nobody deletes rows, and after a failover \
-             the old primary answers nobody any more",
+             the old primary no longer serves clients",
         )),
     };
-    let standby = match server.synchronous {
-        true => "",
-        false => " (standbys are asynchronous, and may have missed grants)",
+    let standby = if server.synchronous {
+        ""
+    } else {
+        " (standbys are asynchronous, and may have missed grants)"
     };
     Capabilities {
         store: String::from("postgres"),
-        shortest_ttl: SHORTEST_TTL,
+        shortest_ttl: MIN_TTL,
         ttl_step: Duration::from_millis(1),
         expired_by: String::from("the wall clock of the database server (clock_timestamp)"),
         one_holder,
@@ -48,12 +49,12 @@ pub(crate) fn capabilities(server: &Server, push: Push) -> Capabilities {
              one's by less than the longest ttl"
         )),
         pushed: match push {
-            Push::Heard => Guarantee::Yes,
-            Push::NotHeard => Guarantee::No(String::from(
-                "what is told with NOTIFY does not arrive, as it is behind a transaction pooler; \
-                 changes are found by asking. Connect to the server itself, or say listen=no",
+            NotifySupport::Working => Guarantee::Yes,
+            NotifySupport::NotDelivered => Guarantee::No(String::from(
+                "NOTIFY is not delivered, as happens behind a transaction pooler; \
+                 changes are found by polling. Connect directly to the server, or set listen=no",
             )),
-            Push::NotAsked => Guarantee::No(String::from("the URL says listen=no")),
+            NotifySupport::Disabled => Guarantee::No(String::from("the URL says listen=no")),
         },
         queue: false,
         transfer: true,

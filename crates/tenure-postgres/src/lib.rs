@@ -1,15 +1,16 @@
-//! Elections on PostgreSQL. `docs/stores/postgres.md` says what holds, and
-//! `internals/stores.md` what the store keeps.
+//! The PostgreSQL backend. See `docs/stores/postgres.md` for its guarantees and
+//! `internals/stores.md` for the data layout.
 //!
 //! Grants, renewals and releases are single statements, so they need no session and survive
 //! transaction poolers.
 
 mod address;
 mod clock;
+mod clock_jump;
+mod connection;
 mod environment;
+mod error;
 mod guarantees;
-mod jumps;
-mod link;
 mod passfile;
 mod reconnect;
 mod schema;
@@ -17,7 +18,6 @@ mod sql;
 mod ssl_settings;
 mod store;
 mod tls;
-mod trouble;
 
 use std::sync::{
     Arc, Mutex,
@@ -29,110 +29,119 @@ use tenure_core::backend::{Backend, Connect, ConnectError, StoreUrl};
 use tokio::sync::Notify;
 use tokio_postgres::types::Type;
 
-use address::Address;
+use address::ConnectionSettings;
+use connection::{Dialer, NotifyProbe, TlsConnector};
 use environment::Environment;
-use guarantees::Push;
-use link::{Dialer, Encryption, Probe};
-use reconnect::Reconnecting;
-use sql::Sql;
+use guarantees::NotifySupport;
+use reconnect::ReconnectingClient;
+use sql::Statements;
 use store::{Postgres, StoreState};
 
-/// The tables as SQL, for a user that may make them: `schema` and `table` as in the URL.
+/// Returns the SQL that creates the tables, for a privileged user to run. Uses the URL's `schema`
+/// and `table`.
 ///
 /// # Errors
-/// [`ConnectError::Url`] as [`connect`] gives it, when the URL cannot be used.
+/// [`ConnectError::Url`] if the URL is invalid, as for [`connect`].
 pub fn migrations(url: &str) -> Result<String, ConnectError> {
-    let address = Address::parse(&StoreUrl::from(url), &Environment::default())?;
-    Ok(Sql::on(&address.schema, &address.table).schema)
+    let address = ConnectionSettings::parse(&StoreUrl::from(url), &Environment::default())?;
+    Ok(Statements::new(&address.schema, &address.table).schema)
 }
 
-/// Connects to a database, and makes the tables when they are missing, unless it is only to be looked
-/// at.
+/// Connects to a database and creates missing tables, unless the connection is read-only.
 ///
 /// The URL is libpq's (`postgres://user@host1,host2/database?sslmode=verify-full`), with these
-/// parameters besides: `schema` (`public`), `table` (`tenure_lease`), `migrate` (`yes`; `no`:
-/// missing tables are an error that tells the SQL), `listen` (`yes`; `no`: changes are found by
-/// asking). libpq's variables and `~/.pgpass` supply what the URL leaves out, except the server and
-/// the database: a variable that disagrees with their defaults is an error.
+/// extra parameters: `schema` (default `public`), `table` (`tenure_lease`), `migrate` (`yes`; with
+/// `no`, missing tables are an error that includes the SQL) and `listen` (`yes`; with `no`, changes
+/// are found by polling). libpq's variables and `~/.pgpass` supply what the URL leaves out, except
+/// the server and the database: a variable that disagrees with their defaults is an error.
 ///
-/// The runtime that this is called on keeps the connections going.
+/// The connection tasks are spawned on the calling runtime.
 ///
 /// # Errors
-/// [`ConnectError`] says what is wrong, why, and what to do about it.
+/// [`ConnectError`], with the cause and a suggested fix.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    let mut address = Address::parse(&connect.url, &Environment::of_this_process())?;
+    let mut address = ConnectionSettings::parse(&connect.url, &Environment::from_process())?;
     if address.config.get_tcp_user_timeout().is_none() {
         address.config.tcp_user_timeout(connect.timeout);
     }
     let label = address.label();
-    let tls = match address.may_encrypt() {
-        false => None,
-        true => Some(tls::connector(&address).map_err(|why| {
+    let tls = if address.may_encrypt() {
+        Some(tls::connector(&address).map_err(|why| {
             let store = label.clone();
             ConnectError::Unusable { store, why }
-        })?),
+        })?)
+    } else {
+        None
     };
-    let (sql, hints) = (Arc::new(Sql::on(&address.schema, &address.table)), Arc::default());
-    let word = format!("?{:016x}", connect.process.get());
-    let (listen, migrate) = (address.listen, address.migrate);
-    let quick = connect.timeout.min(connect.ttl.get());
-    let dial = Arc::new(Dialer {
-        address,
-        last: AtomicUsize::new(0),
-        tls: Encryption(tls),
+    let sql = Arc::new(Statements::new(&address.schema, &address.table));
+    let hints = Arc::default();
+    let payload = format!("?{:016x}", connect.process.get());
+    let listen = address.listen;
+    let migrate = address.migrate;
+    let response_budget = connect.timeout.min(connect.ttl.get());
+    let dialer = Arc::new(Dialer {
+        settings: address,
+        last_endpoint: AtomicUsize::new(0),
+        tls: TlsConnector(tls),
         sql: Arc::clone(&sql),
         hints: Arc::clone(&hints),
-        probe: Arc::new(Probe { word, heard: Notify::new() }),
+        probe: Arc::new(NotifyProbe { payload, received: Notify::new() }),
         label,
         timeout: connect.timeout,
-        only_looks: connect.only_looks,
-        // Late enough for a server that is only far away, soon enough for a lease.
-        share: (quick / 8).max(Duration::from_millis(20)),
+        read_only: connect.only_looks,
+        // Long enough for a distant server, short enough to fail over within a lease.
+        attempt_delay: (response_budget / 8).max(Duration::from_millis(20)),
     });
-    // Half a lease: a slow disk is not cut off, and a connection that is dead leaves time for
-    // another one to save the lease, which is renewed every quarter.
-    let patience = (connect.ttl.get() / 2).max(Duration::from_millis(30)).min(connect.timeout);
-    let renewals = Reconnecting::new(&dial, false, patience);
-    let work = Reconnecting::new(&dial, listen, patience);
-    let link = work.link().await?;
-    let has_tables = match connect.only_looks {
-        true => schema::find(&dial, &link, migrate).await?,
-        false => schema::prepare(&dial, &link, migrate).await.map(|()| true)?,
+    // Half a lease tolerates a slow disk, and still leaves time to replace a dead connection and
+    // save the lease, which is renewed every quarter.
+    let idle_timeout = (connect.ttl.get() / 2).max(Duration::from_millis(30)).min(connect.timeout);
+    let renewals = ReconnectingClient::new(&dialer, false, idle_timeout);
+    let work = ReconnectingClient::new(&dialer, listen, idle_timeout);
+    let connection = work.connection().await?;
+    let has_tables = if connect.only_looks {
+        schema::check_existing(&dialer, &connection, migrate).await?
+    } else {
+        schema::prepare(&dialer, &connection, migrate).await.map(|()| true)?
     };
-    renewals.link().await?;
-    let push = match listen {
-        true => try_push(&dial, &renewals, quick).await,
-        false => Push::NotAsked,
+    renewals.connection().await?;
+    let push = if listen {
+        probe_notify(&dialer, &renewals, response_budget).await
+    } else {
+        NotifySupport::Disabled
     };
-    if push == Push::Heard {
-        renewals.is_direct();
-        work.is_direct();
+    if push == NotifySupport::Working {
+        renewals.enable_pipelining();
+        work.enable_pipelining();
     }
     let inner = StoreState {
-        capabilities: guarantees::capabilities(&link.server, push),
+        capabilities: guarantees::capabilities(&connection.server, push),
         sql,
         hints,
         renewals,
         work,
-        // The server gives a statement up before the connection is.
-        lock_wait: format!("{}ms", patience.as_millis() * 3 / 4),
+        // The server must abort a blocked statement before the client drops the connection.
+        lock_timeout: format!("{}ms", idle_timeout.as_millis() * 3 / 4),
         has_tables: AtomicBool::new(has_tables),
-        jumps: Mutex::default(),
-        outbox: Mutex::default(),
+        clock_jumps: Mutex::default(),
+        notify_queue: Mutex::default(),
     };
     Ok(Arc::new(Postgres(Arc::new(inner))))
 }
 
-/// Tells something on one connection, and sees whether it arrives on the other. Behind a
-/// transaction pooler it does not.
-async fn try_push(dial: &Dialer, renewals: &Reconnecting, wait: Duration) -> Push {
-    let words = vec![dial.probe.word.as_str()];
-    let params = [(&dial.sql.channel as _, Type::TEXT), (&words as _, Type::TEXT_ARRAY)];
-    if renewals.ask(&dial.sql.hint, &params).await.is_err() {
-        return Push::NotHeard;
+/// Sends a `NOTIFY` on one connection and checks that it arrives on the other. Behind a transaction
+/// pooler it does not.
+async fn probe_notify(
+    dialer: &Dialer,
+    renewals: &ReconnectingClient,
+    timeout: Duration,
+) -> NotifySupport {
+    let payloads = vec![dialer.probe.payload.as_str()];
+    let params = [(&dialer.sql.channel as _, Type::TEXT), (&payloads as _, Type::TEXT_ARRAY)];
+    if renewals.query(&dialer.sql.notify, &params).await.is_err() {
+        return NotifySupport::NotDelivered;
     }
-    match tokio::time::timeout(wait, dial.probe.heard.notified()).await {
-        Ok(()) => Push::Heard,
-        Err(_) => Push::NotHeard,
+    match tokio::time::timeout(timeout, dialer.probe.received.notified()).await {
+        Ok(()) => NotifySupport::Working,
+        Err(_) => NotifySupport::NotDelivered,
     }
 }

@@ -1,8 +1,8 @@
-//! `~/.pgpass`, as libpq reads it: `host:port:database:user:password`, the first line that fits.
+//! Reads `~/.pgpass` as libpq does: `host:port:database:user:password`, and the first match wins.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-use tenure_core::backend::saved_text;
+use tenure_core::backend::decode_text;
 
 /// The contents of a password file. Like libpq, Tenure compares and sends bytes in any encoding.
 pub(crate) struct Passwords(Vec<u8>);
@@ -19,7 +19,7 @@ pub(crate) fn read(path: &Path) -> Result<Passwords, String> {
     }
     let bytes = fs::read(path).map_err(unreadable)?;
     Ok(Passwords(match bytes.as_slice() {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => saved_text(&bytes).unwrap_or_default().into_bytes(),
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => decode_text(&bytes).unwrap_or_default().into_bytes(),
         [0xef, 0xbb, 0xbf, text @ ..] | text => text.to_vec(),
     }))
 }
@@ -49,20 +49,20 @@ impl Passwords {
 fn fields(line: &[u8]) -> Option<([Vec<u8>; 4], Vec<u8>)> {
     let mut fields = [const { Vec::new() }; 4];
     let mut password = Vec::new();
-    let mut at = 0;
+    let mut index = 0;
     let mut bytes = line.iter().copied();
     while let Some(byte) = bytes.next() {
         let byte = match byte {
-            b':' if at < 4 => {
-                at += 1;
+            b':' if index < 4 => {
+                index += 1;
                 continue;
             }
             b'\\' => bytes.next().unwrap_or(byte),
             byte => byte,
         };
-        fields.get_mut(at).unwrap_or(&mut password).push(byte);
+        fields.get_mut(index).unwrap_or(&mut password).push(byte);
     }
-    (at == 4).then_some((fields, password))
+    (index == 4).then_some((fields, password))
 }
 
 #[cfg(test)]
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_line_that_fits_counts() {
+    fn first_matching_line_wins() {
         let file = "# a:1:d:u:no\nhalf a line\na:1:d:u:one\n*:*:d:*:t\\:w\\\\o:x\r\nb\\:c:5432:*:u:three\n";
         let file = Passwords(file.into());
         let password = |host, port, database| {

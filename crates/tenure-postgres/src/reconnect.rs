@@ -1,4 +1,4 @@
-//! A connection that is made again whenever it is needed and gone.
+//! A client that reconnects on demand.
 
 use std::{
     sync::{
@@ -12,139 +12,144 @@ use tenure_core::backend::{ConnectError, StoreError};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio_postgres::Row;
 
-use crate::link::{Dialer, Link, Param};
+use crate::connection::{Dialer, Param, PgConnection};
 
-/// Waits between attempts to connect: a server that is in trouble forks a process for each.
-const SHORTEST_REST: Duration = Duration::from_millis(20);
-const LONGEST_REST: Duration = Duration::from_secs(1);
+/// Backoff between connection attempts, each of which makes a struggling server fork a process.
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Statements of one kind, in the order in which they are asked.
+/// Runs statements in order over one connection.
 #[derive(Debug)]
-pub(crate) struct Reconnecting {
-    dial: Arc<Dialer>,
+pub(crate) struct ReconnectingClient {
+    dialer: Arc<Dialer>,
     listens: bool,
-    patience: Duration,
+    idle_timeout: Duration,
     state: Mutex<State>,
-    /// Held from question to answer, unless the connection is known to be ours alone: PgBouncer
-    /// 1.18 gives a server's connection to the next client after the first of several answers,
-    /// which then gets the others.
-    turn: Mutex<()>,
-    direct: AtomicBool,
+    /// Held from request to response, unless the connection is known not to be pooled. PgBouncer
+    /// 1.18 hands a server connection to the next client after the first of several pipelined
+    /// responses, and that client then receives the rest.
+    statement_lock: Mutex<()>,
+    pipelining: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    link: Option<Arc<Link>>,
-    failure: Option<Failure>,
+    connection: Option<Arc<PgConnection>>,
+    failure: Option<ConnectFailure>,
 }
 
-/// An attempt to connect that failed; no other is made for a while.
+/// The last failed connection attempt, and when the next one is allowed.
 #[derive(Debug)]
-struct Failure {
-    rest: Duration,
-    until: Instant,
+struct ConnectFailure {
+    backoff: Duration,
+    retry_at: Instant,
     error: ConnectError,
 }
 
-impl Reconnecting {
-    /// After so much `patience` a silent connection is given up.
-    pub(crate) fn new(dial: &Arc<Dialer>, listens: bool, patience: Duration) -> Self {
+impl ReconnectingClient {
+    /// A connection that does not respond for `idle_timeout` is closed.
+    pub(crate) fn new(dialer: &Arc<Dialer>, listens: bool, idle_timeout: Duration) -> Self {
         Self {
-            dial: Arc::clone(dial),
+            dialer: Arc::clone(dialer),
             listens,
-            patience,
+            idle_timeout,
             state: Mutex::default(),
-            turn: Mutex::default(),
-            direct: AtomicBool::new(false),
+            statement_lock: Mutex::default(),
+            pipelining: AtomicBool::new(false),
         }
     }
 
-    /// No pooler is in between: from now on several statements may be under way at once.
-    pub(crate) fn is_direct(&self) {
-        self.direct.store(true, Ordering::Relaxed);
+    /// Allows several statements in flight. Call this only if no pooler is in between.
+    pub(crate) fn enable_pipelining(&self) {
+        self.pipelining.store(true, Ordering::Relaxed);
     }
 
-    async fn turn(&self) -> Option<MutexGuard<'_, ()>> {
-        match self.direct.load(Ordering::Relaxed) {
-            true => None,
-            false => Some(self.turn.lock().await),
+    async fn lock_unless_pipelining(&self) -> Option<MutexGuard<'_, ()>> {
+        if self.pipelining.load(Ordering::Relaxed) {
+            None
+        } else {
+            Some(self.statement_lock.lock().await)
         }
     }
 
-    /// The connection; made if there is none.
-    pub(crate) async fn link(&self) -> Result<Arc<Link>, ConnectError> {
+    /// Returns the connection, connecting first if necessary.
+    pub(crate) async fn connection(&self) -> Result<Arc<PgConnection>, ConnectError> {
         let mut state = self.state.lock().await;
-        if let Some(link) = state.link.as_ref().filter(|link| link.is_up()) {
-            return Ok(Arc::clone(link));
+        if let Some(connection) =
+            state.connection.as_ref().filter(|connection| connection.is_open())
+        {
+            return Ok(Arc::clone(connection));
         }
-        state.link = None;
-        let rest = match &state.failure {
-            Some(failure) if failure.until > Instant::now() => return Err(failure.error.clone()),
-            Some(failure) => (failure.rest * 2).min(LONGEST_REST),
-            None => SHORTEST_REST,
+        state.connection = None;
+        let backoff = match &state.failure {
+            Some(failure) if failure.retry_at > Instant::now() => {
+                return Err(failure.error.clone());
+            }
+            Some(failure) => (failure.backoff * 2).min(MAX_BACKOFF),
+            None => MIN_BACKOFF,
         };
-        match self.dial.link(self.listens).await {
-            Ok(link) => {
-                let link = Arc::new(link);
-                *state = State { link: Some(Arc::clone(&link)), failure: None };
-                Ok(link)
+        match self.dialer.dial(self.listens).await {
+            Ok(connection) => {
+                let connection = Arc::new(connection);
+                *state = State { connection: Some(Arc::clone(&connection)), failure: None };
+                Ok(connection)
             }
             Err(error) => {
-                let until = Instant::now() + rest;
-                state.failure = Some(Failure { rest, until, error: error.clone() });
+                let retry_at = Instant::now() + backoff;
+                state.failure = Some(ConnectFailure { backoff, retry_at, error: error.clone() });
                 Err(error)
             }
         }
     }
 
-    /// Asks one statement, and once more when the connection broke: every statement may be
-    /// repeated, and an operator who shuts a server down or cuts its connections starts it again.
-    pub(crate) async fn ask(
+    /// Runs one statement, and retries if the connection breaks. Every statement is safe to retry,
+    /// and a server that was shut down or dropped its connections usually comes back.
+    pub(crate) async fn query(
         &self,
         statement: &str,
         params: &[Param<'_>],
     ) -> Result<Vec<Row>, StoreError> {
-        let _turn = self.turn().await;
-        let begun = Instant::now();
+        let _guard = self.lock_unless_pipelining().await;
+        let started = Instant::now();
         loop {
-            let answer = match self.link().await {
-                Ok(link) => link.ask(statement, params, self.patience).await,
-                Err(error) => Err(unreached(error)),
+            let result = match self.connection().await {
+                Ok(connection) => connection.query(statement, params, self.idle_timeout).await,
+                Err(error) => Err(to_store_error(error)),
             };
-            match answer {
-                Err(StoreError::Unavailable { .. }) if begun.elapsed() < self.patience => {
-                    tokio::time::sleep(SHORTEST_REST).await;
+            match result {
+                Err(StoreError::Unavailable { .. }) if started.elapsed() < self.idle_timeout => {
+                    tokio::time::sleep(MIN_BACKOFF).await;
                 }
-                answer => return answer,
+                result => return result,
             }
         }
     }
 
-    /// Asks two statements in this order, and does not wait in between if it need not.
-    pub(crate) async fn ask_both(
+    /// Runs two statements in order, pipelined if possible.
+    pub(crate) async fn query_pair(
         &self,
         (first, params): (&str, &[Param<'_>]),
-        (second, more): (&str, &[Param<'_>]),
+        (second, second_params): (&str, &[Param<'_>]),
     ) -> (Result<Vec<Row>, StoreError>, Result<Vec<Row>, StoreError>) {
-        let turn = self.turn().await;
-        let link = match self.link().await {
-            Ok(link) => link,
-            Err(error) => return (Err(unreached(error.clone())), Err(unreached(error))),
+        let guard = self.lock_unless_pipelining().await;
+        let connection = match self.connection().await {
+            Ok(connection) => connection,
+            Err(error) => return (Err(to_store_error(error.clone())), Err(to_store_error(error))),
         };
-        if turn.is_some() {
-            let first = link.ask(first, params, self.patience).await;
-            return (first, link.ask(second, more, self.patience).await);
+        if guard.is_some() {
+            let first = connection.query(first, params, self.idle_timeout).await;
+            return (first, connection.query(second, second_params, self.idle_timeout).await);
         }
-        // `biased`: the first is sent first.
+        // `biased` ensures that the statements are sent in order.
         tokio::join!(
             biased;
-            link.ask(first, params, self.patience),
-            link.ask(second, more, self.patience)
+            connection.query(first, params, self.idle_timeout),
+            connection.query(second, second_params, self.idle_timeout)
         )
     }
 }
 
-fn unreached(error: ConnectError) -> StoreError {
+fn to_store_error(error: ConnectError) -> StoreError {
     match error {
         ConnectError::Unusable { why, .. } => StoreError::Refused { why },
         error => StoreError::Unavailable { why: error.to_string() },

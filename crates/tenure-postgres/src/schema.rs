@@ -1,4 +1,4 @@
-//! The tables: looked for, made when they are missing, refused when they are not ours.
+//! Finds, creates and validates the tables.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,13 @@ use tenure_core::backend::{ConnectError, StoreError};
 use tokio_postgres::types::Type;
 
 use crate::{
-    link::{Dialer, Link},
-    sql::{FORMAT, Sql},
-    trouble,
+    connection::{Dialer, PgConnection},
+    error,
+    sql::{FORMAT_VERSION, Statements},
 };
 
-/// What both tables must have, with the types as PostgreSQL writes them.
-const LEASES: [(&str, &str); 12] = [
+/// The required columns of both tables, with their types as `format_type` prints them.
+const LEASE_COLUMNS: [(&str, &str); 12] = [
     ("election", "text"),
     ("revision", "bigint"),
     ("token", "bigint"),
@@ -26,7 +26,7 @@ const LEASES: [(&str, &str); 12] = [
     ("reserved_for", "text"),
     ("reserved_until", "timestamp with time zone"),
 ];
-const LINE: [(&str, &str); 5] = [
+const LINEAGE_COLUMNS: [(&str, &str); 5] = [
     ("only_row", "boolean"),
     ("format", "integer"),
     ("lineage", "text"),
@@ -34,200 +34,232 @@ const LINE: [(&str, &str); 5] = [
     ("longest_ms", "bigint"),
 ];
 
-const COLUMNS: &str = "SELECT attname::text AS name, format_type(atttypid, atttypmod) AS type \
+const COLUMNS_QUERY: &str = "SELECT attname::text AS name, format_type(atttypid, atttypmod) AS type \
      FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
 
-/// The privileges that it takes to lead, and to look.
-const LEAD: &str = "SELECT, INSERT, UPDATE";
-const LOOK: &str = "SELECT";
+/// The privileges needed to campaign and to observe.
+const WRITE_PRIVILEGES: &str = "SELECT, INSERT, UPDATE";
+const READ_PRIVILEGES: &str = "SELECT";
 
-/// Whether the tables are there, for somebody who only looks: nothing is made, and the right to read
-/// them is enough. The first candidate makes them, but no schema; with `migrate=no` no candidate does.
-pub(crate) async fn find(dial: &Dialer, link: &Link, migrate: bool) -> Result<bool, ConnectError> {
-    if are_there(dial, link).await? {
-        check_format(dial, link, true).await?;
+/// Returns whether the tables exist, for a read-only client: creates nothing and needs only
+/// `SELECT`. Missing tables are an error only if no candidate will create them, which is the case
+/// with `migrate=no` or a missing schema.
+pub(crate) async fn check_existing(
+    dialer: &Dialer,
+    connection: &PgConnection,
+    migrate: bool,
+) -> Result<bool, ConnectError> {
+    if tables_exist(dialer, connection).await? {
+        check_format(dialer, connection, true).await?;
         return Ok(true);
     }
     if !migrate {
-        return Err(missing(dial, &grant(dial, LOOK, false)));
+        return Err(missing_tables_error(dialer, &grant_statement(dialer, READ_PRIVILEGES, false)));
     }
-    let schema = dial.address.schema.as_str();
-    let there = "SELECT to_regnamespace($1) IS NOT NULL AS there";
-    let there = link.ask(there, &[(&schema, Type::TEXT)], dial.timeout).await;
-    let there = there.map_err(|error| unanswered(dial, error))?;
-    match there.first().is_some_and(|row| row.get("there")) {
-        true => Ok(false),
-        false => Err(dial.unusable(format!(
-            "there is no schema {schema}: make it, or name one with schema=NAME"
-        ))),
+    let schema = dialer.settings.schema.as_str();
+    let statement = "SELECT to_regnamespace($1) IS NOT NULL AS there";
+    let exists = connection.query(statement, &[(&schema, Type::TEXT)], dialer.timeout).await;
+    let exists = exists.map_err(|error| to_connect_error(dialer, error))?;
+    if exists.first().is_some_and(|row| row.get("there")) {
+        Ok(false)
+    } else {
+        Err(dialer.unusable(format!(
+            "there is no schema {schema}: create it, or name one with schema=NAME"
+        )))
     }
 }
 
-/// Makes sure that the tables are there.
-pub(crate) async fn prepare(dial: &Dialer, link: &Link, migrate: bool) -> Result<(), ConnectError> {
-    let sql = &dial.sql;
-    if !are_there(dial, link).await? {
+/// Creates the tables if necessary, and validates them.
+pub(crate) async fn prepare(
+    dialer: &Dialer,
+    connection: &PgConnection,
+    migrate: bool,
+) -> Result<(), ConnectError> {
+    let sql = &dialer.sql;
+    if !tables_exist(dialer, connection).await? {
         if !migrate {
-            return Err(missing(dial, &grant(dial, LEAD, true)));
+            return Err(missing_tables_error(
+                dialer,
+                &grant_statement(dialer, WRITE_PRIVILEGES, true),
+            ));
         }
-        if let Err(error) = make(dial, link, &sql.schema).await {
-            let error = trouble::of_connecting(&error, dial.label.clone());
+        if let Err(error) = run_migration(dialer, connection, &sql.schema).await {
+            let error = error::connect_error(&error, dialer.label.clone());
             return Err(match error {
-                ConnectError::Unusable { why, .. } => dial.unusable(format!(
-                    "the tables cannot be made: {why}. Or let a user with the rights run this, \
-                     and go on with migrate=no:\n{}{};",
+                ConnectError::Unusable { why, .. } => dialer.unusable(format!(
+                    "the tables cannot be created: {why}. Or have a privileged user run this, \
+                     and then use migrate=no:\n{}{};",
                     sql.schema,
-                    grant(dial, LEAD, true)
+                    grant_statement(dialer, WRITE_PRIVILEGES, true)
                 )),
                 error => error,
             });
         }
-        if !are_there(dial, link).await? {
-            return Err(dial.unusable(String::from("the tables were made, and are not there")));
+        if !tables_exist(dialer, connection).await? {
+            return Err(
+                dialer.unusable(String::from("the tables were created but cannot be found"))
+            );
         }
-    } else if migrate && !has_slots(dial, link).await? {
-        // Older versions had none. Without the right to make it, only taking a slot fails, and says
-        // why.
-        if let Err(error) = make(dial, link, &format!("{};", sql.make_slots)).await {
-            tracing::debug!(error = trouble::chain(&error), "no table for slots");
+    } else if migrate && !has_slots_table(dialer, connection).await? {
+        // Older versions had no slots table. If it cannot be created, only claiming a slot fails,
+        // with its own error.
+        if let Err(error) =
+            run_migration(dialer, connection, &format!("{};", sql.create_slots)).await
+        {
+            tracing::debug!(error = error::chain(&error), "no table for slots");
         }
     }
-    check_format(dial, link, false).await
+    check_format(dialer, connection, false).await
 }
 
-/// Somebody else has to make the tables, and to give these rights.
-fn missing(dial: &Dialer, grant: &str) -> ConnectError {
-    let Sql { leases, line, schema, .. } = &*dial.sql;
-    dial.unusable(format!(
-        "the tables {leases} and {line} are not both there, and migrate=no forbids to make them. \
-         Let a user with the rights run this:\n{schema}{grant};"
+/// The error that asks an administrator to create the tables and run `grant`.
+fn missing_tables_error(dialer: &Dialer, grant: &str) -> ConnectError {
+    let Statements { leases, line: lineage, schema, .. } = &*dialer.sql;
+    dialer.unusable(format!(
+        "the tables {leases} and {lineage} do not both exist, and migrate=no forbids creating them. \
+         Have a privileged user run this:\n{schema}{grant};"
     ))
 }
 
-/// Starters that come at once make the tables one after another: IF NOT EXISTS alone is not safe
-/// against each other. The lock lasts as long as its transaction, which must see what the one
-/// before it has made, whatever the default here is.
-async fn make(dial: &Dialer, link: &Link, script: &str) -> Result<(), tokio_postgres::Error> {
+/// Serializes concurrent migrations with an advisory lock, because `IF NOT EXISTS` alone is racy.
+/// The lock is held until commit. `READ COMMITTED` ensures that the transaction sees what the
+/// previous holder created, whatever the default isolation level.
+async fn run_migration(
+    dialer: &Dialer,
+    connection: &PgConnection,
+    script: &str,
+) -> Result<(), tokio_postgres::Error> {
     let script = format!(
         "BEGIN ISOLATION LEVEL READ COMMITTED; \
          SELECT pg_advisory_xact_lock(hashtextextended('{}', 0)); {script} COMMIT;",
-        dial.sql.channel
+        dialer.sql.channel
     );
-    let made = link.batch(&script).await;
-    if made.is_err() {
-        // The connection would stay inside the transaction that failed.
-        let _ = link.batch("ROLLBACK").await;
+    let result = connection.batch(&script).await;
+    if result.is_err() {
+        // Otherwise the connection stays in the aborted transaction.
+        let _ = connection.batch("ROLLBACK").await;
     }
-    made
+    result
 }
 
-async fn has_slots(dial: &Dialer, link: &Link) -> Result<bool, ConnectError> {
-    Ok(!columns(dial, link, &dial.sql.slots).await?.is_empty())
+async fn has_slots_table(dialer: &Dialer, connection: &PgConnection) -> Result<bool, ConnectError> {
+    Ok(!columns(dialer, connection, &dialer.sql.slots).await?.is_empty())
 }
 
-/// What became of a question.
-fn unanswered(dial: &Dialer, error: StoreError) -> ConnectError {
+/// Converts the error of a query made while connecting.
+fn to_connect_error(dialer: &Dialer, error: StoreError) -> ConnectError {
     match error {
         StoreError::Unavailable { why } => {
-            ConnectError::Unavailable { store: dial.label.clone(), why }
+            ConnectError::Unavailable { store: dialer.label.clone(), why }
         }
-        StoreError::Refused { why } if trouble::is_temporary(&why) => {
-            ConnectError::Unavailable { store: dial.label.clone(), why }
+        StoreError::Refused { why } if error::is_temporary(&why) => {
+            ConnectError::Unavailable { store: dialer.label.clone(), why }
         }
-        error => dial.unusable(error.to_string()),
+        error => dialer.unusable(error.to_string()),
     }
 }
 
-async fn are_there(dial: &Dialer, link: &Link) -> Result<bool, ConnectError> {
-    let leases = columns(dial, link, &dial.sql.leases).await?;
-    let line = columns(dial, link, &dial.sql.line).await?;
-    check(&dial.sql.leases, &leases, &LEASES).map_err(|why| dial.unusable(why))?;
-    check(&dial.sql.line, &line, &LINE).map_err(|why| dial.unusable(why))?;
-    Ok(!leases.is_empty() && !line.is_empty())
+async fn tables_exist(dialer: &Dialer, connection: &PgConnection) -> Result<bool, ConnectError> {
+    let leases = columns(dialer, connection, &dialer.sql.leases).await?;
+    let lineage = columns(dialer, connection, &dialer.sql.line).await?;
+    check_columns(&dialer.sql.leases, &leases, &LEASE_COLUMNS)
+        .map_err(|why| dialer.unusable(why))?;
+    check_columns(&dialer.sql.line, &lineage, &LINEAGE_COLUMNS)
+        .map_err(|why| dialer.unusable(why))?;
+    Ok(!leases.is_empty() && !lineage.is_empty())
 }
 
 async fn columns(
-    dial: &Dialer,
-    link: &Link,
+    dialer: &Dialer,
+    connection: &PgConnection,
     table: &str,
 ) -> Result<BTreeMap<String, String>, ConnectError> {
-    let rows = link.ask(COLUMNS, &[(&table, Type::TEXT)], dial.timeout).await;
-    let rows = rows.map_err(|error| unanswered(dial, error))?;
+    let rows = connection.query(COLUMNS_QUERY, &[(&table, Type::TEXT)], dialer.timeout).await;
+    let rows = rows.map_err(|error| to_connect_error(dialer, error))?;
     Ok(rows.iter().map(|row| (row.get("name"), row.get("type"))).collect())
 }
 
-/// A table that is missing is none of another kind.
-fn check(
+/// Fails if the table exists with incompatible columns. A missing table passes.
+fn check_columns(
     table: &str,
     columns: &BTreeMap<String, String>,
-    wanted: &[(&str, &str)],
+    expected: &[(&str, &str)],
 ) -> Result<(), String> {
     if columns.is_empty() {
         return Ok(());
     }
     let wrong =
-        wanted.iter().find(|(name, kind)| columns.get(*name).is_none_or(|present| present != kind));
+        expected.iter().find(|(name, kind)| columns.get(*name).is_none_or(|actual| actual != kind));
     let Some((name, kind)) = wrong else { return Ok(()) };
-    let present = match columns.get(*name) {
-        Some(present) => format!("its column {name} is {present} and not {kind}"),
+    let actual = match columns.get(*name) {
+        Some(actual) => format!("its column {name} is {actual} and not {kind}"),
         None => format!("it has no column {name}"),
     };
     Err(format!(
-        "the table {table} is not one of Tenure: {present}. Nothing was changed; name another \
+        "the table {table} is not a Tenure table: {actual}. Nothing was changed; name another \
          one with table=NAME or schema=NAME"
     ))
 }
 
-/// What gives this user these rights; the owner of the tables has to run it.
-fn grant(dial: &Dialer, rights: &str, has_slots: bool) -> String {
-    let Sql { leases, line, slots, .. } = &*dial.sql;
-    let slots = if has_slots { format!(", {slots}") } else { String::new() };
-    let user = dial.address.config.get_user().map_or_else(|| String::from("this user"), quoted);
-    format!("GRANT {rights} ON {leases}, {line}{slots} TO {user}")
+/// The `GRANT` statement that the owner of the tables must run for this user.
+fn grant_statement(dialer: &Dialer, privileges: &str, include_slots: bool) -> String {
+    let Statements { leases, line: lineage, slots, .. } = &*dialer.sql;
+    let slots = if include_slots { format!(", {slots}") } else { String::new() };
+    let user = dialer.settings.config.get_user().map_or_else(|| String::from("this user"), quoted);
+    format!("GRANT {privileges} ON {leases}, {lineage}{slots} TO {user}")
 }
 
-/// A name as SQL has it, whatever it is: `user` alone would be a word of the language.
+/// Quotes an SQL identifier, which might otherwise be a keyword such as `user`.
 fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// Whether a refusal is about the rights on this table. The server says it in its own language, with
-/// the table's name and the same code as for a function.
-fn denies(why: &str, table: &str) -> bool {
+/// Whether an error denies access to this table. The message is localized and functions use the
+/// same SQLSTATE, so match on the code and the table name.
+fn is_permission_denied(why: &str, table: &str) -> bool {
     let name = table.rsplit('.').next().unwrap_or(table);
     why.contains("42501") && why.contains(name)
 }
 
-/// Makes sure that this user has the rights that it needs, and that these are tables of this version.
-async fn check_format(dial: &Dialer, link: &Link, only_looks: bool) -> Result<(), ConnectError> {
-    let line = &dial.sql.line;
-    let (question, rights, what) = match only_looks {
-        true => (&dial.sql.readable, LOOK, "read"),
-        false => (&dial.sql.allowed, LEAD, "write to"),
+/// Verifies the user's privileges and the format version of the tables.
+async fn check_format(
+    dialer: &Dialer,
+    connection: &PgConnection,
+    read_only: bool,
+) -> Result<(), ConnectError> {
+    let lineage = &dialer.sql.line;
+    let (statement, privileges, verb) = if read_only {
+        (&dialer.sql.readable, READ_PRIVILEGES, "read")
+    } else {
+        (&dialer.sql.allowed, WRITE_PRIVILEGES, "write to")
     };
-    let asked = link.ask(question, &[], dial.timeout).await;
-    let is_denied = match &asked {
+    let result = connection.query(statement, &[], dialer.timeout).await;
+    let is_denied = match &result {
         Ok(rows) => !rows.first().is_none_or(|row| row.get("allowed")),
-        // Who may not even read them cannot ask what else is missing.
-        Err(StoreError::Refused { why }) => denies(why, line),
+        // Without `SELECT` on the table, the privilege check itself fails.
+        Err(StoreError::Refused { why }) => is_permission_denied(why, lineage),
         Err(_) => false,
     };
     if is_denied {
-        let grant = grant(dial, rights, !only_looks && has_slots(dial, link).await?);
-        return Err(dial.unusable(format!(
-            "this user may not {what} its tables; let their owner run: {grant}"
+        let grant = grant_statement(
+            dialer,
+            privileges,
+            !read_only && has_slots_table(dialer, connection).await?,
+        );
+        return Err(dialer.unusable(format!(
+            "this user may not {verb} its tables; let their owner run: {grant}"
         )));
     }
-    let rows = asked.map_err(|error| unanswered(dial, error))?;
+    let rows = result.map_err(|error| to_connect_error(dialer, error))?;
     match rows.first().map(|row| row.get::<_, i32>("format")) {
-        Some(FORMAT) => Ok(()),
-        Some(other) => Err(dial.unusable(format!(
-            "the tables have format {other}, this version of Tenure knows {FORMAT}: all \
+        Some(FORMAT_VERSION) => Ok(()),
+        Some(other) => Err(dialer.unusable(format!(
+            "the tables have format {other}, this version of Tenure knows {FORMAT_VERSION}: all \
              processes must use versions that agree"
         ))),
-        None => Err(dial.unusable(format!(
-            "the only row of {line} is gone, so it is not known whether leases were lost. Once \
-             all candidates have stopped, drop both tables and let them be made again"
+        None => Err(dialer.unusable(format!(
+            "the only row of {lineage} is gone, so it is not known whether leases were lost. Once \
+             all candidates have stopped, drop both tables and let Tenure recreate them"
         ))),
     }
 }
@@ -237,30 +269,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_denied_in_any_language() {
+    fn permission_error_is_recognized_in_any_locale() {
         for (why, denied) in [
             ("permission denied for table jobs_line (42501)", true),
             ("keine Berechtigung für Tabelle jobs_line (42501)", true),
             ("permission denied for function pg_control_system (42501)", false),
             ("relation \"jobs_line\" does not exist (42P01)", false),
         ] {
-            assert_eq!(denies(why, "public.jobs_line"), denied, "{why}");
+            assert_eq!(is_permission_denied(why, "public.jobs_line"), denied, "{why}");
         }
         assert_eq!(quoted("user"), "\"user\"");
     }
 
     #[test]
-    fn a_table_of_somebody_else_is_told_by_its_columns() {
-        let ours = LINE.map(|(name, kind)| (name.to_owned(), kind.to_owned()));
+    fn foreign_table_is_detected_by_its_columns() {
+        let ours = LINEAGE_COLUMNS.map(|(name, kind)| (name.to_owned(), kind.to_owned()));
         let mut columns = BTreeMap::from(ours);
-        assert_eq!(check("t", &columns, &LINE), Ok(()));
+        assert_eq!(check_columns("t", &columns, &LINEAGE_COLUMNS), Ok(()));
         columns.insert(String::from("more"), String::from("text"));
-        assert_eq!(check("t", &columns, &LINE), Ok(()), "a later version may have more");
+        assert_eq!(
+            check_columns("t", &columns, &LINEAGE_COLUMNS),
+            Ok(()),
+            "a later version may have more"
+        );
         columns.insert(String::from("format"), String::from("text"));
-        let why = check("t", &columns, &LINE).unwrap_err();
+        let why = check_columns("t", &columns, &LINEAGE_COLUMNS).unwrap_err();
         assert!(why.contains("column format is text and not integer"), "{why}");
         columns.remove("format");
-        assert!(check("t", &columns, &LINE).unwrap_err().contains("has no column format"));
-        assert_eq!(check("t", &BTreeMap::new(), &LINE), Ok(()), "missing is not foreign");
+        assert!(
+            check_columns("t", &columns, &LINEAGE_COLUMNS)
+                .unwrap_err()
+                .contains("has no column format")
+        );
+        assert_eq!(
+            check_columns("t", &BTreeMap::new(), &LINEAGE_COLUMNS),
+            Ok(()),
+            "missing is not foreign"
+        );
     }
 }

@@ -11,9 +11,9 @@ const VERSIONS: [&str; 4] = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
 
 /// How the server's certificate is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trust {
+pub(crate) enum Verification {
     /// Not at all, as libpq does for `prefer` and `require`.
-    Anything,
+    Disabled,
     /// By its issuer.
     Issuer,
     /// By its issuer and its host name.
@@ -30,7 +30,7 @@ pub(crate) enum Roots {
 /// The parameters as they were given.
 #[derive(Default)]
 pub(crate) struct SslParameters {
-    mode: Option<(&'static [SslMode], Trust)>,
+    mode: Option<(&'static [SslMode], Verification)>,
     roots: Option<Roots>,
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
@@ -45,7 +45,7 @@ pub(crate) struct SslParameters {
 pub(crate) struct SslSettings {
     /// The modes to try, in order.
     pub(crate) modes: &'static [SslMode],
-    pub(crate) trust: Trust,
+    pub(crate) trust: Verification,
     pub(crate) roots: Roots,
     /// The client certificate and its key.
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
@@ -91,11 +91,11 @@ impl SslParameters {
             None if is_system => mode("verify-full")?,
             None => mode("prefer")?,
         };
-        if modes == [SslMode::Require] && trust == Trust::Anything && roots.is_some() {
-            trust = Trust::Issuer;
+        if modes == [SslMode::Require] && trust == Verification::Disabled && roots.is_some() {
+            trust = Verification::Issuer;
         }
         if let Some(path) =
-            environment.default_file("root.crl").filter(|_| trust != Trust::Anything)
+            environment.default_file("root.crl").filter(|_| trust != Verification::Disabled)
         {
             return Err(format!(
                 "{} exists, but Tenure cannot check revocation lists",
@@ -122,15 +122,15 @@ impl SslParameters {
     }
 }
 
-fn mode(value: &str) -> Result<(&'static [SslMode], Trust), String> {
+fn mode(value: &str) -> Result<(&'static [SslMode], Verification), String> {
     use SslMode::{Disable, Prefer, Require};
     Ok(match value {
-        "disable" => (&[Disable], Trust::Anything),
-        "allow" => (&[Disable, Require], Trust::Anything),
-        "prefer" => (&[Prefer, Disable], Trust::Anything),
-        "require" => (&[Require], Trust::Anything),
-        "verify-ca" => (&[Require], Trust::Issuer),
-        "verify-full" => (&[Require], Trust::Host),
+        "disable" => (&[Disable], Verification::Disabled),
+        "allow" => (&[Disable, Require], Verification::Disabled),
+        "prefer" => (&[Prefer, Disable], Verification::Disabled),
+        "require" => (&[Require], Verification::Disabled),
+        "verify-ca" => (&[Require], Verification::Issuer),
+        "verify-full" => (&[Require], Verification::Host),
         _ => {
             return Err(String::from(
                 "sslmode= must be disable, allow, prefer, require, verify-ca or verify-full",

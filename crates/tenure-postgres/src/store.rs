@@ -1,4 +1,4 @@
-//! The port, statement by statement.
+//! The `Backend` implementation for PostgreSQL.
 
 mod runs;
 
@@ -25,68 +25,69 @@ use tokio_postgres::{Row, types::Type};
 
 use crate::{
     clock,
-    jumps::Jumps,
-    link::{Param, locked},
-    reconnect::Reconnecting,
-    sql::Sql,
+    clock_jump::ClockJumpDetector,
+    connection::{Param, locked},
+    reconnect::ReconnectingClient,
+    sql::Statements,
 };
 
-/// Renewals do not wait behind grants: they have a connection of their own.
+/// Elections on PostgreSQL. Renewals use their own connection, so they never queue behind grants.
 #[derive(Debug)]
 pub(crate) struct Postgres(pub(crate) Arc<StoreState>);
 
 #[derive(Debug)]
 pub(crate) struct StoreState {
-    pub(crate) sql: Arc<Sql>,
+    pub(crate) sql: Arc<Statements>,
     pub(crate) hints: Arc<Mutex<Hints>>,
-    /// For what keeps leases.
-    pub(crate) renewals: Reconnecting,
-    /// For everything else, in order; listens.
-    pub(crate) work: Reconnecting,
+    /// The connection for renewals.
+    pub(crate) renewals: ReconnectingClient,
+    /// The connection for all other statements, in order, and for `LISTEN`.
+    pub(crate) work: ReconnectingClient,
     pub(crate) capabilities: Capabilities,
-    /// Longest wait for a lock, as the server reads it.
-    pub(crate) lock_wait: String,
-    /// Who only looks makes none, and waits for the first candidate.
+    /// The value for the server's `lock_timeout` setting.
+    pub(crate) lock_timeout: String,
+    /// A read-only client does not create the tables; it waits for the first candidate to do so.
     pub(crate) has_tables: AtomicBool,
-    pub(crate) jumps: Mutex<Jumps>,
-    pub(crate) outbox: Mutex<Outbox>,
+    pub(crate) clock_jumps: Mutex<ClockJumpDetector>,
+    pub(crate) notify_queue: Mutex<NotifyQueue>,
 }
 
-/// Grants that observers have not been told of yet.
+/// Grants that have not been announced to observers yet.
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
-    waiting: BTreeSet<ElectionName>,
-    is_emptied: bool,
+pub(crate) struct NotifyQueue {
+    pending: BTreeSet<ElectionName>,
+    is_draining: bool,
 }
 
 fn millis(ttl: Ttl) -> i64 {
     i64::try_from(ttl.get().as_millis()).unwrap_or(i64::MAX)
 }
 
-/// A token as the database has it. Those it made fit.
-fn stored(token: Token) -> i64 {
+/// Converts a token to `bigint`. Tokens that the database issued always fit.
+fn token_to_sql(token: Token) -> i64 {
     i64::try_from(token.get()).unwrap_or(i64::MAX)
 }
 
-fn process(session: SessionId) -> i64 {
+fn process_id(session: SessionId) -> i64 {
     session.process.get().cast_signed()
 }
 
-/// What a row says about an election.
+/// Parses an election's state from a row.
 fn holding(row: &Row) -> Result<Holding, StoreError> {
     let wait: Option<i64> = row.get("wait_micros");
     let wait = wait.and_then(|micros| u64::try_from(micros).ok()).filter(|micros| *micros > 0);
-    // A moment more: exactly at its end a lease is not over.
-    let again = wait.map(|micros| Duration::from_micros(micros) + Duration::from_millis(1));
+    // Add a millisecond so that the retry comes strictly after the expiry.
+    let retry_after = wait.map(|micros| Duration::from_micros(micros) + Duration::from_millis(1));
     let revision: Option<i64> = row.get("revision");
-    let holder = match row.get("held") {
-        false => None,
-        true => Some(holder(row).map_err(|error| StoreError::Refused {
+    let holder = if row.get("held") {
+        Some(holder(row).map_err(|error| StoreError::Refused {
             why: format!("a row of the table was written by something else: {error}"),
-        })?),
+        })?)
+    } else {
+        None
     };
     let revision = Revision::new(revision.map_or(0, unsigned));
-    Ok(Holding { holder, revision, position: 1, again })
+    Ok(Holding { holder, revision, position: 1, again: retry_after })
 }
 
 fn holder(row: &Row) -> Result<(SessionId, Leader), NameError> {
@@ -111,30 +112,30 @@ fn unsigned(number: i64) -> u64 {
 
 impl StoreState {
     async fn acquire(self: Arc<Self>, bid: Bid) -> Result<Holding, StoreError> {
-        let sent = clock::moment();
+        let sent = clock::now();
         let rows = self
             .work
-            .ask(
+            .query(
                 &self.sql.acquire,
                 &[
-                    (&self.lock_wait, Type::TEXT),
+                    (&self.lock_timeout, Type::TEXT),
                     (&millis(bid.ttl), Type::INT8),
                     (&bid.election.as_str(), Type::TEXT),
-                    (&process(bid.session), Type::INT8),
+                    (&process_id(bid.session), Type::INT8),
                     (&i64::from(bid.session.number), Type::INT8),
                     (&bid.candidate.as_str(), Type::TEXT),
                     (&bid.value.as_str(), Type::TEXT),
                 ],
             )
             .await?;
-        let row = rows.first().ok_or_else(|| self.damaged())?;
+        let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
         let holding = holding(row)?;
-        self.watch_clock(row, sent);
+        self.check_clock(row, sent);
         if holding.token_of(bid.session).is_some()
-            && locked(&self.jumps).quiet(clock::moment()).is_some()
+            && locked(&self.clock_jumps).grace_remaining(clock::now()).is_some()
         {
-            // The grant is kept, and confirmed once more, until it can be believed in. The reason is
-            // the same each time, so that it is told once.
+            // Keep the grant, and confirm it again once the grace period is over. The message is
+            // constant so that it is reported only once.
             return Err(StoreError::Refused {
                 why: format!(
                     "the database server's clock was set forward: {} gets no leader until the \
@@ -144,40 +145,40 @@ impl StoreState {
             });
         }
         if row.get("fresh") {
-            self.tell(bid.election);
+            self.notify_grant(bid.election);
         }
         Ok(holding)
     }
 
-    /// Whether anybody can have been elected. Where only the other table is missing, that is not known:
-    /// to read fails.
+    /// Whether the lease table exists, without which there can be no leader. If only the lineage
+    /// table is missing, the state is unknown and reads fail.
     async fn has_tables(&self) -> Result<bool, StoreError> {
         if !self.has_tables.load(Ordering::Relaxed) {
-            self.has_tables.store(self.is_there(&self.sql.leases).await?, Ordering::Relaxed);
+            self.has_tables.store(self.table_exists(&self.sql.leases).await?, Ordering::Relaxed);
         }
         Ok(self.has_tables.load(Ordering::Relaxed))
     }
 
-    async fn is_there(&self, table: &str) -> Result<bool, StoreError> {
-        let there = "SELECT to_regclass($1) IS NOT NULL AS there";
-        let there = self.work.ask(there, &[(&table, Type::TEXT)]).await?;
-        Ok(there.first().is_some_and(|row| row.get("there")))
+    async fn table_exists(&self, table: &str) -> Result<bool, StoreError> {
+        let statement = "SELECT to_regclass($1) IS NOT NULL AS there";
+        let exists = self.work.query(statement, &[(&table, Type::TEXT)]).await?;
+        Ok(exists.first().is_some_and(|row| row.get("there")))
     }
 
     async fn look(&self, elections: Vec<ElectionName>) -> Result<Vec<Holding>, StoreError> {
         if !self.has_tables().await? {
-            let nobody =
+            let vacant =
                 Holding { holder: None, revision: Revision::default(), position: 1, again: None };
-            return Ok(vec![nobody; elections.len()]);
+            return Ok(vec![vacant; elections.len()]);
         }
-        let sent = clock::moment();
+        let sent = clock::now();
         let names: Vec<_> = elections.iter().map(ElectionName::as_str).collect();
-        let rows = self.work.ask(&self.sql.look, &[(&names, Type::TEXT_ARRAY)]).await?;
+        let rows = self.work.query(&self.sql.look, &[(&names, Type::TEXT_ARRAY)]).await?;
         if rows.len() != elections.len() {
-            return Err(self.damaged());
+            return Err(self.missing_lineage_error());
         }
         if let Some(row) = rows.first() {
-            self.watch_clock(row, sent);
+            self.check_clock(row, sent);
         }
         rows.iter().map(holding).collect()
     }
@@ -186,23 +187,23 @@ impl StoreState {
         if !self.has_tables().await? {
             return Ok(Vec::new());
         }
-        let rows = self.work.ask(&self.sql.list, &[(&prefix, Type::TEXT)]).await?;
+        let rows = self.work.query(&self.sql.list, &[(&prefix, Type::TEXT)]).await?;
         let names = rows.iter().map(|row| row.get::<_, &str>("election"));
         Ok(names.filter_map(|name| ElectionName::new(name).ok()).collect())
     }
 
-    fn damaged(&self) -> StoreError {
+    fn missing_lineage_error(&self) -> StoreError {
         let line = &self.sql.line;
         let why = format!("the only row of {line} is gone: see docs/stores/postgres.md");
         StoreError::Refused { why }
     }
 
-    /// Takes note of what time it is over there.
-    fn watch_clock(&self, row: &Row, sent: Moment) {
-        let longest = Duration::from_millis(unsigned(row.get("longest_ms")));
-        let there = row.get("now_micros");
-        let set = locked(&self.jumps).note(there, sent, clock::moment(), longest);
-        if let Some(micros) = set {
+    /// Feeds the server's time to the clock jump detector.
+    fn check_clock(&self, row: &Row, sent: Moment) {
+        let max_ttl = Duration::from_millis(unsigned(row.get("longest_ms")));
+        let server_micros = row.get("now_micros");
+        let jump = locked(&self.clock_jumps).observe(server_micros, sent, clock::now(), max_ttl);
+        if let Some(micros) = jump {
             tracing::warn!(micros, "the database server's clock was set");
         }
     }
@@ -213,15 +214,15 @@ impl StoreState {
         holds: Vec<Hold>,
     ) -> Result<Vec<ElectionName>, StoreError> {
         let names: Vec<_> = holds.iter().map(|hold| hold.election.as_str()).collect();
-        let tokens: Vec<_> = holds.iter().map(|hold| stored(hold.token)).collect();
+        let tokens: Vec<_> = holds.iter().map(|hold| token_to_sql(hold.token)).collect();
         let ttls: Vec<_> = holds.iter().map(|hold| millis(hold.ttl)).collect();
         let rows = self
             .renewals
-            .ask(
+            .query(
                 &self.sql.renew,
                 &[
-                    (&self.lock_wait, Type::TEXT),
-                    (&process(session), Type::INT8),
+                    (&self.lock_timeout, Type::TEXT),
+                    (&process_id(session), Type::INT8),
                     (&i64::from(session.number), Type::INT8),
                     (&names, Type::TEXT_ARRAY),
                     (&tokens, Type::INT8_ARRAY),
@@ -240,51 +241,52 @@ impl StoreState {
         successor: Option<CandidateId>,
     ) -> Result<bool, StoreError> {
         let successor = successor.as_ref().map(CandidateId::as_str);
-        // A successor that does not come is not waited for longer than half a lease.
-        let first = millis(hold.ttl) / 2;
+        // Reserve the election for the successor for at most half a lease.
+        let reservation_ms = millis(hold.ttl) / 2;
         let names = vec![hold.election.as_str()];
-        // The hint follows at once and in a transaction of its own: inside the release it would
-        // make all releases of the database wait for each other's flush.
+        // Send `NOTIFY` right afterwards in its own transaction. Inside the release it would make
+        // all releases in the database wait for each other's fsync.
         let (released, _) = self
             .work
-            .ask_both(
+            .query_pair(
                 (
                     &self.sql.release,
                     &[
-                        (&self.lock_wait, Type::TEXT),
+                        (&self.lock_timeout, Type::TEXT),
                         (&hold.election.as_str(), Type::TEXT),
-                        (&process(hold.session), Type::INT8),
+                        (&process_id(hold.session), Type::INT8),
                         (&i64::from(hold.session.number), Type::INT8),
-                        (&stored(hold.token), Type::INT8),
+                        (&token_to_sql(hold.token), Type::INT8),
                         (&successor, Type::TEXT),
-                        (&first, Type::INT8),
+                        (&reservation_ms, Type::INT8),
                     ],
                 ),
-                (&self.sql.hint, &[(&self.sql.channel, Type::TEXT), (&names, Type::TEXT_ARRAY)]),
+                (&self.sql.notify, &[(&self.sql.channel, Type::TEXT), (&names, Type::TEXT_ARRAY)]),
             )
             .await;
         Ok(released?.first().is_some_and(|row| row.get("released")))
     }
 
-    /// There is no queue to leave, but a bid whose answer was lost may have won. That ends by its
-    /// token: what takes effect late must not end a later tenure of the same session.
+    /// There is no queue to leave, but a bid whose response was lost may have won. Release it by
+    /// token, so that a delayed request cannot end a later tenure of the same session.
     async fn withdraw(&self, session: SessionId, election: ElectionName) -> Result<(), StoreError> {
-        let stands = self.look(vec![election.clone()]).await?.pop();
-        let won = stands.and_then(|stands| stands.holder).filter(|(holder, _)| *holder == session);
+        let state = self.look(vec![election.clone()]).await?.pop();
+        let won = state.and_then(|state| state.holder).filter(|(holder, _)| *holder == session);
         let Some((_, Leader { token, ttl, .. })) = won else { return Ok(()) };
-        if locked(&self.jumps).quiet(clock::moment()).is_some() {
-            // Given early, as the clock was set forward. Until it runs out it keeps out those who
-            // cannot know that a former leader may believe in its lease.
+        if locked(&self.clock_jumps).grace_remaining(clock::now()).is_some() {
+            // The grant came early because the clock jumped forward. Let it expire: until then it
+            // blocks candidates that cannot know that a former leader's lease may still be valid
+            // locally.
             return Ok(());
         }
         self.release(Hold { session, election, token, ttl }, None).await.map(drop)
     }
 
-    /// Tables of 0.1.0 have no table of slots beside them. Only a leader creates it.
+    /// Version 0.1.0 did not create the slots table. Only a leader creates it.
     async fn ensure_slots_table(&self) -> Result<(), StoreError> {
-        if !self.is_there(&self.sql.slots).await? {
-            let made = self.work.ask(&self.sql.make_slots, &[]).await;
-            made.map_err(|error| self.about_slots(error))?;
+        if !self.table_exists(&self.sql.slots).await? {
+            let created = self.work.query(&self.sql.create_slots, &[]).await;
+            created.map_err(|error| self.with_slots_hint(error))?;
         }
         Ok(())
     }
@@ -293,28 +295,28 @@ impl StoreState {
         self.ensure_slots_table().await?;
         let rows = self
             .work
-            .ask(
+            .query(
                 &self.sql.take,
                 &[
-                    (&self.lock_wait, Type::TEXT),
+                    (&self.lock_timeout, Type::TEXT),
                     (&slot.election.as_str(), Type::TEXT),
                     (&slot.name.as_str(), Type::TEXT),
-                    (&stored(slot.token), Type::INT8),
+                    (&token_to_sql(slot.token), Type::INT8),
                 ],
             )
             .await
-            .map_err(|error| self.about_slots(error))?;
-        let row = rows.first().ok_or_else(|| self.damaged())?;
+            .map_err(|error| self.with_slots_hint(error))?;
+        let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
         let name = Value::new(row.get::<_, &str>("slot")).map_err(|error| {
-            let why = format!("{} holds what is no slot: {error}", self.sql.slots);
+            let why = format!("{} contains an invalid slot: {error}", self.sql.slots);
             StoreError::Refused { why }
         })?;
         Ok(Slot { name, token: Token::new(unsigned(row.get("token"))), ..slot })
     }
 
-    /// A user that was given rights before there was such a table lacks them for it.
-    fn about_slots(&self, error: StoreError) -> StoreError {
-        let Sql { slots, make_slots, .. } = &*self.sql;
+    /// Adds a hint for users whose privileges were granted before the slots table existed.
+    fn with_slots_hint(&self, error: StoreError) -> StoreError {
+        let Statements { slots, create_slots: make_slots, .. } = &*self.sql;
         match error {
             StoreError::Refused { why } if why.contains("42501") => StoreError::Refused {
                 why: format!(
@@ -326,31 +328,31 @@ impl StoreState {
         }
     }
 
-    /// Tells observers of a grant, soon; those that come together go together.
-    fn tell(self: &Arc<Self>, election: ElectionName) {
-        let mut outbox = locked(&self.outbox);
-        outbox.waiting.insert(election);
-        if core::mem::replace(&mut outbox.is_emptied, true) {
+    /// Notifies observers of a grant in the background, batching concurrent grants.
+    fn notify_grant(self: &Arc<Self>, election: ElectionName) {
+        let mut notify_queue = locked(&self.notify_queue);
+        notify_queue.pending.insert(election);
+        if core::mem::replace(&mut notify_queue.is_draining, true) {
             return;
         }
         let inner = Arc::clone(self);
         tokio::spawn(async move {
-            while let Some(told) = inner.next_told() {
-                let names: Vec<_> = told.iter().map(ElectionName::as_str).collect();
+            while let Some(batch) = inner.next_batch() {
+                let names: Vec<_> = batch.iter().map(ElectionName::as_str).collect();
                 let channel = &inner.sql.channel;
                 let params = [(channel as _, Type::TEXT), (&names as _, Type::TEXT_ARRAY)];
-                if let Err(error) = inner.work.ask(&inner.sql.hint, &params).await {
-                    tracing::debug!(%error, "observers find out by asking");
+                if let Err(error) = inner.work.query(&inner.sql.notify, &params).await {
+                    tracing::debug!(%error, "NOTIFY failed; observers fall back to polling");
                 }
             }
         });
     }
 
-    fn next_told(&self) -> Option<BTreeSet<ElectionName>> {
-        let mut outbox = locked(&self.outbox);
-        let told = core::mem::take(&mut outbox.waiting);
-        outbox.is_emptied = !told.is_empty();
-        outbox.is_emptied.then_some(told)
+    fn next_batch(&self) -> Option<BTreeSet<ElectionName>> {
+        let mut notify_queue = locked(&self.notify_queue);
+        let batch = core::mem::take(&mut notify_queue.pending);
+        notify_queue.is_draining = !batch.is_empty();
+        notify_queue.is_draining.then_some(batch)
     }
 }
 
@@ -360,24 +362,24 @@ impl Backend for Postgres {
     }
 
     fn open(&self, _session: SessionId, ttl: Ttl) -> Answer<'_, ()> {
-        // Sessions are not stored: every row says whose it is.
+        // Sessions are not stored: each row names its owner.
         Box::pin(async move {
-            let StoreState { renewals, sql, lock_wait, .. } = &*self.0;
-            let params = [(lock_wait as _, Type::TEXT), (&millis(ttl) as _, Type::INT8)];
-            renewals.ask(&sql.open, &params).await.map(drop)
+            let StoreState { renewals, sql, lock_timeout, .. } = &*self.0;
+            let params = [(lock_timeout as _, Type::TEXT), (&millis(ttl) as _, Type::INT8)];
+            renewals.query(&sql.open, &params).await.map(drop)
         })
     }
 
     fn close(&self, session: SessionId) -> Answer<'_, ()> {
         Box::pin(async move {
-            let StoreState { work, sql, lock_wait, .. } = &*self.0;
+            let StoreState { work, sql, lock_timeout, .. } = &*self.0;
             let params: &[Param<'_>] = &[
-                (lock_wait, Type::TEXT),
-                (&process(session), Type::INT8),
+                (lock_timeout, Type::TEXT),
+                (&process_id(session), Type::INT8),
                 (&i64::from(session.number), Type::INT8),
                 (&sql.channel, Type::TEXT),
             ];
-            work.ask(&sql.close, params).await.map(drop)
+            work.query(&sql.close, params).await.map(drop)
         })
     }
 
@@ -426,7 +428,7 @@ impl Backend for Postgres {
         Box::pin(self.0.take(slot))
     }
 
-    // One channel tells of all elections, and the Registrar knows which ones matter.
+    // One channel covers all elections, and the store adapter filters them.
     fn follow(&self, _election: ElectionName) {}
 
     fn unfollow(&self, _election: &ElectionName) {}

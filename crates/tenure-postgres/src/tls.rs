@@ -1,4 +1,4 @@
-//! Encryption, with libpq's meaning of `sslmode`.
+//! TLS, with libpq's semantics for `sslmode`.
 
 use std::{fs, path::Path, sync::Arc};
 
@@ -13,19 +13,19 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::ParsedCertificate,
 };
-use tenure_core::backend::{Pem, pem};
+use tenure_core::backend::{PemKind, normalize_pem};
 use tokio_postgres::config::SslNegotiation;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::{
-    address::Address,
-    ssl_settings::{Roots, Trust},
+    address::ConnectionSettings,
+    ssl_settings::{Roots, Verification},
 };
 
-/// What a connection is encrypted with.
-pub(crate) fn connector(address: &Address) -> Result<MakeRustlsConnect, String> {
+/// Builds the TLS connector.
+pub(crate) fn connector(settings: &ConnectionSettings) -> Result<MakeRustlsConnect, String> {
     let provider = Arc::new(crypto::ring::default_provider());
-    let ssl = &address.ssl;
+    let ssl = &settings.ssl;
     let versions = [(2, &rustls::version::TLS12), (3, &rustls::version::TLS13)].into_iter();
     let allowed =
         versions.filter_map(|(minor, version)| ssl.versions.contains(&minor).then_some(version));
@@ -34,25 +34,30 @@ pub(crate) fn connector(address: &Address) -> Result<MakeRustlsConnect, String> 
         .map_err(
             |_| "ssl_min_protocol_version and ssl_max_protocol_version must allow TLS 1.2 or 1.3",
         )?;
-    let judge = match ssl.trust {
-        Trust::Anything => Judge { issuers: None, trusted: Vec::new(), names: false, provider },
+    let verifier = match ssl.trust {
+        Verification::Disabled => {
+            LibpqVerifier { issuers: None, trusted: Vec::new(), verify_hostname: false, provider }
+        }
         trust => {
             let (store, trusted) = roots(&ssl.roots)?;
             let issuers =
                 WebPkiServerVerifier::builder_with_provider(Arc::new(store), Arc::clone(&provider))
                     .build()
-                    .map_err(|error| {
-                        format!("the certificates of issuers cannot be used: {error}")
-                    })?;
-            Judge { issuers: Some(issuers), trusted, names: trust == Trust::Host, provider }
+                    .map_err(|error| format!("the CA certificates cannot be used: {error}"))?;
+            LibpqVerifier {
+                issuers: Some(issuers),
+                trusted,
+                verify_hostname: trust == Verification::Host,
+                provider,
+            }
         }
     };
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(judge));
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match &ssl.identity {
         None => builder.with_no_client_auth(),
         Some((certificate, key)) => {
-            let certificates = certificates(&read(certificate, Pem::Certificates)?)?;
-            let key = PrivateKeyDer::from_pem_slice(&read(key, Pem::Key)?)
+            let certificates = certificates(&read(certificate, PemKind::Certificates)?)?;
+            let key = PrivateKeyDer::from_pem_slice(&read(key, PemKind::Key)?)
                 .map_err(|error| format!("sslkey={} cannot be used: {error}", key.display()))?;
             builder
                 .with_client_auth_cert(certificates, key)
@@ -60,17 +65,17 @@ pub(crate) fn connector(address: &Address) -> Result<MakeRustlsConnect, String> 
         }
     };
     config.enable_sni = ssl.sni;
-    if address.config.get_ssl_negotiation() == SslNegotiation::Direct {
+    if settings.config.get_ssl_negotiation() == SslNegotiation::Direct {
         // The server closes a direct TLS connection that does not name the protocol.
         config.alpn_protocols = vec![b"postgresql".to_vec()];
     }
     Ok(MakeRustlsConnect::new(config))
 }
 
-fn read(path: &Path, what: Pem) -> Result<Vec<u8>, String> {
+fn read(path: &Path, pem_kind: PemKind) -> Result<Vec<u8>, String> {
     let bytes =
         fs::read(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
-    pem(&bytes, what).map_err(|why| format!("{} {why}", path.display()))
+    normalize_pem(&bytes, pem_kind).map_err(|why| format!("{} {why}", path.display()))
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -80,35 +85,37 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 
 fn roots(roots: &Roots) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), String> {
     let mut store = RootCertStore::empty();
-    let (found, place) = match roots {
+    let (found, source) = match roots {
         Roots::System => {
             let found = rustls_native_certs::load_native_certs();
             (found.certs, String::from("this system's certificates"))
         }
         Roots::File(path) => {
-            let found = certificates(&read(path, Pem::Certificates)?)?;
+            let found = certificates(&read(path, PemKind::Certificates)?)?;
             (found, format!("sslrootcert={}", path.display()))
         }
     };
-    let (taken, _) = store.add_parsable_certificates(found.iter().cloned());
-    match taken {
-        0 => Err(format!("{place}: no certificate of an issuer is there, so none can be trusted")),
+    let (added, _) = store.add_parsable_certificates(found.iter().cloned());
+    match added {
+        0 => {
+            Err(format!("{source}: no certificate of a CA was found, so no server can be trusted"))
+        }
         _ => Ok((store, found)),
     }
 }
 
-/// Judges as libpq does: a certificate that is itself among the trusted ones needs no issuer, and
-/// where nothing is to be checked, nothing is.
+/// Verifies certificates as libpq does: one that is itself in the trust store needs no issuer, and
+/// without `issuers` nothing is verified.
 #[derive(Debug)]
-struct Judge {
+struct LibpqVerifier {
     issuers: Option<Arc<WebPkiServerVerifier>>,
     trusted: Vec<CertificateDer<'static>>,
-    /// The host must be the one that the certificate names.
-    names: bool,
+    /// Whether the certificate must match the host name.
+    verify_hostname: bool,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Judge {
+impl ServerCertVerifier for LibpqVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -119,19 +126,19 @@ impl ServerCertVerifier for Judge {
     ) -> Result<ServerCertVerified, Error> {
         let Some(issuers) = &self.issuers else { return Ok(ServerCertVerified::assertion()) };
         if self.trusted.iter().any(|trusted| trusted.as_ref() == end_entity.as_ref()) {
-            if self.names {
+            if self.verify_hostname {
                 verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
             }
             return Ok(ServerCertVerified::assertion());
         }
-        let verdict =
+        let result =
             issuers.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
-        match verdict {
-            // Names are the last thing that is looked at: everything else is right.
+        match result {
+            // The name is checked last, so all other checks have passed.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if !self.names => Ok(ServerCertVerified::assertion()),
-            verdict => verdict,
+            )) if !self.verify_hostname => Ok(ServerCertVerified::assertion()),
+            result => result,
         }
     }
 
@@ -141,8 +148,9 @@ impl ServerCertVerifier for Judge {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // A machine in between may show a certificate of its own, so the proof that it owns the
-        // key would prove nothing; and the first version of X.509 is one that cannot be read here.
+        // Without verification a man in the middle can present its own certificate, so checking the
+        // signature would prove nothing. It would also reject X.509 v1 certificates, which cannot
+        // be parsed here.
         if self.issuers.is_none() {
             return Ok(HandshakeSignatureValid::assertion());
         }

@@ -1,5 +1,5 @@
-//! When a client looks for another node, and at which address. Contenders, commands and relays all
-//! use this machine; the shell makes the connections.
+//! Decides when a client switches nodes, and to which address. Contenders, commands and relays all
+//! use this state machine; the shell makes the connections.
 //!
 //! A client has at most one [`Need`] at a time, and makes [`Attempt`]s until it is met. Two rules
 //! space them out:
@@ -20,7 +20,7 @@ use core::{hash::Hash, time::Duration};
 use tenure_core::{ClusterId, Moment};
 
 use backoff::{Backoff, Jitter};
-use list::List;
+use list::AddressList;
 
 /// First and maximum delay between two rounds over all addresses, while no node is connected.
 const RECONNECT_BACKOFF: [Duration; 2] = [Duration::from_millis(20), Duration::from_secs(1)];
@@ -31,14 +31,14 @@ const NO_QUORUM_BACKOFF: Duration = Duration::from_millis(500);
 /// Roughly the time that a node spends on one new connection.
 const CONNECTION_COST: Duration = Duration::from_micros(600);
 /// Up to this many clients of one node are not staggered.
-const FEW_CLIENTS: u32 = 8;
+const MAX_UNSTAGGERED_CLIENTS: u32 = 8;
 /// The stagger is this many times longer while a node is connected. Usually the quorum is electing
 /// its leader or is busy, and responds before the wait is over.
-const CONNECTED_STAGGER: u32 = 8;
+const CONNECTED_STAGGER_FACTOR: u32 = 8;
 
 /// The address of a node.
 pub trait Address: Clone + Ord + Hash {
-    /// Whether the address can only lead to this machine.
+    /// Whether the address always refers to this host.
     fn is_local(&self) -> bool;
 }
 
@@ -47,7 +47,7 @@ pub trait Address: Clone + Ord + Hash {
 pub enum ClientKind {
     /// Any node; the nearest is best.
     Client,
-    /// Only nodes that keep the log; each relay prefers another one.
+    /// Only nodes that keep the log; different relays prefer different ones.
     Relay,
     /// Only the given node: the client shows that node's view.
     Mirror,
@@ -56,11 +56,11 @@ pub enum ClientKind {
 /// How far a node is from this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Distance {
-    /// On this machine, where it can hold this process's pidfd.
+    /// On this host, where it can hold this process's pidfd.
     Here,
-    /// On this machine, in another container.
+    /// On this host, in another container.
     Beside,
-    /// On another machine.
+    /// On another host.
     Elsewhere,
 }
 
@@ -80,9 +80,9 @@ pub enum Need {
     Certificate,
 }
 
-/// What only the shell knows. The default suits a shell with one cluster and no certificates.
+/// State that only the shell knows. The default suits a shell with one cluster and no certificates.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Facts {
+pub struct FinderContext {
     /// It is not known yet which cluster the given addresses belong to.
     pub cluster_unknown: bool,
     /// One of the given addresses has never responded.
@@ -117,7 +117,7 @@ pub struct Attempt<A> {
 #[derive(Debug)]
 enum Connection<A> {
     None,
-    /// The node in this process: there is none better.
+    /// The in-process node, which is always the best choice.
     InProcess,
     Socket(Link<A>),
 }
@@ -149,7 +149,7 @@ struct Search {
 /// [`Finder::next_deadline`].
 #[derive(Debug)]
 pub struct Finder<A> {
-    list: List<A>,
+    list: AddressList<A>,
     connection: Connection<A>,
     /// The founding id of the client's cluster, once a node has reported one.
     founding: Option<ClusterId>,
@@ -161,15 +161,15 @@ pub struct Finder<A> {
     overtaken: Option<u64>,
     last_attempt: u64,
     /// When the current round over all addresses began.
-    round_began: Moment,
+    round_start: Moment,
     /// The last response, on any connection, was late or is still overdue.
     was_late: bool,
     /// The client follows state that a node without a quorum cannot keep current.
     is_observing: bool,
     /// Counts from the start of a failed round. The other two count from the start of an attempt.
-    for_node: Backoff,
-    for_quorum: Backoff,
-    for_better: Backoff,
+    node_backoff: Backoff,
+    quorum_backoff: Backoff,
+    better_backoff: Backoff,
     jitter: Jitter,
 }
 
@@ -185,7 +185,7 @@ impl<A: Address> Finder<A> {
         seed: u64,
     ) -> Self {
         Self {
-            list: List::new(kind, given, preference),
+            list: AddressList::new(kind, given, preference),
             connection: Connection::None,
             founding: None,
             clients: 0,
@@ -193,12 +193,12 @@ impl<A: Address> Finder<A> {
             search: None,
             overtaken: None,
             last_attempt: 0,
-            round_began: Moment::default(),
+            round_start: Moment::default(),
             was_late: false,
             is_observing: false,
-            for_node: Backoff::new(RECONNECT_BACKOFF),
-            for_quorum: Backoff::new(MOVE_BACKOFF),
-            for_better: Backoff::new(MOVE_BACKOFF),
+            node_backoff: Backoff::new(RECONNECT_BACKOFF),
+            quorum_backoff: Backoff::new(MOVE_BACKOFF),
+            better_backoff: Backoff::new(MOVE_BACKOFF),
             jitter: Jitter::new(seed),
         }
     }
@@ -242,7 +242,7 @@ impl<A: Address> Finder<A> {
         self.founding
     }
 
-    /// The connected node has reported its founding id. The first one is kept for good.
+    /// Records the connected node's founding id. Only the first one is kept.
     pub fn set_founding(&mut self, founding: ClusterId) {
         self.founding.get_or_insert(founding);
     }
@@ -256,21 +256,21 @@ impl<A: Address> Finder<A> {
 
     // Scheduling
 
-    fn need(&self, facts: Facts) -> Option<Need> {
+    fn need(&self, context: FinderContext) -> Option<Need> {
         let link = match &self.connection {
-            Connection::None if facts.cluster_unknown => return Some(Need::Cluster),
+            Connection::None if context.cluster_unknown => return Some(Need::Cluster),
             Connection::None => return Some(Need::Node),
             Connection::InProcess => return None,
             Connection::Socket(link) => link,
         };
         if link.is_late || (self.is_observing && !link.has_quorum) {
             Some(Need::Quorum)
-        } else if facts.certificate_due == Some(true) {
+        } else if context.certificate_due == Some(true) {
             Some(Need::Certificate)
-        } else if self.better().is_some() || facts.has_silent_address {
+        } else if self.better().is_some() || context.has_silent_address {
             Some(Need::Better)
         } else {
-            facts.certificate_due.map(|_| Need::Certificate)
+            context.certificate_due.map(|_| Need::Certificate)
         }
     }
 
@@ -282,14 +282,14 @@ impl<A: Address> Finder<A> {
         self.link().is_some_and(|link| !link.has_quorum)
     }
 
-    /// How long this client waits before an attempt. Nobody starts in the first third of the time:
-    /// the quorum may need the processor to elect its leader, or to grant an election.
+    /// How long this client waits before an attempt. No client starts in the first third of the
+    /// window: the quorum may need the CPU to elect its leader, or to grant an election.
     fn stagger(&mut self) -> Duration {
         // The limit leaves time to renew leases.
-        let others = self.clients.saturating_sub(FEW_CLIENTS);
+        let others = self.clients.saturating_sub(MAX_UNSTAGGERED_CLIENTS);
         let mut window = (CONNECTION_COST * others).min(self.attempt_timeout / 4);
         if self.link().is_some_and(|link| !link.has_searched) {
-            window *= CONNECTED_STAGGER;
+            window *= CONNECTED_STAGGER_FACTOR;
         }
         window / 3 + self.jitter.up_to(window * 2 / 3)
     }
@@ -302,9 +302,9 @@ impl<A: Address> Finder<A> {
             return self.overtakes_at();
         }
         let backoff = match search.need {
-            Need::Cluster | Need::Node => &self.for_node,
-            Need::Quorum => &self.for_quorum,
-            Need::Better | Need::Certificate => &self.for_better,
+            Need::Cluster | Need::Node => &self.node_backoff,
+            Need::Quorum => &self.quorum_backoff,
+            Need::Better | Need::Certificate => &self.better_backoff,
         };
         Some(search.not_before.max(backoff.until()))
     }
@@ -313,10 +313,10 @@ impl<A: Address> Finder<A> {
     fn overtakes_at(&self) -> Option<Moment> {
         let seeks_quorum = self.search.as_ref().is_some_and(|search| search.need == Need::Quorum);
         (seeks_quorum && self.lacks_quorum() && self.overtaken.is_none())
-            .then(|| self.for_quorum.until())
+            .then(|| self.quorum_backoff.until())
     }
 
-    /// Lets the next attempt start beside the one that is looking for a quorum.
+    /// Lets the next attempt run concurrently with the one that is looking for a quorum.
     fn overtake(&mut self) {
         let is_running =
             |search: &mut Search| search.need == Need::Quorum && search.running.is_some();
@@ -326,15 +326,16 @@ impl<A: Address> Finder<A> {
     }
 
     /// Updates the need, and returns the attempt that is due, if any.
-    pub fn advance(&mut self, facts: Facts, now: Moment) -> Option<Attempt<A>> {
+    pub fn advance(&mut self, context: FinderContext, now: Moment) -> Option<Attempt<A>> {
         if self.lacks_quorum() {
             // All clients of this node together may keep another node about half busy.
-            self.for_quorum.limit(NO_QUORUM_BACKOFF.max(CONNECTION_COST * self.clients * 2), now);
+            self.quorum_backoff
+                .limit(NO_QUORUM_BACKOFF.max(CONNECTION_COST * self.clients * 2), now);
         }
-        if self.overtakes_at().is_some_and(|at| at <= now) {
+        if self.overtakes_at().is_some_and(|deadline| deadline <= now) {
             self.overtake();
         }
-        let need = self.need(facts);
+        let need = self.need(context);
         if !matches!(need, Some(Need::Node | Need::Quorum)) {
             self.overtaken = None;
         }
@@ -343,27 +344,27 @@ impl<A: Address> Finder<A> {
             self.search = need.map(|need| Search { need, not_before, running: None });
         }
         let need = need?;
-        self.next_deadline().is_some_and(|at| at <= now).then(|| self.start(need, now))
+        self.next_deadline().is_some_and(|deadline| deadline <= now).then(|| self.start(need, now))
     }
 
     fn start(&mut self, need: Need, now: Moment) -> Attempt<A> {
         if self.list.is_round_start() {
-            self.round_began = now;
+            self.round_start = now;
         }
         let target = match need {
             Need::Cluster => None,
             Need::Node | Need::Quorum => {
                 let address = self.list.choose(self.lacks_quorum());
-                address.map(|address| self.list.note_attempt(address))
+                address.map(|address| self.list.record_attempt(address))
             }
-            Need::Better => self.better().map(|address| self.list.note_attempt(address)),
+            Need::Better => self.better().map(|address| self.list.record_attempt(address)),
             Need::Certificate => self.link().map(|link| link.target.clone()),
         };
         match need {
             // Only the first attempt after a loss is staggered: the clients are spread from then on.
             Need::Cluster | Need::Node => self.clients = 0,
-            Need::Quorum => self.for_quorum.wait(now, &mut self.jitter),
-            Need::Better | Need::Certificate => self.for_better.wait(now, &mut self.jitter),
+            Need::Quorum => self.quorum_backoff.wait(now, &mut self.jitter),
+            Need::Better | Need::Certificate => self.better_backoff.wait(now, &mut self.jitter),
         }
         if let Connection::Socket(link) = &mut self.connection {
             link.has_searched = !link.has_quorum;
@@ -392,21 +393,21 @@ impl<A: Address> Finder<A> {
     /// An attempt has failed while no node was connected.
     pub fn failed(&mut self) {
         if self.list.is_round_over() {
-            self.for_node.wait(self.round_began, &mut self.jitter);
+            self.node_backoff.wait(self.round_start, &mut self.jitter);
         }
     }
 
     /// A survey of the given addresses has not settled which cluster they belong to.
     pub fn survey_failed(&mut self, now: Moment) {
-        self.for_node.wait(now, &mut self.jitter);
+        self.node_backoff.wait(now, &mut self.jitter);
     }
 
     /// A survey has found a node of the client's cluster at this distance.
     pub fn set_distance(&mut self, address: A, distance: Distance) {
         let knew_better = self.better().is_some();
-        self.list.note_distance(address, distance);
+        self.list.record_distance(address, distance);
         if !knew_better && self.better().is_some() {
-            self.for_better.reset();
+            self.better_backoff.reset();
         }
     }
 
@@ -418,24 +419,24 @@ impl<A: Address> Finder<A> {
         self.overtaken = None;
         self.clients = 0;
         self.connection = target.map_or(Connection::InProcess, |target| {
-            self.list.note_served(target.address.clone(), distance);
+            self.list.record_connected(target.address.clone(), distance);
             let link =
                 Link { target, distance, is_late: false, has_quorum: true, has_searched: false };
             Connection::Socket(link)
         });
         // The better node is usually the one that was just left.
-        self.for_better.wait(now, &mut self.jitter);
+        self.better_backoff.wait(now, &mut self.jitter);
     }
 
     /// The connection has ended. If the node never sent anything, that counts as a failed attempt:
     /// otherwise the client would reconnect in a tight loop.
     pub fn lost(&mut self, has_responded: bool) {
         self.connection = Connection::None;
-        self.list.note_lost();
+        self.list.record_lost();
         self.overtake();
         if has_responded {
             self.list.begin_round();
-            self.for_node.reset();
+            self.node_backoff.reset();
         }
         self.failed();
     }
@@ -449,7 +450,7 @@ impl<A: Address> Finder<A> {
 
     /// The nodes that keep the log are at these addresses.
     pub fn learn(&mut self, voters: Vec<A>) {
-        self.list.learn(voters);
+        self.list.set_voters(voters);
     }
 
     /// A response is overdue: other nodes are tried until [`Finder::answered`]. The shell also asks
@@ -459,8 +460,8 @@ impl<A: Address> Finder<A> {
         let Connection::Socket(link) = &mut self.connection else { return };
         link.is_late = true;
         // A lease cannot wait for an attempt at a dead host to time out. During an outage,
-        // `advance` sees to that.
-        if link.has_quorum && self.for_quorum.until() <= now {
+        // `advance` handles this.
+        if link.has_quorum && self.quorum_backoff.until() <= now {
             self.overtake();
         }
     }
@@ -477,7 +478,7 @@ impl<A: Address> Finder<A> {
         if !was_late && link.has_quorum {
             // An overloaded quorum does not respond in time. So the next late response is probably
             // a lost packet, and its lease would not survive a long backoff.
-            self.for_quorum.reset();
+            self.quorum_backoff.reset();
             self.list.begin_round();
         }
         was_late
@@ -490,10 +491,10 @@ impl<A: Address> Finder<A> {
             return false;
         }
         link.has_searched = false;
-        if !has_quorum && !link.is_late && self.for_quorum.until() <= now {
+        if !has_quorum && !link.is_late && self.quorum_backoff.until() <= now {
             // The quorum may only be electing its leader.
-            self.for_quorum.reset();
-            self.for_quorum.wait(now, &mut self.jitter);
+            self.quorum_backoff.reset();
+            self.quorum_backoff.wait(now, &mut self.jitter);
         }
         true
     }
@@ -504,8 +505,8 @@ impl<A: Address> Finder<A> {
         self.is_observing = is_observing;
     }
 
-    /// A leadership depends on the next node: skip the stagger. The backoff still applies, or a
-    /// client in a hurry would do nothing but connect.
+    /// Skips the stagger, because a leadership depends on the next node. The backoff still applies,
+    /// or the client would reconnect in a tight loop.
     pub fn hurry(&mut self, now: Moment) {
         if let Some(search) = &mut self.search
             && matches!(search.need, Need::Cluster | Need::Node | Need::Quorum)

@@ -1,18 +1,19 @@
-//! What a client and a node say to each other, and the machines at both ends.
+//! The client-node protocol, and the state machines at both ends.
 //!
-//! | module | what |
+//! | module | contents |
 //! |---|---|
 //! | [`wire`] | the messages |
-//! | [`line`](mod@line) | the end of a process that contends |
-//! | [`finder`] | when a client looks for another node, and where |
-//! | [`requests`] | questions that are sent again until they are answered |
-//! | `server` | the end of a node: a voter or a relay; behind the default feature of that name |
+//! | [`line`](mod@line) | the client side, for a contending process |
+//! | [`finder`] | when a client switches nodes, and to which address |
+//! | [`requests`] | pending requests, retried until they get a response |
+//! | `server` | the node side: a voter or a relay; behind the default feature of that name |
 //!
-//! Real processes, the simulator and the lab all run these machines. A shell gives them frames and
-//! the time, and carries their frames away.
+//! Real processes, the simulator and the lab all run these state machines. An I/O shell feeds them
+//! frames and the current time, and sends the frames they produce.
 //!
 //! **Invariant:** no clock, no randomness, no socket and no async runtime in this crate's tree.
 
+mod compat;
 pub mod finder;
 pub mod line;
 // Only a relay needs some of its functions.

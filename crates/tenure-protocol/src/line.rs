@@ -1,7 +1,7 @@
-//! The end of a connection at which a process contends: its wishes, its renewals and what it follows.
+//! The client side of a contending process: its write requests, renewals and subscriptions.
 //!
-//! A [`Line`] outlives its connections. On each new one it first follows, so that no grant is
-//! missed, and then asks again for all that has no answer. Which node it asks is the shell's matter.
+//! A [`ClientConnection`] survives reconnects. On each new connection it first resubscribes, so
+//! that no grant is missed, and then resends all pending requests. The shell chooses the node.
 
 #[cfg(test)]
 mod tests;
@@ -13,29 +13,32 @@ use tenure_core::{
     ElectionName, Moment, RequestId, SessionId,
     ledger::{Command, Outcome, Refusal},
 };
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 
 use crate::{
-    requests::{REPEAT, RETRY, Request, Requests},
-    wire::{ClientFrame, Interest, Question, Reply},
+    requests::{PendingRequest, PendingRequests, RETRANSMIT_TIMEOUT, RETRY_DELAY},
+    wire::{ClientFrame, ClientRequest, Interest, Reply},
 };
 
-/// Elections that one frame subscribes to: names have at most a few hundred bytes.
-const IN_ONE_FRAME: usize = 256;
-/// Hand-overs that leave together when the session is closed. Each names its token, so a late copy
-/// changes nothing. With what is under way, they are fewer than the way to a node in the same process
-/// holds: the end of the session follows at once.
-const LAST_TRANSFERS: usize = 512;
+#[doc(hidden)]
+pub use crate::compat::line::*;
 
-/// The connection has no room for a frame now.
+/// Maximum number of elections per subscribe frame. Names are at most a few hundred bytes.
+const MAX_ELECTIONS_PER_FRAME: usize = 256;
+/// Maximum number of handovers sent together when the session closes. Each names its token, so a
+/// late duplicate has no effect. Together with in-flight requests they must fit in the channel to
+/// an in-process node, because the session close follows immediately.
+const MAX_TRANSFERS_ON_CLOSE: usize = 512;
+
+/// The connection's send buffer is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Full;
 
-/// What an answer means for the contender.
+/// What a response means for the contender.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Verdict {
-    /// A wish has this outcome.
-    Outcome(RequestId, Box<Wish>, Outcome),
+pub enum ContenderUpdate {
+    /// A write request completed with this outcome.
+    Outcome(RequestId, Box<WriteRequest>, Outcome),
     /// The renewal with this number is acknowledged.
     Renewed(SessionId, u64),
     /// The session is not open.
@@ -47,129 +50,133 @@ struct Renewal {
     session: SessionId,
     /// The contender's number for the renewal.
     number: u64,
-    /// When the renewal first left: a lease counts from then, however often it is sent again.
+    /// When the renewal was first sent. The lease counts from then, regardless of retransmissions.
     sent: Moment,
 }
 
-/// The latest renewal, until it is answered.
+/// The latest renewal, until it gets a response.
 #[derive(Debug, Clone, Copy)]
 struct LatestRenewal {
     renewal: Renewal,
-    /// Whether the renewal has left on the present connection.
-    has_left: bool,
-    /// When its answer is late, unless that was said already.
+    /// Whether the renewal was sent on the current connection.
+    is_sent: bool,
+    /// When the response becomes late. `None` once that has been reported.
     late_at: Option<Moment>,
 }
 
-/// The renewals of a line, and whether their answers are late.
+/// Tracks renewals and whether their responses are late.
 #[derive(Debug, Default)]
 struct Renewals {
-    /// By the numbers of their frames.
-    under_way: BTreeMap<u64, Renewal>,
+    /// Keyed by frame number.
+    in_flight: BTreeMap<u64, Renewal>,
     awaited: Option<LatestRenewal>,
-    /// When the last one left, and how long after the one before.
-    last: Option<Moment>,
+    /// When the last renewal was sent; `interval` is the time since the one before it.
+    last_sent: Option<Moment>,
     interval: Duration,
-    /// When the last one left that was acknowledged.
+    /// When the last acknowledged renewal was sent.
     acknowledged: Option<Moment>,
-    /// When a quorum last answered anything through the present connection.
-    answered: Option<Moment>,
+    /// When a quorum last responded to any request on the current connection.
+    last_response: Option<Moment>,
 }
 
 /// The ordered stream to and from whichever node is connected.
 ///
-/// The shell calls [`Line::send`] after everything that it gives the line, and at
-/// [`Line::next_deadline`]. It hands pushes to the contender itself, in their order among the answers.
+/// The shell calls [`ClientConnection::send`] after every input, and at
+/// [`ClientConnection::next_deadline`]. It delivers pushes to the contender itself, preserving
+/// their order relative to responses.
 #[derive(Debug)]
-pub struct Line {
-    requests: Requests<()>,
+pub struct ClientConnection {
+    requests: PendingRequests<()>,
     renewals: Renewals,
     followed: BTreeMap<ElectionName, Interest>,
-    /// What the present node has yet to hear of that.
+    /// Subscriptions not yet sent to the current node.
     unsent: BTreeMap<Interest, Vec<ElectionName>>,
-    /// Not before this moment, since the connection was full.
-    follow_at: Moment,
+    /// Earliest time to retry those subscriptions after the connection was full.
+    subscribe_at: Moment,
     /// When a retried request was last reported as late, if no quorum has responded since.
     stalled_at: Option<Moment>,
 }
 
-impl Default for Line {
+impl Default for ClientConnection {
     fn default() -> Self {
         Self {
-            requests: Requests::of_contender(),
+            requests: PendingRequests::for_contender(),
             renewals: Renewals::default(),
             followed: BTreeMap::new(),
             unsent: BTreeMap::new(),
-            follow_at: Moment::default(),
+            subscribe_at: Moment::default(),
             stalled_at: None,
         }
     }
 }
 
-impl Line {
-    /// Follows an election on this connection and on all later ones.
+impl ClientConnection {
+    /// Subscribes to an election on this connection and on all later ones.
     pub fn follow(&mut self, election: &ElectionName, interest: Interest) {
         if self.followed.get(election) < Some(&interest) {
             self.followed.insert(election.clone(), interest);
-            // A node that is asked for a campaign follows its election by itself.
+            // A campaign request subscribes to its election implicitly.
             if interest > Interest::Contends {
                 self.unsent.entry(interest).or_default().push(election.clone());
             }
         }
     }
 
-    /// The next node need not tell of this election.
+    /// Stops resubscribing to this election on later connections.
     pub fn unfollow(&mut self, election: &ElectionName) {
         self.followed.remove(election);
     }
 
-    /// Sends a wish from this moment on, until it has an outcome.
-    pub fn ask(&mut self, request: RequestId, wish: Wish, from: Moment) {
-        if let Wish::Command(Command::OpenSession { .. }) = wish {
-            // The last session is lost. The campaigns of the next one would wait behind its own.
-            self.requests.forget(Request::is_campaign, from);
+    /// Queues a write request. It is sent at the given time, and retried until it has an outcome.
+    pub fn submit(&mut self, id: RequestId, write: WriteRequest, start: Moment) {
+        if let WriteRequest::Command(Command::OpenSession { .. }) = write {
+            // The previous session is lost. Drop its campaigns, or the new session's would queue
+            // behind them.
+            self.requests.forget(PendingRequest::is_campaign, start);
         }
-        self.requests.add(Question::Wish { request, wish }, (), from);
+        self.requests.add(ClientRequest::Wish { request: id, wish: write }, (), start);
     }
 
-    /// Sends a renewal: once on each connection, since the next one follows soon.
+    /// Queues a renewal. It is sent once per connection, since the next one follows soon.
     pub fn renew(&mut self, session: SessionId, number: u64, now: Moment) {
         let renewals = &mut self.renewals;
-        // Half the time between two renewals leaves enough for another way. One may leave early.
-        let interval = renewals.last.replace(now).map(|before| now.since(before));
+        // Timing out after half an interval leaves time to try another node. Use the longer of the
+        // last two intervals, since a renewal may be sent early.
+        let interval = renewals.last_sent.replace(now).map(|previous| now.since(previous));
         let late_at = interval.map(|interval| now + interval.max(renewals.interval) / 2);
         renewals.interval = interval.unwrap_or_default();
         let renewal = Renewal { session, number, sent: now };
-        renewals.awaited = Some(LatestRenewal { renewal, has_left: false, late_at });
+        renewals.awaited = Some(LatestRenewal { renewal, is_sent: false, late_at });
     }
 
-    /// A number for a frame that the shell sends beside the line.
+    /// Allocates a number for a frame that the shell sends directly.
     pub fn number(&mut self) -> u64 {
-        self.requests.number()
+        self.requests.next_number()
     }
 
-    /// The session is about to be closed. Then the first in the order of succession leads, so
-    /// hand-overs to another candidate must leave before.
-    pub fn let_transfers_leave(&mut self, now: Moment) {
-        let waiting = self.requests.iter().filter(|(_, request)| {
-            request.is_held_back() && matches!(request.command(), Some(Command::Transfer { .. }))
+    /// Releases queued handovers before the session is closed. Closing it elects the first in the
+    /// order of succession, so handovers to another candidate must be sent first.
+    pub fn flush_transfers(&mut self, now: Moment) {
+        let queued = self.requests.iter().filter(|(_, request)| {
+            request.is_queued() && matches!(request.command(), Some(Command::Transfer { .. }))
         });
-        let waiting: Vec<_> = waiting.map(|(number, _)| number).take(LAST_TRANSFERS).collect();
-        waiting.into_iter().for_each(|number| self.requests.send_at(number, now));
+        let queued: Vec<_> =
+            queued.map(|(number, _)| number).take(MAX_TRANSFERS_ON_CLOSE).collect();
+        queued.into_iter().for_each(|number| self.requests.send_at(number, now));
     }
 
-    /// The session is being closed, which ends all that has not left yet.
+    /// Drops the requests that were never sent: closing the session makes them obsolete.
     pub fn forget_waiting(&mut self, now: Moment) {
-        self.requests.forget(Request::is_held_back, now);
+        self.requests.forget(PendingRequest::is_queued, now);
     }
 
-    /// How many wishes have no outcome yet.
+    /// Number of write requests without an outcome.
     #[must_use]
     pub fn open_requests(&self) -> usize {
         self.requests.iter().len()
     }
 
-    /// Whether the latest renewal has no answer yet.
+    /// Whether the latest renewal is still awaiting its response.
     #[must_use]
     pub fn awaits_renewal(&self) -> bool {
         self.renewals.awaited.is_some()
@@ -182,55 +189,61 @@ impl Line {
         self.awaits_renewal() || self.stalled_at.is_some()
     }
 
-    /// A node is connected that has heard nothing of this line.
+    /// Handles a new connection: resubscribes and resends everything pending.
     pub fn connected(&mut self, now: Moment) {
         self.requests.connected(now);
-        self.renewals.under_way.clear();
+        self.renewals.in_flight.clear();
         if let Some(awaited) = &mut self.renewals.awaited {
-            awaited.has_left = false;
+            awaited.is_sent = false;
         }
         self.unsent.clear();
-        self.follow_at = Moment::default();
+        self.subscribe_at = Moment::default();
         for (election, interest) in &self.followed {
             self.unsent.entry(*interest).or_default().push(election.clone());
         }
     }
 
-    /// The connection has ended.
+    /// Handles the loss of the connection.
     pub fn disconnected(&mut self) {
         self.requests.disconnected();
-        self.renewals.under_way.clear();
-        self.renewals.answered = None;
+        self.renewals.in_flight.clear();
+        self.renewals.last_response = None;
     }
 
-    /// Gives `post` the frames that are due. Without a connection it may drop them.
-    pub fn send(&mut self, now: Moment, mut post: impl FnMut(ClientFrame) -> Result<(), Full>) {
-        if self.follow_at <= now && self.subscribe(&mut post).is_err() {
-            self.follow_at = now + RETRY;
+    /// Passes the frames that are due to the callback, which may drop them while disconnected.
+    pub fn send(
+        &mut self,
+        now: Moment,
+        mut send_frame: impl FnMut(ClientFrame) -> Result<(), Full>,
+    ) {
+        if self.subscribe_at <= now && self.subscribe(&mut send_frame).is_err() {
+            self.subscribe_at = now + RETRY_DELAY;
         }
-        if let Some(awaited) = self.renewals.awaited.as_mut().filter(|it| !it.has_left) {
-            awaited.has_left = true;
-            let (number, renewal) = (self.requests.number(), awaited.renewal);
-            let question = Question::Renew { session: renewal.session };
-            if post(ClientFrame { number, question }).is_ok() {
-                self.renewals.under_way.insert(number, renewal);
+        if let Some(awaited) = self.renewals.awaited.as_mut().filter(|latest| !latest.is_sent) {
+            awaited.is_sent = true;
+            let number = self.requests.next_number();
+            let renewal = awaited.renewal;
+            let request = ClientRequest::Renew { session: renewal.session };
+            if send_frame(ClientFrame { number, question: request }).is_ok() {
+                self.renewals.in_flight.insert(number, renewal);
             }
         }
         while let Some(frame) = self.requests.next_due(now) {
-            // A request that finds no room is repeated like one that gets no answer.
-            let _ = post(frame);
+            // A request dropped by a full buffer is retransmitted like one without a response.
+            let _ = send_frame(frame);
         }
     }
 
     fn subscribe(
         &mut self,
-        mut post: impl FnMut(ClientFrame) -> Result<(), Full>,
+        mut send_frame: impl FnMut(ClientFrame) -> Result<(), Full>,
     ) -> Result<(), Full> {
         while let Some(mut unsent) = self.unsent.first_entry() {
-            let rest = unsent.get().len().saturating_sub(IN_ONE_FRAME);
-            let (elections, interest) = (unsent.get()[rest..].to_vec(), *unsent.key());
-            let question = Question::Subscribe { elections, prefix: None, interest };
-            post(ClientFrame { number: self.requests.number(), question })?;
+            let rest = unsent.get().len().saturating_sub(MAX_ELECTIONS_PER_FRAME);
+            let elections = unsent.get()[rest..].to_vec();
+            let interest = *unsent.key();
+            let request = ClientRequest::Subscribe { elections, prefix: None, interest };
+            send_frame(ClientFrame { number: self.requests.next_number(), question: request })?;
             unsent.get_mut().truncate(rest);
             if rest == 0 {
                 unsent.remove();
@@ -239,21 +252,27 @@ impl Line {
         Ok(())
     }
 
-    /// The node answers. Gives what the contender must hear of that.
-    pub fn answered(&mut self, number: u64, reply: Reply, now: Moment) -> Option<Verdict> {
+    /// Handles a response. Returns the update to deliver to the contender, if any.
+    pub fn on_response(
+        &mut self,
+        number: u64,
+        reply: Reply,
+        now: Moment,
+    ) -> Option<ContenderUpdate> {
         if matches!(reply, Reply::Outcome(_) | Reply::Renewed) {
-            self.renewals.answered = Some(now);
+            self.renewals.last_response = Some(now);
             self.stalled_at = None;
         }
-        if let Some(renewal) = self.renewals.under_way.remove(&number) {
-            return self.renewals.answered(renewal, &reply);
+        if let Some(renewal) = self.renewals.in_flight.remove(&number) {
+            return self.renewals.on_response(renewal, &reply);
         }
         let request = self.requests.get(number)?;
         let outcome = match reply {
             Reply::Outcome(outcome) => outcome,
-            // The application must know: no node has taken it, and this one would say the same again.
-            Reply::Denied { why } if request.is_campaign() && !request.is_doubtful => {
-                Outcome::Refused(Refusal::Later { why })
+            // Report the refusal to the application: no node has accepted the campaign, and this
+            // one would deny it again.
+            Reply::Denied { why: reason } if request.is_campaign() && !request.maybe_applied => {
+                Outcome::Refused(Refusal::Later { why: reason })
             }
             Reply::Denied { .. } => return None,
             _ => {
@@ -261,19 +280,19 @@ impl Line {
                 return None;
             }
         };
-        match self.requests.answered(number, now)?.question {
-            Question::Wish { request, wish } => {
-                Some(Verdict::Outcome(request, wish.into(), outcome))
+        match self.requests.complete(number, now)?.question {
+            ClientRequest::Wish { request: id, wish: write } => {
+                Some(ContenderUpdate::Outcome(id, write.into(), outcome))
             }
             _ => None,
         }
     }
 
     /// Whether the shell should look for another node: true once for each late renewal, and when a
-    /// request has to be retried while no quorum responds. Call it before [`Line::send`].
+    /// request has to be retried while no quorum responds. Call it before [`ClientConnection::send`].
     pub fn is_late(&mut self, now: Moment) -> bool {
-        let quiet_since = self.renewals.answered.max(self.stalled_at);
-        let is_stalled = quiet_since.is_none_or(|since| since + REPEAT <= now)
+        let quiet_since = self.renewals.last_response.max(self.stalled_at);
+        let is_stalled = quiet_since.is_none_or(|since| since + RETRANSMIT_TIMEOUT <= now)
             && self.requests.is_retry_due(now);
         if is_stalled {
             self.stalled_at = Some(now);
@@ -281,10 +300,11 @@ impl Line {
         self.is_renewal_late(now) || is_stalled
     }
 
-    /// While the quorum responds to other requests through this node, it is busy, and a thousand
-    /// leaders that looked for another node would add to that. They wait for 2.5 renewal intervals.
+    /// If the quorum responds to other requests through this node, it is only busy, and a thousand
+    /// leaders switching nodes would add to its load. In that case, wait up to 2.5 renewal
+    /// intervals.
     fn is_renewal_late(&mut self, now: Moment) -> bool {
-        let Renewals { awaited: Some(awaited), interval, answered, acknowledged, .. } =
+        let Renewals { awaited: Some(awaited), interval, last_response, acknowledged, .. } =
             &mut self.renewals
         else {
             return false;
@@ -292,34 +312,34 @@ impl Line {
         if awaited.late_at.is_none_or(|late_at| now < late_at) {
             return false;
         }
-        let answers = answered.map(|answered| answered + *interval);
-        let lasts = acknowledged.map(|sent| sent + *interval * 5 / 2);
-        awaited.late_at = answers.zip(lasts).map(|(one, other)| one.min(other));
+        let busy_until = last_response.map(|at| at + *interval);
+        let grace_until = acknowledged.map(|sent| sent + *interval * 5 / 2);
+        awaited.late_at = busy_until.zip(grace_until).map(|(a, b)| a.min(b));
         awaited.late_at = awaited.late_at.filter(|until| now < *until);
         awaited.late_at.is_none()
     }
 
-    /// When [`Line::is_late`] and [`Line::send`] must be called at the latest.
+    /// When [`ClientConnection::is_late`] and [`ClientConnection::send`] must be called at the latest.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         let late_at = self.renewals.awaited.and_then(|awaited| awaited.late_at);
-        let follow_at = (!self.unsent.is_empty()).then_some(self.follow_at);
-        [self.requests.next_deadline(), late_at, follow_at].into_iter().flatten().min()
+        let subscribe_at = (!self.unsent.is_empty()).then_some(self.subscribe_at);
+        [self.requests.next_deadline(), late_at, subscribe_at].into_iter().flatten().min()
     }
 }
 
 impl Renewals {
-    /// A renewal that the node cannot answer stays awaited, and so becomes late.
-    fn answered(&mut self, renewal: Renewal, reply: &Reply) -> Option<Verdict> {
-        let verdict = match reply {
+    /// A renewal that the node fails to confirm stays pending, and eventually becomes late.
+    fn on_response(&mut self, renewal: Renewal, reply: &Reply) -> Option<ContenderUpdate> {
+        let update = match reply {
             Reply::Renewed => {
                 self.acknowledged = self.acknowledged.max(Some(renewal.sent));
-                Verdict::Renewed(renewal.session, renewal.number)
+                ContenderUpdate::Renewed(renewal.session, renewal.number)
             }
-            Reply::Gone => Verdict::Gone(renewal.session),
+            Reply::Gone => ContenderUpdate::Gone(renewal.session),
             _ => return None,
         };
         self.awaited.take_if(|awaited| awaited.renewal == renewal);
-        Some(verdict)
+        Some(update)
     }
 }

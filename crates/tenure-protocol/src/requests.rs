@@ -1,52 +1,57 @@
-//! Questions that are sent again until they are answered.
+//! Pending requests, which are retried until they get a response.
 //!
-//! A contender's wishes wait here, all that a relay passes on, and the one-off calls of a client.
-//! Every question leaves again, unchanged, on the next connection. Of campaigns, and of resignations
-//! and their like, only a window is under way: behind ten thousand a renewal would come too late.
+//! Used for a contender's writes, everything that a relay forwards, and a client's one-off calls.
+//! Every request is resent unchanged on the next connection. Campaigns and releases (resignations
+//! and the like) are each limited to a window: a renewal queued behind ten thousand of them would
+//! arrive too late.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use core::time::Duration;
 use tenure_core::{Moment, ledger::Command};
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 
-use crate::wire::{ClientFrame, Question};
+use crate::wire::{ClientFrame, ClientRequest};
 
-/// A contender repeats a request on the same connection after this long, or after twice the time
-/// that the last answer took. A request that has waited this long without any response from a
-/// quorum makes the client look for another node.
-pub const REPEAT: Duration = Duration::from_secs(1);
-/// The pause doubles up to this: a quorum that is late because it has much to do gets no more to do.
-const REPEAT_LATEST: Duration = Duration::from_secs(8);
-/// A node that could not answer, or had no room, is asked again after this long.
-pub(crate) const RETRY: Duration = Duration::from_millis(100);
-/// The widest window of a contender. The ledger remembers the answers to two full windows.
-const WINDOW: usize = 64;
-/// A contender's window for campaigns at first: a thousand processes may begin together.
-const FIRST_WINDOW: usize = 8;
-/// A contender's window however late the answers are.
-const LEAST_WINDOW: usize = 4;
-/// The window of a relay for the campaigns of all its processes.
+#[doc(hidden)]
+pub use crate::compat::requests::*;
+
+/// A contender retransmits a request on the same connection after this long, or after twice the
+/// last response latency. If a request waits this long without any response from a quorum, the
+/// client looks for another node.
+pub const RETRANSMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout doubles up to this limit, to avoid adding load to an overloaded quorum.
+const MAX_RETRANSMIT_TIMEOUT: Duration = Duration::from_secs(8);
+/// Delay before a retry when the node was unavailable or the connection was full.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A contender's maximum window. The ledger caches the outcomes of two full windows.
+const MAX_WINDOW: usize = 64;
+/// A contender's initial campaign window. It is small because a thousand processes may start
+/// together.
+const INITIAL_WINDOW: usize = 8;
+/// A contender's minimum window.
+const MIN_WINDOW: usize = 4;
+/// A relay's window for the campaigns of all its processes.
 pub(crate) const RELAY_WINDOW: usize = 1024;
 
-/// A question without an answer.
+/// A request that is awaiting its response.
 #[derive(Debug)]
-pub struct Request<T> {
-    /// What is asked.
-    pub question: Question,
-    /// Who waits for the answer.
+pub struct PendingRequest<T> {
+    /// The request message.
+    pub question: ClientRequest,
+    /// The caller that waits for the response.
     pub owner: T,
-    /// The question was under way when a connection ended, so a node may have carried it out.
-    pub(crate) is_doubtful: bool,
-    state: State,
-    /// When the question left first on this connection, and the last pause before its repetition.
+    /// The request was in flight when a connection closed, so a node may have applied it.
+    pub(crate) maybe_applied: bool,
+    state: SendState,
+    /// When the request was first sent on this connection, and its current retransmit timeout.
     sent: Option<(Moment, Duration)>,
 }
 
-impl<T> Request<T> {
+impl<T> PendingRequest<T> {
     pub(crate) fn command(&self) -> Option<&Command> {
         match &self.question {
-            Question::Wish { wish: Wish::Command(command), .. } => Some(command),
+            ClientRequest::Wish { wish: WriteRequest::Command(command), .. } => Some(command),
             _ => None,
         }
     }
@@ -60,12 +65,13 @@ impl<T> Request<T> {
         matches!(self.command(), Some(Command::Campaign { .. }))
     }
 
-    /// Whether the request waits for room in its window, and so has never left.
-    pub(crate) fn is_held_back(&self) -> bool {
-        self.state == State::HeldBack
+    /// Whether the request is waiting for its window, and so has never been sent.
+    pub(crate) fn is_queued(&self) -> bool {
+        self.state == SendState::Queued
     }
 
-    /// The window that the request needs room in; none for the session itself, above all its end.
+    /// Index of the request's window. Session commands have none: closing a session must never
+    /// wait.
     fn window(&self) -> Option<usize> {
         match self.command()? {
             Command::Campaign { .. } => Some(0),
@@ -79,249 +85,261 @@ impl<T> Request<T> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
-    HeldBack,
-    /// The request leaves at this moment, for the first time or again.
+enum SendState {
+    Queued,
+    /// The request is sent or resent at this time.
     Due(Moment),
-    /// The request leaves again only on the next connection.
+    /// The request is resent only on the next connection.
     Sent,
 }
 
-/// How many requests of one kind may be under way. If a thousand processes used all the room that
-/// one may have, renewals would wait for longer than a lease. So the room grows with each round that
-/// is answered soon, and halves when answers are late (D.-M. Chiu, R. Jain, 1989).
+/// Limits the in-flight requests of one kind. If a thousand processes each used the maximum window,
+/// renewals would queue for longer than a lease. So the window grows while responses are fast, and
+/// halves when they are late (AIMD: D.-M. Chiu, R. Jain, 1989).
 #[derive(Debug)]
 struct Window {
-    room: usize,
+    size: usize,
     bounds: (usize, usize),
-    /// Answers that came soon since the room last grew.
-    soon: usize,
-    /// Answers that still belong to the round that halved the room.
-    late: usize,
-    under_way: usize,
-    /// By their numbers; some may have been removed since.
-    held_back: VecDeque<u64>,
+    /// Fast responses since the window last grew.
+    fast_responses: usize,
+    /// Responses still expected from the round that halved the window.
+    recovery_remaining: usize,
+    in_flight: usize,
+    /// Request numbers; some may have been removed since.
+    queued: VecDeque<u64>,
 }
 
 impl Window {
-    fn new(room: usize, bounds: (usize, usize)) -> Self {
-        Self { room, bounds, soon: 0, late: 0, under_way: 0, held_back: VecDeque::new() }
+    fn new(size: usize, bounds: (usize, usize)) -> Self {
+        Self {
+            size,
+            bounds,
+            fast_responses: 0,
+            recovery_remaining: 0,
+            in_flight: 0,
+            queued: VecDeque::new(),
+        }
     }
 
-    fn adapt(&mut self, took: Duration) {
-        let (least, most) = self.bounds;
-        self.late = self.late.saturating_sub(1);
-        if took < REPEAT / 2 {
-            self.soon += 1;
-            if self.soon >= self.room / 2 {
-                (self.room, self.soon) = (self.room.saturating_add(1).min(most), 0);
+    fn adapt(&mut self, latency: Duration) {
+        let (min, max) = self.bounds;
+        self.recovery_remaining = self.recovery_remaining.saturating_sub(1);
+        if latency < RETRANSMIT_TIMEOUT / 2 {
+            self.fast_responses += 1;
+            if self.fast_responses >= self.size / 2 {
+                (self.size, self.fast_responses) = (self.size.saturating_add(1).min(max), 0);
             }
-        } else if took >= REPEAT && self.late == 0 {
-            self.late = self.under_way;
-            self.room = (self.room / 2).max(least);
+        } else if latency >= RETRANSMIT_TIMEOUT && self.recovery_remaining == 0 {
+            self.recovery_remaining = self.in_flight;
+            self.size = (self.size / 2).max(min);
         }
     }
 }
 
-/// The open questions of one client.
+/// The pending requests of one client.
 #[derive(Debug)]
-pub struct Requests<T> {
-    /// By the numbers of their frames, so the oldest is the first.
-    open: BTreeMap<u64, Request<T>>,
+pub struct PendingRequests<T> {
+    /// Keyed by frame number, so the oldest comes first.
+    pending: BTreeMap<u64, PendingRequest<T>>,
     schedule: BTreeSet<(Moment, u64)>,
-    /// For campaigns and for endings: neither waits for the other.
+    /// One for campaigns and one for releases, so that neither blocks the other.
     windows: [Window; 2],
-    /// Whether a question is also repeated on the same connection.
-    repeats: bool,
-    /// How long the last answer took.
-    took: Duration,
+    /// Whether requests are also retransmitted on the same connection.
+    retransmits: bool,
+    /// Latency of the last response.
+    latency: Duration,
     last_number: u64,
 }
 
-impl<T> Requests<T> {
-    pub(crate) fn of_contender() -> Self {
-        let window = |room| Window::new(room, (LEAST_WINDOW, WINDOW));
-        Self::new([window(FIRST_WINDOW), window(WINDOW)], true)
+impl<T> PendingRequests<T> {
+    pub(crate) fn for_contender() -> Self {
+        let window = |size| Window::new(size, (MIN_WINDOW, MAX_WINDOW));
+        Self::new([window(INITIAL_WINDOW), window(MAX_WINDOW)], true)
     }
 
-    /// The processes behind a relay repeat for themselves, and each has windows of its own.
-    pub(crate) fn of_relay() -> Self {
-        Self::new([RELAY_WINDOW, usize::MAX].map(|room| Window::new(room, (room, room))), false)
+    /// The processes behind a relay do their own retransmission, and each has its own windows.
+    pub(crate) fn for_relay() -> Self {
+        Self::new([RELAY_WINDOW, usize::MAX].map(|size| Window::new(size, (size, size))), false)
     }
 
-    /// For one-off calls. Each has a caller that waits, so none is held back.
+    /// For one-off calls. Each has a waiting caller, so the windows are unlimited.
     #[must_use]
     pub fn of_callers() -> Self {
-        Self::new([usize::MAX; 2].map(|room| Window::new(room, (room, room))), false)
+        Self::new([usize::MAX; 2].map(|size| Window::new(size, (size, size))), false)
     }
 
-    fn new(windows: [Window; 2], repeats: bool) -> Self {
-        let (open, schedule) = Default::default();
-        Self { open, schedule, windows, repeats, took: Duration::ZERO, last_number: 0 }
+    fn new(windows: [Window; 2], retransmits: bool) -> Self {
+        let (pending, schedule) = Default::default();
+        Self { pending, schedule, windows, retransmits, latency: Duration::ZERO, last_number: 0 }
     }
 
-    /// A number that no other frame on this connection has.
-    pub(crate) fn number(&mut self) -> u64 {
+    /// Allocates a frame number that is unique on this connection.
+    pub(crate) fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
 
-    /// The open request whose frame has this number.
+    /// The pending request with this frame number.
     #[must_use]
-    pub fn get(&self, number: u64) -> Option<&Request<T>> {
-        self.open.get(&number)
+    pub fn get(&self, number: u64) -> Option<&PendingRequest<T>> {
+        self.pending.get(&number)
     }
 
-    /// Who waits for the request with this number.
+    /// The owner of the request with this number.
     pub fn owner(&mut self, number: u64) -> Option<&mut T> {
-        self.open.get_mut(&number).map(|request| &mut request.owner)
+        self.pending.get_mut(&number).map(|request| &mut request.owner)
     }
 
-    /// All who wait.
+    /// The owners of all pending requests.
     pub fn owners(&mut self) -> impl Iterator<Item = &mut T> {
-        self.open.values_mut().map(|request| &mut request.owner)
+        self.pending.values_mut().map(|request| &mut request.owner)
     }
 
-    /// All open requests with their numbers, the oldest first.
+    /// All pending requests with their numbers, oldest first.
     #[must_use]
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = (u64, &Request<T>)> {
-        self.open.iter().map(|(number, request)| (*number, request))
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (u64, &PendingRequest<T>)> {
+        self.pending.iter().map(|(number, request)| (*number, request))
     }
 
-    pub(crate) fn into_open(self) -> impl Iterator<Item = Request<T>> {
-        self.open.into_values()
+    pub(crate) fn into_pending(self) -> impl Iterator<Item = PendingRequest<T>> {
+        self.pending.into_values()
     }
 
-    /// A question leaves from this moment on, as soon as its window has room.
-    pub fn add(&mut self, question: Question, owner: T, now: Moment) {
-        let state = State::HeldBack;
-        let request = Request { question, owner, is_doubtful: false, state, sent: None };
-        let (number, window) = (self.number(), request.window());
-        self.open.insert(number, request);
+    /// Queues a request. It is sent as soon as its window has room.
+    pub fn add(&mut self, message: ClientRequest, owner: T, now: Moment) {
+        let state = SendState::Queued;
+        let request =
+            PendingRequest { question: message, owner, maybe_applied: false, state, sent: None };
+        let number = self.next_number();
+        let window = request.window();
+        self.pending.insert(number, request);
         match window {
             Some(window) => {
-                self.windows[window].held_back.push_back(number);
+                self.windows[window].queued.push_back(number);
                 self.fill(window, now);
             }
             None => self.send_at(number, now),
         }
     }
 
-    /// Lets requests leave while their window has room.
+    /// Schedules queued requests while their window has room.
     fn fill(&mut self, window: usize, now: Moment) {
-        while self.windows[window].under_way < self.windows[window].room
-            && let Some(number) = self.windows[window].held_back.pop_front()
+        while self.windows[window].in_flight < self.windows[window].size
+            && let Some(number) = self.windows[window].queued.pop_front()
         {
-            if self.get(number).is_some_and(Request::is_held_back) {
+            if self.get(number).is_some_and(PendingRequest::is_queued) {
                 self.send_at(number, now);
             }
         }
     }
 
-    /// A request leaves at this moment, whether its window has room or not.
+    /// Schedules a request for this time, even if its window is full.
     pub(crate) fn send_at(&mut self, number: u64, at: Moment) {
-        let Some(request) = self.open.get_mut(&number) else { return };
-        match (std::mem::replace(&mut request.state, State::Due(at)), request.window()) {
-            (State::Due(before), _) => _ = self.schedule.remove(&(before, number)),
-            (State::HeldBack, Some(window)) => self.windows[window].under_way += 1,
+        let Some(request) = self.pending.get_mut(&number) else { return };
+        match (std::mem::replace(&mut request.state, SendState::Due(at)), request.window()) {
+            (SendState::Due(previous), _) => _ = self.schedule.remove(&(previous, number)),
+            (SendState::Queued, Some(window)) => self.windows[window].in_flight += 1,
             _ => {}
         }
         self.schedule.insert((at, number));
     }
 
-    /// The node could not answer a request, or take it: the request leaves again after a pause.
+    /// Schedules a retry, after the node was unavailable or could not accept the request.
     pub fn retry(&mut self, number: u64, now: Moment) {
-        self.send_at(number, now + RETRY);
+        self.send_at(number, now + RETRY_DELAY);
     }
 
-    /// The next frame that must leave now.
+    /// Takes the next frame that is due.
     pub fn next_due(&mut self, now: Moment) -> Option<ClientFrame> {
         self.next_deadline().filter(|due| *due <= now)?;
         let (_, number) = self.schedule.pop_first()?;
-        let request = self.open.get_mut(&number)?;
-        let (first, pause) = match request.sent {
-            Some((first, pause)) => (first, pause * 2),
+        let request = self.pending.get_mut(&number)?;
+        let (first, timeout) = match request.sent {
+            Some((first, timeout)) => (first, timeout * 2),
             // Without a session there are no renewals: only this retry reveals a node without a quorum.
-            None if matches!(request.command(), Some(Command::OpenSession { .. })) => (now, REPEAT),
-            None => (now, REPEAT.max(self.took * 2)),
+            None if matches!(request.command(), Some(Command::OpenSession { .. })) => {
+                (now, RETRANSMIT_TIMEOUT)
+            }
+            None => (now, RETRANSMIT_TIMEOUT.max(self.latency * 2)),
         };
-        let pause = pause.min(REPEAT_LATEST);
-        (request.state, request.sent) = (State::Sent, Some((first, pause)));
+        let timeout = timeout.min(MAX_RETRANSMIT_TIMEOUT);
+        (request.state, request.sent) = (SendState::Sent, Some((first, timeout)));
         let frame = ClientFrame { number, question: request.question.clone() };
-        if self.repeats {
-            self.send_at(number, now + pause);
+        if self.retransmits {
+            self.send_at(number, now + timeout);
         }
         Some(frame)
     }
 
-    /// Whether a request that has waited for [`REPEAT`] or longer is due to be retried.
+    /// Whether a request that has waited for [`RETRANSMIT_TIMEOUT`] or longer is due to be retried.
     pub(crate) fn is_retry_due(&self, now: Moment) -> bool {
         let due = self.schedule.iter().take_while(|(at, _)| *at <= now);
         let mut sent = due.filter_map(|(_, number)| self.get(*number)?.first_sent());
-        sent.any(|first| first + REPEAT <= now)
+        sent.any(|first| first + RETRANSMIT_TIMEOUT <= now)
     }
 
-    /// When the next frame must leave.
+    /// When the next frame is due.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         self.schedule.first().map(|(at, _)| *at)
     }
 
-    /// The node has answered. Gives the request, unless a copy of it was answered before.
-    pub fn answered(&mut self, number: u64, now: Moment) -> Option<Request<T>> {
-        let request = self.open.get(&number)?;
-        self.took = request.sent.map_or(Duration::ZERO, |(first, _)| now.since(first));
+    /// Handles a response. Returns the request, or `None` for a duplicate response.
+    pub fn complete(&mut self, number: u64, now: Moment) -> Option<PendingRequest<T>> {
+        let request = self.pending.get(&number)?;
+        self.latency = request.sent.map_or(Duration::ZERO, |(first, _)| now.since(first));
         if let Some(window) = request.window() {
-            self.windows[window].adapt(self.took);
+            self.windows[window].adapt(self.latency);
         }
         self.remove(number, now)
     }
 
-    /// Nobody waits for this answer any more.
-    pub fn remove(&mut self, number: u64, now: Moment) -> Option<Request<T>> {
-        let request = self.open.remove(&number)?;
-        if let State::Due(at) = request.state {
+    /// Cancels a request.
+    pub fn remove(&mut self, number: u64, now: Moment) -> Option<PendingRequest<T>> {
+        let request = self.pending.remove(&number)?;
+        if let SendState::Due(at) = request.state {
             self.schedule.remove(&(at, number));
         }
-        if let Some(window) = request.window().filter(|_| !request.is_held_back()) {
-            self.windows[window].under_way -= 1;
+        if let Some(window) = request.window().filter(|_| !request.is_queued()) {
+            self.windows[window].in_flight -= 1;
             self.fill(window, now);
         }
         Some(request)
     }
 
-    /// Removes all requests that are over, and gives them.
+    /// Removes and returns all requests that match the predicate.
     pub fn forget(
         &mut self,
-        is_over: impl Fn(&Request<T>) -> bool,
+        is_obsolete: impl Fn(&PendingRequest<T>) -> bool,
         now: Moment,
-    ) -> Vec<Request<T>> {
-        let over = self.iter().filter(|(_, request)| is_over(request)).map(|(number, _)| number);
-        let over: Vec<_> = over.collect();
-        over.into_iter().filter_map(|number| self.remove(number, now)).collect()
+    ) -> Vec<PendingRequest<T>> {
+        let obsolete =
+            self.iter().filter(|(_, request)| is_obsolete(request)).map(|(number, _)| number);
+        let obsolete: Vec<_> = obsolete.collect();
+        obsolete.into_iter().filter_map(|number| self.remove(number, now)).collect()
     }
 
-    /// A connection has ended, and with it the answers to what was under way.
+    /// Handles the loss of the connection: the outcome of every in-flight request is now unknown.
     pub(crate) fn disconnected(&mut self) {
-        for request in self.open.values_mut() {
-            request.is_doubtful |= !request.is_held_back();
+        for request in self.pending.values_mut() {
+            request.maybe_applied |= !request.is_queued();
         }
     }
 
-    /// Another node is connected: all that was under way leaves again. Each request gets a new number,
-    /// because a copy may have reached that node ahead of the subscriptions that it must follow.
+    /// Handles a new connection by resending all in-flight requests. Each gets a new number,
+    /// because a copy may have reached that node before the subscriptions that must precede it.
     pub fn connected(&mut self, now: Moment) {
         self.schedule.clear();
-        self.windows.iter_mut().for_each(|window| window.held_back.clear());
-        for mut request in std::mem::take(&mut self.open).into_values() {
-            let number = self.number();
-            if let Some(window) = request.window().filter(|_| request.is_held_back()) {
-                self.windows[window].held_back.push_back(number);
+        self.windows.iter_mut().for_each(|window| window.queued.clear());
+        for mut request in std::mem::take(&mut self.pending).into_values() {
+            let number = self.next_number();
+            if let Some(window) = request.window().filter(|_| request.is_queued()) {
+                self.windows[window].queued.push_back(number);
             } else {
-                (request.state, request.sent) = (State::Due(now), None);
+                (request.state, request.sent) = (SendState::Due(now), None);
                 self.schedule.insert((now, number));
             }
-            self.open.insert(number, request);
+            self.pending.insert(number, request);
         }
     }
 }

@@ -1,21 +1,25 @@
 //! How a node serves its clients.
 //!
-//! A [`Voter`] answers from its replica, and a [`Relay`] from what a voter has said. Both tell
-//! their clients through an [`Audience`], which alone decides who hears what, and when.
+//! A [`Voter`] responds from its replica, and a [`Relay`] from what a voter has sent it. Both send
+//! through an [`ClientRegistry`], which alone decides which client receives what, and when.
 
-mod audience;
+mod authorization;
 mod backlog;
+mod client_registry;
 mod relay;
-mod rights;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
 mod voter;
-mod whereabouts;
+mod voter_addresses;
 
-pub use audience::{Audience, Outlet};
-pub use relay::{Effect, Pace, Relay};
+pub use client_registry::{ClientRegistry, FrameSink};
+pub use relay::{Relay, RelayEffect, RelayTimeouts};
 pub use voter::Voter;
 
-/// Elections that one frame names. With the longest names, they stay far below what a frame may hold.
-const IN_ONE_FRAME: usize = 1024;
+#[doc(hidden)]
+pub use crate::compat::server::*;
+
+/// Maximum number of elections per frame. Even with the longest names, this is far below the frame
+/// size limit.
+const MAX_ELECTIONS_PER_FRAME: usize = 1024;

@@ -1,8 +1,8 @@
 //! The messages between a client and its node: [`ClientFrame`]s one way, [`NodeFrame`]s the other.
 
+mod histogram;
 mod jobs;
 mod records;
-mod times;
 mod trace;
 mod views;
 
@@ -13,151 +13,154 @@ use tenure_core::{
     candidate::Seen,
     ledger::{Event, Outcome, Role, Versions},
 };
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 
+pub use histogram::LatencyHistogram;
 pub use jobs::JobQuery;
-pub use records::{AboutRecords, MAX_ANSWER, RecordsAnswer, RecordsReply};
-pub use times::Times;
-pub use trace::{Timing, Trace};
+pub use records::{MAX_RESPONSE_BYTES, RecordsReply, RecordsRequest, RecordsResult};
+pub use trace::{FailoverTiming, FailoverTrace};
 pub use views::{
-    CertificateView, ClusterView, ElectionDetail, ElectionLine, MemberView, WaitingCandidate,
+    CertificateView, ClusterView, ElectionDetail, ElectionSummary, MemberView, WaitingCandidate,
 };
 
-/// From a client.
+#[doc(hidden)]
+pub use crate::compat::wire::*;
+
+/// A frame from a client to its node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClientFrame {
-    /// The client's number for the question; the answer repeats it.
+    /// The client's request number, which the response echoes.
     pub number: u64,
-    /// The question.
-    pub question: Question,
+    /// The request.
+    pub question: ClientRequest,
 }
 
-/// Why a client follows elections. Each of these hears what the one before it hears, and more.
+/// Why a client subscribes to elections. Each level receives everything the previous one does, and
+/// more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Interest {
-    /// The client contends, and hears who leads and what is asked of the leader, once that can be
-    /// believed. Ends with the contest, when the last candidate has left; the next campaign begins
-    /// it anew.
+    /// The client contends. It receives the leader and any handover or revocation, once the node's
+    /// view is current. The subscription ends when the last candidate leaves; the next campaign
+    /// restarts it.
     Contends,
-    /// The client wants to see who leads, and also that this node does not know.
+    /// The client receives the leader, and is also notified when the node's view is stale.
     Observes,
-    /// The client wants every change by itself, also candidates that come and go.
+    /// The client receives every individual event, including candidates joining and leaving.
     Records,
 }
 
-/// What a client may ask.
+/// A request from a client.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Question {
-    /// Carry this out; repeat it unchanged when the answer was lost. A campaign also
-    /// subscribes the connection to its election.
+pub enum ClientRequest {
+    /// A write request. Resend it unchanged if the response was lost. A campaign also subscribes
+    /// the connection to its election.
     Wish {
-        /// Names the wish.
+        /// The idempotency key.
         request: RequestId,
-        /// The wish.
-        wish: Wish,
+        /// The write to apply.
+        wish: WriteRequest,
     },
     /// Renew a session. Answered with [`Reply::Renewed`] once a quorum has confirmed.
     Renew {
         /// The session.
         session: SessionId,
     },
-    /// From a relay: renew all of these, and tell whether what this node pushed is current.
-    /// Answered with [`Reply::Alive`] once a quorum has confirmed.
+    /// From a relay: renew all of these, and confirm that this node's pushes are current. Answered
+    /// with [`Reply::Alive`] once a quorum has confirmed.
     KeepAlive {
-        /// Sessions of the processes behind it.
+        /// Sessions of the processes behind the relay.
         sessions: Vec<SessionId>,
     },
     /// From a relay: it holds proof that a process is dead. Answered with [`Reply::Accepted`].
     Died {
         /// The process.
         process: Incarnation,
-        /// When that was seen.
+        /// When the death was observed.
         observed: WallTime,
     },
-    /// Answered with [`Reply::Confirmed`] once a quorum has confirmed that what this node shows
-    /// is current.
+    /// Answered with [`Reply::Confirmed`] once a quorum has confirmed that this node's view is
+    /// current.
     Confirm,
-    /// Are you there? Answered at once with [`Reply::Pong`].
+    /// A liveness check. Answered immediately with [`Reply::Pong`].
     Ping,
-    /// Push every change of these elections, beginning with how they stand now.
+    /// Push every change of these elections, starting with their current state.
     Subscribe {
         /// Elections by name.
         elections: Vec<ElectionName>,
-        /// All elections whose name begins with this, present and future.
+        /// All current and future elections with this prefix.
         prefix: Option<String>,
-        /// Why.
+        /// The level of detail.
         interest: Interest,
     },
-    /// The client observes and records these elections no more; it goes on hearing of those that it
-    /// contends for. Only for a node that says in its welcome that it forgets. Answered with
-    /// [`Reply::Accepted`].
+    /// Stop observing and recording these elections. Subscriptions as a contender remain. Only for
+    /// a node whose welcome message advertises support. Answered with [`Reply::Accepted`].
     Unsubscribe {
         /// Elections by name.
         elections: Vec<ElectionName>,
-        /// All elections whose name begins with this.
+        /// All elections with this prefix.
         prefix: Option<String>,
     },
-    /// Who leads, as this node knows it.
+    /// The current leader, according to this node.
     View {
         /// The election.
         election: ElectionName,
     },
-    /// Elections whose name begins with this, in the order of their names: as many as fit into one
-    /// answer.
+    /// Elections with this prefix, sorted by name: as many as fit in one response.
     List {
-        /// Beginning of the names.
+        /// The name prefix.
         prefix: String,
-        /// Only those behind this one, which the last answer ended with.
+        /// Only names after this one, with which the previous page ended.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         after: Option<ElectionName>,
-        /// Instead of that, only so many: those for which it matters most that somebody leads
-        /// ([`tenure_core::ledger::Election::matters`]). An older node gives the first by name.
+        /// Instead of paging, return at most this many: those where a leader matters most
+        /// ([`tenure_core::ledger::Election::importance`]). An older node returns the first by
+        /// name.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         most: Option<u32>,
     },
-    /// One election in full, as far as it fits into one answer.
+    /// The details of one election, as far as they fit in one response.
     Detail {
         /// The election.
         election: ElectionName,
-        /// Only the candidates behind this many others, which an earlier answer named.
-        #[serde(default, skip_serializing_if = "is_none_yet")]
+        /// Skip this many candidates, which earlier pages returned.
+        #[serde(default, skip_serializing_if = "is_zero")]
         after: u32,
     },
-    /// The nodes, as this node knows them.
+    /// The cluster's nodes, according to this node.
     Cluster,
     /// The addresses of the nodes that keep the log. Answered with [`Reply::Voters`].
     Voters,
-    /// Make this node the quorum leader, or the best one.
+    /// Transfer quorum leadership to the given node, or to the best one.
     TransferQuorum {
         /// The next quorum leader.
         to: Option<NodeName>,
     },
-    /// Something about records. Answered with [`Reply::Records`].
-    Records(AboutRecords),
+    /// A request about records. Answered with [`Reply::Records`].
+    Records(RecordsRequest),
     /// Jobs with their run records. Answered with [`Reply::List`]. Only for a cluster of version
     /// [`Versions::WORK_REPORTS`] or later.
     Jobs(JobQuery),
 }
 
-/// To a client.
+/// A frame from a node to a client.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeFrame {
-    /// Answer to a question.
+    /// The response to a request.
     Answer {
-        /// The client's number for the question.
+        /// The client's request number.
         number: u64,
-        /// The answer.
+        /// The response.
         reply: Reply,
     },
     /// A subscribed election changed, or its subscription began.
     Push(Box<Push>),
-    /// Like [`NodeFrame::Push`], for a client that only contends: as short as can be, and many at
-    /// once. A process that dies may leave a hundred thousand elections to that client.
+    /// A compact, batched form of [`NodeFrame::Push`] for a client that only contends. It may
+    /// inherit a hundred thousand elections when another process dies.
     Contests(Vec<(ElectionName, Seen)>),
-    /// No node sends this any more, and no client asks an older one for it.
+    /// Obsolete: current nodes never send this, and current clients never request it.
     Board {
         /// The election.
         election: ElectionName,
@@ -166,103 +169,102 @@ pub enum NodeFrame {
     },
 }
 
-/// Answers.
+/// A response from a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
-    /// The wish has this outcome.
+    /// The outcome of a write request.
     Outcome(Outcome),
-    /// The session is alive; nothing that this node pushed before is outdated by it.
+    /// The session is renewed, and this node's earlier pushes are still current.
     Renewed,
     /// The session is not open.
     Gone,
-    /// All sessions are alive but these; nothing that this node pushed before is outdated by it.
+    /// All sessions except these are renewed, and this node's earlier pushes are still current.
     Alive {
         /// Sessions that are not open.
         gone: Vec<SessionId>,
-        /// What the relay that asked is now; none when it was removed.
+        /// The current role of the requesting relay; `None` if it was removed.
         role: Option<Role>,
-        /// The version of the cluster; an older node does not say.
+        /// The cluster version. Older nodes omit it.
         #[serde(default = "first_version")]
         version: u16,
-        /// Clients that this node serves by now, as in its welcome, and those in its own process; an
-        /// older node does not say.
+        /// The node's current number of clients, as in its welcome message, plus in-process
+        /// clients. Older nodes omit it.
         #[serde(default)]
         clients: u32,
     },
-    /// What this node shows is current as of the question.
+    /// This node's view is current as of the request.
     Confirmed,
-    /// The node is there.
+    /// The response to a ping.
     Pong,
     /// The subscription began; its first pushes were sent before this.
     Subscribed,
-    /// Who leads.
+    /// The current leader.
     View(Sighting),
     /// Elections.
     List {
-        /// In the order of their names.
-        lines: Vec<ElectionLine>,
-        /// Whether there are others behind them.
+        /// Sorted by name.
+        lines: Vec<ElectionSummary>,
+        /// Whether more elections follow.
         more: bool,
     },
-    /// One election; none when it was never heard of.
+    /// One election; `None` if it does not exist.
     Detail(Option<Box<ElectionDetail>>),
     /// The nodes.
     Cluster(Box<ClusterView>),
     /// Addresses of nodes that keep the log.
     Voters(Vec<String>),
     /// The founding id of the node's cluster, if the node did not know it yet when it accepted the
-    /// connection. Sent once, unasked, and only to programs that speak cluster version 4.
+    /// connection. Sent once, unsolicited, and only to programs that support cluster version 4.
     Founding(ClusterId),
-    /// Sent on.
+    /// The request was accepted or forwarded.
     Accepted,
-    /// What was asked about records.
+    /// The response to a request about records.
     Records(Box<RecordsReply>),
-    /// Like [`Reply::Records`], to a program that says in its hello that it reads parts: changes of
-    /// one revision that is too long for one answer. Whoever asks from there on is told the next
-    /// part.
+    /// Like [`Reply::Records`], with part of the changes of a revision that is too large for one
+    /// response. Polling from there returns the next part. Only sent to a program whose hello
+    /// message advertises support.
     Part(Box<RecordsReply>),
-    /// No quorum answered in time. A wish may still be carried out: its outcome is unknown.
+    /// No quorum responded in time. A write may still be applied: its outcome is unknown.
     Unavailable {
-        /// Why, in words.
+        /// A human-readable reason.
         why: String,
     },
-    /// The question makes no sense to this node or is not this client's to ask.
+    /// This node does not support the request, or this client is not allowed to make it.
     Denied {
-        /// Why, in words.
+        /// A human-readable reason.
         why: String,
     },
 }
 
-/// One election as it stands after a change.
+/// The state of one election after a change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Push {
     /// The election.
     pub election: ElectionName,
-    /// Who leads, as this node knows it.
+    /// The current leader, according to this node.
     pub sighting: Sighting,
     /// The session that holds it.
     pub holder: Option<SessionId>,
-    /// The session that holds it next if this one is gone, as things stood when this was said; an older
-    /// node does not say.
+    /// The session that was next in line at the time of the push. Older nodes omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<SessionId>,
     /// The holder is asked to hand over.
     pub handover: bool,
     /// The holder's tenure is revoked.
     pub revoked: bool,
-    /// How many contend.
+    /// Number of candidates.
     pub candidates: u32,
-    /// What changed, for [`Interest::Records`]; empty when the subscription began or when only the
-    /// knowledge changed (known, unknown).
+    /// The events, for [`Interest::Records`]. Empty for the initial push, and when only the view's
+    /// freshness changed.
     pub events: Vec<Event>,
-    /// The node's monotonic clock when it learned of the change, in nanoseconds. Comparable
-    /// only on one machine: it lets a bench measure with one clock.
+    /// The node's monotonic clock when it learned of the change, in nanoseconds. Comparable only on
+    /// one host: it lets a benchmark measure with one clock.
     pub mono_ns: u64,
 }
 
 impl Push {
-    /// An election of which no more is known than this.
+    /// A push with only a sighting; all other fields are empty.
     #[must_use]
     pub fn of(election: ElectionName, sighting: Sighting) -> Self {
         Self {
@@ -278,8 +280,7 @@ impl Push {
         }
     }
 
-    /// What this push means to those that contend. A node that does not know who leads has nothing
-    /// to say to them.
+    /// The state that contenders need. `None` if the node does not know the leader.
     #[must_use]
     pub fn seen(&self) -> Option<Seen> {
         (self.sighting.view != View::Unknown).then(|| Seen {
@@ -297,7 +298,7 @@ impl Push {
     }
 }
 
-fn is_none_yet(number: &u32) -> bool {
+fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 

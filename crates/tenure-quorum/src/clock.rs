@@ -5,15 +5,14 @@ use tenure_core::{Moment, WallTime};
 #[cfg(feature = "node")]
 use tenure_replica::Now;
 
-/// The moment by `CLOCK_BOOTTIME`, which goes on while the machine is suspended; the standard
-/// library's `Instant` does not.
+/// Reads `CLOCK_BOOTTIME`, which, unlike `Instant`, keeps running during suspend.
 #[must_use]
 pub fn moment() -> Moment {
     let time = clock_gettime(ClockId::Boottime);
     Moment::from_nanos(nanos(time.tv_sec, time.tv_nsec))
 }
 
-/// Microseconds since 1970, for people.
+/// Reads the wall clock, for display only.
 #[must_use]
 pub fn wall() -> WallTime {
     let time = clock_gettime(ClockId::Realtime);

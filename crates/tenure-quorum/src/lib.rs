@@ -1,11 +1,12 @@
 //! Sockets, disk and clocks around a Tenure replica, and the client of a quorum.
 //!
-//! Without the feature `node` there is only the client, and without `tls` it refuses certificates.
+//! Without the `node` feature only the client is built, and without `tls` it rejects certificates.
 // The client shares its modules with the node, and uses only a part of each.
 #![cfg_attr(not(feature = "node"), allow(dead_code))]
 
 pub mod client;
 pub mod clock;
+mod compat;
 #[cfg(feature = "node")]
 pub mod node;
 pub mod secrets;
@@ -15,5 +16,5 @@ pub mod tls;
 pub mod transport;
 pub mod wire;
 
-/// Version of this software, as ends of a connection tell each other.
+/// The software version, exchanged in the handshake.
 pub const SOFTWARE: &str = env!("CARGO_PKG_VERSION");

@@ -1,21 +1,23 @@
-//! Files that other users of this machine should not get at.
+//! Permission checks for files that hold secrets.
 
 use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
-/// Logs a warning when every user of this machine may read or write this file, or write into this directory.
-/// No refusal: in a container nobody else is there, and Kubernetes mounts its secrets so.
+/// Warns if a file is world-readable or world-writable, or a directory is world-writable. This is
+/// not an error: a container has no other users, and Kubernetes mounts secrets that way.
 pub fn warn_if_exposed(path: &Path) {
-    if let Some((may, mend)) = exposure(path) {
+    if let Some((access, mode)) = exposure(path) {
         let path = path.display();
-        tracing::warn!("every user of this machine may {may} {path}: chmod {mend} {path}");
+        tracing::warn!("every user of this machine may {access} {path}: chmod {mode} {path}");
     }
 }
 
-/// What everybody may do there, and the mode that ends it.
+/// Returns the access that all users have, and the mode that would remove it.
 fn exposure(path: &Path) -> Option<(&'static str, &'static str)> {
     let path = fs::canonicalize(path).ok()?;
-    let allows = |path: &Path, bits: u32| fs::metadata(path).is_ok_and(|it| it.mode() & bits != 0);
-    if !path.ancestors().skip(1).all(|above| allows(above, 0o001)) {
+    let allows = |path: &Path, bits: u32| {
+        fs::metadata(path).is_ok_and(|metadata| metadata.mode() & bits != 0)
+    };
+    if !path.ancestors().skip(1).all(|parent| allows(parent, 0o001)) {
         return None;
     }
     match (path.is_dir(), allows(&path, 0o002)) {

@@ -1,11 +1,11 @@
-//! What is said on a connection, and how it is framed.
+//! The wire protocol: its messages and framing.
 //!
-//! A connection begins with the four bytes of [`MAGIC`] and a [`Hello`]; the other end answers with
-//! a [`Greeting`]. With certificates, all of that is encrypted already. After that, a connection of
-//! a node carries [`tenure_replica::PeerFrame`]s in one direction (each node sends on the
-//! connection that it dialled), and a connection of a client carries [`ClientFrame`]s one way and
-//! [`NodeFrame`]s the other. Every message is a big-endian `u32` length and that many bytes of the
-//! versioned encoding of [`tenure_replica::encode`].
+//! A connection starts with the four bytes of [`MAGIC`] and a [`Hello`], and the peer responds with
+//! a [`Greeting`]. With certificates, this already runs inside TLS. After that, a node connection
+//! carries [`tenure_replica::PeerFrame`]s in one direction (each node sends on the connection that
+//! it dialled), and a client connection carries [`ClientFrame`]s one way and [`NodeFrame`]s the
+//! other. Every message is a big-endian `u32` length followed by that many bytes in the versioned
+//! encoding of [`tenure_replica::encode`].
 
 mod greeting;
 
@@ -14,22 +14,25 @@ use core::time::Duration;
 pub use greeting::{Dialler, Greeting, Hello, Host, Rejected, Welcome};
 pub use tenure_protocol::wire::*;
 
+#[doc(hidden)]
+pub use crate::compat::wire::*;
+
 /// First bytes of every connection.
 pub const MAGIC: [u8; 4] = *b"TNR1";
-/// Version of what is said; both ends must speak one that the other knows.
+/// The protocol version; both ends must support it.
 pub const PROTOCOL: u16 = 1;
-/// Longest first message, in bytes: a stranger can make a node hold no more than this.
+/// Maximum size of the first message, in bytes. Bounds the memory used before admission.
 pub const MAX_HELLO: u32 = 4 << 10;
-/// Longest message of or to a client, in bytes.
+/// Maximum size of a message from or to a client, in bytes.
 pub const MAX_CLIENT_FRAME: u32 = 4 << 20;
-/// Longest message between nodes, in bytes; a snapshot must fit.
+/// Maximum size of a message between nodes, in bytes; a snapshot must fit.
 pub const MAX_PEER_FRAME: u32 = 256 << 20;
-/// A connection that has not introduced itself by then is closed.
-pub const HELLO_DEADLINE: Duration = Duration::from_secs(2);
+/// A connection that has not sent its [`Hello`] within this time is closed.
+pub const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The answer of a node that knows of nothing else.
+/// Wraps a response in a reply with default metadata.
 #[cfg(test)]
-pub(crate) fn bare_reply(answer: RecordsAnswer) -> RecordsReply {
+pub(crate) fn bare_reply(answer: RecordsResult) -> RecordsReply {
     let (revision, limits) = Default::default();
     RecordsReply { revision, changed: revision, next: 0, bytes: 0, limits, term: 0, answer }
 }

@@ -1,22 +1,26 @@
-//! What Redis can promise.
+//! The guarantees that Redis provides.
 
 use core::time::Duration;
 use tenure_core::backend::{Capabilities, Guarantee};
 
-use crate::location::Deployment;
+use crate::url::Deployment;
 
-/// Shortest lease: a round trip, and a pause of a busy Redis, must fit into it several times.
-const SHORTEST: Duration = Duration::from_millis(100);
-/// From the end of a lease until a waiter's own timer has asked for it.
-const DELAY: Duration = Duration::from_millis(50);
+/// A lease must cover several round trips and stalls of a busy server.
+const MIN_TTL: Duration = Duration::from_millis(100);
+/// Maximum delay between the expiry of a lease and a waiting candidate's next attempt.
+const EXPIRY_DELAY: Duration = Duration::from_millis(50);
 
-pub(crate) fn of(deployment: &Deployment, longest: Duration, has_pubsub: bool) -> Capabilities {
-    let clock = format!(
-        "no candidate has a lease of more than {longest:?} (longest= in the URL of all of them: for so \
+pub(crate) fn for_deployment(
+    deployment: &Deployment,
+    max_ttl: Duration,
+    has_pubsub: bool,
+) -> Capabilities {
+    let common = format!(
+        "no candidate has a lease of more than {max_ttl:?} (longest= in the URL of all of them: for so \
          long nobody is elected once Redis may have lost its data), its wall clock is not set \
          forward while a lease runs, nobody deletes or evicts single keys of it"
     );
-    let rest = match deployment {
+    let specific = match deployment {
         Deployment::Server(_) => {
             "and there is one Redis at this address: a cut-off primary beside a promoted replica \
              would elect a second leader (redis+sentinel:// closes that)"
@@ -25,9 +29,9 @@ pub(crate) fn of(deployment: &Deployment, longest: Duration, has_pubsub: bool) -
             "and every candidate names these nodes: then a failover is safe although Redis \
              replicates asynchronously"
         }
-        // Replication is asynchronous: a lease or its end may be missing on a promoted replica.
-        // Nobody is elected there for a ttl, and nothing that the old primary grants is believed
-        // once a majority of the sentinels has named the new one. WAIT adds nothing to that.
+        // Replication is asynchronous, so a promoted replica may have missed a grant or a release.
+        // It elects no leader for one TTL, and grants from the old primary are rejected once a
+        // majority of the sentinels names the new one. WAIT would add nothing.
         Deployment::Sentinels { .. } => {
             "and every candidate comes through these sentinels: then a failover is safe although \
              Redis replicates asynchronously"
@@ -35,10 +39,10 @@ pub(crate) fn of(deployment: &Deployment, longest: Duration, has_pubsub: bool) -
     };
     Capabilities {
         store: String::from("redis"),
-        shortest_ttl: SHORTEST,
+        shortest_ttl: MIN_TTL,
         ttl_step: Duration::from_millis(1),
         expired_by: String::from("the wall clock of the Redis server"),
-        one_holder: Guarantee::If(format!("{clock}, {rest}")),
+        one_holder: Guarantee::If(format!("{common}, {specific}")),
         monotonic_token: Guarantee::If(String::from(
             "Redis keeps its data, or its wall clock is not behind the last token: a token is at \
              least the time of its grant in microseconds",
@@ -54,6 +58,6 @@ pub(crate) fn of(deployment: &Deployment, longest: Duration, has_pubsub: bool) -
         queue: false,
         transfer: true,
         pads_leases: false,
-        expiry_delay: DELAY,
+        expiry_delay: EXPIRY_DELAY,
     }
 }

@@ -18,16 +18,16 @@ use redis::aio::MultiplexedConnection;
 use tokio::{sync::Mutex, time::timeout};
 
 use crate::{
-    door::Door,
-    health::Health,
-    location::{Address, Login},
-    trouble::{Kind, Trouble, understood},
+    connector::Connector,
+    error::{Failure, FailureKind, classify},
+    health::ServerInfo,
+    url::{Address, Login},
 };
 
 #[derive(Debug)]
 pub(crate) struct Cluster {
     nodes: Vec<Node>,
-    door: Arc<Door>,
+    connector: Arc<Connector>,
     login: Option<Login>,
     /// A key in the slot of the elections.
     key: String,
@@ -52,14 +52,14 @@ impl Cluster {
     /// Connects to nothing yet.
     pub(crate) fn new(
         addresses: &[Address],
-        door: Arc<Door>,
+        connector: Arc<Connector>,
         login: Option<Login>,
         key: String,
         timeout: Duration,
     ) -> Self {
         let node =
             |address: &Address| Node { address: address.clone(), connection: Mutex::default() };
-        Self { nodes: addresses.iter().map(node).collect(), door, login, key, timeout }
+        Self { nodes: addresses.iter().map(node).collect(), connector, login, key, timeout }
     }
 
     /// Whether the URL names only this server, whose own response is then the majority.
@@ -69,22 +69,23 @@ impl Cluster {
 
     /// The address to try. The owner's own vote has no address that can be compared with those of
     /// the others, so only [`Self::confirm`] is exact.
-    pub(crate) async fn owner(&self) -> Result<Address, Trouble> {
-        let mut named = BTreeMap::<Address, usize>::new();
+    pub(crate) async fn owner(&self) -> Result<Address, Failure> {
+        let mut votes_by_owner = BTreeMap::<Address, usize>::new();
         let mut own_vote = 0;
         self.poll(|vote| {
             match vote.moved_to {
-                Some(address) => *named.entry(address).or_default() += 1,
+                Some(address) => *votes_by_owner.entry(address).or_default() += 1,
                 None => own_vote = 1,
             }
-            let winner = named.iter().find(|(_, votes)| self.is_majority(**votes + own_vote));
+            let winner =
+                votes_by_owner.iter().find(|(_, votes)| self.is_majority(**votes + own_vote));
             winner.map(|(address, _)| address.clone())
         })
         .await
     }
 
     /// Checks that a majority names the server with this address and run id.
-    pub(crate) async fn confirm(&self, address: &Address, run_id: &str) -> Result<(), Trouble> {
+    pub(crate) async fn confirm(&self, address: &Address, run_id: &str) -> Result<(), Failure> {
         if self.is_only(address) {
             return Ok(());
         }
@@ -103,22 +104,22 @@ impl Cluster {
         votes > self.nodes.len() / 2
     }
 
-    /// Asks all nodes at once, until `count` has a result.
-    async fn poll<T>(&self, mut count: impl FnMut(Vote) -> Option<T>) -> Result<T, Trouble> {
-        let ask = |node| async move { (node, timeout(self.timeout * 2, self.vote(node)).await) };
-        let mut pending: FuturesUnordered<_> = self.nodes.iter().map(ask).collect();
+    /// Queries all nodes concurrently until `count` returns a result.
+    async fn poll<T>(&self, mut count: impl FnMut(Vote) -> Option<T>) -> Result<T, Failure> {
+        let query = |node| async move { (node, timeout(self.timeout * 2, self.vote(node)).await) };
+        let mut pending: FuturesUnordered<_> = self.nodes.iter().map(query).collect();
         let mut errors = Vec::new();
         let mut unusable = 0;
         while let Some((node, vote)) = pending.next().await {
-            match vote.unwrap_or_else(|_| Err(Trouble::silent("no response in time"))) {
+            match vote.unwrap_or_else(|_| Err(Failure::no_response("no response in time"))) {
                 Ok(vote) => {
                     if let Some(result) = count(vote) {
                         return Ok(result);
                     }
                 }
-                Err(trouble) => {
-                    unusable += usize::from(trouble.kind == Kind::Unusable);
-                    errors.push(format!("; {}: {}", node.address, trouble.why));
+                Err(error) => {
+                    unusable += usize::from(error.kind == FailureKind::Unusable);
+                    errors.push(format!("; {}: {}", node.address, error.message));
                 }
             }
         }
@@ -128,11 +129,11 @@ impl Cluster {
             self.nodes.len(),
             errors.concat()
         );
-        let may_pass = self.is_majority(self.nodes.len() - unusable);
-        Err(if may_pass { Trouble::silent(why) } else { Trouble::unusable(why) })
+        let is_transient = self.is_majority(self.nodes.len() - unusable);
+        Err(if is_transient { Failure::no_response(why) } else { Failure::unusable(why) })
     }
 
-    async fn vote(&self, node: &Node) -> Result<Vote, Trouble> {
+    async fn vote(&self, node: &Node) -> Result<Vote, Failure> {
         let (mut connection, run_id) = self.connect(node).await?;
         let response =
             redis::cmd("EXISTS").arg(&self.key).query_async::<i64>(&mut connection).await;
@@ -140,41 +141,42 @@ impl Cluster {
             Ok(_) => None,
             // The node still owns a slot that it is migrating.
             Err(error) if error.code() == Some("ASK") => None,
-            Err(error) => match error.redirect_node().and_then(|(to, _)| target(to, &node.address))
-            {
-                Some(address) => Some(address),
-                None => {
-                    *node.connection.lock().await = None;
-                    return Err(understood(&error).0);
+            Err(error) => {
+                match error.redirect_node().and_then(|(to, _)| parse_redirect(to, &node.address)) {
+                    Some(address) => Some(address),
+                    None => {
+                        *node.connection.lock().await = None;
+                        return Err(classify(&error).0);
+                    }
                 }
-            },
+            }
         };
         Ok(Vote { run_id, moved_to })
     }
 
-    async fn connect(&self, node: &Node) -> Result<(MultiplexedConnection, String), Trouble> {
-        let mut kept = node.connection.lock().await;
-        if let Some(connected) = &*kept {
+    async fn connect(&self, node: &Node) -> Result<(MultiplexedConnection, String), Failure> {
+        let mut cached = node.connection.lock().await;
+        if let Some(connected) = &*cached {
             return Ok(connected.clone());
         }
-        let failed = |error| understood(&error).0;
+        let failed = |error| classify(&error).0;
         let logins = Login::attempts(self.login.as_ref());
         let (_, mut connection) =
-            self.door.enter(&node.address, &logins, 0).await.map_err(failed)?;
+            self.connector.connect(&node.address, &logins, 0).await.map_err(failed)?;
         let info: String = redis::cmd("INFO").query_async(&mut connection).await.map_err(failed)?;
-        let health = Health::read(&info);
+        let health = ServerInfo::parse(&info);
         if !health.is_in_cluster() {
-            return Err(Trouble::unusable(
+            return Err(Failure::unusable(
                 "it is not in a Redis Cluster. Name only the primary, or the sentinels: \
                  redis+sentinel://host:port,host:port/name",
             ));
         }
-        Ok(kept.insert((connection, health.run_id().to_owned())).clone())
+        Ok(cached.insert((connection, health.run_id().to_owned())).clone())
     }
 }
 
 /// Parses the `HOST:PORT` of a redirection. An empty host is that of the node that sent it.
-fn target(text: &str, sender: &Address) -> Option<Address> {
+fn parse_redirect(text: &str, sender: &Address) -> Option<Address> {
     let (host, port) = text.rsplit_once(':')?;
     let host = if host.is_empty() { &sender.host } else { host.trim_matches(['[', ']']) };
     Some(Address { host: host.to_owned(), port: port.parse().ok()? })

@@ -1,4 +1,4 @@
-//! How a connection to the primary is made.
+//! Connects to the primary.
 
 use std::{fmt, sync::Arc};
 
@@ -15,181 +15,201 @@ use tokio::{
 
 use crate::{
     cluster::Cluster,
-    door::Door,
-    health::Health,
+    connector::Connector,
+    error::{Failure, FailureKind, classify},
+    health::ServerInfo,
     keys::Keys,
-    location::{Address, Deployment, Location, Login},
     scripts::Scripts,
     sentinel::Sentinels,
-    trouble::{Kind, Trouble, understood},
+    url::{Address, Deployment, Login, RedisConfig},
 };
 
-/// Between two knocks at a server that does not answer.
-const KNOCK: Duration = Duration::from_millis(200);
-/// After so long the name of the server is looked up again.
-const KNOCKING: Duration = Duration::from_secs(5);
+/// Interval between TCP probes of an unresponsive server.
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// How long to probe before resolving the server's name again.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection to one start of one primary.
+/// A connection to one run of one primary.
 pub(crate) struct Connection {
-    /// Counts the connections of this process.
-    pub(crate) number: u64,
+    /// Sequence number of the connection within this process.
+    pub(crate) id: u64,
     pub(crate) address: Address,
-    /// Which start of the server it is, by its own word.
-    pub(crate) server: String,
+    /// Identifies the server's current run, as reported by the hello script.
+    pub(crate) server_id: String,
     pub(crate) connection: MultiplexedConnection,
     pub(crate) client: Client,
-    pub(crate) health: Health,
+    pub(crate) health: ServerInfo,
 }
 
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { number, address, server, .. } = self;
-        write!(f, "Live({number}, {address}, {server})")
+        let Self { id, address, server_id, .. } = self;
+        write!(f, "Connection({id}, {address}, {server_id})")
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct Dialer {
-    location: Location,
+    config: RedisConfig,
     keys: Keys,
     scripts: Scripts,
-    door: Arc<Door>,
+    connector: Arc<Connector>,
     pub(crate) sentinels: Option<Arc<Sentinels>>,
     /// Absent under Sentinel, and with the application's client, which has a fixed address.
     cluster: Option<Cluster>,
-    /// Longest wait for one answer.
-    pub(crate) patience: Duration,
-    connections: AtomicU64,
+    /// Timeout for one response.
+    pub(crate) response_timeout: Duration,
+    next_connection_id: AtomicU64,
 }
 
 impl Dialer {
     /// Reads the certificates.
     pub(crate) fn new(
-        location: Location,
+        config: RedisConfig,
         client: Option<Client>,
         keys: Keys,
         scripts: Scripts,
-        patience: Duration,
-    ) -> Result<Self, Trouble> {
-        let nodes = match &location.deployment {
+        response_timeout: Duration,
+    ) -> Result<Self, Failure> {
+        let nodes = match &config.deployment {
             Deployment::Server(address) if client.is_none() => Some(core::slice::from_ref(address)),
             Deployment::Cluster(nodes) => Some(nodes.as_slice()),
             _ => None,
         };
-        let door = Arc::new(Door::new(location.tls.as_ref(), client, patience)?);
+        let connector = Arc::new(Connector::new(config.tls.as_ref(), client, response_timeout)?);
         let cluster = nodes.map(|nodes| {
-            Cluster::new(nodes, Arc::clone(&door), location.login.clone(), keys.witness(), patience)
+            Cluster::new(
+                nodes,
+                Arc::clone(&connector),
+                config.login.clone(),
+                keys.witness(),
+                response_timeout,
+            )
         });
-        let sentinels = match &location.deployment {
+        let sentinels = match &config.deployment {
             Deployment::Server(_) | Deployment::Cluster(_) => None,
-            Deployment::Sentinels { at, name } => {
-                let logins = (location.sentinel_login.clone(), location.login.clone());
+            Deployment::Sentinels { addresses, name } => {
+                let logins = (config.sentinel_login.clone(), config.login.clone());
                 Some(Arc::new(Sentinels::new(
-                    at.clone(),
+                    addresses.clone(),
                     name,
-                    Arc::clone(&door),
+                    Arc::clone(&connector),
                     logins,
-                    patience,
+                    response_timeout,
                 )))
             }
         };
-        let connections = AtomicU64::new(0);
-        Ok(Self { location, keys, scripts, door, sentinels, cluster, patience, connections })
+        let next_connection_id = AtomicU64::new(0);
+        Ok(Self {
+            config,
+            keys,
+            scripts,
+            connector,
+            sentinels,
+            cluster,
+            response_timeout,
+            next_connection_id,
+        })
     }
 
-    /// Connects to the primary of this moment.
-    pub(crate) async fn dial(&self) -> Result<Connection, Trouble> {
-        if let Deployment::Server(address) = &self.location.deployment {
+    /// Connects to the current primary.
+    pub(crate) async fn dial(&self) -> Result<Connection, Failure> {
+        if let Deployment::Server(address) = &self.config.deployment {
             match self.dial_at(address.clone()).await {
-                Err(trouble) if trouble.kind == Kind::Redirected && self.cluster.is_some() => {}
+                Err(error) if error.kind == FailureKind::Redirected && self.cluster.is_some() => {}
                 result => return result,
             }
         }
         let address = match (&self.sentinels, &self.cluster) {
             (Some(sentinels), _) => sentinels.primary().await?,
             (_, Some(cluster)) => cluster.owner().await?,
-            (None, None) => return Err(Trouble::unusable("the URL names no server")),
+            (None, None) => return Err(Failure::unusable("the URL names no server")),
         };
         self.dial_at(address).await
     }
 
-    /// Whether the next attempt to connect begins at this address, whatever has happened.
+    /// Whether every connection attempt starts at this address.
     pub(crate) fn is_fixed(&self, address: &Address) -> bool {
-        matches!(&self.location.deployment, Deployment::Server(fixed) if fixed == address)
+        matches!(&self.config.deployment, Deployment::Server(fixed) if fixed == address)
     }
 
     /// Checks that a majority of the sentinels or Cluster nodes still names this server.
-    pub(crate) async fn confirm(&self, live: &Connection) -> Result<(), Trouble> {
+    pub(crate) async fn confirm(&self, connection: &Connection) -> Result<(), Failure> {
         match (&self.sentinels, &self.cluster) {
-            (Some(sentinels), _) => sentinels.confirm(&live.address).await,
-            (_, Some(cluster)) => cluster.confirm(&live.address, live.health.run_id()).await,
+            (Some(sentinels), _) => sentinels.confirm(&connection.address).await,
+            (_, Some(cluster)) => {
+                cluster.confirm(&connection.address, connection.health.run_id()).await
+            }
             (None, None) => Ok(()),
         }
     }
 
-    /// Returns when anything comes back from this server; false when nothing has for a while. The kernel repeats a
-    /// lost packet later and later, and would find out seconds after a network is back. Cancel safe.
-    pub(crate) async fn knock(address: &Address) -> bool {
+    /// Probes the server with new TCP connections until one is accepted or refused. Returns false
+    /// on timeout. A single attempt would notice a restored network seconds late, because of the
+    /// kernel's retransmission backoff. Cancel safe.
+    pub(crate) async fn wait_reachable(address: &Address) -> bool {
         if address.is_socket() {
             return true;
         }
-        let knocking = async {
+        let probing = async {
             let found = lookup_host((address.host.as_str(), address.port)).await;
-            let places: Vec<_> = found.into_iter().flatten().collect();
-            let mut knocks = FuturesUnordered::new();
+            let addresses: Vec<_> = found.into_iter().flatten().collect();
+            let mut probes = FuturesUnordered::new();
             loop {
-                knocks.extend(places.iter().copied().map(TcpStream::connect));
-                if timeout(KNOCK, knocks.next()).await.is_ok() {
+                probes.extend(addresses.iter().copied().map(TcpStream::connect));
+                if timeout(PROBE_INTERVAL, probes.next()).await.is_ok() {
                     return;
                 }
             }
         };
-        timeout(KNOCKING, knocking).await.is_ok()
+        timeout(PROBE_TIMEOUT, probing).await.is_ok()
     }
 
     /// Connects to the primary at this address.
-    pub(crate) async fn dial_at(&self, address: Address) -> Result<Connection, Trouble> {
-        // One limit for all the round trips of the greeting.
-        let greeting = timeout(self.patience * 2, self.greet(address.clone())).await;
-        let greeting = greeting.unwrap_or_else(|_| Err(Trouble::silent("no answer in time")));
-        greeting
-            .map_err(|trouble| Trouble { why: format!("{address}: {}", trouble.why), ..trouble })
+    pub(crate) async fn dial_at(&self, address: Address) -> Result<Connection, Failure> {
+        // One timeout covers all round trips of the handshake.
+        let result = timeout(self.response_timeout * 2, self.handshake(address.clone())).await;
+        let result = result.unwrap_or_else(|_| Err(Failure::no_response("no response in time")));
+        result
+            .map_err(|error| Failure { message: format!("{address}: {}", error.message), ..error })
     }
 
-    async fn greet(&self, address: Address) -> Result<Connection, Trouble> {
-        let trouble = |error| understood(&error).0;
-        let logins = Login::attempts(self.location.login.as_ref());
-        let entered = self.door.enter(&address, &logins, self.location.database).await;
-        let (client, mut connection) = entered.map_err(|error| {
-            let mut trouble = trouble(error);
-            if self.location.tls.is_some() && trouble.why.contains("in time") {
-                // A port without TLS waits for the rest of what it takes for a command.
-                trouble
-                    .why
+    async fn handshake(&self, address: Address) -> Result<Connection, Failure> {
+        let classify_error = |error| classify(&error).0;
+        let logins = Login::attempts(self.config.login.as_ref());
+        let connected = self.connector.connect(&address, &logins, self.config.database).await;
+        let (client, mut connection) = connected.map_err(|error| {
+            let mut failure = classify_error(error);
+            if self.config.tls.is_some() && failure.message.contains("in time") {
+                // A plaintext port treats the TLS hello as an incomplete command and waits for the
+                // rest.
+                failure
+                    .message
                     .push_str("; if that port has no TLS, use redis:// instead of rediss://");
             }
-            trouble
+            failure
         })?;
         let info: String =
-            redis::cmd("INFO").query_async(&mut connection).await.map_err(trouble)?;
-        let health = Health::read(&info);
+            redis::cmd("INFO").query_async(&mut connection).await.map_err(classify_error)?;
+        let health = ServerInfo::parse(&info);
         health.check()?;
-        // Before the hello, which starts the wait for the leases of the former owner.
+        // Confirm before the hello script, which starts the wait for the former owner's leases.
         if let Some(cluster) = &self.cluster {
             cluster.confirm(&address, health.run_id()).await?;
         }
         let mut hello = self.scripts.hello.prepare_invoke();
         hello.key(self.keys.witness());
-        let said: Vec<String> = hello.invoke_async(&mut connection).await.map_err(trouble)?;
-        let mut said = said.into_iter();
-        let server = said.next().unwrap_or_default();
-        if server.is_empty() {
-            return Err(Trouble::unusable(crate::trouble::NAMELESS));
+        let reply: Vec<String> =
+            hello.invoke_async(&mut connection).await.map_err(classify_error)?;
+        let mut reply = reply.into_iter();
+        let server_id = reply.next().unwrap_or_default();
+        if server_id.is_empty() {
+            return Err(Failure::unusable(crate::error::NO_RUN_ID));
         }
-        if let Some(why) = said.next() {
-            tracing::warn!(%address, %why, "Redis takes no writes");
+        if let Some(why) = reply.next() {
+            tracing::warn!(%address, %why, "Redis is rejecting writes");
         }
-        let number = self.connections.fetch_add(1, Ordering::Relaxed);
-        Ok(Connection { number, address, server, connection, client, health })
+        let id = self.next_connection_id.fetch_add(1, Ordering::Relaxed);
+        Ok(Connection { id, address, server_id, connection, client, health })
     }
 }

@@ -1,15 +1,15 @@
-//! Whether a server can hold leases, by what it says about itself.
+//! Checks from `INFO` whether a server can hold leases.
 
 use std::collections::BTreeMap;
 
-use crate::trouble::{Kind, REDIRECTED, Trouble};
+use crate::error::{Failure, FailureKind, REDIRECTED};
 
-/// The answer to `INFO`.
+/// The parsed reply to `INFO`.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Health(BTreeMap<String, String>);
+pub(crate) struct ServerInfo(BTreeMap<String, String>);
 
-impl Health {
-    pub(crate) fn read(info: &str) -> Self {
+impl ServerInfo {
+    pub(crate) fn parse(info: &str) -> Self {
         let lines = info.lines().filter_map(|line| line.split_once(':'));
         Self(lines.map(|(key, value)| (key.to_owned(), value.trim().to_owned())).collect())
     }
@@ -26,7 +26,7 @@ impl Health {
         self.get("redis_version")
     }
 
-    /// Identifies this start of the server, whatever its address and role.
+    /// Identifies this run of the server, regardless of its address and role.
     pub(crate) fn run_id(&self) -> &str {
         self.get("run_id")
     }
@@ -35,37 +35,40 @@ impl Health {
         self.number("cluster_enabled") != 0
     }
 
-    /// Refuses what would lose leases, or is not what it should be.
-    pub(crate) fn check(&self) -> Result<(), Trouble> {
-        // Valkey calls it by the second name.
+    /// Rejects a server that could lose leases or is not a Redis primary.
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        // Valkey uses the second field name.
         if ["redis_mode", "server_mode"].iter().any(|mode| self.get(mode) == "sentinel") {
-            return Err(Trouble::unusable(
+            return Err(Failure::unusable(
                 "this is a Sentinel. Use redis+sentinel://host:port,host:port/name",
             ));
         }
         if self.version().is_empty() {
-            return Err(Trouble::unusable(
-                "it answers, but not with INFO as Redis gives it. Check host and port",
+            return Err(Failure::unusable(
+                "its reply to INFO is not that of a Redis server. Check host and port",
             ));
         }
         if self.number("loading") != 0 {
-            return Err(Trouble::failover("Redis has just been started and loads its data"));
+            return Err(Failure::failover("Redis has just started and is loading its data"));
         }
         if self.get("role") == "slave" && self.is_in_cluster() {
-            return Err(Trouble { kind: Kind::Redirected, why: String::from(REDIRECTED) });
+            return Err(Failure {
+                kind: FailureKind::Redirected,
+                message: String::from(REDIRECTED),
+            });
         }
         if self.get("role") == "slave" {
-            return Err(Trouble::failover(format!(
+            return Err(Failure::failover(format!(
                 "this Redis is a replica of {}:{}. Name the primary, or let the sentinels find \
                  it: redis+sentinel://host:port,host:port/name",
                 self.get("master_host"),
                 self.get("master_port")
             )));
         }
-        // KeyDB's active replicas, say, take writes beside the primary.
+        // For example, KeyDB's active replicas accept writes alongside the primary.
         if self.get("role") != "master" {
-            return Err(Trouble::unusable(format!(
-                "its role is {:?}, so others take writes beside it, and two candidates could lead. \
+            return Err(Failure::unusable(format!(
+                "its role is {:?}, so other servers accept writes too, and two candidates could lead. \
                  Elections need one primary (role:master)",
                 self.get("role")
             )));
@@ -73,18 +76,18 @@ impl Health {
         self.check_eviction()
     }
 
-    pub(crate) fn check_eviction(&self) -> Result<(), Trouble> {
+    pub(crate) fn check_eviction(&self) -> Result<(), Failure> {
         let policy = self.get("maxmemory_policy");
         if self.number("maxmemory") > 0 && policy != "noeviction" {
-            return Err(evicts(policy));
+            return Err(eviction_error(policy));
         }
         Ok(())
     }
 }
 
 /// The error for a server that has a memory limit and this eviction policy.
-pub(crate) fn evicts(policy: &str) -> Trouble {
-    Trouble::unusable(format!(
+pub(crate) fn eviction_error(policy: &str) -> Failure {
+    Failure::unusable(format!(
         "maxmemory is set and maxmemory-policy is {policy}: a full Redis evicts leases, and two \
          candidates could lead. Set it to noeviction, or give the elections a Redis of their own"
     ))
@@ -94,26 +97,26 @@ pub(crate) fn evicts(policy: &str) -> Trouble {
 mod tests {
     use super::*;
 
-    fn judged(lines: &str) -> Result<(), Trouble> {
+    fn check_info(lines: &str) -> Result<(), Failure> {
         let text = format!("# Server\r\nredis_version:7.0.15\r\nrole:master\r\n{lines}");
-        Health::read(&text).check()
+        ServerInfo::parse(&text).check()
     }
 
     #[test]
-    fn only_a_primary_that_keeps_its_keys_is_used() {
-        judged("maxmemory:0\r\nmaxmemory_policy:allkeys-lru\r\n").unwrap();
-        judged("maxmemory:9\r\nmaxmemory_policy:noeviction\r\n").unwrap();
-        for (lines, says) in [
+    fn only_a_primary_without_eviction_is_accepted() {
+        check_info("maxmemory:0\r\nmaxmemory_policy:allkeys-lru\r\n").unwrap();
+        check_info("maxmemory:9\r\nmaxmemory_policy:noeviction\r\n").unwrap();
+        for (lines, expected) in [
             ("maxmemory:9\r\nmaxmemory_policy:volatile-ttl\r\n", "noeviction"),
             ("role:slave\r\nmaster_host:h\r\nmaster_port:7\r\n", "replica of h:7"),
             ("redis_mode:sentinel\r\n", "redis+sentinel"),
             ("server_mode:sentinel\r\n", "redis+sentinel"),
             ("role:active-replica\r\n", "need one primary"),
-            ("loading:1\r\n", "loads its data"),
+            ("loading:1\r\n", "loading its data"),
         ] {
-            let trouble = judged(lines).unwrap_err();
-            assert!(trouble.why.contains(says), "{trouble:?}");
+            let error = check_info(lines).unwrap_err();
+            assert!(error.message.contains(expected), "{error:?}");
         }
-        assert!(Health::read("hello").check().is_err());
+        assert!(ServerInfo::parse("hello").check().is_err());
     }
 }

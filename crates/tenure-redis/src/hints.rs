@@ -1,7 +1,7 @@
-//! Changes that Redis tells about: one channel for each election that is followed.
+//! Change notifications over pub/sub, with one channel per followed election.
 //!
-//! Hints only save time. The end of a lease is never told (`expired` events of Redis came up to
-//! 51 s late in our measurements): a waiting candidate has a timer of its own.
+//! Hints only reduce latency. Lease expiry is never published (Redis's `expired` events arrived up
+//! to 51 s late in our measurements), so a waiting candidate uses its own timer.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -21,51 +21,52 @@ use tokio::{
 
 use crate::{
     dial::Connection,
+    error::classify,
     keys::Keys,
-    link::{Link, State},
-    trouble::understood,
+    manager::{ConnectionManager, ConnectionState},
 };
 
-/// Hints that may be left unread before everything counts as changed.
-const UNREAD: usize = 256;
-/// Channels that are named in one command.
-const BATCH: usize = 500;
-/// Redis is asked to tell of changes no more often than this. When it has refused, or has ended the
-/// connection, it may have too many clients.
-const AGAIN: Duration = Duration::from_secs(5);
+/// If more hints than this are unread, all elections count as changed.
+const MAX_UNREAD_HINTS: usize = 256;
+/// Maximum channels per `SUBSCRIBE`.
+const SUBSCRIBE_BATCH_SIZE: usize = 500;
+/// Minimum interval between attempts to subscribe. A server that refused or closed the connection
+/// may have too many clients.
+const RESUBSCRIBE_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-enum Wish {
+enum SubscriptionRequest {
     Follow(ElectionName),
     Unfollow(ElectionName),
 }
 
 #[derive(Debug)]
-pub(crate) struct Hints {
-    wishes: UnboundedSender<Wish>,
+pub(crate) struct HintStream {
+    request_tx: UnboundedSender<SubscriptionRequest>,
     changes: Mutex<broadcast::Receiver<Change>>,
     _task: JoinSet<()>,
 }
 
-impl Hints {
-    pub(crate) fn new(link: Arc<Link>, keys: Keys) -> Self {
-        let (wishes, wished) = unbounded_channel();
-        let (tell, changes) = broadcast::channel(UNREAD);
+impl HintStream {
+    pub(crate) fn new(manager: Arc<ConnectionManager>, keys: Keys) -> Self {
+        let (request_tx, request_rx) = unbounded_channel();
+        let (change_tx, changes) = broadcast::channel(MAX_UNREAD_HINTS);
         let mut task = JoinSet::new();
-        let state = link.state();
-        let (followed, refused) = (BTreeSet::new(), String::new());
-        let listener = Listener { link, keys, wished, tell, followed, refused };
-        task.spawn(listener.run(state));
-        Self { wishes, changes: Mutex::new(changes), _task: task }
+        let state = manager.state();
+        let followed = BTreeSet::new();
+        let last_error = String::new();
+        let subscriber = Subscriber { manager, keys, request_rx, change_tx, followed, last_error };
+        task.spawn(subscriber.run(state));
+        Self { request_tx, changes: Mutex::new(changes), _task: task }
     }
 
     pub(crate) fn follow(&self, election: ElectionName) {
-        // The task lives as long as this does.
-        let _ = self.wishes.send(Wish::Follow(election));
+        // Cannot fail: the task lives as long as `self`.
+        let _ = self.request_tx.send(SubscriptionRequest::Follow(election));
     }
 
     pub(crate) fn unfollow(&self, election: ElectionName) {
-        let _ = self.wishes.send(Wish::Unfollow(election));
+        let _ = self.request_tx.send(SubscriptionRequest::Unfollow(election));
     }
 
     /// The next hint. Cancel safe.
@@ -73,46 +74,47 @@ impl Hints {
         match self.changes.lock().await.recv().await {
             Ok(change) => change,
             Err(broadcast::error::RecvError::Lagged(_)) => Change::Everything,
-            // The runtime ends.
+            // The runtime is shutting down.
             Err(broadcast::error::RecvError::Closed) => core::future::pending().await,
         }
     }
 }
 
-struct Listener {
-    link: Arc<Link>,
+struct Subscriber {
+    manager: Arc<ConnectionManager>,
     keys: Keys,
-    wished: UnboundedReceiver<Wish>,
-    tell: broadcast::Sender<Change>,
+    request_rx: UnboundedReceiver<SubscriptionRequest>,
+    change_tx: broadcast::Sender<Change>,
     followed: BTreeSet<ElectionName>,
-    /// Why Redis told of no changes last; said once.
-    refused: String,
+    /// The last subscription error, kept to avoid logging it repeatedly.
+    last_error: String,
 }
 
-impl Listener {
-    async fn run(mut self, mut state: watch::Receiver<State>) {
+impl Subscriber {
+    async fn run(mut self, mut state: watch::Receiver<ConnectionState>) {
         loop {
-            let live = match &*state.borrow_and_update() {
-                State::Live(live) => Some(Arc::clone(live)),
-                State::Away(_) => None,
+            let connection = match &*state.borrow_and_update() {
+                ConnectionState::Connected(connection) => Some(Arc::clone(connection)),
+                ConnectionState::Disconnected(_) => None,
             };
-            let again = Instant::now() + AGAIN;
-            if let Some(live) = &live {
-                if let Some((sink, stream)) = self.listen(live).await {
-                    // Between the last connection and this one anything may have happened.
-                    self.say(Change::Everything);
-                    let patience = self.link.patience();
+            let retry_at = Instant::now() + RESUBSCRIBE_DELAY;
+            if let Some(connection) = &connection {
+                if let Some((sink, stream)) = self.subscribe_all(connection).await {
+                    // Changes may have been missed while disconnected.
+                    self.emit(Change::Everything);
+                    let timeout = self.manager.response_timeout();
                     tokio::select! {
-                        () = self.pass_on(sink, stream, patience) => {}
+                        () = self.forward(sink, stream, timeout) => {}
                         changed = state.changed() => match changed {
                             Ok(()) => continue,
                             Err(_) => return,
                         },
                     }
                 }
-                // Redis may be gone, or have ended this connection alone. The one that keeps the
-                // leases is not given up for that: with too many clients Redis lets no other in.
-                self.link.check(live).await;
+                // Redis may be down, or may have closed only this connection. Check the lease
+                // connection instead of dropping it: at its client limit Redis would not accept a
+                // new one.
+                self.manager.check(connection).await;
             }
             loop {
                 tokio::select! {
@@ -120,34 +122,37 @@ impl Listener {
                         Ok(()) => break,
                         Err(_) => return,
                     },
-                    wish = self.wished.recv() => match wish {
-                        Some(wish) => _ = self.note(wish),
+                    request = self.request_rx.recv() => match request {
+                        Some(request) => _ = self.apply(request),
                         None => return,
                     },
-                    () = tokio::time::sleep_until(again), if live.is_some() => break,
+                    () = tokio::time::sleep_until(retry_at), if connection.is_some() => break,
                 }
             }
         }
     }
 
-    /// Subscribes to everything that is followed; ready when Redis has said so.
-    async fn listen(&mut self, live: &Connection) -> Option<(PubSubSink, PubSubStream)> {
+    /// Subscribes to all followed elections and waits for the confirmation.
+    async fn subscribe_all(
+        &mut self,
+        connection: &Connection,
+    ) -> Option<(PubSubSink, PubSubStream)> {
         let channels: Vec<_> = self.followed.iter().map(|name| self.keys.channel(name)).collect();
-        let subscribed = tokio::time::timeout(self.link.patience(), async {
-            let (mut sink, stream) = live.client.get_async_pubsub().await?.split();
-            for channels in channels.chunks(BATCH) {
+        let subscribed = tokio::time::timeout(self.manager.response_timeout(), async {
+            let (mut sink, stream) = connection.client.get_async_pubsub().await?.split();
+            for channels in channels.chunks(SUBSCRIBE_BATCH_SIZE) {
                 sink.subscribe(channels).await?;
             }
             Ok((sink, stream))
         });
         match subscribed.await {
-            Ok(Ok(listening)) => Some(listening),
+            Ok(Ok(pubsub)) => Some(pubsub),
             Ok(Err(error)) => {
-                // Without hints everything is found by polling, only later.
-                let why = format!("{}: {}", live.address, understood(&error).0.why);
-                if why != self.refused {
-                    tracing::warn!(%why, "Redis tells of no changes");
-                    self.refused = why;
+                // Without hints, polling still finds every change, only later.
+                let why = format!("{}: {}", connection.address, classify(&error).0.message);
+                if why != self.last_error {
+                    tracing::warn!(%why, "cannot subscribe to changes in Redis");
+                    self.last_error = why;
                 }
                 None
             }
@@ -155,66 +160,60 @@ impl Listener {
         }
     }
 
-    /// Passes hints on until the connection breaks.
-    async fn pass_on(
-        &mut self,
-        mut sink: PubSubSink,
-        mut stream: PubSubStream,
-        patience: Duration,
-    ) {
-        // A connection that is only half open says nothing for ever.
-        let mut pulse = tokio::time::interval(patience);
+    /// Forwards hints until the connection breaks.
+    async fn forward(&mut self, mut sink: PubSubSink, mut stream: PubSubStream, timeout: Duration) {
+        // Ping to detect a half-open connection.
+        let mut ping_interval = tokio::time::interval(timeout);
         loop {
             tokio::select! {
-                message = stream.next() => {
-                    let Some(message) = message else { return };
-                    let election = self.keys.election(message.get_channel_name());
-                    if let Some(election) = election {
-                        self.say(Change::Elections(vec![election]));
-                    }
-                }
-                wish = self.wished.recv() => {
-                    let Some(wish) = wish else { return };
-                    let Some((channel, follow)) = self.note(wish) else { continue };
-                    let election = self.keys.election(&channel).filter(|_| follow);
-                    let done = match follow {
-                        true => tokio::time::timeout(patience, sink.subscribe(channel)).await,
-                        false => tokio::time::timeout(patience, sink.unsubscribe(channel)).await,
-                    };
-                    if !matches!(done, Ok(Ok(()))) {
-                        return;
-                    }
-                    // What happened since somebody asked how it stands was not told.
-                    if let Some(election) = election {
-                        self.say(Change::Elections(vec![election]));
-                    }
-                }
-                _ = pulse.tick() => {
-                    let pong = tokio::time::timeout(patience, sink.ping::<redis::Value>()).await;
-                    if !matches!(pong, Ok(Ok(_))) {
-                        return;
-                    }
-                }
-            }
+                            message = stream.next() => {
+                                let Some(message) = message else { return };
+                                let election = self.keys.election_of_channel(message.get_channel_name());
+                                if let Some(election) = election {
+                                    self.emit(Change::Elections(vec![election]));
+                                }
+                            }
+                            request = self.request_rx.recv() => {
+                                let Some(request) = request else { return };
+                                let Some((channel, follow)) = self.apply(request) else { continue };
+                                let election = self.keys.election_of_channel(&channel).filter(|_| follow);
+                                let done = if follow {
+            tokio::time::timeout(timeout, sink.subscribe(channel)).await
+            } else {
+            tokio::time::timeout(timeout, sink.unsubscribe(channel)).await
+            };
+                                if !matches!(done, Ok(Ok(()))) {
+                                    return;
+                                }
+                                // Changes between the last read and the subscription were missed.
+                                if let Some(election) = election {
+                                    self.emit(Change::Elections(vec![election]));
+                                }
+                            }
+                            _ = ping_interval.tick() => {
+                                let pong = tokio::time::timeout(timeout, sink.ping::<redis::Value>()).await;
+                                if !matches!(pong, Ok(Ok(_))) {
+                                    return;
+                                }
+                            }
+                        }
         }
     }
 
-    /// Remembers it; gives the channel when something is to be done about it.
-    fn note(&mut self, wish: Wish) -> Option<(String, bool)> {
-        let (election, follow) = match wish {
-            Wish::Follow(election) => (election, true),
-            Wish::Unfollow(election) => (election, false),
+    /// Updates the followed set. If it changed, returns the channel and whether to subscribe.
+    fn apply(&mut self, request: SubscriptionRequest) -> Option<(String, bool)> {
+        let (election, follow) = match request {
+            SubscriptionRequest::Follow(election) => (election, true),
+            SubscriptionRequest::Unfollow(election) => (election, false),
         };
         let channel = self.keys.channel(&election);
-        let news = match follow {
-            true => self.followed.insert(election),
-            false => self.followed.remove(&election),
-        };
-        news.then_some((channel, follow))
+        let changed =
+            if follow { self.followed.insert(election) } else { self.followed.remove(&election) };
+        changed.then_some((channel, follow))
     }
 
-    fn say(&self, change: Change) {
-        // The reader may be gone.
-        let _ = self.tell.send(change);
+    fn emit(&self, change: Change) {
+        // The receiver may have been dropped.
+        let _ = self.change_tx.send(change);
     }
 }

@@ -1,32 +1,32 @@
 //! Names of keys and channels.
 //!
-//! All share the hash tag `{prefix}`, so that on a Redis Cluster they lie in one slot: one
-//! script can then renew everything that a session holds, and see the witness beside it. Many
-//! elections are spread over a Cluster by several prefixes.
+//! All keys share the hash tag `{prefix}`, so they map to one slot of a Redis Cluster. One script
+//! can then renew all of a session's leases and read the witness key. Use several prefixes to
+//! spread many elections over a Cluster.
 
 use tenure_core::ElectionName;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Keys {
     tag: String,
-    channels: String,
+    channel_prefix: String,
 }
 
 impl Keys {
     pub(crate) fn new(prefix: &str, database: i64) -> Self {
         let tag = format!("{{{prefix}}}:");
         // Channels are the same for all databases of a server.
-        let channels = format!("{tag}news:{database}:");
-        Self { tag, channels }
+        let channel_prefix = format!("{tag}news:{database}:");
+        Self { tag, channel_prefix }
     }
 
-    /// Which start of the server was seen last, and since when.
+    /// Records which run of the server was last seen, and since when.
     pub(crate) fn witness(&self) -> String {
         format!("{}server", self.tag)
     }
 
-    /// The longest lease that candidates say any of them has; expires when nobody says so.
-    pub(crate) fn longest(&self) -> String {
+    /// The maximum TTL that candidates have declared. Expires unless they keep declaring it.
+    pub(crate) fn max_ttl(&self) -> String {
         format!("{}longest", self.tag)
     }
 
@@ -40,8 +40,8 @@ impl Keys {
         format!("{}record:{election}", self.tag)
     }
 
-    /// What `SCAN` finds the records of elections by whose names begin with this.
-    pub(crate) fn records(&self, prefix: &str) -> String {
+    /// The `SCAN` pattern for the records of elections whose names start with `prefix`.
+    pub(crate) fn record_pattern(&self, prefix: &str) -> String {
         let special = |c: char| matches!(c, '*' | '?' | '[' | ']' | '\\' | '^');
         let mut pattern = format!("{}record:", self.tag);
         for c in prefix.chars() {
@@ -51,12 +51,12 @@ impl Keys {
     }
 
     /// The election of a record.
-    pub(crate) fn recorded(&self, key: &[u8]) -> Option<ElectionName> {
+    pub(crate) fn election_of_record(&self, key: &[u8]) -> Option<ElectionName> {
         let key = core::str::from_utf8(key).ok()?.strip_prefix(&self.tag)?;
         ElectionName::new(key.strip_prefix("record:")?).ok()
     }
 
-    /// The last slot of its work that was taken: never expires.
+    /// The election's last claimed slot: never expires.
     pub(crate) fn slot(&self, election: &ElectionName) -> String {
         format!("{}slot:{election}", self.tag)
     }
@@ -66,24 +66,24 @@ impl Keys {
         format!("{}runs:{election}", self.tag)
     }
 
-    /// The candidate that it is kept for.
-    pub(crate) fn next(&self, election: &ElectionName) -> String {
+    /// The candidate for which the election is reserved.
+    pub(crate) fn successor(&self, election: &ElectionName) -> String {
         format!("{}next:{election}", self.tag)
     }
 
-    /// Where changes of it are told.
+    /// The channel on which the election's changes are published.
     pub(crate) fn channel(&self, election: &ElectionName) -> String {
-        format!("{}{election}", self.channels)
+        format!("{}{election}", self.channel_prefix)
     }
 
     /// A channel that belongs to no election.
     pub(crate) fn unused_channel(&self) -> &str {
-        &self.channels
+        &self.channel_prefix
     }
 
     /// The election of a channel.
-    pub(crate) fn election(&self, channel: &str) -> Option<ElectionName> {
-        ElectionName::new(channel.strip_prefix(&self.channels)?).ok()
+    pub(crate) fn election_of_channel(&self, channel: &str) -> Option<ElectionName> {
+        ElectionName::new(channel.strip_prefix(&self.channel_prefix)?).ok()
     }
 }
 
@@ -92,14 +92,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn channels_name_their_election() {
+    fn keys_and_channels_round_trip() {
         let election = ElectionName::new("a:b/c").unwrap();
         let keys = Keys::new("x", 3);
-        assert_eq!(keys.election(&keys.channel(&election)), Some(election.clone()));
-        assert_eq!(keys.election(&Keys::new("x", 4).channel(&election)), None);
+        assert_eq!(keys.election_of_channel(&keys.channel(&election)), Some(election.clone()));
+        assert_eq!(keys.election_of_channel(&Keys::new("x", 4).channel(&election)), None);
         assert_eq!(keys.lease(&election), "{x}:lease:a:b/c");
-        assert_eq!(keys.recorded(keys.record(&election).as_bytes()), Some(election.clone()));
-        assert_eq!(keys.recorded(keys.lease(&election).as_bytes()), None);
-        assert_eq!(keys.records("a*"), r"{x}:record:a\**");
+        assert_eq!(
+            keys.election_of_record(keys.record(&election).as_bytes()),
+            Some(election.clone())
+        );
+        assert_eq!(keys.election_of_record(keys.lease(&election).as_bytes()), None);
+        assert_eq!(keys.record_pattern("a*"), r"{x}:record:a\**");
     }
 }

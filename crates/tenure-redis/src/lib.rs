@@ -1,23 +1,23 @@
-//! Elections on Redis, alone, under Sentinel or in a Cluster. `docs/stores/redis.md` says what holds, and
-//! `internals/stores.md` what the store keeps.
+//! The Redis backend, for a single server, Sentinel or Cluster. See `docs/stores/redis.md` for its
+//! guarantees and `internals/stores.md` for the data layout.
 //!
-//! One Lua script for each transition (`scripts/`), one multiplexed connection, one connection
-//! for hints.
+//! Each state transition is one Lua script (`scripts/`). Commands share one multiplexed connection,
+//! and hints use a second one.
 
 mod capabilities;
 mod cluster;
+mod connector;
 mod dial;
-mod door;
+mod error;
 mod health;
 mod hints;
 mod keys;
-mod link;
-mod location;
-mod record;
+mod manager;
+mod reply;
 mod scripts;
 mod sentinel;
 mod store;
-mod trouble;
+mod url;
 
 use std::sync::{Arc, Mutex};
 
@@ -26,32 +26,32 @@ use redis::ConnectionAddr;
 use tenure_core::backend::{Backend, Connect, ConnectError};
 
 use dial::Dialer;
-use hints::Hints;
+use hints::HintStream;
 use keys::Keys;
-use link::Link;
-use location::{Address, Deployment, Location};
+use manager::ConnectionManager;
 use scripts::Scripts;
-use store::{Memory, Store};
+use store::{LocalState, RedisStore};
+use url::{Address, Deployment, RedisConfig};
 
-/// Making a connection takes several round trips, whatever the lease.
-const SHORTEST_PATIENCE: core::time::Duration = core::time::Duration::from_millis(100);
+/// Connecting takes several round trips, however short the lease is.
+const MIN_RESPONSE_TIMEOUT: core::time::Duration = core::time::Duration::from_millis(100);
 
 /// Connects to Redis, and checks that it can hold leases.
 ///
 /// URLs: `redis://user:password@host:port/database`, `rediss://...` for TLS,
-/// `redis+sentinel://host:port,host:port/name/database`, `redis+unix:///run/redis.sock`. Settings
-/// behind a question mark: `prefix=` of the keys (default `tenure`), `longest=` lease of any
-/// candidate (default `10s`), and for TLS the files `ca=`, `cert=` and `key=`.
+/// `redis+sentinel://host:port,host:port/name/database`, `redis+unix:///run/redis.sock`. Query
+/// parameters: `prefix=` for the keys (default `tenure`), `longest=` for the maximum lease of any
+/// candidate (default `10s`), and the TLS files `ca=`, `cert=` and `key=`.
 ///
 /// # Errors
-/// [`ConnectError`], with what to do about it: the URL is wrong, nobody answers, or the server
-/// cannot hold leases.
+/// [`ConnectError`], with a suggested fix, if the URL is invalid, the server does not respond, or
+/// it cannot hold leases.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    open(connect, Location::parse(&connect.url)?, None).await
+    open(connect, RedisConfig::parse(&connect.url)?, None).await
 }
 
-/// Like [`connect`], but with a client that knows the server, the database, the login and the
-/// certificates. Of the URL only the settings count.
+/// Like [`connect`], but uses a client that is already configured with the server, database,
+/// credentials and certificates. Only the query parameters of the URL apply.
 ///
 /// # Errors
 /// As [`connect`].
@@ -66,50 +66,57 @@ pub async fn connect_by(
         }
         socket => (socket.to_string(), 0),
     };
-    let (deployment, database) =
-        (Deployment::Server(Address { host, port }), info.redis_settings().db());
-    open(connect, Location { deployment, database, ..Location::parse(&connect.url)? }, Some(client))
-        .await
+    let deployment = Deployment::Server(Address { host, port });
+    let database = info.redis_settings().db();
+    open(
+        connect,
+        RedisConfig { deployment, database, ..RedisConfig::parse(&connect.url)? },
+        Some(client),
+    )
+    .await
 }
 
 async fn open(
     connect: &Connect,
-    location: Location,
+    config: RedisConfig,
     client: Option<Client>,
 ) -> Result<Arc<dyn Backend>, ConnectError> {
-    let store = location.deployment.to_string();
-    let (ttl, longest) = (connect.ttl.get(), location.longest);
-    if ttl > longest && !connect.only_looks {
+    let store = config.deployment.to_string();
+    let ttl = connect.ttl.get();
+    let max_ttl = config.max_ttl;
+    if ttl > max_ttl && !connect.only_looks {
         let why = format!(
-            "a lease of {ttl:?} is longer than any may be there ({longest:?}). After a possible \
+            "a lease of {ttl:?} exceeds the configured maximum ({max_ttl:?}). After a possible \
              loss of data, Redis elects no leader until every forgotten lease has run out, so it \
-             must know the longest one: add longest={}ms to the URL of every candidate, or take a \
+             must know the longest one: add longest={}ms to the URL of every candidate, or use a \
              shorter ttl",
             ttl.as_millis()
         );
         return Err(ConnectError::Unusable { store, why });
     }
-    let (keys, scripts) = (Keys::new(&location.prefix, location.database), Scripts::new());
-    // An answer that comes later than this is of no use to a lease.
-    let patience = (connect.timeout.min(connect.ttl.get()) * 3 / 4).max(SHORTEST_PATIENCE);
-    let deployment = location.deployment.clone();
-    let dialer = Dialer::new(location, client, keys.clone(), scripts.clone(), patience);
-    let linked = match dialer {
-        Ok(dialer) => Link::new(dialer).await,
-        Err(trouble) => Err(trouble),
+    let keys = Keys::new(&config.prefix, config.database);
+    let scripts = Scripts::new();
+    // A response that takes longer than this comes too late for the lease.
+    let response_timeout =
+        (connect.timeout.min(connect.ttl.get()) * 3 / 4).max(MIN_RESPONSE_TIMEOUT);
+    let deployment = config.deployment.clone();
+    let dialer = Dialer::new(config, client, keys.clone(), scripts.clone(), response_timeout);
+    let connected = match dialer {
+        Ok(dialer) => ConnectionManager::new(dialer).await,
+        Err(error) => Err(error),
     };
-    let (link, live) = linked.map_err(|trouble| trouble.of_connect(&store))?;
-    let link = Arc::new(link);
-    tracing::debug!(%store, version = live.health.version(), "connected");
-    let probe = link.call(&live, &scripts.pubsub.arg(keys.unused_channel())).await;
+    let (manager, connection) = connected.map_err(|error| error.to_connect_error(&store))?;
+    let manager = Arc::new(manager);
+    tracing::debug!(%store, version = connection.health.version(), "connected");
+    let probe = manager.call(&connection, &scripts.pubsub.arg(keys.unused_channel())).await;
     let has_pubsub = probe != Ok(redis::Value::Int(0));
-    Ok(Arc::new(Store {
-        hints: Hints::new(Arc::clone(&link), keys.clone()),
-        link,
+    Ok(Arc::new(RedisStore {
+        hints: HintStream::new(Arc::clone(&manager), keys.clone()),
+        manager,
         keys,
         scripts,
-        capabilities: capabilities::of(&deployment, longest, has_pubsub),
-        longest,
-        memory: Mutex::new(Memory::default()),
+        capabilities: capabilities::for_deployment(&deployment, max_ttl, has_pubsub),
+        max_ttl,
+        local_state: Mutex::new(LocalState::default()),
     }))
 }

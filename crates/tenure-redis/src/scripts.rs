@@ -1,4 +1,4 @@
-//! The Lua scripts, as they are loaded.
+//! The embedded Lua scripts.
 
 use redis::Script;
 
@@ -13,7 +13,7 @@ macro_rules! with_server {
     };
 }
 
-/// One script for each transition; called by its hash, loaded when the server does not know it.
+/// One script per state transition. Each is invoked by hash, and loaded if the server lacks it.
 #[derive(Debug, Clone)]
 pub(crate) struct Scripts {
     pub(crate) hello: Script,

@@ -1,12 +1,11 @@
-//! Who the primary is, by the word of a majority of the sentinels.
+//! Finds the primary by asking a majority of the sentinels.
 //!
-//! A grant or a renewal is believed only if a majority of the sentinels still named the server
-//! that gave it *after* it was given; a connection is made only to the server that a majority
-//! names. Two majorities share a sentinel, and no sentinel ever goes back to an older
-//! configuration. So every renewal that the old primary gave, and that was believed, was given
-//! before anybody connected to the new one; and there nobody is granted anything for a whole
-//! ttl from then on. That holds whatever became of the old primary: dead, paused, or cut off
-//! together with the holder.
+//! A grant or renewal is accepted only if a majority of the sentinels still names its server
+//! *after* it was issued, and a connection is made only to the server that a majority names. Any
+//! two majorities share a sentinel, and a sentinel never reverts to an older configuration. So
+//! every accepted renewal from the old primary was issued before any client connected to the new
+//! one, which grants nothing for a full TTL from then on. This holds whether the old primary is
+//! dead, paused, or partitioned together with the holder.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,13 +17,13 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use redis::{Client, RedisError, aio::MultiplexedConnection};
 
 use crate::{
-    door::Door,
-    location::{Address, Login},
-    trouble::{Trouble, understood},
+    connector::Connector,
+    error::{Failure, classify},
+    url::{Address, Login},
 };
 
-/// What a sentinel announces a new primary on.
-pub(crate) const SWITCH: &str = "+switch-master";
+/// The channel on which a sentinel announces a new primary.
+pub(crate) const SWITCH_MASTER_CHANNEL: &str = "+switch-master";
 
 /// One sentinel.
 #[derive(Debug)]
@@ -33,22 +32,21 @@ struct Node {
     connection: tokio::sync::Mutex<Option<MultiplexedConnection>>,
 }
 
-/// Sentinels by their ids, and where they are.
+/// Sentinel addresses by ID.
 type Peers = BTreeMap<String, Address>;
 
-/// What a sentinel says: who it is, unless it is older than 6.2, where it was reached, and who the
-/// others are.
-type Introduction = (Option<String>, Address, Peers);
+/// A sentinel's own ID (`None` before 6.2), the address at which it was reached, and its peers.
+type PeerReport = (Option<String>, Address, Peers);
 
 #[derive(Debug)]
 pub(crate) struct Sentinels {
     configured: Vec<Address>,
     name: String,
-    door: Arc<Door>,
+    connector: Arc<Connector>,
     /// The login of the sentinels, and that of the servers.
     logins: (Option<Login>, Option<Login>),
-    patience: Duration,
-    /// All that are known, by their own ids: a majority is one of these.
+    response_timeout: Duration,
+    /// All known sentinels by ID. Majorities are counted over this set.
     known: Mutex<BTreeMap<String, Arc<Node>>>,
 }
 
@@ -56,26 +54,26 @@ impl Sentinels {
     pub(crate) fn new(
         configured: Vec<Address>,
         name: &str,
-        door: Arc<Door>,
+        connector: Arc<Connector>,
         logins: (Option<Login>, Option<Login>),
-        patience: Duration,
+        response_timeout: Duration,
     ) -> Self {
         let name = name.to_owned();
-        Self { configured, name, door, logins, patience, known: Mutex::default() }
+        Self { configured, name, connector, logins, response_timeout, known: Mutex::default() }
     }
 
-    /// Connects to one. Many have no password where their servers have one, and others have the
-    /// same.
-    pub(crate) async fn enter(
+    /// Connects to one sentinel. Without sentinel credentials, tries no password and then the
+    /// servers' password, since both setups are common.
+    pub(crate) async fn connect(
         &self,
         at: &Address,
     ) -> Result<(Client, MultiplexedConnection), RedisError> {
-        let ways = match &self.logins {
+        let logins = match &self.logins {
             (Some(own), _) => vec![Some(own)],
             (None, Some(servers)) => vec![None, Some(servers)],
             (None, None) => vec![None],
         };
-        self.door.enter(at, &ways, 0).await
+        self.connector.connect(at, &logins, 0).await
     }
 
     pub(crate) fn configured(&self) -> &[Address] {
@@ -91,35 +89,38 @@ impl Sentinels {
     }
 
     /// The primary that a majority names.
-    pub(crate) async fn primary(&self) -> Result<Address, Trouble> {
+    pub(crate) async fn primary(&self) -> Result<Address, Failure> {
         self.discover().await?;
-        self.asked(None).await
+        self.poll_majority(None).await
     }
 
     /// Whether a majority still names this primary.
-    pub(crate) async fn confirm(&self, address: &Address) -> Result<(), Trouble> {
-        self.asked(Some(address)).await.map(|_| ())
+    pub(crate) async fn confirm(&self, address: &Address) -> Result<(), Failure> {
+        self.poll_majority(Some(address)).await.map(|_| ())
     }
 
-    /// Learns of all sentinels from those that were named and those known before.
-    async fn discover(&self) -> Result<(), Trouble> {
-        let mut places = self.configured.clone();
-        places.extend(self.known().values().map(|node| node.address.clone()));
-        places.sort();
-        places.dedup();
-        let mut asked: FuturesUnordered<_> =
-            places.into_iter().map(|place| self.peers(place)).collect();
-        let (mut answers, mut troubles) = (Vec::new(), Vec::new());
-        while let Some(answer) = asked.next().await {
-            match answer {
-                Ok(answer) => answers.push(answer),
-                Err(trouble) => troubles.push(trouble),
+    /// Discovers all sentinels from the configured and previously known ones.
+    async fn discover(&self) -> Result<(), Failure> {
+        let mut addresses = self.configured.clone();
+        addresses.extend(self.known().values().map(|node| node.address.clone()));
+        addresses.sort();
+        addresses.dedup();
+        let mut pending: FuturesUnordered<_> =
+            addresses.into_iter().map(|sentinel| self.query_peers(sentinel)).collect();
+        let mut reports = Vec::new();
+        let mut errors = Vec::new();
+        while let Some(response) = pending.next().await {
+            match response {
+                Ok(response) => reports.push(response),
+                Err(failure) => errors.push(failure),
             }
         }
-        if answers.is_empty() {
-            return Err(troubles.pop().unwrap_or_else(|| Trouble::silent("no sentinel answers")));
+        if reports.is_empty() {
+            return Err(errors
+                .pop()
+                .unwrap_or_else(|| Failure::no_response("no sentinel answers")));
         }
-        let found = everybody(&answers)?;
+        let found = merge_reports(&reports)?;
         let mut known = self.known();
         known.retain(|id, node| found.get(id) == Some(&node.address));
         for (id, address) in found {
@@ -129,11 +130,11 @@ impl Sentinels {
         Ok(())
     }
 
-    /// Who this one is, and what it says about the others.
-    async fn peers(&self, place: Address) -> Result<Introduction, Trouble> {
-        let asked = async {
-            let (_, mut connection) = self.enter(&place).await?;
-            // Not known before 6.2. Whatever else is wrong shows with the next question.
+    /// Asks one sentinel for its ID and its peers.
+    async fn query_peers(&self, sentinel: Address) -> Result<PeerReport, Failure> {
+        let query = async {
+            let (_, mut connection) = self.connect(&sentinel).await?;
+            // MYID was added in 6.2. Any other error also fails the next command.
             let id = redis::cmd("SENTINEL").arg("MYID").query_async(&mut connection).await.ok();
             let others: Vec<BTreeMap<String, String>> = redis::cmd("SENTINEL")
                 .arg("SENTINELS")
@@ -142,11 +143,15 @@ impl Sentinels {
                 .await?;
             Ok((id, others))
         };
-        let asked = tokio::time::timeout(self.patience, asked).await;
-        let (id, others) = match asked {
-            Err(_) => return Err(Trouble::silent(format!("sentinel {place}: no answer in time"))),
-            Ok(Err(error)) => return Err(self.explained(&place, &error)),
-            Ok(Ok(answer)) => answer,
+        let query = tokio::time::timeout(self.response_timeout, query).await;
+        let (id, others) = match query {
+            Err(_) => {
+                return Err(Failure::no_response(format!(
+                    "sentinel {sentinel}: no response in time"
+                )));
+            }
+            Ok(Err(error)) => return Err(self.classify_error(&sentinel, &error)),
+            Ok(Ok(response)) => response,
         };
         let others = others.into_iter().filter_map(|other| {
             let address =
@@ -154,149 +159,154 @@ impl Sentinels {
             Some((other.get("runid")?.clone(), address))
         });
         let others = others.collect();
-        Ok((id, place, others))
+        Ok((id, sentinel, others))
     }
 
-    fn explained(&self, place: &Address, error: &RedisError) -> Trouble {
+    fn classify_error(&self, sentinel: &Address, error: &RedisError) -> Failure {
         let text = error.to_string();
         if text.contains("No such master") {
-            return Trouble::unusable(format!(
-                "the sentinel at {place} knows no primary of the name {:?}: see `sentinel \
+            return Failure::unusable(format!(
+                "the sentinel at {sentinel} knows no primary named {:?}: see `sentinel \
                  monitor` in its configuration",
                 self.name
             ));
         }
         if text.contains("unknown command") {
-            return Trouble::unusable(format!(
-                "{place} is no Sentinel. Name the sentinels (usually port 26379), or use \
-                 redis://{place} for a Redis without them"
+            return Failure::unusable(format!(
+                "{sentinel} is not a Sentinel. Name the sentinels (usually port 26379), or use \
+                 redis://{sentinel} for a Redis without them"
             ));
         }
-        let (trouble, _) = understood(error);
-        Trouble { why: format!("sentinel {place}: {}", trouble.why), ..trouble }
+        let (failure, _) = classify(error);
+        Failure { message: format!("sentinel {sentinel}: {}", failure.message), ..failure }
     }
 
-    /// Asks all until a majority has said the same.
-    async fn asked(&self, wanted: Option<&Address>) -> Result<Address, Trouble> {
+    /// Queries all sentinels until a majority agrees.
+    async fn poll_majority(&self, expected: Option<&Address>) -> Result<Address, Failure> {
         let nodes: Vec<_> = self.known().values().cloned().collect();
-        let mut count = Count::of(nodes.len());
-        let mut asked: FuturesUnordered<_> =
-            nodes.iter().map(|node| async move { (node, self.named_by(node).await) }).collect();
-        while let Some((node, answer)) = asked.next().await {
-            let Some(address) = count.add(&node.address, answer) else { continue };
-            return match wanted {
-                Some(wanted) if *wanted != address => Err(Trouble::silent(format!(
+        let mut tally = Tally::new(nodes.len());
+        let mut pending: FuturesUnordered<_> = nodes
+            .iter()
+            .map(|node| async move { (node, self.query_primary(node).await) })
+            .collect();
+        while let Some((node, response)) = pending.next().await {
+            let Some(address) = tally.add(&node.address, response) else { continue };
+            return match expected {
+                Some(expected) if *expected != address => Err(Failure::no_response(format!(
                     "the sentinels have named {address} as the new primary"
                 ))),
                 _ => Ok(address),
             };
         }
-        Err(Trouble::silent(count.why(&self.name)))
+        Err(Failure::no_response(tally.describe_failure(&self.name)))
     }
 
-    /// The connection of before, or a new one. It is shared, not lent: the question is dropped
-    /// as soon as the others have made a majority.
-    async fn connected(&self, node: &Node) -> Result<MultiplexedConnection, RedisError> {
-        let mut kept = node.connection.lock().await;
-        if let Some(connection) = &*kept {
+    /// Returns the cached connection or opens one. It is cloned rather than taken, because the
+    /// query is cancelled as soon as the other sentinels form a majority.
+    async fn connection_to(&self, node: &Node) -> Result<MultiplexedConnection, RedisError> {
+        let mut cached = node.connection.lock().await;
+        if let Some(connection) = &*cached {
             return Ok(connection.clone());
         }
-        let (_, connection) = self.enter(&node.address).await?;
-        *kept = Some(connection.clone());
+        let (_, connection) = self.connect(&node.address).await?;
+        *cached = Some(connection.clone());
         Ok(connection)
     }
 
     /// The primary that this sentinel names.
-    async fn named_by(&self, node: &Node) -> Option<Address> {
-        // The connection has the same limit for its answer; this one covers making it too.
-        let asked = tokio::time::timeout(self.patience * 2, async {
-            let mut connection = self.connected(node).await?;
-            let mut ask = redis::cmd("SENTINEL");
-            ask.arg("GET-MASTER-ADDR-BY-NAME").arg(&self.name);
-            let named = ask.query_async::<Option<(String, u16)>>(&mut connection).await;
+    async fn query_primary(&self, node: &Node) -> Option<Address> {
+        // The connection's own timeout covers only the response; this one also covers connecting.
+        let query = tokio::time::timeout(self.response_timeout * 2, async {
+            let mut connection = self.connection_to(node).await?;
+            let mut command = redis::cmd("SENTINEL");
+            command.arg("GET-MASTER-ADDR-BY-NAME").arg(&self.name);
+            let named = command.query_async::<Option<(String, u16)>>(&mut connection).await;
             if named.is_err() {
                 *node.connection.lock().await = None;
             }
             named
         });
-        let (host, port) = asked.await.ok()?.ok()??;
+        let (host, port) = query.await.ok()?.ok()??;
         Some(Address { host, port })
     }
 }
 
-/// All sentinels there are, each once, by what some of them say.
-fn everybody(answers: &[Introduction]) -> Result<Peers, Trouble> {
-    let mut found: Peers = answers.iter().flat_map(|(_, _, others)| others.clone()).collect();
+/// Merges the reports into one deduplicated set of sentinels.
+fn merge_reports(reports: &[PeerReport]) -> Result<Peers, Failure> {
+    let mut found: Peers = reports.iter().flat_map(|(_, _, others)| others.clone()).collect();
     let listed = found.clone();
-    for (id, place, others) in answers {
+    for (id, sentinel, others) in reports {
         let id = match id {
             Some(id) => id.clone(),
-            None => own_id(&listed, others, place)?,
+            None => infer_id(&listed, others, sentinel)?,
         };
-        // Where one was reached is better than where others say that it is.
-        found.insert(id, place.clone());
+        // Prefer the address at which it was reached over the one its peers report.
+        found.insert(id, sentinel.clone());
     }
     Ok(found)
 }
 
-/// The id of a sentinel that does not say it: the one that all others list and it does not. Counted
-/// twice, it could make a majority by itself.
-fn own_id(listed: &Peers, others: &Peers, place: &Address) -> Result<String, Trouble> {
+/// Infers the ID of a sentinel that does not report one: the ID that others list and it does not. A
+/// sentinel that is counted twice could form a majority by itself.
+fn infer_id(listed: &Peers, others: &Peers, sentinel: &Address) -> Result<String, Failure> {
     let missing: BTreeSet<_> = listed.keys().filter(|id| !others.contains_key(*id)).collect();
-    let here = |id: &&&String| listed.get(**id) == Some(place);
+    let is_at_address = |id: &&&String| listed.get(**id) == Some(sentinel);
     match missing.len() {
         0 => Ok(String::from("the one that answers")),
         1 => Ok(missing.into_iter().next().cloned().unwrap_or_default()),
-        _ => missing.iter().find(here).map(|id| (*id).clone()).ok_or_else(|| {
-            Trouble::silent(format!(
-                "the sentinel at {place} is older than 6.2 and does not say who it is, and it does \
-                 not know all others yet. It is asked again; name the sentinels by the addresses \
+        _ => missing.iter().find(is_at_address).map(|id| (*id).clone()).ok_or_else(|| {
+            Failure::no_response(format!(
+                "the sentinel at {sentinel} is older than 6.2 and does not report its ID, and it does \
+                 not know all others yet. Retrying; name the sentinels by the addresses \
                  by which they know each other"
             ))
         }),
     }
 }
 
-/// Counts the primaries that are named, until one has a majority.
+/// Counts votes for primaries until one has a majority.
 #[derive(Debug)]
-struct Count {
-    all: usize,
-    silent: Vec<String>,
-    named: BTreeMap<Address, usize>,
+struct Tally {
+    total: usize,
+    unresponsive: Vec<String>,
+    votes_by_primary: BTreeMap<Address, usize>,
 }
 
-impl Count {
-    fn of(all: usize) -> Self {
-        Self { all, silent: Vec::new(), named: BTreeMap::new() }
+impl Tally {
+    fn new(total: usize) -> Self {
+        Self { total, unresponsive: Vec::new(), votes_by_primary: BTreeMap::new() }
     }
 
-    /// The winner, when this answer has made one.
-    fn add(&mut self, by: &Address, answer: Option<Address>) -> Option<Address> {
-        let Some(address) = answer else {
-            self.silent.push(by.to_string());
+    /// Records a vote, and returns the primary if it now has a majority.
+    fn add(&mut self, voter: &Address, response: Option<Address>) -> Option<Address> {
+        let Some(address) = response else {
+            self.unresponsive.push(voter.to_string());
             return None;
         };
-        let votes = self.named.entry(address.clone()).or_default();
+        let votes = self.votes_by_primary.entry(address.clone()).or_default();
         *votes += 1;
-        (*votes > self.all / 2).then_some(address)
+        (*votes > self.total / 2).then_some(address)
     }
 
-    fn why(&self, name: &str) -> String {
-        let named = self.named.iter().map(|(address, votes)| format!("{votes} name {address}"));
-        let named: Vec<_> = named.chain([format!("{} are silent", self.silent.len())]).collect();
+    fn describe_failure(&self, name: &str) -> String {
+        let named =
+            self.votes_by_primary.iter().map(|(address, votes)| format!("{votes} name {address}"));
+        let named: Vec<_> =
+            named.chain([format!("{} are silent", self.unresponsive.len())]).collect();
         let why = format!(
-            "no majority of the {} sentinels names one primary ({}). It is asked again",
-            self.all,
+            "no majority of the {} sentinels names one primary ({}). Retrying",
+            self.total,
             named.join(", ")
         );
-        match self.silent.is_empty() {
-            true => why,
+        if self.unresponsive.is_empty() {
+            why
+        } else {
             // Sentinels never forget each other by themselves.
-            false => format!(
+            format!(
                 "{why}. Silent: {}; if those were replaced, let each of the others forget them, one \
                  after another: SENTINEL RESET {name}",
-                self.silent.join(", ")
-            ),
+                self.unresponsive.join(", ")
+            )
         }
     }
 }
@@ -310,43 +320,47 @@ mod tests {
     }
 
     #[test]
-    fn only_a_majority_of_all_decides() {
-        let by = at(9).unwrap();
-        let mut count = Count::of(3);
-        assert_eq!(count.add(&by, at(1)), None);
-        assert_eq!(count.add(&by, None), None);
-        assert!(count.why("m").ends_with("SENTINEL RESET m"), "{}", count.why("m"));
-        assert_eq!(count.add(&by, at(1)), at(1));
-        let mut split = Count::of(4);
-        for answer in [at(1), at(1), at(2), at(2)] {
-            assert_eq!(split.add(&by, answer), None, "two of four are no majority");
+    fn primary_needs_a_majority_of_all_sentinels() {
+        let voter = at(9).unwrap();
+        let mut tally = Tally::new(3);
+        assert_eq!(tally.add(&voter, at(1)), None);
+        assert_eq!(tally.add(&voter, None), None);
+        assert!(
+            tally.describe_failure("m").ends_with("SENTINEL RESET m"),
+            "{}",
+            tally.describe_failure("m")
+        );
+        assert_eq!(tally.add(&voter, at(1)), at(1));
+        let mut split = Tally::new(4);
+        for response in [at(1), at(1), at(2), at(2)] {
+            assert_eq!(split.add(&voter, response), None, "two of four are no majority");
         }
-        let why = split.why("m");
+        let why = split.describe_failure("m");
         assert!(why.contains("2 name h:1, 2 name h:2, 0 are silent"), "{why}");
-        assert_eq!(Count::of(1).add(&by, at(1)), at(1));
+        assert_eq!(Tally::new(1).add(&voter, at(1)), at(1));
     }
 
-    /// Each counts once, whether it says who it is or not.
+    /// Each sentinel counts once, whether or not it reports its ID.
     #[test]
-    fn old_sentinels_are_told_by_who_lists_them() {
-        let place = |port| at(port).unwrap();
+    fn old_sentinels_are_identified_from_peer_lists() {
+        let sentinel = |port| at(port).unwrap();
         let all = |ids: &[u16]| -> Peers {
-            ids.iter().map(|id| (format!("s{id}"), place(*id))).collect()
+            ids.iter().map(|id| (format!("s{id}"), sentinel(*id))).collect()
         };
-        let answers = [
-            // Reached by another name than the others have for it.
-            (None, place(91), all(&[2, 3])),
-            (None, place(2), all(&[1, 3])),
-            (Some(String::from("s3")), place(3), all(&[1, 2])),
+        let reports = [
+            // Reached at a different address than its peers report.
+            (None, sentinel(91), all(&[2, 3])),
+            (None, sentinel(2), all(&[1, 3])),
+            (Some(String::from("s3")), sentinel(3), all(&[1, 2])),
         ];
-        let found = everybody(&answers).unwrap();
+        let found = merge_reports(&reports).unwrap();
         assert_eq!(found.keys().collect::<Vec<_>>(), ["s1", "s2", "s3"]);
-        assert_eq!(found["s1"], place(91));
-        // One sentinel alone answers, by two names: still one of three.
-        let twice = [(None, place(91), all(&[2, 3])), (None, place(1), all(&[2, 3]))];
-        assert_eq!(everybody(&twice).unwrap().len(), 3);
-        // Two are new to it, and none is where it was reached.
-        let unclear = [(None, place(91), all(&[3])), (None, place(3), all(&[1, 2]))];
-        assert!(everybody(&unclear).is_err());
+        assert_eq!(found["s1"], sentinel(91));
+        // One sentinel responds at two addresses, and still counts as one of three.
+        let twice = [(None, sentinel(91), all(&[2, 3])), (None, sentinel(1), all(&[2, 3]))];
+        assert_eq!(merge_reports(&twice).unwrap().len(), 3);
+        // It lacks two of the listed IDs, and neither has the address at which it was reached.
+        let unclear = [(None, sentinel(91), all(&[3])), (None, sentinel(3), all(&[1, 2]))];
+        assert!(merge_reports(&unclear).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! The operations of the port, one script each.
+//! The `Backend` implementation for Redis, with one script per operation.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,141 +15,148 @@ use tenure_core::{
 
 use crate::{
     dial::Connection,
-    health::{Health, evicts},
-    hints::Hints,
+    health::{ServerInfo, eviction_error},
+    hints::HintStream,
     keys::Keys,
-    link::Link,
-    record::{self, ElectionState, Verdict},
+    manager::ConnectionManager,
+    reply::{self, ElectionState, ScriptReply},
     scripts::Scripts,
 };
 
-/// Holds that one script call renews: it keeps Redis from everybody else for about 1 ms.
-const BATCH: usize = 500;
-/// Keys that Redis goes through before it answers somebody else.
-const SCANNED: u32 = 1000;
-/// Sessions whose elections are remembered. While the work of a lost tenure goes on, nobody closes
-/// its session: its leases just run out.
-const SESSIONS: usize = 8;
+/// Maximum holds renewed per script call. A full batch blocks Redis for about 1 ms.
+const RENEW_BATCH_SIZE: usize = 500;
+/// The `COUNT` of each `SCAN`, which bounds how long it blocks Redis.
+const SCAN_COUNT: u32 = 1000;
+/// Maximum number of tracked sessions. A session is not closed while the work of a lost tenure is
+/// still running; its leases simply expire.
+const MAX_SESSIONS: usize = 8;
 
 #[derive(Debug)]
-pub(crate) struct Store {
-    pub(crate) link: Arc<Link>,
-    pub(crate) hints: Hints,
+pub(crate) struct RedisStore {
+    pub(crate) manager: Arc<ConnectionManager>,
+    pub(crate) hints: HintStream,
     pub(crate) keys: Keys,
     pub(crate) scripts: Scripts,
     pub(crate) capabilities: Capabilities,
-    /// No candidate has a longer lease, as the URL says.
-    pub(crate) longest: Duration,
-    pub(crate) memory: Mutex<Memory>,
+    /// The maximum TTL of any candidate, from `longest=` in the URL.
+    pub(crate) max_ttl: Duration,
+    pub(crate) local_state: Mutex<LocalState>,
 }
 
-/// What this process remembers between two calls.
+/// State that this process keeps between calls.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
-    /// What a session may hold: also if the answer to its bid was lost.
+pub(crate) struct LocalState {
+    /// The elections that each session may hold, including bids whose response was lost.
     contended: BTreeMap<SessionId, BTreeSet<ElectionName>>,
-    /// The highest revision seen of what is followed: a server that has lost its data goes on
+    /// The highest revision seen for each followed election. A server that lost its data continues
     /// above it.
     floors: BTreeMap<ElectionName, u64>,
-    /// The longest lease that was seen: versions that know no bound may have longer ones.
-    longest_seen: Duration,
+    /// The longest TTL observed. Versions that predate `longest=` may exceed the declared maximum.
+    max_ttl_seen: Duration,
 }
 
-impl Memory {
-    fn remember(&mut self, bid: &Bid) {
+impl LocalState {
+    fn record_bid(&mut self, bid: &Bid) {
         self.contended.entry(bid.session).or_default().insert(bid.election.clone());
-        while self.contended.len() > SESSIONS {
+        while self.contended.len() > MAX_SESSIONS {
             self.contended.pop_first();
         }
     }
 }
 
-impl Store {
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+impl RedisStore {
+    fn local_state(&self) -> MutexGuard<'_, LocalState> {
+        self.local_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn floor(&self, election: &ElectionName) -> u64 {
-        self.memory().floors.get(election).copied().unwrap_or(0)
+        self.local_state().floors.get(election).copied().unwrap_or(0)
     }
 
-    /// In the words of the port, and never behind what was seen before.
+    /// Converts to a `Holding` whose revision never goes backwards.
     fn holding(&self, election: &ElectionName, stored: ElectionState) -> Holding {
-        let mut memory = self.memory();
+        let mut local_state = self.local_state();
         if let Some((_, leader)) = &stored.holder {
-            memory.longest_seen = memory.longest_seen.max(leader.ttl.get());
+            local_state.max_ttl_seen = local_state.max_ttl_seen.max(leader.ttl.get());
         }
-        let Some(floor) = memory.floors.get_mut(election) else { return stored.holding(0) };
+        let Some(floor) = local_state.floors.get_mut(election) else { return stored.holding(0) };
         let holding = stored.holding(*floor);
         *floor = holding.revision.get();
         holding
     }
 
     async fn acquire(&self, bid: Bid) -> Result<Holding, StoreError> {
-        let live = self.link.live().await?;
-        // Before anything is sent: the answer may be lost.
-        self.memory().remember(&bid);
+        let conn = self.manager.wait_connected().await?;
+        // Record the bid before sending it, because the response may be lost.
+        self.local_state().record_bid(&bid);
         let election = &bid.election;
         let mut script = self.scripts.acquire.prepare_invoke();
         script.key(self.keys.witness()).key(self.keys.lease(election));
-        script.key(self.keys.record(election)).key(self.keys.next(election));
-        script.key(self.keys.longest());
-        script.arg(&live.server).arg(bid.session.process.get()).arg(bid.session.number);
+        script.key(self.keys.record(election)).key(self.keys.successor(election));
+        script.key(self.keys.max_ttl());
+        script.arg(&conn.server_id).arg(bid.session.process.get()).arg(bid.session.number);
         script.arg(bid.candidate.as_str()).arg(bid.value.as_str()).arg(millis(bid.ttl.get()));
         script.arg(self.floor(election)).arg(self.keys.channel(election));
-        let seen = self.memory().longest_seen;
-        script.arg(millis(self.longest)).arg(millis(seen));
-        let said = self.link.call(&live, &script).await?;
-        let stored = match record::acquired(said).map_err(|why| self.link.failed(&live, &why))? {
-            Verdict::Done(stored) => stored,
-            Verdict::Moved => return Err(self.link.moved(&live)),
-            Verdict::Quiet => return Err(quiet(&live)),
-            Verdict::Shorter(others) => return Err(self.shorter(others)),
-            Verdict::Evicts(policy) => return Err(evicts(&policy).of_store()),
-        };
+        let seen = self.local_state().max_ttl_seen;
+        script.arg(millis(self.max_ttl)).arg(millis(seen));
+        let reply = self.manager.call(&conn, &script).await?;
+        let stored =
+            match reply::parse_acquire(reply).map_err(|why| self.manager.on_error(&conn, &why))? {
+                ScriptReply::Done(stored) => stored,
+                ScriptReply::ServerChanged => return Err(self.manager.on_server_changed(&conn)),
+                ScriptReply::GracePeriod => return Err(grace_period_error(&conn)),
+                ScriptReply::MaxTtlMismatch(their_max_ttl) => {
+                    return Err(self.max_ttl_mismatch_error(their_max_ttl));
+                }
+                ScriptReply::EvictionEnabled(policy) => {
+                    return Err(eviction_error(&policy).to_store_error());
+                }
+            };
         let holding = self.holding(election, stored);
         if holding.token_of(bid.session).is_some() {
-            self.link.confirm(&live).await?;
+            self.manager.confirm(&conn).await?;
         }
         Ok(holding)
     }
 
-    /// One call for each [`BATCH`] of holds, all at once. The connection must be there when the
-    /// renewal is asked for: one that waited for a new connection could find there a lease that
-    /// was ended and granted to somebody else in the meantime, and brought back by a server that
-    /// lost the latest of its data.
+    /// Renews in concurrent batches of [`RENEW_BATCH_SIZE`]. The connection must already exist when
+    /// the renewal is requested. A renewal that waited for a new one could find a lease that had
+    /// since ended and been granted to another candidate, and was then resurrected by a server that
+    /// lost its latest writes.
     async fn renew(
         &self,
         session: SessionId,
         holds: Vec<Hold>,
-        live: Arc<Connection>,
+        conn: Arc<Connection>,
     ) -> Result<Vec<ElectionName>, StoreError> {
-        let batches = holds.chunks(BATCH).chain(holds.is_empty().then_some([].as_slice()));
-        let batches = batches.map(|holds| self.renew_batch(session, holds, &live));
+        let batches =
+            holds.chunks(RENEW_BATCH_SIZE).chain(holds.is_empty().then_some([].as_slice()));
+        let batches = batches.map(|holds| self.renew_batch(session, holds, &conn));
         let lapsed = try_join_all(batches).await?.concat();
-        self.link.confirm(&live).await?;
+        self.manager.confirm(&conn).await?;
         if !lapsed.is_empty() {
-            warn_of_eviction(&live).await;
+            warn_of_eviction(&conn).await;
         }
         Ok(lapsed)
     }
 
-    /// Like [`Self::renew`], and when that is slow also by another connection: after a network has
-    /// stood still, the kernel sends again on the old one only seconds later. The other connection
-    /// leads to the same start of the server, so its renewal is no more than a packet that was
-    /// late.
-    async fn renew_either_way(
+    /// Like [`Self::renew`], but hedges a slow renewal over a second connection, because after a
+    /// network stall the kernel retransmits on the old one only seconds later. The second
+    /// connection leads to the same run of the server, so its renewal is equivalent to a delayed
+    /// packet.
+    async fn renew_hedged(
         &self,
         session: SessionId,
         holds: Vec<Hold>,
-        live: Arc<Connection>,
+        conn: Arc<Connection>,
     ) -> Result<Vec<ElectionName>, StoreError> {
-        let again = holds.clone();
-        let beside = async { self.renew(session, again, self.link.beside(&live).await).await };
+        let hedged_holds = holds.clone();
+        let hedge =
+            async { self.renew(session, hedged_holds, self.manager.hedge(&conn).await).await };
         tokio::select! {
             biased;
-            lapsed = self.renew(session, holds, Arc::clone(&live)) => lapsed,
-            lapsed = beside => lapsed,
+            lapsed = self.renew(session, holds, Arc::clone(&conn)) => lapsed,
+            lapsed = hedge => lapsed,
         }
     }
 
@@ -157,59 +164,65 @@ impl Store {
         &self,
         session: SessionId,
         holds: &[Hold],
-        live: &Connection,
+        conn: &Connection,
     ) -> Result<Vec<ElectionName>, StoreError> {
         let ttl = holds.first().map_or(Duration::ZERO, |hold| hold.ttl.get());
         let mut script = self.scripts.renew.prepare_invoke();
         script.key(self.keys.witness());
-        script.arg(&live.server).arg(session.process.get()).arg(session.number).arg(millis(ttl));
+        script.arg(&conn.server_id).arg(session.process.get()).arg(session.number).arg(millis(ttl));
         for hold in holds {
             script.key(self.keys.lease(&hold.election)).arg(hold.token.get());
         }
-        let said = self.link.call(live, &script).await?;
-        match record::renewed(said).map_err(|why| self.link.failed(live, &why))? {
-            Verdict::Done(lapsed) => {
-                let lapsed = lapsed.into_iter().filter_map(|at| holds.get(at));
+        let reply = self.manager.call(conn, &script).await?;
+        match reply::parse_renew(reply).map_err(|why| self.manager.on_error(conn, &why))? {
+            ScriptReply::Done(lapsed) => {
+                let lapsed = lapsed.into_iter().filter_map(|index| holds.get(index));
                 Ok(lapsed.map(|hold| hold.election.clone()).collect())
             }
-            Verdict::Moved => Err(self.link.moved(live)),
-            Verdict::Quiet => Err(quiet(live)),
-            Verdict::Shorter(others) => Err(self.shorter(others)),
-            Verdict::Evicts(policy) => Err(evicts(&policy).of_store()),
+            ScriptReply::ServerChanged => Err(self.manager.on_server_changed(conn)),
+            ScriptReply::GracePeriod => Err(grace_period_error(conn)),
+            ScriptReply::MaxTtlMismatch(their_max_ttl) => {
+                Err(self.max_ttl_mismatch_error(their_max_ttl))
+            }
+            ScriptReply::EvictionEnabled(policy) => Err(eviction_error(&policy).to_store_error()),
         }
     }
 
-    fn shorter(&self, others: Duration) -> StoreError {
+    fn max_ttl_mismatch_error(&self, their_max_ttl: Duration) -> StoreError {
         let why = format!(
-            "other candidates there say that leases last up to {others:?}, and this one says \
-             {:?}: after a loss of data it would lead too early. Write the same longest= into the \
-             URL of all of them; once nobody has the longer leases any more, DEL {} ends this at \
-             once, and a day by itself",
-            self.longest,
-            self.keys.longest()
+            "other candidates declare a maximum lease of {their_max_ttl:?}, but this one declares {:?}: \
+             after a loss of data it would lead too early. Set the same longest= in the URL of \
+             all candidates. Once none uses the longer leases, DEL {} clears this error; \
+             otherwise it clears after a day",
+            self.max_ttl,
+            self.keys.max_ttl()
         );
         StoreError::Refused { why }
     }
 
-    async fn release(&self, hold: Hold, to: Option<CandidateId>) -> Result<bool, StoreError> {
-        let live = self.link.live().await?;
+    async fn release(
+        &self,
+        hold: Hold,
+        successor: Option<CandidateId>,
+    ) -> Result<bool, StoreError> {
+        let conn = self.manager.wait_connected().await?;
         let election = &hold.election;
         let mut script = self.scripts.release.prepare_invoke();
-        script.key(self.keys.lease(election)).key(self.keys.next(election));
+        script.key(self.keys.lease(election)).key(self.keys.successor(election));
         script.arg(hold.token.get()).arg(hold.session.process.get()).arg(hold.session.number);
-        script.arg(to.as_ref().map_or("", CandidateId::as_str));
+        script.arg(successor.as_ref().map_or("", CandidateId::as_str));
         script.arg(millis(hold.ttl.get() / 4)).arg(self.keys.channel(election));
-        let said = self.link.call(&live, &script).await?;
+        let reply = self.manager.call(&conn, &script).await?;
         self.forget(hold.session, &BTreeSet::from([hold.election]));
-        Ok(said == redis::Value::Int(1))
+        Ok(reply == redis::Value::Int(1))
     }
 
-    /// There is no queue to leave, but the answer to a bid may have been lost. What that has won ends
-    /// by its token, and not as [`Store::leave`] does it: the session lives on, and what takes effect
-    /// late would end its next tenure, while that is believed in.
+    /// There is no queue to leave, but a bid whose response was lost may have won. Release it by
+    /// token rather than as [`RedisStore::leave`] does: the session lives on, so a delayed request
+    /// could end its next tenure while that is still valid locally.
     async fn withdraw(&self, session: SessionId, election: ElectionName) -> Result<(), StoreError> {
-        let stands = self.look(vec![election.clone()]).await?.pop();
-        if let Some((holder, leader)) = stands.and_then(|stands| stands.holder)
+        let state = self.look(vec![election.clone()]).await?.pop();
+        if let Some((holder, leader)) = state.and_then(|state| state.holder)
             && holder == session
         {
             let hold = Hold { session, election, token: leader.token, ttl: leader.ttl };
@@ -220,15 +233,15 @@ impl Store {
     }
 
     async fn take(&self, slot: Slot) -> Result<Slot, StoreError> {
-        let live = self.link.live().await?;
+        let conn = self.manager.wait_connected().await?;
         let mut script = self.scripts.take.prepare_invoke();
         script.key(self.keys.slot(&slot.election));
         script.arg(slot.token.get()).arg(slot.name.as_str());
-        let said = self.link.call(&live, &script).await?;
-        self.link.confirm(&live).await?;
-        let text = redis::from_redis_value::<String>(said).ok();
+        let reply = self.manager.call(&conn, &script).await?;
+        self.manager.confirm(&conn).await?;
+        let text = redis::from_redis_value::<String>(reply).ok();
         text.and_then(|text| Slot::from_text(&slot.election, &text)).ok_or_else(|| {
-            let why = format!("{} is no slot of ours", self.keys.slot(&slot.election));
+            let why = format!("{} does not contain a valid slot", self.keys.slot(&slot.election));
             StoreError::Refused { why }
         })
     }
@@ -239,16 +252,16 @@ impl Store {
         election: ElectionName,
         arguments: Vec<Vec<u8>>,
     ) -> Result<T, StoreError> {
-        let live = self.link.live().await?;
+        let conn = self.manager.wait_connected().await?;
         let mut script = self.scripts.runs.prepare_invoke();
         script.key(self.keys.runs(&election)).arg(arguments);
-        let reply = self.link.call(&live, &script).await?;
+        let reply = self.manager.call(&conn, &script).await?;
         redis::from_redis_value(reply).map_err(|error| StoreError::Refused {
             why: format!("unexpected reply from Lua script: {error}"),
         })
     }
 
-    /// Ends whatever a session that is over may hold of these.
+    /// Releases whichever of these elections an ended session still holds.
     async fn leave(
         &self,
         session: SessionId,
@@ -257,40 +270,42 @@ impl Store {
         if elections.is_empty() {
             return Ok(());
         }
-        let live = self.link.live().await?;
+        let conn = self.manager.wait_connected().await?;
         let mut script = self.scripts.leave.prepare_invoke();
         script.arg(session.process.get()).arg(session.number);
         for election in &elections {
             script.key(self.keys.lease(election)).arg(self.keys.channel(election));
         }
-        self.link.call(&live, &script).await?;
+        self.manager.call(&conn, &script).await?;
         self.forget(session, &elections);
         Ok(())
     }
 
     fn forget(&self, session: SessionId, elections: &BTreeSet<ElectionName>) {
-        let mut memory = self.memory();
-        if let Some(contended) = memory.contended.get_mut(&session) {
+        let mut local_state = self.local_state();
+        if let Some(contended) = local_state.contended.get_mut(&session) {
             contended.retain(|election| !elections.contains(election));
             if contended.is_empty() {
-                memory.contended.remove(&session);
+                local_state.contended.remove(&session);
             }
         }
     }
 
-    /// Redis has no index: it goes through all its keys, a few at a time.
+    /// Redis has no index, so this scans all keys incrementally.
     async fn list(&self, prefix: String) -> Result<Vec<ElectionName>, StoreError> {
-        let live = self.link.live().await?;
-        let (mut connection, mut elections) = (live.connection.clone(), BTreeSet::new());
-        let (pattern, mut cursor) = (self.keys.records(&prefix), 0_u64);
+        let conn = self.manager.wait_connected().await?;
+        let mut connection = conn.connection.clone();
+        let mut elections = BTreeSet::new();
+        let pattern = self.keys.record_pattern(&prefix);
+        let mut cursor = 0_u64;
         loop {
             let mut scan = redis::cmd("SCAN");
-            scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(SCANNED);
+            scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(SCAN_COUNT);
             let (next, keys): (u64, Vec<Vec<u8>>) = scan
                 .query_async(&mut connection)
                 .await
-                .map_err(|error| self.link.failed(&live, &error))?;
-            elections.extend(keys.iter().filter_map(|key| self.keys.recorded(key)));
+                .map_err(|error| self.manager.on_error(&conn, &error))?;
+            elections.extend(keys.iter().filter_map(|key| self.keys.election_of_record(key)));
             cursor = next;
             if cursor == 0 {
                 return Ok(elections.into_iter().collect());
@@ -299,24 +314,24 @@ impl Store {
     }
 
     async fn look(&self, elections: Vec<ElectionName>) -> Result<Vec<Holding>, StoreError> {
-        let live = self.link.live().await?;
+        let conn = self.manager.wait_connected().await?;
         let mut script = self.scripts.look.prepare_invoke();
         for election in &elections {
             script.key(self.keys.lease(election)).key(self.keys.record(election));
         }
-        let said = self.link.call(&live, &script).await?;
-        let stood = record::looked(said).map_err(|why| self.link.failed(&live, &why))?;
-        let stood = elections.iter().zip(stood);
-        Ok(stood.map(|(election, stored)| self.holding(election, stored)).collect())
+        let reply = self.manager.call(&conn, &script).await?;
+        let states = reply::parse_look(reply).map_err(|why| self.manager.on_error(&conn, &why))?;
+        let states = elections.iter().zip(states);
+        Ok(states.map(|(election, stored)| self.holding(election, stored)).collect())
     }
 }
 
 /// Logs the likely cause of a lost lease, if the server has been set to evict keys.
-async fn warn_of_eviction(live: &Connection) {
+async fn warn_of_eviction(conn: &Connection) {
     let info =
-        redis::cmd("INFO").arg("memory").query_async::<String>(&mut live.connection.clone()).await;
-    if let Ok(Err(trouble)) = info.map(|info| Health::read(&info).check_eviction()) {
-        tracing::warn!(why = %trouble.why, "Redis has lost a lease");
+        redis::cmd("INFO").arg("memory").query_async::<String>(&mut conn.connection.clone()).await;
+    if let Ok(Err(error)) = info.map(|info| ServerInfo::parse(&info).check_eviction()) {
+        tracing::warn!(why = %error.message, "Redis has lost a lease");
     }
 }
 
@@ -324,31 +339,31 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The refusal while a server elects nobody. Its words never vary, so that they are told once.
-fn quiet(live: &Connection) -> StoreError {
+/// The error during the grace period. The message is constant so that it is reported only once.
+fn grace_period_error(conn: &Connection) -> StoreError {
     let why = format!(
         "Redis at {} was started, promoted or flushed lately: it elects no leader until the \
          longest lease (longest=) is over, because a leader whose record it lost may still act",
-        live.address
+        conn.address
     );
     StoreError::Refused { why }
 }
 
-impl Backend for Store {
+impl Backend for RedisStore {
     fn capabilities(&self) -> &Capabilities {
         &self.capabilities
     }
 
     fn open(&self, session: SessionId, _ttl: Ttl) -> Answer<'_, ()> {
-        // Redis keeps leases, not sessions; that it answers is worth knowing all the same.
+        // Redis stores leases, not sessions. An empty renewal still checks that it responds.
         Box::pin(async move {
-            let live = self.link.live().await?;
-            self.renew(session, Vec::new(), live).await.map(|_| ())
+            let conn = self.manager.wait_connected().await?;
+            self.renew(session, Vec::new(), conn).await.map(|_| ())
         })
     }
 
     fn close(&self, session: SessionId) -> Answer<'_, ()> {
-        let elections = self.memory().contended.get(&session).cloned().unwrap_or_default();
+        let elections = self.local_state().contended.get(&session).cloned().unwrap_or_default();
         Box::pin(self.leave(session, elections))
     }
 
@@ -361,8 +376,8 @@ impl Backend for Store {
     }
 
     fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
-        match self.link.present() {
-            Ok(live) => Box::pin(self.renew_either_way(session, holds, live)),
+        match self.manager.current() {
+            Ok(conn) => Box::pin(self.renew_hedged(session, holds, conn)),
             Err(error) => Box::pin(core::future::ready(Err(error))),
         }
     }
@@ -402,12 +417,12 @@ impl Backend for Store {
     }
 
     fn follow(&self, election: ElectionName) {
-        self.memory().floors.entry(election.clone()).or_default();
+        self.local_state().floors.entry(election.clone()).or_default();
         self.hints.follow(election);
     }
 
     fn unfollow(&self, election: &ElectionName) {
-        self.memory().floors.remove(election);
+        self.local_state().floors.remove(election);
         self.hints.unfollow(election.clone());
     }
 
@@ -422,10 +437,10 @@ mod tests {
     use tenure_core::{Incarnation, Value};
 
     #[test]
-    fn sessions_that_nobody_closes_are_forgotten() {
-        let mut memory = Memory::default();
+    fn unclosed_sessions_are_evicted() {
+        let mut local_state = LocalState::default();
         for number in 1..=100 {
-            memory.remember(&Bid {
+            local_state.record_bid(&Bid {
                 session: SessionId { process: Incarnation::from_random(7), number },
                 election: ElectionName::new("e").unwrap(),
                 candidate: CandidateId::new("c").unwrap(),
@@ -433,7 +448,7 @@ mod tests {
                 ttl: Ttl::MIN,
             });
         }
-        let kept: Vec<_> = memory.contended.keys().map(|session| session.number).collect();
+        let kept: Vec<_> = local_state.contended.keys().map(|session| session.number).collect();
         assert_eq!(kept, (93..=100).collect::<Vec<_>>());
     }
 }

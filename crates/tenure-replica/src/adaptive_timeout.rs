@@ -1,204 +1,224 @@
-//! How fast the quorum's heart beats: a time-out for the silence of the quorum leader that follows
-//! round trips, jitter and stalls, between two bounds.
+//! An election timeout that adapts to round-trip times, jitter and stalls, between two bounds.
 //!
-//! The heartbeat is a fixed part of the time-out, a quarter as a rule, so the time-out has to be as
-//! long as a lease that is renewed every quarter of it: the rule, the memory and the steps are
-//! those of [`tenure_core::timing::adaptive`]. What counts as a trip:
-//! - for the quorum leader, from a heartbeat until a quorum has answered it, and by how much it
-//!   woke too late for one;
-//! - for a follower, by how much the next sign of life came later than the leader's interval.
+//! The heartbeat interval is a fixed fraction of the timeout, usually a quarter. The timeout
+//! therefore behaves like a lease that is renewed every quarter of its TTL, and uses the estimator
+//! in [`tenure_core::timing::adaptive`]. The samples are:
+//! - on the quorum leader, the time until a quorum acknowledges a heartbeat, and how late the
+//!   leader woke up to send one;
+//! - on a follower, how much later than the heartbeat interval the leader's next message arrived.
 //!
-//! None of them waits for a disk, and a vote waits for two: a candidate that has asked in vain is
-//! more patient the next time.
+//! No sample includes an fsync, but a vote waits for two. A candidate whose campaign times out
+//! therefore uses a longer timeout next time.
 //!
-//! The node that waits and the node that beats must not disagree in the wrong direction. Every
-//! voter tells which time-out it keeps; a follower keeps no shorter one than its leader's, and the
-//! leader beats often enough for the shortest one that a voter in reach has told. So a longer
-//! time-out is kept by all before the heartbeat slows down, and the heartbeat is faster before
-//! anybody keeps a shorter one. A wrong belief costs an election, never safety. The idea of
-//! following what is measured is that of Dynatune (arXiv 2507.15154, 2025).
+//! A follower's timeout must never be too short for the leader's heartbeat interval. Every voter
+//! advertises its timeout. A follower uses at least its leader's, and the leader sends heartbeats
+//! often enough for the shortest timeout that a reachable voter has advertised. So all voters raise
+//! their timeout before the heartbeat slows down, and the heartbeat speeds up before any voter
+//! lowers its timeout. Stale information can cause an election but cannot affect safety. The idea
+//! of tuning from measurements comes from Dynatune (arXiv 2507.15154, 2025).
 
 use core::time::Duration;
 use tenure_core::{
     Moment, NodeId,
     timing::{
         Ttl,
-        adaptive::{Pace, TtlRange},
+        adaptive::{TtlEstimator, TtlRange},
     },
 };
 
-/// The time-out and the heartbeat that are in force at this node.
+/// This node's current election timeout and heartbeat interval.
 #[derive(Debug)]
 pub(crate) struct AdaptiveTimeout {
-    /// The longest time-out, and the heartbeat that belongs to it.
-    longest: Duration,
+    /// The maximum timeout, and the heartbeat interval at that timeout.
+    max_timeout: Duration,
     heartbeat: Duration,
-    /// None when both stay as they are.
-    pace: Option<Pace>,
-    /// The time-out kept now.
-    kept: Duration,
-    /// The time-out that the heartbeats of this node, as quorum leader, are made for.
-    served: Duration,
-    /// The quorum leader's last sign of life.
-    sign: Option<(NodeId, Moment)>,
-    /// The leader that was silent for too long, since when, and the time-out that was kept.
-    missed: Option<(NodeId, Moment, Duration)>,
-    /// The worst since a measurement was last counted, and when that was: under load there are
-    /// many in one heartbeat, and what is remembered is to be a time, not a number of frames.
-    worst: Duration,
-    counted: Moment,
+    /// `None` if the timeout is fixed.
+    estimator: Option<TtlEstimator>,
+    /// The current timeout.
+    current: Duration,
+    /// The timeout from which this node derives its heartbeat interval as leader.
+    heartbeat_basis: Duration,
+    /// The sender and time of the last message from a quorum leader.
+    last_leader_contact: Option<(NodeId, Moment)>,
+    /// The leader that timed out, when, and the timeout at that time.
+    timed_out_leader: Option<(NodeId, Moment, Duration)>,
+    /// The worst sample since one was last recorded, and when that was. Under load there are many
+    /// samples per heartbeat, and the estimator's window should span a time, not a number of
+    /// frames.
+    worst_sample: Duration,
+    last_sample_at: Moment,
 }
 
-/// What a node has to do with the quorum leader.
+/// This node's role, for the purpose of choosing a timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Part {
-    /// The node leads; the shortest time-out that another voter told, if any did.
-    Leads(Option<Duration>),
-    /// The node follows; the time-out that its leader told, if it did.
-    Follows(Option<Duration>),
-    /// Nobody leads, as far as the node knows.
-    Seeks,
+pub(crate) enum TimeoutRole {
+    /// Holds the shortest timeout that another voter advertised, if any.
+    Leader(Option<Duration>),
+    /// Holds the timeout that the leader advertised, if any.
+    Follower(Option<Duration>),
+    /// No leader is known.
+    NoLeader,
 }
 
 impl AdaptiveTimeout {
-    /// Fixed, or between `shortest` and `timeout`. It begins with the longest.
-    pub(crate) fn new(timeout: Duration, heartbeat: Duration, shortest: Option<Duration>) -> Self {
+    /// Adapts between `min_timeout` and `timeout`, starting at `timeout`. Fixed if `min_timeout` is
+    /// `None`.
+    pub(crate) fn new(
+        timeout: Duration,
+        heartbeat: Duration,
+        min_timeout: Option<Duration>,
+    ) -> Self {
         let bound = |length| Ttl::new(length).ok();
-        let range = shortest.and_then(bound).zip(bound(timeout));
-        let range = range.and_then(|(shortest, longest)| TtlRange::new(shortest, longest).ok());
-        let pace = range.filter(|range| !range.is_fixed()).map(Pace::new);
+        let range = min_timeout.and_then(bound).zip(bound(timeout));
+        let range = range
+            .and_then(|(min_timeout, max_timeout)| TtlRange::new(min_timeout, max_timeout).ok());
+        let estimator = range.filter(|range| !range.is_fixed()).map(TtlEstimator::new);
         Self {
-            longest: timeout,
+            max_timeout: timeout,
             heartbeat,
-            pace,
-            kept: timeout,
-            served: timeout,
-            sign: None,
-            missed: None,
-            worst: Duration::ZERO,
-            counted: Moment::default(),
+            estimator,
+            current: timeout,
+            heartbeat_basis: timeout,
+            last_leader_contact: None,
+            timed_out_leader: None,
+            worst_sample: Duration::ZERO,
+            last_sample_at: Moment::default(),
         }
     }
 
-    /// Whether there is anything to measure.
-    pub(crate) fn adapts(&self) -> bool {
-        self.pace.is_some()
+    pub(crate) fn is_adaptive(&self) -> bool {
+        self.estimator.is_some()
     }
 
-    /// The silence of the quorum leader that this node puts up with.
+    /// The current election timeout.
     pub(crate) fn timeout(&self) -> Duration {
-        self.kept
+        self.current
     }
 
-    /// Time between two heartbeats of this node when it leads.
+    /// The heartbeat interval when this node is the leader.
     pub(crate) fn heartbeat(&self) -> Duration {
-        self.on_scale(self.heartbeat, self.served)
+        self.scale_to(self.heartbeat, self.heartbeat_basis)
     }
 
-    /// A length that is a part of the longest time-out, on the scale of what is in force.
-    pub(crate) fn scaled(&self, length: Duration, leads: bool) -> Duration {
-        self.on_scale(length, if leads { self.served } else { self.kept })
+    /// Scales a duration that was configured for the maximum timeout to the current one.
+    pub(crate) fn scaled(&self, length: Duration, is_leader: bool) -> Duration {
+        self.scale_to(length, if is_leader { self.heartbeat_basis } else { self.current })
     }
 
-    fn on_scale(&self, length: Duration, timeout: Duration) -> Duration {
-        if timeout == self.longest {
+    fn scale_to(&self, length: Duration, timeout: Duration) -> Duration {
+        if timeout == self.max_timeout {
             return length;
         }
-        length.mul_f64(timeout.as_secs_f64() / self.longest.as_secs_f64())
+        length.mul_f64(timeout.as_secs_f64() / self.max_timeout.as_secs_f64())
     }
 
-    /// The quorum leader, which keeps this time-out, gave a sign of life.
-    pub(crate) fn heard_leader(&mut self, leader: NodeId, keeps: Option<Duration>, now: Moment) {
-        if !self.adapts() {
+    /// Records a message from the quorum leader, whose advertised timeout is `leader_timeout`.
+    pub(crate) fn on_leader_message(
+        &mut self,
+        leader: NodeId,
+        leader_timeout: Option<Duration>,
+        now: Moment,
+    ) {
+        if !self.is_adaptive() {
             return;
         }
-        let before = self.sign.replace((leader, now)).filter(|(who, _)| *who == leader);
-        let (Some((_, before)), Some(keeps)) = (before, keeps) else { return };
-        let beat = self.on_scale(self.heartbeat, keeps);
-        self.measured(now.since(before).saturating_sub(beat), beat, now);
+        let before =
+            self.last_leader_contact.replace((leader, now)).filter(|(sender, _)| *sender == leader);
+        let (Some((_, before)), Some(leader_timeout)) = (before, leader_timeout) else { return };
+        let interval = self.scale_to(self.heartbeat, leader_timeout);
+        self.record_sample(now.since(before).saturating_sub(interval), interval, now);
     }
 
-    /// This node leads from now on. Of the way to a quorum it knows only what its last leader made
-    /// of it.
-    pub(crate) fn begins_to_lead(&mut self) {
-        if let Some(pace) = &mut self.pace {
-            pace.begin_with(self.kept);
+    /// A new leader has no round-trip samples yet, so it starts from the timeout it used as a
+    /// follower.
+    pub(crate) fn on_elected(&mut self) {
+        if let Some(estimator) = &mut self.estimator {
+            estimator.begin_with(self.current);
         }
     }
 
-    /// As quorum leader: a quorum answered a heartbeat after this time.
-    pub(crate) fn answered(&mut self, trip: Duration, now: Moment) {
-        self.measured(trip, self.heartbeat(), now);
+    /// Records the time that a quorum took to acknowledge a heartbeat.
+    pub(crate) fn on_quorum_ack(&mut self, rtt: Duration, now: Moment) {
+        self.record_sample(rtt, self.heartbeat(), now);
     }
 
-    /// Counts the worst once in `every`, and at once what needs a longer time-out than the one
-    /// kept. A silence beyond the longest time-out, as when a process was stopped for a while, does
-    /// not count.
-    fn measured(&mut self, trip: Duration, every: Duration, now: Moment) {
-        let Some(pace) = self.pace.as_mut().filter(|_| trip < self.longest) else { return };
-        self.worst = self.worst.max(trip);
-        if now.since(self.counted) >= every || self.worst * 4 > self.kept {
-            self.counted = now;
-            pace.acknowledged(core::mem::take(&mut self.worst), Duration::ZERO);
-        }
-    }
-
-    /// This node woke too late: as quorum leader, for a heartbeat.
-    pub(crate) fn woke_late(&mut self, late: Duration) {
-        if let Some(pace) = self.pace.as_mut().filter(|_| late < self.longest) {
-            pace.woke_late(late);
-        }
-    }
-
-    /// This leader was silent for longer than the time-out. Whether that was too short shows when
-    /// the leader is heard again.
-    pub(crate) fn missed(&mut self, leader: NodeId, now: Moment) {
-        self.sign = None;
-        self.missed = Some((leader, now, self.kept));
-    }
-
-    /// Any frame from this node. A leader that was missed and is heard within a longest time-out
-    /// was alive: the next time-out is a third longer. One that was dead or stopped is no reason.
-    pub(crate) fn heard(&mut self, node: NodeId, now: Moment) {
-        let Some((_, at, kept)) = self.missed.take_if(|(leader, ..)| *leader == node) else {
+    /// Feeds the worst sample to the estimator once per `sample_interval`, or immediately if it
+    /// requires a longer timeout. Ignores samples above the maximum timeout, such as after a
+    /// process was stopped.
+    fn record_sample(&mut self, rtt: Duration, sample_interval: Duration, now: Moment) {
+        let Some(estimator) = self.estimator.as_mut().filter(|_| rtt < self.max_timeout) else {
             return;
         };
-        if let Some(pace) = self.pace.as_mut().filter(|_| now.since(at) < self.longest) {
-            pace.lost(kept);
+        self.worst_sample = self.worst_sample.max(rtt);
+        if now.since(self.last_sample_at) >= sample_interval || self.worst_sample * 4 > self.current
+        {
+            self.last_sample_at = now;
+            estimator.acknowledged(core::mem::take(&mut self.worst_sample), Duration::ZERO);
         }
     }
 
-    /// Others would have voted for this node, and it has asked anew before their votes came. Each
-    /// vote waits for two disks, of which no heartbeat tells anything: the next time-out is a third
-    /// longer, or nobody might ever be elected.
-    pub(crate) fn voted_too_late(&mut self) {
-        if let Some(pace) = &mut self.pace {
-            pace.lost(self.kept);
-            self.kept = self.kept.max(pace.wanted().get());
+    /// Records that this node woke up late, for example to send a heartbeat.
+    pub(crate) fn woke_late(&mut self, late: Duration) {
+        if let Some(estimator) = self.estimator.as_mut().filter(|_| late < self.max_timeout) {
+            estimator.woke_late(late);
         }
     }
 
-    /// Nothing follows from a silence in which this node was away, or nobody led.
-    pub(crate) fn begin_again(&mut self) {
-        self.sign = None;
+    /// Records that the leader timed out. Whether the timeout was too short is decided when the
+    /// leader's next frame arrives.
+    pub(crate) fn on_leader_timeout(&mut self, leader: NodeId, now: Moment) {
+        self.last_leader_contact = None;
+        self.timed_out_leader = Some((leader, now, self.current));
     }
 
-    /// Brings what is in force up to date.
-    pub(crate) fn settle(&mut self, part: Part) {
-        let Some(pace) = &self.pace else { return };
-        let own = pace.wanted().get();
-        match part {
-            Part::Leads(least) => {
-                self.kept = own;
-                self.served = least.map_or(own, |least| own.min(least));
+    /// Called for every frame. If a leader that timed out sends one within the maximum timeout, it
+    /// was alive, and the timeout grows by a third. A leader that was dead or stopped does not
+    /// count.
+    pub(crate) fn on_frame(&mut self, node: NodeId, now: Moment) {
+        let Some((_, timed_out_at, timeout)) =
+            self.timed_out_leader.take_if(|(leader, ..)| *leader == node)
+        else {
+            return;
+        };
+        if let Some(estimator) =
+            self.estimator.as_mut().filter(|_| now.since(timed_out_at) < self.max_timeout)
+        {
+            estimator.lost(timeout);
+        }
+    }
+
+    /// This node won the pre-vote but timed out before the votes arrived. Each vote waits for two
+    /// fsyncs, which heartbeats do not measure. Grow the timeout by a third, or no election might
+    /// ever finish.
+    pub(crate) fn on_votes_late(&mut self) {
+        if let Some(estimator) = &mut self.estimator {
+            estimator.lost(self.current);
+            self.current = self.current.max(estimator.wanted().get());
+        }
+    }
+
+    /// Discards the current gap: it is not a valid sample if this node was stalled or there was no
+    /// leader.
+    pub(crate) fn reset_leader_contact(&mut self) {
+        self.last_leader_contact = None;
+    }
+
+    /// Recomputes the current timeout and heartbeat interval.
+    pub(crate) fn update(&mut self, role: TimeoutRole) {
+        let Some(estimator) = &self.estimator else { return };
+        let own = estimator.wanted().get();
+        match role {
+            TimeoutRole::Leader(peer_min) => {
+                self.current = own;
+                self.heartbeat_basis = peer_min.map_or(own, |peer_min| own.min(peer_min));
             }
-            // A leader that tells nothing may beat as slowly as anybody.
-            Part::Follows(leader) => {
-                self.kept = own.max(leader.unwrap_or(self.longest)).min(self.longest);
-                self.served = self.kept;
+            // A leader that advertises no timeout may use the slowest heartbeat.
+            TimeoutRole::Follower(leader) => {
+                self.current = own.max(leader.unwrap_or(self.max_timeout)).min(self.max_timeout);
+                self.heartbeat_basis = self.current;
             }
-            // There is no leader to wait longer for.
-            Part::Seeks => self.served = self.kept,
+            // Without a leader there is no timeout to match.
+            TimeoutRole::NoLeader => self.heartbeat_basis = self.current,
         }
     }
 }
@@ -222,11 +242,11 @@ mod tests {
     }
 
     #[test]
-    fn without_a_second_bound_nothing_moves() {
+    fn timeout_is_fixed_without_a_minimum() {
         let mut adaptive_timeout = AdaptiveTimeout::new(500 * MS, 125 * MS, None);
-        for beat in 0..100_000 {
-            adaptive_timeout.answered(MS, at(beat * 125));
-            adaptive_timeout.settle(Part::Leads(Some(20 * MS)));
+        for round in 0..100_000 {
+            adaptive_timeout.on_quorum_ack(MS, at(round * 125));
+            adaptive_timeout.update(TimeoutRole::Leader(Some(20 * MS)));
         }
         assert_eq!(
             (adaptive_timeout.timeout(), adaptive_timeout.heartbeat()),
@@ -236,103 +256,102 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_in_calm_beats_faster_and_one_slow_answer_slows_it_down_at_once() {
+    fn heartbeat_speeds_up_on_low_rtt_and_slows_after_one_slow_ack() {
         let mut adaptive_timeout = adaptive_timeout();
-        for beat in 0..10_000 {
-            adaptive_timeout.answered(MS, at(beat * 125));
+        for round in 0..10_000 {
+            adaptive_timeout.on_quorum_ack(MS, at(round * 125));
         }
-        adaptive_timeout.settle(Part::Leads(None));
+        adaptive_timeout.update(TimeoutRole::Leader(None));
         assert_eq!((adaptive_timeout.timeout(), adaptive_timeout.heartbeat()), (20 * MS, 5 * MS));
-        // Many in one heartbeat, of which one is slow, and counts.
-        adaptive_timeout.answered(MS, at(10_000 * 125));
-        adaptive_timeout.answered(30 * MS, at(10_000 * 125));
-        adaptive_timeout.answered(MS, at(10_000 * 125));
-        adaptive_timeout.settle(Part::Leads(None));
+        // One slow sample among many in the same heartbeat interval is recorded.
+        adaptive_timeout.on_quorum_ack(MS, at(10_000 * 125));
+        adaptive_timeout.on_quorum_ack(30 * MS, at(10_000 * 125));
+        adaptive_timeout.on_quorum_ack(MS, at(10_000 * 125));
+        adaptive_timeout.update(TimeoutRole::Leader(None));
         assert!(
             (120 * MS..160 * MS).contains(&adaptive_timeout.timeout()),
             "{:?}",
             adaptive_timeout.timeout()
         );
-        // The node was stopped for longer than any time-out: that is no stall to be prepared for.
+        // Stalls longer than the maximum timeout are ignored.
         let before = adaptive_timeout.timeout();
         adaptive_timeout.woke_late(2_000 * MS);
-        adaptive_timeout.answered(2_000 * MS, at(10_001 * 125));
-        adaptive_timeout.settle(Part::Leads(None));
+        adaptive_timeout.on_quorum_ack(2_000 * MS, at(10_001 * 125));
+        adaptive_timeout.update(TimeoutRole::Leader(None));
         assert_eq!(adaptive_timeout.timeout(), before);
         adaptive_timeout.woke_late(60 * MS);
-        adaptive_timeout.settle(Part::Leads(None));
+        adaptive_timeout.update(TimeoutRole::Leader(None));
         assert!(adaptive_timeout.timeout() >= 360 * MS, "{:?}", adaptive_timeout.timeout());
     }
 
     #[test]
-    fn the_heartbeat_slows_down_only_when_all_have_followed() {
-        let mut leads = adaptive_timeout();
-        for beat in 0..10_000 {
-            leads.answered(MS, at(beat * 125));
+    fn heartbeat_slows_only_after_all_voters_raise_their_timeout() {
+        let mut leader = adaptive_timeout();
+        for round in 0..10_000 {
+            leader.on_quorum_ack(MS, at(round * 125));
         }
-        leads.settle(Part::Leads(Some(20 * MS)));
-        leads.answered(50 * MS, at(10_000 * 125));
-        leads.settle(Part::Leads(Some(20 * MS)));
-        // The leader asks for a longer time-out, and still serves the shorter one.
-        assert!(leads.timeout() >= 200 * MS);
-        assert_eq!(leads.heartbeat(), 5 * MS);
-        let mut follows = adaptive_timeout();
-        follows.settle(Part::Follows(Some(leads.timeout())));
-        assert!(follows.timeout() >= leads.timeout());
-        leads.settle(Part::Leads(Some(follows.timeout())));
-        assert!(leads.heartbeat() >= 50 * MS);
+        leader.update(TimeoutRole::Leader(Some(20 * MS)));
+        leader.on_quorum_ack(50 * MS, at(10_000 * 125));
+        leader.update(TimeoutRole::Leader(Some(20 * MS)));
+        // The leader advertises a longer timeout but keeps the heartbeat for the shorter one.
+        assert!(leader.timeout() >= 200 * MS);
+        assert_eq!(leader.heartbeat(), 5 * MS);
+        let mut follower = adaptive_timeout();
+        follower.update(TimeoutRole::Follower(Some(leader.timeout())));
+        assert!(follower.timeout() >= leader.timeout());
+        leader.update(TimeoutRole::Leader(Some(follower.timeout())));
+        assert!(leader.heartbeat() >= 50 * MS);
     }
 
     #[test]
-    fn a_follower_keeps_what_its_own_stalls_and_its_leader_need() {
+    fn follower_timeout_covers_own_stalls_and_leader_timeout() {
         let mut adaptive_timeout = adaptive_timeout();
-        // Calm: a sign of life every 5 ms, from a leader that serves 20 ms.
-        for beat in 0..10_000 {
-            adaptive_timeout.heard_leader(leader(), Some(20 * MS), at(beat * 5));
+        // A message every 5 ms, from a leader with a 20 ms timeout.
+        for round in 0..10_000 {
+            adaptive_timeout.on_leader_message(leader(), Some(20 * MS), at(round * 5));
         }
-        adaptive_timeout.settle(Part::Follows(Some(20 * MS)));
+        adaptive_timeout.update(TimeoutRole::Follower(Some(20 * MS)));
         assert_eq!(adaptive_timeout.timeout(), 20 * MS);
-        adaptive_timeout.settle(Part::Follows(Some(100 * MS)));
+        adaptive_timeout.update(TimeoutRole::Follower(Some(100 * MS)));
         assert_eq!(adaptive_timeout.timeout(), 100 * MS);
-        // Nothing for 65 ms: 60 late.
-        adaptive_timeout.heard_leader(leader(), Some(20 * MS), at(9_999 * 5 + 65));
-        adaptive_timeout.settle(Part::Follows(Some(20 * MS)));
+        // A gap of 65 ms is 60 ms late.
+        adaptive_timeout.on_leader_message(leader(), Some(20 * MS), at(9_999 * 5 + 65));
+        adaptive_timeout.update(TimeoutRole::Follower(Some(20 * MS)));
         assert!(
             (240 * MS..310 * MS).contains(&adaptive_timeout.timeout()),
             "{:?}",
             adaptive_timeout.timeout()
         );
         let before = adaptive_timeout.timeout();
-        adaptive_timeout.settle(Part::Seeks);
+        adaptive_timeout.update(TimeoutRole::NoLeader);
         assert_eq!(adaptive_timeout.timeout(), before);
-        adaptive_timeout.voted_too_late();
-        adaptive_timeout.settle(Part::Seeks);
+        adaptive_timeout.on_votes_late();
+        adaptive_timeout.update(TimeoutRole::NoLeader);
         assert!(adaptive_timeout.timeout() >= before * 4 / 3);
-        // An older leader tells nothing: it may beat as slowly as any.
-        adaptive_timeout.settle(Part::Follows(None));
+        // An older leader advertises no timeout, so assume the maximum.
+        adaptive_timeout.update(TimeoutRole::Follower(None));
         assert_eq!(adaptive_timeout.timeout(), 500 * MS);
     }
 
     #[test]
-    fn a_leader_that_was_missed_and_is_alive_makes_the_next_a_third_longer_and_one_that_is_gone_does_not()
-     {
+    fn timeout_grows_only_if_timed_out_leader_was_alive() {
         let mut adaptive_timeout = adaptive_timeout();
-        for beat in 0..10_000 {
-            adaptive_timeout.heard_leader(leader(), Some(20 * MS), at(beat * 5));
+        for round in 0..10_000 {
+            adaptive_timeout.on_leader_message(leader(), Some(20 * MS), at(round * 5));
         }
-        adaptive_timeout.settle(Part::Follows(Some(20 * MS)));
-        adaptive_timeout.begin_again();
-        adaptive_timeout.heard_leader(leader(), Some(20 * MS), at(90_000));
-        adaptive_timeout.settle(Part::Follows(Some(20 * MS)));
+        adaptive_timeout.update(TimeoutRole::Follower(Some(20 * MS)));
+        adaptive_timeout.reset_leader_contact();
+        adaptive_timeout.on_leader_message(leader(), Some(20 * MS), at(90_000));
+        adaptive_timeout.update(TimeoutRole::Follower(Some(20 * MS)));
         assert_eq!(adaptive_timeout.timeout(), 20 * MS);
-        // Missed, and heard long after: it was gone.
-        adaptive_timeout.missed(leader(), at(90_020));
-        adaptive_timeout.heard(leader(), at(91_000));
-        adaptive_timeout.settle(Part::Follows(Some(20 * MS)));
+        // The next frame arrives long after the timeout, so the leader really was down.
+        adaptive_timeout.on_leader_timeout(leader(), at(90_020));
+        adaptive_timeout.on_frame(leader(), at(91_000));
+        adaptive_timeout.update(TimeoutRole::Follower(Some(20 * MS)));
         assert_eq!(adaptive_timeout.timeout(), 20 * MS);
-        adaptive_timeout.missed(leader(), at(91_020));
-        adaptive_timeout.heard(leader(), at(91_030));
-        adaptive_timeout.settle(Part::Follows(Some(20 * MS)));
+        adaptive_timeout.on_leader_timeout(leader(), at(91_020));
+        adaptive_timeout.on_frame(leader(), at(91_030));
+        adaptive_timeout.update(TimeoutRole::Follower(Some(20 * MS)));
         assert!(adaptive_timeout.timeout() > 26 * MS);
     }
 }

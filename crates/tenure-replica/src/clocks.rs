@@ -1,11 +1,13 @@
-//! The clocks that only the quorum leader keeps.
+//! Session, eviction and ban timers, which only the quorum leader runs.
 //!
-//! Deadlines are not replicated. A new quorum leader starts every clock afresh, in full, from the
-//! moment since when no earlier one can have acknowledged a renewal ([`crate::silence`]). Each
-//! session has half of its lease from the takeover to renew all the same: where a quorum was away, all
-//! of them come at once. No clock rings before this node has applied an entry of its own term: until
-//! then a lease may have been lengthened, and its holder told so, by an entry that it has not applied.
-//! **Invariant:** a clock that runs out only *proposes*; the log decides.
+//! Deadlines are not replicated. A new quorum leader restarts every session timer with its full
+//! TTL, counted from the last moment at which a previous leader could have acknowledged a renewal
+//! ([`crate::leader_contact`]). Each session still gets at least half its TTL after the election,
+//! because after an outage all sessions renew at once. No timer fires until this node has applied
+//! an entry of its own term: before that, an unapplied entry may have extended a lease, and its
+//! holder may already know.
+//!
+//! **Invariant:** an expired timer only *proposes* a command; the log decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,74 +26,83 @@ enum Timer {
 }
 
 #[derive(Debug)]
-struct SessionClock {
+struct SessionTimer {
     ttl: Ttl,
     deadline: Moment,
     last_heard: Moment,
-    /// The session's end was proposed in this term, or is about to be: it is no longer renewed.
+    /// `CloseSession` was proposed in this term, or is about to be. Renewals are refused.
     ending: bool,
-    /// The session is a lease without a process, and was evicted as a leader. Its holder hears of
-    /// nothing but renewals, so it gets no more of them.
+    /// The session is a lease without a process, and was evicted as a leader. Its holder only sees
+    /// renewal responses, so renewals are refused.
     evicted: bool,
 }
 
 /// Deadlines of sessions, evictions and bans.
 #[derive(Debug)]
-pub(crate) struct Clocks {
+pub(crate) struct LeaseTimers {
     drift: Drift,
-    sessions: BTreeMap<SessionId, SessionClock>,
-    /// When to look at a timer again. Renewing a session leaves its entry where it is: it is
-    /// moved when it comes up, so a renewal costs one write.
+    sessions: BTreeMap<SessionId, SessionTimer>,
+    /// When to check each timer next. A renewal does not touch the queue: the entry is rescheduled
+    /// when it comes due, so a renewal costs one write.
     queue: BTreeSet<(Moment, Timer)>,
-    /// When each ban ends. A ban that was lifted early leaves its timer behind, which must not end
-    /// the next ban.
+    /// When each ban ends. A ban that is lifted early leaves a stale timer, which must not end the
+    /// next ban.
     bans: BTreeMap<(ElectionName, CandidateId), Moment>,
 }
 
-impl Clocks {
-    /// Starts every clock of the ledger. `silent` is since when no quorum leader was heard. What was
-    /// revoked counts from now: nobody has written down when the news of it had reached the holder.
-    pub(crate) fn start(drift: Drift, ledger: &Ledger, silent: Moment, now: Moment) -> Self {
-        let (sessions, queue, bans) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
-        let mut clocks = Self { drift, sessions, queue, bans };
+impl LeaseTimers {
+    /// Starts all timers for the ledger. `last_leader_contact` is the last contact with a previous
+    /// quorum leader. Evictions count from now, because the log does not record when the holder was
+    /// notified.
+    pub(crate) fn start(
+        drift: Drift,
+        ledger: &Ledger,
+        last_leader_contact: Moment,
+        now: Moment,
+    ) -> Self {
+        let sessions = BTreeMap::new();
+        let queue = BTreeSet::new();
+        let bans = BTreeMap::new();
+        let mut timers = Self { drift, sessions, queue, bans };
         for (id, session) in ledger.sessions() {
             let ttl = session.ttl();
-            let deadline = grantor_deadline(silent, ttl, drift).max(now + ttl.get() / 2);
-            clocks.begin(id, ttl, deadline, silent);
+            let deadline =
+                grantor_deadline(last_leader_contact, ttl, drift).max(now + ttl.get() / 2);
+            timers.insert_session(id, ttl, deadline, last_leader_contact);
         }
         for (name, election) in ledger.all_elections().iter() {
             if let Some(tenure) = election.tenure().filter(|tenure| tenure.revoked.is_some()) {
-                clocks.revoke(ledger, name, tenure.session, tenure.token, now);
+                timers.revoke(ledger, name, tenure.session, tenure.token, now);
             }
             for ban in election.bans() {
-                clocks.ban(name, ban, now);
+                timers.ban(name, ban, now);
             }
         }
-        clocks
+        timers
     }
 
     fn open(&mut self, id: SessionId, ttl: Ttl, now: Moment) {
-        self.begin(id, ttl, grantor_deadline(now, ttl, self.drift), now);
+        self.insert_session(id, ttl, grantor_deadline(now, ttl, self.drift), now);
     }
 
-    fn begin(&mut self, id: SessionId, ttl: Ttl, deadline: Moment, last_heard: Moment) {
-        let clock = SessionClock { ttl, deadline, last_heard, ending: false, evicted: false };
-        self.sessions.insert(id, clock);
+    fn insert_session(&mut self, id: SessionId, ttl: Ttl, deadline: Moment, last_heard: Moment) {
+        let timer = SessionTimer { ttl, deadline, last_heard, ending: false, evicted: false };
+        self.sessions.insert(id, timer);
         self.queue.insert((deadline, Timer::Session(id)));
     }
 
-    /// A longer lease starts in full: its holder may count with it as soon as it hears of it. A
-    /// shorter one ends no sooner than what was granted before.
-    fn retimed(&mut self, id: SessionId, ttl: Ttl, now: Moment) {
+    /// A longer TTL restarts the timer in full, because the holder may rely on it as soon as it is
+    /// notified. A shorter TTL never moves the deadline earlier.
+    fn on_ttl_changed(&mut self, id: SessionId, ttl: Ttl, now: Moment) {
         let drift = self.drift;
-        if let Some(clock) = self.sessions.get_mut(&id) {
-            clock.ttl = ttl;
-            clock.deadline = clock.deadline.max(grantor_deadline(now, ttl, drift));
+        if let Some(timer) = self.sessions.get_mut(&id) {
+            timer.ttl = ttl;
+            timer.deadline = timer.deadline.max(grantor_deadline(now, ttl, drift));
         }
     }
 
-    /// The evicted leader may believe until renewals that were sent before the eviction have
-    /// run out.
+    /// The evicted leader's lease stays valid locally until renewals sent before the eviction
+    /// expire.
     fn revoke(
         &mut self,
         ledger: &Ledger,
@@ -101,24 +112,26 @@ impl Clocks {
         now: Moment,
     ) {
         let Some(ttl) = ledger.session(session).map(|session| session.ttl()) else { return };
-        if let Some(clock) = self.sessions.get_mut(&session).filter(|_| session.is_lease()) {
-            clock.evicted = true;
+        if let Some(timer) = self.sessions.get_mut(&session).filter(|_| session.is_lease()) {
+            timer.evicted = true;
         }
         let deadline = grantor_deadline(now, ttl, self.drift);
         self.queue.insert((deadline, Timer::Eviction(name.clone(), token)));
     }
 
     fn ban(&mut self, election: &ElectionName, ban: &Ban, now: Moment) {
-        let (name, candidate, end) = (election.clone(), ban.candidate.clone(), now + ban.length);
+        let name = election.clone();
+        let candidate = ban.candidate.clone();
+        let end = now + ban.length;
         self.queue.insert((end, Timer::Ban(name.clone(), candidate.clone())));
         self.bans.insert((name, candidate), end);
     }
 
-    /// The ledger has changed.
-    pub(crate) fn applied(&mut self, ledger: &Ledger, event: &Event, now: Moment) {
+    /// Updates the timers for an applied ledger event.
+    pub(crate) fn on_event(&mut self, ledger: &Ledger, event: &Event, now: Moment) {
         match &event.kind {
             EventKind::SessionOpened { session, ttl } => self.open(*session, *ttl, now),
-            EventKind::SessionRetimed { session, ttl } => self.retimed(*session, *ttl, now),
+            EventKind::SessionRetimed { session, ttl } => self.on_ttl_changed(*session, *ttl, now),
             EventKind::SessionClosed { session, .. } => {
                 self.sessions.remove(session);
             }
@@ -143,39 +156,43 @@ impl Clocks {
         }
     }
 
-    /// A renewal was received. False when the session is not open, or is being ended, so that
-    /// nothing may be confirmed about it.
+    /// Renews a session. Returns `false` if it is not open or is being closed; the renewal must
+    /// then not be confirmed.
     pub(crate) fn renew(&mut self, id: SessionId, now: Moment) -> bool {
         let drift = self.drift;
-        match self.sessions.get_mut(&id).filter(|clock| !clock.ending && !clock.evicted) {
-            Some(clock) => {
-                clock.deadline = clock.deadline.max(grantor_deadline(now, clock.ttl, drift));
-                clock.last_heard = now;
+        match self.sessions.get_mut(&id).filter(|timer| !timer.ending && !timer.evicted) {
+            Some(timer) => {
+                timer.deadline = timer.deadline.max(grantor_deadline(now, timer.ttl, drift));
+                timer.last_heard = now;
                 true
             }
             None => false,
         }
     }
 
-    /// Whether a session is open and not being ended.
+    /// Whether a session is open and not being closed.
     pub(crate) fn is_open(&self, id: SessionId) -> bool {
-        self.sessions.get(&id).is_some_and(|clock| !clock.ending && !clock.evicted)
+        self.sessions.get(&id).is_some_and(|timer| !timer.ending && !timer.evicted)
     }
 
-    /// How long a session lasts if nobody renews it.
-    pub(crate) fn left(&self, id: SessionId, now: Moment) -> Option<core::time::Duration> {
-        self.sessions.get(&id).map(|clock| clock.deadline.since(now))
+    /// Time until the session expires unless it is renewed.
+    pub(crate) fn remaining(&self, id: SessionId, now: Moment) -> Option<core::time::Duration> {
+        self.sessions.get(&id).map(|timer| timer.deadline.since(now))
     }
 
-    /// Commands that end the sessions of a process that was seen dead.
-    pub(crate) fn died(&mut self, process: Incarnation, observed: WallTime) -> Vec<Command> {
-        // The lease under that number has nothing to do with the process.
+    /// Returns the commands that close the sessions of a dead process.
+    pub(crate) fn on_process_died(
+        &mut self,
+        process: Incarnation,
+        observed: WallTime,
+    ) -> Vec<Command> {
+        // Number 0 is a lease without a process, which is unrelated to this process.
         let first = SessionId { process, number: 1 };
         let last = SessionId { process, number: u32::MAX };
         let mut commands = Vec::new();
-        for (&session, clock) in self.sessions.range_mut(first..=last) {
-            if !clock.ending {
-                clock.ending = true;
+        for (&session, timer) in self.sessions.range_mut(first..=last) {
+            if !timer.ending {
+                timer.ending = true;
                 let reason = SessionEnd::Died { observed };
                 commands.push(Command::CloseSession { session, reason });
             }
@@ -183,27 +200,27 @@ impl Clocks {
         commands
     }
 
-    /// Commands that are due.
-    pub(crate) fn due(&mut self, now: Moment) -> Vec<Command> {
+    /// Returns the commands of all expired timers.
+    pub(crate) fn poll_expired(&mut self, now: Moment) -> Vec<Command> {
         let mut commands = Vec::new();
         while let Some((at, _)) = self.queue.first() {
             if *at > now {
                 break;
             }
             let Some((_, timer)) = self.queue.pop_first() else { break };
-            commands.extend(self.ring(timer, now));
+            commands.extend(self.fire(timer, now));
         }
         commands
     }
 
-    /// A command was not taken by the log: it comes again at `at`.
-    pub(crate) fn again(&mut self, command: Command, at: Moment) {
+    /// Schedules a retry at `at` for a command that could not be proposed.
+    pub(crate) fn retry_at(&mut self, command: Command, at: Moment) {
         match command {
             Command::CloseSession { session, reason } => {
-                let Some(clock) = self.sessions.get_mut(&session) else { return };
-                // Nothing was proposed, so it may be renewed until then. The node that holds the
-                // proof reports a death again.
-                clock.ending = false;
+                let Some(timer) = self.sessions.get_mut(&session) else { return };
+                // Nothing was proposed, so the session may be renewed until then. A death is
+                // reported again by the node that holds the proof.
+                timer.ending = false;
                 if matches!(reason, SessionEnd::Expired { .. }) {
                     self.queue.insert((at, Timer::Session(session)));
                 }
@@ -218,17 +235,20 @@ impl Clocks {
         }
     }
 
-    fn ring(&mut self, timer: Timer, now: Moment) -> Option<Command> {
+    fn fire(&mut self, timer: Timer, now: Moment) -> Option<Command> {
         match timer {
             Timer::Session(session) => {
-                let clock = self.sessions.get_mut(&session).filter(|clock| !clock.ending)?;
-                if clock.deadline > now {
-                    let deadline = clock.deadline;
+                let session_timer = self
+                    .sessions
+                    .get_mut(&session)
+                    .filter(|session_timer| !session_timer.ending)?;
+                if session_timer.deadline > now {
+                    let deadline = session_timer.deadline;
                     self.queue.insert((deadline, Timer::Session(session)));
                     return None;
                 }
-                clock.ending = true;
-                let reason = SessionEnd::Expired { silent: now.since(clock.last_heard) };
+                session_timer.ending = true;
+                let reason = SessionEnd::Expired { silent: now.since(session_timer.last_heard) };
                 Some(Command::CloseSession { session, reason })
             }
             Timer::Eviction(election, token) => Some(Command::FinishEviction { election, token }),
@@ -253,36 +273,39 @@ mod tests {
     use tenure_core::{Value, ledger::Standing};
 
     #[test]
-    fn a_ban_that_was_lifted_does_not_shorten_the_next() {
+    fn lifted_ban_does_not_shorten_the_next_ban() {
         let start = Moment::from_nanos(1_000_000_000);
         let mut ledger = Ledger::default();
-        let mut clocks = Clocks::start(Drift::default(), &ledger, start, start);
+        let mut timers = LeaseTimers::start(Drift::default(), &ledger, start, start);
         let election = ElectionName::new("e").unwrap();
         let candidate = CandidateId::new("c").unwrap();
         let session = SessionId { process: Incarnation::from_random(1), number: 1 };
-        let mut apply = |clocks: &mut Clocks, command| {
+        let mut apply = |timers: &mut LeaseTimers, command| {
             for event in ledger.apply(None, WallTime::default(), command).events {
-                clocks.applied(&ledger, &event, start);
+                timers.on_event(&ledger, &event, start);
             }
-            ledger.election(&election).and_then(|it| it.tenure()).map(|tenure| tenure.token)
+            ledger.election(&election).and_then(|state| state.tenure()).map(|tenure| tenure.token)
         };
         let ttl = Ttl::try_from(60_000).unwrap();
-        apply(&mut clocks, Command::OpenSession { session, ttl, supersedes: None });
+        apply(&mut timers, Command::OpenSession { session, ttl, supersedes: None });
         for seconds in [10, 20] {
-            let (name, id) = (election.clone(), candidate.clone());
-            apply(&mut clocks, Command::LiftBan { election: name.clone(), candidate: id.clone() });
-            let (value, standing) = (Value::default(), Standing::default());
+            let name = election.clone();
+            let id = candidate.clone();
+            apply(&mut timers, Command::LiftBan { election: name.clone(), candidate: id.clone() });
+            let value = Value::default();
+            let standing = Standing::default();
             let campaign =
                 Command::Campaign { session, election: name, candidate: id, value, standing };
-            let token = apply(&mut clocks, campaign).expect("it leads");
-            let (election, if_token) = (election.clone(), Some(token));
+            let token = apply(&mut timers, campaign).expect("it leads");
+            let election = election.clone();
+            let if_token = Some(token);
             let ban = Some(Duration::from_secs(seconds));
-            apply(&mut clocks, Command::Evict { election: election.clone(), if_token, ban });
-            apply(&mut clocks, Command::FinishEviction { election, token });
+            apply(&mut timers, Command::Evict { election: election.clone(), if_token, ban });
+            apply(&mut timers, Command::FinishEviction { election, token });
         }
         let mut lifted = |seconds| {
-            let due = clocks.due(start + Duration::from_secs(seconds));
-            due.iter().any(|command| matches!(command, Command::LiftBan { .. }))
+            let expired = timers.poll_expired(start + Duration::from_secs(seconds));
+            expired.iter().any(|command| matches!(command, Command::LiftBan { .. }))
         };
         assert_eq!([10, 19, 20].map(&mut lifted), [false, false, true]);
     }

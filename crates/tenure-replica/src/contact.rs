@@ -1,86 +1,90 @@
-//! How fresh a node's knowledge is: how long ago it last knew that a quorum stood behind what
-//! it shows.
+//! Staleness tracking: how long ago a quorum last confirmed the state that this node serves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use core::time::Duration;
 use tenure_core::{Moment, NodeId, ledger::Members};
 
-/// When this node last heard from each of the others, and what the quorum leader said about its
-/// quorum.
+/// The last frame from each peer, and the last quorum contact that the leader reported.
 #[derive(Debug, Default)]
-pub(crate) struct Contact {
-    heard: BTreeMap<NodeId, Moment>,
-    /// The nodes whose last connection has ended since they were heard.
-    left: BTreeSet<NodeId>,
-    /// When a quorum last stood behind what this node shows, as far as it was told.
-    followed: Option<Moment>,
-    /// A word that goes beyond what is applied here, with the index that it takes. Later ones
-    /// are passed over until it counts: under load there is always a later one.
-    ahead: Option<(u64, Moment)>,
+pub(crate) struct QuorumContact {
+    last_heard: BTreeMap<NodeId, Moment>,
+    /// Peers whose last connection closed after their last frame.
+    disconnected: BTreeSet<NodeId>,
+    /// When a quorum last confirmed the applied state, as far as this node knows.
+    confirmed_at: Option<Moment>,
+    /// A confirmation whose commit index is not applied yet. Later ones are ignored until it is:
+    /// under load the latest would always be ahead.
+    pending: Option<(u64, Moment)>,
 }
 
-impl Contact {
-    /// Anything came from this node, directly or relayed.
-    pub(crate) fn heard(&mut self, from: NodeId, members: &Members, now: Moment) {
-        self.left.remove(&from);
-        if self.heard.insert(from, now).is_none() {
-            members.keep_known(&mut self.heard);
+impl QuorumContact {
+    /// Records a frame from a peer, direct or forwarded.
+    pub(crate) fn on_frame(&mut self, from: NodeId, members: &Members, now: Moment) {
+        self.disconnected.remove(&from);
+        if self.last_heard.insert(from, now).is_none() {
+            members.keep_known(&mut self.last_heard);
         }
     }
 
-    /// The last connection with a node has ended. That proves nothing about it, and no vote depends on it.
-    pub(crate) fn left(&mut self, peer: NodeId) {
-        if self.heard.contains_key(&peer) {
-            self.left.insert(peer);
+    /// Records that the last connection to a peer closed. That is no proof of death, and no vote
+    /// depends on it.
+    pub(crate) fn on_disconnected(&mut self, peer: NodeId) {
+        if self.last_heard.contains_key(&peer) {
+            self.disconnected.insert(peer);
         }
     }
 
-    /// Whether a node seems to be there, for people who ask.
-    pub(crate) fn hears(&self, id: NodeId, limit: Duration, now: Moment) -> bool {
-        self.heard_within(id, limit, now) && !self.left.contains(&id)
+    /// Whether a peer appears reachable. For status output only.
+    pub(crate) fn is_reachable(&self, id: NodeId, limit: Duration, now: Moment) -> bool {
+        self.heard_within(id, limit, now) && !self.disconnected.contains(&id)
     }
 
-    /// A quorum stood behind the quorum leader at this moment, and the log was committed up to
-    /// here. It counts when that much is applied by this node.
-    pub(crate) fn stood(&mut self, at: Moment, committed: u64) {
-        self.ahead.get_or_insert((committed, at));
+    /// Records that a quorum confirmed the leader at `at`, with this commit index. Takes effect
+    /// once this node has applied that index.
+    pub(crate) fn on_quorum_confirmed(&mut self, at: Moment, committed: u64) {
+        self.pending.get_or_insert((committed, at));
     }
 
-    /// This node has applied the log up to here.
-    pub(crate) fn applied(&mut self, index: u64) {
-        if let Some((_, at)) = self.ahead.take_if(|(committed, _)| *committed <= index) {
-            self.followed = self.followed.max(Some(at));
+    pub(crate) fn on_applied(&mut self, index: u64) {
+        if let Some((_, at)) = self.pending.take_if(|(committed, _)| *committed <= index) {
+            self.confirmed_at = self.confirmed_at.max(Some(at));
         }
     }
 
-    /// Whether this node must apply more before it knows anything newer.
+    /// Whether a confirmation is waiting for entries to be applied.
     pub(crate) fn is_behind(&self) -> bool {
-        self.ahead.is_some()
+        self.pending.is_some()
     }
 
     pub(crate) fn heard_within(&self, id: NodeId, limit: Duration, now: Moment) -> bool {
-        self.heard.get(&id).is_some_and(|at| now.since(*at) <= limit)
+        self.last_heard.get(&id).is_some_and(|at| now.since(*at) <= limit)
     }
 
-    /// Whether anything came from it later than this moment.
+    /// Whether a frame from the peer arrived after `moment`.
     pub(crate) fn heard_after(&self, id: NodeId, moment: Moment) -> bool {
-        self.heard.get(&id).is_some_and(|at| *at > moment)
+        self.last_heard.get(&id).is_some_and(|at| *at > moment)
     }
 
-    /// For the quorum leader: when it last had heard from enough voters to be a quorum with them.
-    pub(crate) fn as_leader(&self, me: NodeId, voters: &[NodeId], now: Moment) -> Option<Moment> {
+    /// On the quorum leader: the latest time since which it has heard from a majority, including
+    /// itself.
+    pub(crate) fn leader_contact(
+        &self,
+        me: NodeId,
+        voters: &[NodeId],
+        now: Moment,
+    ) -> Option<Moment> {
         let mut heard: Vec<Option<Moment>> = voters
             .iter()
-            .map(|voter| if *voter == me { Some(now) } else { self.heard.get(voter).copied() })
+            .map(|voter| if *voter == me { Some(now) } else { self.last_heard.get(voter).copied() })
             .collect();
         heard.sort_unstable_by(|a, b| b.cmp(a));
         heard.get(voters.len() / 2).copied().flatten()
     }
 
-    /// For everybody else: the latest such moment that counts.
-    pub(crate) fn as_follower(&self) -> Option<Moment> {
-        self.followed
+    /// On other nodes: the latest confirmation that has taken effect.
+    pub(crate) fn follower_contact(&self) -> Option<Moment> {
+        self.confirmed_at
     }
 }
 
@@ -95,41 +99,42 @@ mod tests {
     }
 
     #[test]
-    fn of_senders_that_are_no_members_a_few_are_remembered() {
+    fn tracked_non_members_are_bounded() {
         let id = |number| NodeId::new(number).expect("not zero");
         let name = |name: &str| NodeName::new(name).expect("a name of letters");
-        let members = ["a", "b"].map(|it| (name(it), format!("{it}:1")));
+        let members = ["a", "b"].map(|node| (name(node), format!("{node}:1")));
         let members = Members::founding(members);
-        let mut contact = Contact::default();
-        // A node that is trusted may write any sender into its frames.
-        (1..1000).rev().for_each(|number| contact.heard(id(number), &members, at(number)));
-        let kept: Vec<_> = (1..=2 + Members::STRANGERS as u64).map(id).collect();
-        assert_eq!(contact.heard.keys().copied().collect::<Vec<_>>(), kept);
+        let mut contact = QuorumContact::default();
+        // An authenticated peer can put any sender ID in its frames.
+        (1..1000).rev().for_each(|number| contact.on_frame(id(number), &members, at(number)));
+        let kept: Vec<_> = (1..=2 + Members::MAX_UNKNOWN_NODES as u64).map(id).collect();
+        assert_eq!(contact.last_heard.keys().copied().collect::<Vec<_>>(), kept);
         assert!(contact.heard_after(id(2), at(1)));
     }
 
     #[test]
-    fn a_node_whose_connection_ended_is_not_heard_until_something_comes() {
+    fn disconnected_peer_is_unreachable_until_its_next_frame() {
         let id = NodeId::new(2).expect("not zero");
-        let (mut contact, limit) = (Contact::default(), Duration::from_secs(1));
-        contact.heard(id, &Members::default(), at(1));
-        contact.left(id);
-        assert!(!contact.hears(id, limit, at(1)) && contact.heard_within(id, limit, at(1)));
-        contact.heard(id, &Members::default(), at(2));
-        assert!(contact.hears(id, limit, at(2)));
+        let mut contact = QuorumContact::default();
+        let limit = Duration::from_secs(1);
+        contact.on_frame(id, &Members::default(), at(1));
+        contact.on_disconnected(id);
+        assert!(!contact.is_reachable(id, limit, at(1)) && contact.heard_within(id, limit, at(1)));
+        contact.on_frame(id, &Members::default(), at(2));
+        assert!(contact.is_reachable(id, limit, at(2)));
     }
 
     #[test]
-    fn a_word_counts_when_what_it_speaks_of_is_applied() {
-        let mut contact = Contact::default();
-        contact.stood(at(9), 7);
-        contact.applied(6);
-        assert_eq!((contact.as_follower(), contact.is_behind()), (None, true));
-        contact.stood(at(19), 9);
-        contact.applied(7);
-        assert_eq!((contact.as_follower(), contact.is_behind()), (Some(at(9)), false));
-        contact.stood(at(29), 9);
-        contact.applied(9);
-        assert_eq!(contact.as_follower(), Some(at(29)));
+    fn confirmation_counts_once_its_index_is_applied() {
+        let mut contact = QuorumContact::default();
+        contact.on_quorum_confirmed(at(9), 7);
+        contact.on_applied(6);
+        assert_eq!((contact.follower_contact(), contact.is_behind()), (None, true));
+        contact.on_quorum_confirmed(at(19), 9);
+        contact.on_applied(7);
+        assert_eq!((contact.follower_contact(), contact.is_behind()), (Some(at(9)), false));
+        contact.on_quorum_confirmed(at(29), 9);
+        contact.on_applied(9);
+        assert_eq!(contact.follower_contact(), Some(at(29)));
     }
 }

@@ -1,77 +1,82 @@
-//! Processes that were proved dead, and what the quorum leader must still be told of them.
+//! Processes that are proven dead and must be reported to the quorum leader.
 //!
-//! A thousand may die together: each is reported when its death is learned, and those whose
-//! sessions stay open are reported again after a while, all together.
+//! A thousand processes may die at once. Each is reported as soon as its death is known. Those
+//! whose sessions are still open are reported again periodically, in one batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use core::time::Duration;
 use tenure_core::{Incarnation, Moment, WallTime};
 
-/// Time after which a proof of death is sent to the quorum leader again.
-const SEND_AGAIN: Duration = Duration::from_millis(250);
-/// For how long a dead process is remembered at least: a session that was asked for just before the
-/// death may still be in the log's way.
-const DEAD_FOR: Duration = Duration::from_secs(60);
+/// Interval at which a proof of death is resent to the quorum leader.
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+/// Minimum time to remember a dead process: an `OpenSession` sent just before it died may still be
+/// in flight.
+const RETENTION: Duration = Duration::from_secs(60);
 
-/// The dead.
 #[derive(Debug)]
-pub(crate) struct Dead {
+pub(crate) struct DeadProcesses {
     /// When the death was observed, and when this node learned of it.
     known: BTreeMap<Incarnation, (WallTime, Moment)>,
     /// The dead processes whose sessions may still be open.
     open: BTreeSet<Incarnation>,
-    /// The dead processes that are to be reported at once.
-    fresh: Vec<Incarnation>,
+    /// The dead processes to report immediately.
+    unreported: Vec<Incarnation>,
     next_report: Moment,
 }
 
-impl Dead {
+impl DeadProcesses {
     pub(crate) fn new(now: Moment) -> Self {
-        Self { known: BTreeMap::new(), open: BTreeSet::new(), fresh: Vec::new(), next_report: now }
+        Self {
+            known: BTreeMap::new(),
+            open: BTreeSet::new(),
+            unreported: Vec::new(),
+            next_report: now,
+        }
     }
 
-    pub(crate) fn learned(&mut self, process: Incarnation, observed: WallTime, now: Moment) {
+    pub(crate) fn insert(&mut self, process: Incarnation, observed: WallTime, now: Moment) {
         self.known.entry(process).or_insert((observed, now));
         if self.open.insert(process) {
-            self.fresh.push(process);
+            self.unreported.push(process);
         }
     }
 
-    /// A process opened a session: perhaps one that is dead by now.
-    pub(crate) fn opened(&mut self, process: Incarnation) {
+    /// The process may have died before its `OpenSession` was applied.
+    pub(crate) fn on_session_opened(&mut self, process: Incarnation) {
         if self.known.contains_key(&process) {
             self.open.insert(process);
-            self.fresh.push(process);
+            self.unreported.push(process);
         }
     }
 
-    /// There is another quorum leader, or another state: everything is reported once more.
-    pub(crate) fn begin_again(&mut self, now: Moment) {
+    /// Called when the quorum leader changes or a snapshot is installed.
+    pub(crate) fn report_all_again(&mut self, now: Moment) {
         self.open.extend(self.known.keys());
         self.next_report = now;
     }
 
     /// The processes to report now.
-    pub(crate) fn due(
+    pub(crate) fn take_due(
         &mut self,
         now: Moment,
         has_session: impl Fn(Incarnation) -> bool,
     ) -> Vec<(Incarnation, WallTime)> {
-        if self.known.is_empty() || (self.fresh.is_empty() && now < self.next_report) {
+        if self.known.is_empty() || (self.unreported.is_empty() && now < self.next_report) {
             return Vec::new();
         }
-        let fresh = std::mem::take(&mut self.fresh);
-        let mut processes: Vec<_> = fresh.into_iter().filter(|id| has_session(*id)).collect();
+        let unreported = std::mem::take(&mut self.unreported);
+        let mut processes: Vec<_> = unreported.into_iter().filter(|id| has_session(*id)).collect();
         if self.next_report <= now {
-            self.next_report = now + SEND_AGAIN;
+            self.next_report = now + REPORT_INTERVAL;
             self.open.retain(|process| has_session(*process));
             processes = self.open.iter().copied().collect();
         }
         let observed = |id: &Incarnation| self.known.get(id).map(|(observed, _)| (*id, *observed));
         let due = processes.iter().filter_map(observed).collect();
         let open = &self.open;
-        self.known.retain(|id, (_, learned)| open.contains(id) || now.since(*learned) < DEAD_FOR);
+        self.known
+            .retain(|id, (_, learned_at)| open.contains(id) || now.since(*learned_at) < RETENTION);
         due
     }
 
@@ -89,48 +94,50 @@ mod tests {
     }
 
     #[test]
-    fn each_of_a_thousand_is_reported_once_and_again_only_while_it_holds_something() {
-        let (mut dead, mut now) = (Dead::new(Moment::default()), Moment::from_nanos(1));
+    fn death_is_reported_again_only_while_sessions_are_open() {
+        let mut dead = DeadProcesses::new(Moment::default());
+        let mut now = Moment::from_nanos(1);
         let mut reports = 0;
         for number in 0..1000 {
-            dead.learned(process(number), WallTime::default(), now);
-            reports += dead.due(now, |_| true).len();
+            dead.insert(process(number), WallTime::default(), now);
+            reports += dead.take_due(now, |_| true).len();
         }
         assert_eq!(reports, 1000);
-        assert!(dead.due(now, |_| true).is_empty());
-        now = now + SEND_AGAIN;
+        assert!(dead.take_due(now, |_| true).is_empty());
+        now = now + REPORT_INTERVAL;
         assert_eq!(dead.next_deadline(), Some(now));
-        assert_eq!(dead.due(now, |id| id == process(7)), [(process(7), WallTime::default())]);
-        // One of the dead opened a session late; the other process is not known to be dead.
-        dead.opened(process(8));
-        dead.opened(process(2000));
-        assert_eq!(dead.due(now, |_| true), [(process(8), WallTime::default())]);
-        now = now + SEND_AGAIN;
-        assert!(dead.due(now, |_| false).is_empty());
+        assert_eq!(dead.take_due(now, |id| id == process(7)), [(process(7), WallTime::default())]);
+        // Process 8 is dead and its session opens late; process 2000 is not known to be dead.
+        dead.on_session_opened(process(8));
+        dead.on_session_opened(process(2000));
+        assert_eq!(dead.take_due(now, |_| true), [(process(8), WallTime::default())]);
+        now = now + REPORT_INTERVAL;
+        assert!(dead.take_due(now, |_| false).is_empty());
         assert_eq!(dead.next_deadline(), None);
-        dead.begin_again(now);
-        assert_eq!(dead.due(now, |_| true).len(), 1000);
-        now = now + DEAD_FOR;
-        dead.due(now, |_| false);
-        dead.begin_again(now);
-        assert!(dead.due(now, |_| true).is_empty());
+        dead.report_all_again(now);
+        assert_eq!(dead.take_due(now, |_| true).len(), 1000);
+        now = now + RETENTION;
+        dead.take_due(now, |_| false);
+        dead.report_all_again(now);
+        assert!(dead.take_due(now, |_| true).is_empty());
     }
 
-    /// After a minute without a quorum a node reported it once and forgot it. From then on the next
-    /// report was overdue, and the node woke a thousand times a second for it.
+    /// Regression: after a minute without a quorum, a node reported the process once and forgot it.
+    /// The next report then stayed overdue, and the node woke up a thousand times a second.
     #[test]
-    fn one_that_holds_something_is_reported_however_long_ago_it_died() {
-        let (mut dead, mut now) = (Dead::new(Moment::default()), Moment::from_nanos(1));
-        dead.learned(process(1), WallTime::default(), now);
-        now = now + DEAD_FOR;
-        dead.begin_again(now);
+    fn process_with_open_session_is_reported_past_retention() {
+        let mut dead = DeadProcesses::new(Moment::default());
+        let mut now = Moment::from_nanos(1);
+        dead.insert(process(1), WallTime::default(), now);
+        now = now + RETENTION;
+        dead.report_all_again(now);
         for _ in 0..3 {
-            assert_eq!(dead.due(now, |_| true).len(), 1);
+            assert_eq!(dead.take_due(now, |_| true).len(), 1);
             let next = dead.next_deadline().expect("it is reported again");
             assert!(next > now);
             now = next;
         }
-        assert!(dead.due(now, |_| false).is_empty());
+        assert!(dead.take_due(now, |_| false).is_empty());
         assert_eq!(dead.next_deadline(), None);
     }
 }

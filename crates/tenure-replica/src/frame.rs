@@ -1,4 +1,4 @@
-//! What nodes say to each other.
+//! Messages between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,38 +9,37 @@ use tenure_core::{
 };
 
 use crate::{
-    Wish,
-    mesh::Rows,
+    WriteRequest,
+    mesh::ReachabilityTable,
     raft::RaftMessage,
-    replica::Founder,
-    transfer::{Piece, Received},
+    replica::FounderStatus,
+    transfer::{SnapshotAck, SnapshotChunk},
 };
 
-/// One message between two nodes, possibly passed on by a third.
+/// A message between two nodes, possibly forwarded by a third.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PeerFrame {
     /// The sender.
     pub from: NodeId,
-    /// The receiver. A node that gets a frame for another passes it on, once.
+    /// The destination. A node that receives a frame for another node forwards it, at most one hop.
     pub to: NodeId,
-    /// Whether the frame was passed on already.
+    /// Whether the frame was already forwarded.
     #[serde(default)]
     pub relayed: bool,
-    /// How long ago the sender last knew itself to lead a quorum, in milliseconds; only the
-    /// quorum leader says so.
+    /// Milliseconds since the sender last had contact with a quorum. Only the quorum leader sets
+    /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contact_ms: Option<u32>,
-    /// Index up to which the sender knew the log to be committed when it said so: a node that has
-    /// applied less shows something older.
+    /// The sender's commit index at that time. A node that has applied less serves older state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub committed: Option<u64>,
-    /// What a founder says of the beginning, while one of the two is new.
+    /// The bootstrap state of a founding node, set while the sender or the receiver is new.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub founder: Option<Founder>,
+    pub founder: Option<FounderStatus>,
     /// What the sender has applied; only the quorum leader sends it, from cluster version 4 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Checkpoint>,
-    /// What is said.
+    /// The payload.
     pub body: PeerBody,
 }
 
@@ -53,106 +52,106 @@ pub struct Checkpoint {
     pub checksum: u32,
 }
 
-/// What is said.
+/// The payload of a [`PeerFrame`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PeerBody {
-    /// A message of the Raft library.
+    /// A Raft message.
     Raft(Box<RaftMessage>),
-    /// I am here, and these voters hear each other.
-    Ping(Rows),
-    /// To the quorum leader: please propose these. The sender learns the outcomes by applying them.
-    Wishes(Vec<NamedWish>),
-    /// From the quorum leader: this wish will not be proposed.
+    /// A liveness ping, with the sender's reachability table.
+    Ping(ReachabilityTable),
+    /// To the quorum leader: write requests to propose. The sender learns the outcomes by applying
+    /// them.
+    Wishes(Vec<ForwardedWrite>),
+    /// From the quorum leader: a write request was rejected without being proposed.
     Declined {
-        /// The wish.
+        /// The request ID.
         request: RequestId,
-        /// Why not.
+        /// The reason.
         refusal: Refusal,
     },
-    /// To the quorum leader: confirm, by a quorum, that you lead, and that you count these
-    /// sessions as alive from now on.
+    /// To the quorum leader: a read-index request that also renews the given sessions.
     Confirm {
-        /// Names the question.
+        /// The request ID.
         number: u64,
-        /// Sessions that were renewed.
+        /// The sessions to renew.
         sessions: Vec<SessionId>,
     },
-    /// From the quorum leader: a quorum confirmed after the question came.
+    /// From the quorum leader: a quorum confirmed its leadership after the request arrived.
     Confirmed {
-        /// The question.
+        /// The request ID.
         number: u64,
-        /// What was committed by then: apply this much before you pass the answer on.
+        /// The read index. The receiver must apply up to it before responding to its clients.
         index: u64,
         /// Sessions that are not open.
         gone: Vec<SessionId>,
     },
-    /// To the quorum leader: I hold proof that this process is dead.
+    /// To the quorum leader: the sender has proof that a process is dead.
     Dead {
         /// The process.
         process: Incarnation,
-        /// When that was seen.
+        /// When the death was observed.
         observed: WallTime,
     },
-    /// To the quorum leader: I carry this data directory.
+    /// To the quorum leader: the ID of the sender's data directory.
     Hello {
-        /// The directory.
+        /// The directory ID.
         directory: u64,
     },
-    /// To the quorum leader: these nodes without a log are connected with me.
+    /// To the quorum leader: the relays that are connected to the sender.
     Members(BTreeSet<NodeId>),
-    /// To the quorum leader: these nodes, the sender or relays connected with it, are elsewhere
-    /// than the log says, or speak a later version than the cluster has.
-    Located(BTreeMap<NodeId, Presence>),
-    /// To the quorum leader: make this node the next one, or the best.
+    /// To the quorum leader: nodes (the sender or its relays) whose zone or address differs from
+    /// the ledger, or that support a version newer than the cluster's.
+    Located(BTreeMap<NodeId, NodeInfo>),
+    /// To the quorum leader: transfer Raft leadership.
     TransferQuorum {
-        /// The next quorum leader.
+        /// The target, or `None` for the best candidate.
         to: Option<NodeId>,
     },
-    /// From the quorum leader, in clusters from version 2 on: a part of a snapshot.
-    Piece(Piece),
-    /// To the quorum leader: so much of a snapshot has come.
-    Received(Received),
-    /// From the quorum leader, from cluster version 4 on: you have committed entries beyond the end of
-    /// my log.
+    /// From the quorum leader, since cluster version 2: a snapshot chunk.
+    Piece(SnapshotChunk),
+    /// To the quorum leader: acknowledges snapshot chunks.
+    Received(SnapshotAck),
+    /// From the quorum leader, since cluster version 4: the receiver has committed entries beyond
+    /// the end of the leader's log.
     Diverged,
 }
 
-/// What a node says of itself while it is connected.
+/// The zone, address and supported versions that a connected node advertises.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Presence {
+pub struct NodeInfo {
     /// The node's zone, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Zone>,
-    /// Where the other nodes reach it, `host:port`; none where they always did.
+    /// The advertised address, `host:port`; `None` if unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// The versions of the cluster that it speaks; an older node does not say.
+    /// The cluster versions that it supports. Older nodes omit this.
     #[serde(default)]
     pub speaks: Versions,
 }
 
-impl Presence {
-    /// Where a node is, and what it speaks.
+impl NodeInfo {
+    /// Combines a node's location and supported versions.
     #[must_use]
-    pub fn new(at: Location, speaks: Versions) -> Self {
-        Self { zone: at.zone, address: at.address, speaks }
+    pub fn new(location: Location, speaks: Versions) -> Self {
+        Self { zone: location.zone, address: location.address, speaks }
     }
 
-    /// Where it is.
+    /// The node's zone and address.
     #[must_use]
     pub fn location(&self) -> Location {
         Location { zone: self.zone.clone(), address: self.address.clone() }
     }
 }
 
-/// A wish on its way to the quorum leader.
+/// A write request that is forwarded to the quorum leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NamedWish {
-    /// Names the wish.
+pub struct ForwardedWrite {
+    /// The request ID.
     pub request: RequestId,
-    /// Wall clock of the node that was asked.
+    /// Wall time at the node that received the request.
     pub at: WallTime,
-    /// The wish.
-    pub wish: Wish,
+    /// The write request.
+    pub wish: WriteRequest,
 }

@@ -1,12 +1,13 @@
-//! One quorum replica as a machine without input or output of its own.
+//! One quorum replica as a sans-I/O state machine.
 //!
-//! [`Replica::handle`] takes one [`Input`] and the time; [`Replica::poll`] gives [`Output`]s
-//! until there are none. A shell owns sockets, disk and clocks and feeds the machine.
+//! [`Replica::handle`] takes one [`Input`] and the current time; [`Replica::poll`] returns
+//! [`Output`]s until there are none. The caller (the shell) owns the sockets, disk and clocks and
+//! drives the state machine.
 //!
-//! **Invariant:** no clock, no randomness, no socket, no file and no async runtime in this
-//! crate's tree: moments and seeds are arguments, effects are values. The same seed and the
-//! same inputs give the same outputs to the byte.
-// Without the replica, only a part of the remaining modules is used.
+//! **Invariant:** neither this crate nor its dependencies use a clock, randomness, sockets, files
+//! or an async runtime: time and seeds are arguments, effects are values. The same seed and inputs
+//! produce byte-identical outputs.
+// Without the `replica` feature, the remaining modules are only partly used.
 #![cfg_attr(not(feature = "replica"), allow(dead_code))]
 
 #[cfg(feature = "replica")]
@@ -14,12 +15,15 @@ mod adaptive_timeout;
 #[cfg(feature = "replica")]
 mod clocks;
 mod codec;
+mod compat;
 #[cfg(feature = "replica")]
 mod contact;
 #[cfg(feature = "replica")]
 mod dead;
 #[cfg(feature = "replica")]
 mod frame;
+#[cfg(feature = "replica")]
+mod leader_contact;
 #[cfg(feature = "replica")]
 mod log;
 #[cfg(feature = "replica")]
@@ -36,8 +40,6 @@ mod replica;
 #[cfg(feature = "replica")]
 mod requests;
 #[cfg(feature = "replica")]
-mod silence;
-#[cfg(feature = "replica")]
 mod spread;
 mod status;
 #[cfg(feature = "replica")]
@@ -45,20 +47,26 @@ mod takeover;
 #[cfg(feature = "replica")]
 mod transfer;
 
-pub use codec::{DecodeError, USUAL_BYTES, decode, decode_bare, encode, encode_into};
+pub use codec::{DEFAULT_BUFFER_CAPACITY, DecodeError, decode, decode_bare, encode, encode_into};
 #[cfg(feature = "replica")]
-pub use frame::{Checkpoint, NamedWish, PeerBody, PeerFrame, Presence};
+pub use frame::{Checkpoint, ForwardedWrite, NodeInfo, PeerBody, PeerFrame};
 #[cfg(feature = "replica")]
 pub use log::{Entry, EntryKind, HardState, Membership, Persist, Restored, Snapshot};
 #[cfg(feature = "replica")]
-pub use mesh::Rows;
-pub use proposal::{MemberWish, Proposal, Wish};
+pub use mesh::ReachabilityTable;
+pub use proposal::{MemberRequest, Proposal, WriteRequest};
 #[cfg(feature = "replica")]
 pub use raft::RaftMessage;
 #[cfg(feature = "replica")]
-pub use recovery::{Remains, RemainsError};
+pub use recovery::{RecoveredState, RecoveryError};
 #[cfg(feature = "replica")]
-pub use replica::{Answer, Ask, Config, Draft, Founder, Input, Now, Output, Replica, StartError};
-pub use status::{PeerStatus, Position, Progress, RaftRole, Status, removed};
+pub use replica::{
+    Config, FounderStatus, Input, Now, Output, PendingSnapshot, Replica, ReplicaRequest,
+    ReplicaResponse, StartError,
+};
+pub use status::{LogPosition, PeerStatus, RaftRole, SnapshotProgress, Status, removal_message};
 #[cfg(feature = "replica")]
-pub use transfer::{Opened, Parcel, Piece, Received};
+pub use transfer::{DecodedSnapshot, SnapshotAck, SnapshotChunk, SnapshotTransfer};
+
+#[doc(hidden)]
+pub use crate::compat::root::*;

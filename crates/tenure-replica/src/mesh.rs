@@ -1,72 +1,70 @@
-//! Which voters hear each other, and the way round a dark link.
+//! Reachability between voters, and routing around broken links.
 //!
-//! Every voter pings every other one on the direct link, dark or not, and tells in each ping which
-//! voters it knows to hear each other; on a link that is alive by other traffic, a few pings are
-//! left out while nothing changed. A voter that is awake anyway pings a little early, unless it has
-//! something urgent to do, so that idle voters come to wake together and not once for each of them.
-//! Where two voters do not reach each other but a third reaches both, frames go through it, once.
-//! Every partial partition that leaves the voters connected through one of them is then no outage
-//! at all. Source: M. Alfatafta et al., "Toward a Generic Fault Tolerance Technique for Partial
+//! Every voter pings every other on the direct link, even if that link is down. Each ping carries
+//! the sender's table of which voters hear each other. On a link with other traffic, some pings are
+//! skipped while nothing changes. A voter that is awake anyway pings slightly early unless it has
+//! urgent work, so that idle voters converge on a single wakeup instead of one per peer. If two
+//! voters cannot reach each other but a third reaches both, it forwards their frames (one hop at
+//! most). A partial partition that leaves the voters connected through one of them therefore causes
+//! no outage. Source: M. Alfatafta et al., "Toward a Generic Fault Tolerance Technique for Partial
 //! Network Partitioning" (Nifty), OSDI 2020.
 //!
-//! The rule, for a frame from S to D. Links have a direction: S→D is alive if **D** hears S, and
-//! only D can say so.
-//! 1. D's row is fresh (its version moved within twice the dark time, by whatever way it came
-//!    here): the link is alive if the row names S, and dark if not. A cut in one direction only
-//!    is told by the other end through a third voter, or directly where the way back is open.
-//! 2. D's row is stale: D is dead, or no voter that S hears can hear it. The link is then alive if
-//!    S itself has heard D on it, in the other direction, within the dark time.
-//! 3. A voter V is a way round if V's fresh row names S and D's fresh row names V. While D's
-//!    row is stale, V's row naming D has to do for the last hop.
-//! 4. Nothing known yet means alive: at the start all links are taken to be heard for one dark
-//!    time.
+//! Routing rules for a frame from S to D. Links are directed: S→D is up if **D** hears S, which
+//! only D can report.
+//! 1. If D's row is fresh (its version advanced within twice the link timeout, by any path), the
+//!    link is up exactly if the row lists S. D reports a one-way failure through a third voter, or
+//!    directly if the reverse link is up.
+//! 2. If D's row is stale, D is dead or no voter that S hears can hear it. The link is then up if S
+//!    has received a frame on the reverse link within the link timeout.
+//! 3. A voter V can forward if V's fresh row lists S and D's fresh row lists V. While D's row is
+//!    stale, it is enough for the last hop that V's row lists D.
+//! 4. At startup, every link is assumed to be up for one link timeout.
 //!
-//! A wrong belief costs one lost frame or one hop, never safety. Learners have no rows: frames
-//! to and from them go directly.
+//! Wrong information costs a lost frame or an extra hop and cannot affect safety. Learners have no
+//! rows; frames to and from them are sent directly.
 //!
-//! A node that was away while others joined, or got their vote, can be spoken to by a member that
-//! it does not know, or takes for a learner like itself. The shell dials whoever dials it, but may
-//! not get through. So the answers go through every connected node, too: without them the node
-//! would never be sent what it lacks, and never learn of that member.
+//! A node that was down while others joined or were promoted may be contacted by a member that it
+//! does not know, or that it considers a learner like itself. The shell dials back, but may not get
+//! through. Responses are therefore also sent through every connected node. Without them the node
+//! would never be sent the missing entries, and would never learn about that member.
 
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 use tenure_core::{Moment, NodeId};
 
-/// Versions count pings, so an honest one never gets here; it bounds what a damaged frame can
-/// do to the counting.
-const LARGEST_VERSION: u64 = 1 << 62;
+/// Versions count pings, so a valid one never gets this high. Limits the effect of a corrupt frame.
+const MAX_ROW_VERSION: u64 = 1 << 62;
 
-/// While other frames go to a peer and come from it, one ping in this many is enough: rows stay
-/// fresh for twice the dark time, which is at least four ping intervals.
-const BUSY: u32 = 3;
+/// On a link with traffic in both directions, send only one ping in this many. Rows stay fresh for
+/// twice the link timeout, which is at least four ping intervals.
+const BUSY_PING_RATIO: u32 = 3;
 
-/// A change is passed on at once, but not more often than this fraction of the ping interval.
-const HURRY: u32 = 10;
+/// Changes are sent promptly, but pings are at least the ping interval divided by this apart.
+const URGENT_PING_DIVISOR: u32 = 10;
 
-/// A node that is awake sends its regular pings up to this fraction of the interval early.
-const EARLY: u32 = 4;
+/// A node that is awake may ping early by up to the ping interval divided by this.
+const EARLY_PING_DIVISOR: u32 = 4;
 
-/// What one voter hears, as told by itself.
+/// The peers that one voter hears, as reported by that voter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Row {
     node: NodeId,
-    /// Goes up with every ping of that voter.
+    /// Incremented with each of that voter's pings.
     version: u64,
-    /// The voters it has heard on their direct links within the dark time, sorted.
+    /// The voters it has heard directly within the link timeout, sorted.
     hears: Vec<NodeId>,
-    /// The silence of the quorum leader that it puts up with, in microseconds: the lengths that
-    /// follow what is measured must fit together. None when it does not adapt.
+    /// Its election timeout in microseconds, so that adaptive timeouts can be coordinated. `None`
+    /// if the timeout is fixed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     patience_us: Option<u32>,
 }
 
-/// All rows that the sender knows, shared by the pings that carry them to everybody. Opaque to
-/// everybody but this module.
+/// All rows that the sender knows, shared between its pings to all peers. Opaque outside this
+/// module.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Rows(#[serde(with = "shared")] Arc<Vec<Row>>);
+pub struct ReachabilityTable(#[serde(with = "shared")] Arc<Vec<Row>>);
 
 mod shared {
     use super::{Arc, Row};
@@ -91,11 +89,10 @@ mod shared {
 pub(crate) enum Route {
     /// On the direct link.
     Direct,
-    /// To this voter, which passes it on.
+    /// Through this voter, which forwards it.
     Via(NodeId),
-    /// No way is believed to be open. Send directly if there is a connection, and expect the
-    /// frame to be lost.
-    Dark,
+    /// No route is known. Send directly if there is a connection, and expect the frame to be lost.
+    Unreachable,
 }
 
 /// A voter's row as this node knows it.
@@ -103,9 +100,9 @@ pub(crate) enum Route {
 struct KnownRow {
     version: u64,
     hears: Vec<NodeId>,
-    patience_us: Option<u32>,
-    /// When the version last moved, by this node's clock.
-    moved: Moment,
+    election_timeout_us: Option<u32>,
+    /// When the version last advanced, by this node's clock.
+    updated_at: Moment,
 }
 
 /// Another voter.
@@ -113,117 +110,122 @@ struct KnownRow {
 struct Peer {
     id: NodeId,
     /// When the voter was last heard on the direct link.
-    heard: Option<Moment>,
-    /// When a frame other than a ping last went out on that link.
-    spoke: Option<Moment>,
+    last_heard: Option<Moment>,
+    /// When a frame other than a ping was last sent on that link.
+    last_sent: Option<Moment>,
     /// When a ping last went out on that link.
-    pinged: Option<Moment>,
+    last_ping: Option<Moment>,
     row: Option<KnownRow>,
 }
 
-/// Reachability between voters as one of them knows it.
+/// One voter's view of reachability between voters.
 ///
 /// Inputs: `set_voters`, `heard`, `on_ping`; outputs: `pings_due`, `route`, `next_deadline`.
-/// Moments never go back.
+/// Time must be monotonic.
 #[derive(Clone, Debug)]
 pub(crate) struct Mesh {
     me: NodeId,
-    dark_after: Duration,
-    ping_every: Duration,
-    /// The other voters, sorted: seven at most as a rule, and looked at with every frame.
+    link_timeout: Duration,
+    ping_interval: Duration,
+    /// The other voters, sorted. A `Vec` because there are rarely more than seven and every frame
+    /// looks one up.
     peers: Vec<Peer>,
-    voter: bool,
+    is_voter: bool,
     version: u64,
-    patience_us: Option<u32>,
-    /// What the last ping said.
-    told: Vec<NodeId>,
+    election_timeout_us: Option<u32>,
+    /// The live peers listed in the last ping.
+    advertised: Vec<NodeId>,
     last_ping: Option<Moment>,
-    /// Another voter's row changed: the others should know before the next regular ping.
-    hurry: bool,
-    /// Frames of learners are passed on, too, when they cannot go directly.
+    /// A row changed, and should be sent before the next regular ping.
+    urgent: bool,
+    /// Frames from learners are also forwarded when they cannot be sent directly.
     learners: BTreeSet<NodeId>,
-    /// Nodes with a connection, in whichever direction.
-    present: BTreeSet<NodeId>,
+    /// Nodes with a connection in either direction.
+    connected: BTreeSet<NodeId>,
 }
 
 impl Mesh {
-    /// A link is dark after `dark_after` without a frame; two to three times `ping_every` is
-    /// sane, and less than the election time-out, so that the way round is found before anybody
-    /// misses the leader.
-    pub(crate) fn new(me: NodeId, dark_after: Duration, ping_every: Duration) -> Self {
+    /// A link is down after `link_timeout` without a frame. Use two to three times `ping_interval`,
+    /// and less than the election timeout, so that a route is found before the leader times out.
+    pub(crate) fn new(me: NodeId, link_timeout: Duration, ping_interval: Duration) -> Self {
         Self {
             me,
-            dark_after,
-            ping_every,
+            link_timeout,
+            ping_interval,
             peers: Vec::new(),
-            voter: false,
+            is_voter: false,
             version: 0,
-            patience_us: None,
-            told: Vec::new(),
+            election_timeout_us: None,
+            advertised: Vec::new(),
             last_ping: None,
-            hurry: false,
+            urgent: false,
             learners: BTreeSet::new(),
-            present: BTreeSet::new(),
+            connected: BTreeSet::new(),
         }
     }
 
-    /// Which nodes vote, and which only receive the log.
     pub(crate) fn set_members(&mut self, voters: &[NodeId], learners: &[NodeId]) {
         self.set_voters(voters);
         self.learners = learners.iter().copied().collect();
     }
 
-    /// A node is connected now, in whichever direction.
-    pub(crate) fn arrived(&mut self, peer: NodeId, now: Moment) {
-        self.present.insert(peer);
-        self.heard(peer, now);
+    /// A connection to a peer was established, in either direction.
+    pub(crate) fn on_connected(&mut self, peer: NodeId, now: Moment) {
+        self.connected.insert(peer);
+        self.on_received(peer, now);
     }
 
     /// The last connection with a node ended.
-    pub(crate) fn left(&mut self, peer: NodeId) {
-        self.present.remove(&peer);
+    pub(crate) fn on_disconnected(&mut self, peer: NodeId) {
+        self.connected.remove(&peer);
     }
 
-    /// Whether a voter is connected and not silent.
-    pub(crate) fn is_here(&self, voter: NodeId, now: Moment) -> bool {
-        let lit = self.peer(voter).is_some_and(|peer| !self.is_dark(peer, now));
-        lit && self.present.contains(&voter)
+    /// Whether a voter is connected and its link is up.
+    pub(crate) fn is_reachable(&self, voter: NodeId, now: Moment) -> bool {
+        let link_up = self.peer(voter).is_some_and(|peer| !self.is_link_down(peer, now));
+        link_up && self.connected.contains(&voter)
     }
 
-    /// The present voters. Others are reached directly or not at all.
+    /// Sets the current voters. Other nodes are only reached directly.
     pub(crate) fn set_voters(&mut self, voters: &[NodeId]) {
-        self.voter = voters.contains(&self.me);
+        self.is_voter = voters.contains(&self.me);
         self.peers.retain(|peer| voters.contains(&peer.id));
         for &id in voters.iter().filter(|id| **id != self.me) {
             if self.peer(id).is_none() {
-                self.peers.push(Peer { id, heard: None, spoke: None, pinged: None, row: None });
+                self.peers.push(Peer {
+                    id,
+                    last_heard: None,
+                    last_sent: None,
+                    last_ping: None,
+                    row: None,
+                });
             }
         }
         self.peers.sort_unstable_by_key(|peer| peer.id);
     }
 
-    /// The silence of the quorum leader that this node puts up with; the others are told soon.
-    pub(crate) fn set_patience(&mut self, patience: Duration) {
-        let patience = u32::try_from(patience.as_micros()).unwrap_or(u32::MAX);
-        self.hurry |= self.patience_us.replace(patience) != Some(patience);
+    /// Sets the election timeout that this node advertises. A change triggers an early ping.
+    pub(crate) fn set_election_timeout(&mut self, timeout: Duration) {
+        let timeout = u32::try_from(timeout.as_micros()).unwrap_or(u32::MAX);
+        self.urgent |= self.election_timeout_us.replace(timeout) != Some(timeout);
     }
 
-    /// What another voter told lately about the same.
-    pub(crate) fn patience_of(&self, node: NodeId, now: Moment) -> Option<Duration> {
-        let row = self.fresh(node, now)?;
-        row.patience_us.map(|it| Duration::from_micros(it.into()))
+    /// The election timeout that another voter advertised recently.
+    pub(crate) fn election_timeout_of(&self, node: NodeId, now: Moment) -> Option<Duration> {
+        let row = self.fresh_row(node, now)?;
+        row.election_timeout_us.map(|micros| Duration::from_micros(micros.into()))
     }
 
-    /// The voters that another one hears, as it told lately.
+    /// The voters that another voter recently reported hearing.
     pub(crate) fn heard_by(&self, node: NodeId, now: Moment) -> Option<Vec<NodeId>> {
-        self.fresh(node, now).map(|row| row.hears.clone())
+        self.fresh_row(node, now).map(|row| row.hears.clone())
     }
 
-    /// When each other voter was last heard on its direct link. A node without a vote expects
-    /// nobody to speak all the time.
+    /// When each other voter was last heard on its direct link. Empty on a non-voter, which does
+    /// not expect regular traffic.
     pub(crate) fn last_heard(&self) -> impl Iterator<Item = (NodeId, Moment)> {
-        let peers: &[Peer] = if self.voter { &self.peers } else { &[] };
-        peers.iter().filter_map(|peer| Some((peer.id, peer.heard?)))
+        let peers: &[Peer] = if self.is_voter { &self.peers } else { &[] };
+        peers.iter().filter_map(|peer| Some((peer.id, peer.last_heard?)))
     }
 
     fn peer(&self, id: NodeId) -> Option<&Peer> {
@@ -234,44 +236,45 @@ impl Mesh {
         self.peers.iter_mut().find(|peer| peer.id == id)
     }
 
-    /// A frame came from this node on its direct link. A relayed frame counts for the voter that
-    /// passed it on, and proves nothing about its author.
-    pub(crate) fn heard(&mut self, from: NodeId, now: Moment) {
+    /// Records a frame on the direct link. A forwarded frame counts for the forwarder and says
+    /// nothing about the original sender.
+    pub(crate) fn on_received(&mut self, from: NodeId, now: Moment) {
         if let Some(peer) = self.peer_mut(from) {
-            peer.heard = peer.heard.max(Some(now));
+            peer.last_heard = peer.last_heard.max(Some(now));
         }
     }
 
-    /// A frame other than a ping goes to this node on its direct link.
-    pub(crate) fn spoke(&mut self, to: NodeId, now: Moment) {
+    /// Records that a frame other than a ping was sent on the direct link.
+    pub(crate) fn on_sent(&mut self, to: NodeId, now: Moment) {
         if let Some(peer) = self.peer_mut(to) {
-            peer.spoke = Some(now);
+            peer.last_sent = Some(now);
         }
     }
 
     /// A ping came from this node on its direct link.
-    pub(crate) fn on_ping(&mut self, from: NodeId, rows: &Rows, now: Moment) {
-        self.heard(from, now);
-        if !self.voter || self.peer(from).is_none() {
+    pub(crate) fn on_ping(&mut self, from: NodeId, rows: &ReachabilityTable, now: Moment) {
+        self.on_received(from, now);
+        if !self.is_voter || self.peer(from).is_none() {
             return;
         }
-        // One row per voter is all that an honest ping has.
+        // A valid ping has at most one row per voter.
         for row in rows.0.iter().take(self.peers.len() + 1) {
-            if row.version > LARGEST_VERSION {
+            if row.version > MAX_ROW_VERSION {
                 continue;
             }
             if row.node == self.me {
-                // From before a restart: get ahead of it, or nobody would believe the new rows.
+                // Our own row from before a restart. Continue from its version, or peers would
+                // ignore new rows.
                 self.version = self.version.max(row.version);
             } else {
-                self.take(row, now);
+                self.merge_row(row, now);
             }
         }
     }
 
-    fn take(&mut self, row: &Row, now: Moment) {
-        let Some(at) = self.peers.iter().position(|peer| peer.id == row.node) else { return };
-        if self.peers[at].row.as_ref().is_some_and(|before| before.version >= row.version) {
+    fn merge_row(&mut self, row: &Row, now: Moment) {
+        let Some(index) = self.peers.iter().position(|peer| peer.id == row.node) else { return };
+        if self.peers[index].row.as_ref().is_some_and(|before| before.version >= row.version) {
             return;
         }
         let known = |id: &NodeId| *id == self.me || self.peer(*id).is_some();
@@ -279,45 +282,52 @@ impl Mesh {
         hears.sort_unstable();
         hears.dedup();
         let Row { version, patience_us, .. } = *row;
-        let row = KnownRow { version, hears, patience_us, moved: now };
-        let before = self.peers[at].row.replace(row);
+        let row = KnownRow { version, hears, election_timeout_us: patience_us, updated_at: now };
+        let before = self.peers[index].row.replace(row);
         let changed = before.is_some_and(|before| {
-            self.peers[at].row.as_ref().is_some_and(|row| row.hears != before.hears)
+            self.peers[index].row.as_ref().is_some_and(|row| row.hears != before.hears)
         });
-        self.hurry |= changed;
+        self.urgent |= changed;
     }
 
-    /// Pings to send now, each on the direct link whatever [`Mesh::route`] says: they are how a
-    /// dark link is found to be alive again. Some may be a little `early`.
-    pub(crate) fn pings_due(&mut self, early: bool, now: Moment) -> Vec<(NodeId, Rows)> {
-        // The first look at the clock: a peer that has not been heard yet counts as heard now.
+    /// Returns the pings to send now, possibly a little `early`. Send each on the direct link
+    /// regardless of [`Mesh::route`]: pings are how a recovered link is detected.
+    pub(crate) fn pings_due(
+        &mut self,
+        early: bool,
+        now: Moment,
+    ) -> Vec<(NodeId, ReachabilityTable)> {
+        // Start the link timeout of peers that have not been heard yet.
         for peer in &mut self.peers {
-            peer.heard.get_or_insert(now);
+            peer.last_heard.get_or_insert(now);
         }
-        let regular =
-            self.ping_every - if early { self.ping_every / EARLY } else { Duration::ZERO };
-        if !self.voter || self.peers.is_empty() || now < self.ping_at(now, regular) {
+        let regular = self.ping_interval
+            - if early { self.ping_interval / EARLY_PING_DIVISOR } else { Duration::ZERO };
+        if !self.is_voter || self.peers.is_empty() || now < self.next_ping_at(now, regular) {
             return Vec::new();
         }
-        let hears: Vec<NodeId> = self.hears(now).collect();
-        let news = self.hurry || hears != self.told;
-        self.version = self.version.saturating_add(1).min(LARGEST_VERSION);
-        self.told.clone_from(&hears);
+        let hears: Vec<NodeId> = self.live_peers(now).collect();
+        let changed = self.urgent || hears != self.advertised;
+        self.version = self.version.saturating_add(1).min(MAX_ROW_VERSION);
+        self.advertised.clone_from(&hears);
         self.last_ping = Some(now);
-        self.hurry = false;
+        self.urgent = false;
         let mut rows = Vec::with_capacity(self.peers.len() + 1);
-        let (version, patience_us) = (self.version, self.patience_us);
+        let version = self.version;
+        let patience_us = self.election_timeout_us;
         rows.push(Row { node: self.me, version, hears, patience_us });
         rows.extend(self.peers.iter().filter_map(|peer| {
-            let KnownRow { version, hears, patience_us, .. } = peer.row.as_ref()?;
-            let (version, patience_us) = (*version, *patience_us);
+            let KnownRow { version, hears, election_timeout_us: patience_us, .. } =
+                peer.row.as_ref()?;
+            let version = *version;
+            let patience_us = *patience_us;
             Some(Row { node: peer.id, version, hears: hears.clone(), patience_us })
         }));
-        let rows = Rows(Arc::new(rows));
+        let rows = ReachabilityTable(Arc::new(rows));
         let mut pings = Vec::with_capacity(self.peers.len());
         for peer in &mut self.peers {
-            if news || !peer.is_busy(self.ping_every, now) {
-                peer.pinged = Some(now);
+            if changed || !peer.is_busy(self.ping_interval, now) {
+                peer.last_ping = Some(now);
                 pings.push((peer.id, rows.clone()));
             }
         }
@@ -325,92 +335,94 @@ impl Mesh {
     }
 
     /// When the next ping is due: soon after a change, `regular` after the last one otherwise.
-    fn ping_at(&self, now: Moment, regular: Duration) -> Moment {
+    fn next_ping_at(&self, now: Moment, regular: Duration) -> Moment {
         let Some(last) = self.last_ping else { return Moment::default() };
-        let hurry = self.hurry || !self.hears(now).eq(self.told.iter().copied());
-        last + if hurry { self.ping_every / HURRY } else { regular }
+        let urgent = self.urgent || !self.live_peers(now).eq(self.advertised.iter().copied());
+        last + if urgent { self.ping_interval / URGENT_PING_DIVISOR } else { regular }
     }
 
-    /// When [`Mesh::pings_due`] should be called at the latest. None when this node is no voter
-    /// or the only one.
+    /// The latest time to call [`Mesh::pings_due`]. `None` if this node is not a voter, or the only
+    /// one.
     pub(crate) fn next_deadline(&self) -> Option<Moment> {
-        if !self.voter || self.peers.is_empty() {
+        if !self.is_voter || self.peers.is_empty() {
             return None;
         }
         let Some(last) = self.last_ping else { return Some(Moment::default()) };
-        let ping = self.ping_at(last, self.ping_every);
-        // A peer that goes dark before that is told about at once.
-        let told = self.peers.iter().filter(|peer| self.told.contains(&peer.id));
-        let Some(going_dark) = told.filter_map(|peer| peer.heard).min() else { return Some(ping) };
-        let soonest = last + self.ping_every / HURRY;
-        let dark = going_dark + self.dark_after + Duration::from_nanos(1);
-        Some(ping.min(dark.max(soonest)))
+        let ping = self.next_ping_at(last, self.ping_interval);
+        // If a link times out before that, report it immediately.
+        let advertised = self.peers.iter().filter(|peer| self.advertised.contains(&peer.id));
+        let Some(oldest_heard) = advertised.filter_map(|peer| peer.last_heard).min() else {
+            return Some(ping);
+        };
+        let soonest = last + self.ping_interval / URGENT_PING_DIVISOR;
+        let expires_at = oldest_heard + self.link_timeout + Duration::from_nanos(1);
+        Some(ping.min(expires_at.max(soonest)))
     }
 
-    fn is_dark(&self, peer: &Peer, now: Moment) -> bool {
-        peer.heard.is_some_and(|at| now.since(at) > self.dark_after)
+    fn is_link_down(&self, peer: &Peer, now: Moment) -> bool {
+        peer.last_heard.is_some_and(|at| now.since(at) > self.link_timeout)
     }
 
-    fn hears(&self, now: Moment) -> impl Iterator<Item = NodeId> {
-        self.peers.iter().filter(move |peer| !self.is_dark(peer, now)).map(|peer| peer.id)
+    fn live_peers(&self, now: Moment) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(move |peer| !self.is_link_down(peer, now)).map(|peer| peer.id)
     }
 
-    /// How to send a frame of this node's own to another node.
+    /// Chooses the route for a frame that originates at this node.
     pub(crate) fn route(&self, to: NodeId, now: Moment) -> Route {
-        let Some(peer) = self.peer(to).filter(|_| self.voter) else { return Route::Direct };
-        let reaches = match self.fresh(to, now) {
+        let Some(peer) = self.peer(to).filter(|_| self.is_voter) else { return Route::Direct };
+        let reaches = match self.fresh_row(to, now) {
             Some(row) => row.hears.contains(&self.me),
-            None => !self.is_dark(peer, now),
+            None => !self.is_link_down(peer, now),
         };
         if reaches {
             return Route::Direct;
         }
         let mut others = self.peers.iter().map(|peer| peer.id).filter(|via| *via != to);
-        let way = others.find(|via| self.leads_to(*via, to, now));
-        way.map_or(Route::Dark, Route::Via)
+        let next_hop = others.find(|via| self.reaches_via(*via, to, now));
+        next_hop.map_or(Route::Unreachable, Route::Via)
     }
 
-    /// The nodes through which to send, besides directly, to a node with which this one keeps no
-    /// connection as far as it knows: all that are connected, since any of them may lack the way or
-    /// the knowledge too. Not each in turn: a heartbeat and the append that its answer brings are
-    /// answered in a fixed rhythm, in which one kind of answer can miss the one open way for ever.
-    /// Such a node has become a member, or got its vote, while this one was away.
-    pub(crate) fn ways_to_stranger(&self, to: NodeId) -> impl Iterator<Item = NodeId> {
-        let known = self.peer(to).is_some() || (self.voter && self.learners.contains(&to));
-        self.present.iter().copied().filter(move |id| !known && *id != to)
+    /// Additional next hops for a node that this node does not expect to be connected to, because
+    /// it joined or was promoted while this node was down. Returns all connected nodes, since any
+    /// of them may also lack the route or not know the destination. Round-robin does not work:
+    /// responses to heartbeats and to the appends that they trigger alternate in a fixed pattern,
+    /// so one kind could miss the only working route forever.
+    pub(crate) fn routes_to_unknown(&self, to: NodeId) -> impl Iterator<Item = NodeId> {
+        let known = self.peer(to).is_some() || (self.is_voter && self.learners.contains(&to));
+        self.connected.iter().copied().filter(move |id| !known && *id != to)
     }
 
-    /// Whether a frame of mine to `to` gets there through `via`.
-    fn leads_to(&self, via: NodeId, to: NodeId, now: Moment) -> bool {
-        let Some(hop) = self.fresh(via, now) else { return false };
-        let last_hop = match self.fresh(to, now) {
+    /// Whether `via` can forward a frame from this node to `to`.
+    fn reaches_via(&self, via: NodeId, to: NodeId, now: Moment) -> bool {
+        let Some(hop) = self.fresh_row(via, now) else { return false };
+        let last_hop = match self.fresh_row(to, now) {
             Some(row) => row.hears.contains(&via),
             None => hop.hears.contains(&to),
         };
         hop.hears.contains(&self.me) && last_hop
     }
 
-    fn fresh(&self, node: NodeId, now: Moment) -> Option<&KnownRow> {
+    fn fresh_row(&self, node: NodeId, now: Moment) -> Option<&KnownRow> {
         let row = self.peer(node)?.row.as_ref();
-        row.filter(|row| now.since(row.moved) <= self.dark_after * 2)
+        row.filter(|row| now.since(row.updated_at) <= self.link_timeout * 2)
     }
 
-    /// Whether this node, having got a frame that is not for it, may pass it on: once, from
-    /// another member to another voter. `relayed` frames have used up their hop.
+    /// Whether this node may forward a frame from another member to another voter. `relayed` frames
+    /// have used up their one hop.
     pub(crate) fn may_relay(&self, from: NodeId, to: NodeId, relayed: bool) -> bool {
         let from_member = self.peer(from).is_some() || self.learners.contains(&from);
-        self.voter && !relayed && from != to && from_member && self.peer(to).is_some()
+        self.is_voter && !relayed && from != to && from_member && self.peer(to).is_some()
     }
 }
 
 impl Peer {
-    /// Whether other frames keep its link alive in both directions, and the last ping is recent
-    /// enough to do without one now.
-    fn is_busy(&self, ping_every: Duration, now: Moment) -> bool {
+    /// Whether a ping can be skipped: the link has traffic in both directions and the last ping is
+    /// recent.
+    fn is_busy(&self, ping_interval: Duration, now: Moment) -> bool {
         let within = |at: Option<Moment>, limit| at.is_some_and(|at| now.since(at) < limit);
-        within(self.spoke, ping_every * 3 / 2)
-            && within(self.heard, ping_every * 3 / 2)
-            && within(self.pinged, ping_every * (2 * BUSY - 1) / 2)
+        within(self.last_sent, ping_interval * 3 / 2)
+            && within(self.last_heard, ping_interval * 3 / 2)
+            && within(self.last_ping, ping_interval * (2 * BUSY_PING_RATIO - 1) / 2)
     }
 }
 

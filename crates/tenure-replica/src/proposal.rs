@@ -1,4 +1,4 @@
-//! What the log carries.
+//! Write requests and the payloads of log entries.
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
@@ -8,10 +8,11 @@ use tenure_core::{
 
 use crate::codec;
 
-/// A command on its way into the log, with the wall time of the node that proposed it.
+/// A command to append to the log, with the proposer's wall time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// Names it, so that it can be sent again; the quorum leader's own proposals have none.
+    /// The request ID, which makes retries idempotent. `None` for the quorum leader's own
+    /// proposals.
     pub request: Option<RequestId>,
     /// The proposer's wall clock.
     pub at: WallTime,
@@ -20,79 +21,80 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// As the log holds it: a program that cannot read the command in full refuses it.
+    /// Encodes the proposal for the log. Versions that cannot read the whole command reject it.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        codec::encode_for(self.command.needs(), self)
+        codec::encode_for(self.command.min_version(), self)
     }
 }
 
-/// A wish to change the nodes. The quorum leader turns it into a [`MemberChange`] when its turn
-/// comes: one at a time.
+/// A request to change the membership. The quorum leader turns these into [`MemberChange`]s one at
+/// a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum MemberWish {
+pub enum MemberRequest {
     /// A new node asks to join.
     Add {
         /// The node's name.
         name: NodeName,
-        /// Where the other nodes reach it.
+        /// The node's advertised address.
         address: String,
-        /// The node's data directory.
+        /// The ID of the node's data directory.
         directory: u64,
-        /// Where it is, if it says so.
+        /// The node's zone, if it has one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         zone: Option<Zone>,
-        /// The versions of the cluster that it speaks; an older node does not say.
+        /// The cluster versions that it supports. Older nodes omit this.
         #[serde(default)]
         speaks: Versions,
     },
-    /// An operator wants this node to vote. Without a log it is enrolled first, and asked for
-    /// again; [`tenure_core::ledger::Refusal::Later`] says that it has not caught up yet.
+    /// An operator asks to make this node a voter. A relay first becomes a learner, and the request
+    /// must be retried. [`tenure_core::ledger::Refusal::Later`] means that it has not caught up
+    /// yet.
     Vote {
         /// The node's name.
         name: NodeName,
-        /// The voter that it replaces; without it the quorum leader chooses, if one must give way.
+        /// The voter to replace. If `None`, the quorum leader picks one when necessary.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         instead_of: Option<NodeName>,
     },
-    /// A node is to leave for good.
+    /// Remove a node permanently.
     Remove {
         /// The node's name.
         name: NodeName,
     },
-    /// A relay is to receive the log.
+    /// Make a relay a learner.
     Enrol {
         /// The relay.
         id: NodeId,
     },
-    /// A learner is to vote.
+    /// Make a learner a voter.
     Promote {
         /// The learner.
         id: NodeId,
     },
 }
 
-/// A wish to the quorum leader.
+/// A write request for the quorum leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Wish {
+pub enum WriteRequest {
     /// A command for the ledger.
     Command(Command),
-    /// A change of the nodes.
-    Member(MemberWish),
+    /// A membership change.
+    Member(MemberRequest),
 }
 
-impl Wish {
-    /// How long it is on its way, in bytes, more or less.
-    pub(crate) fn bytes(&self) -> usize {
-        // Names and numbers.
-        const OTHERWISE: usize = 256;
+impl WriteRequest {
+    /// Approximate encoded size, in bytes.
+    pub(crate) fn approx_size(&self) -> usize {
+        // Allowance for names and integers.
+        const OVERHEAD: usize = 256;
         match self {
-            Self::Command(Command::Transact(transaction)) => OTHERWISE + transaction.bytes(),
+            Self::Command(Command::Transact(transaction)) => OVERHEAD + transaction.bytes(),
             Self::Command(Command::Campaign { value, .. } | Command::Proclaim { value, .. }) => {
-                OTHERWISE + value.as_str().len()
+                OVERHEAD + value.as_str().len()
             }
-            Self::Command(_) | Self::Member(_) => OTHERWISE,
+            Self::Command(_) | Self::Member(_) => OVERHEAD,
         }
     }
 }

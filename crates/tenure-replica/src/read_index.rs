@@ -1,18 +1,17 @@
-//! Questions that only a quorum can answer: "do you still lead?".
+//! Read-index rounds, in which a quorum confirms that the leader is still the leader.
 //!
-//! A renewal is acknowledged, and a read is called current, only when the quorum leader heard
-//! from a quorum *after* it received the question. One round serves all questions that came
-//! before it began. Source: read-index, D. Ongaro, "Consensus: Bridging Theory and Practice",
-//! section 6.4.
+//! A renewal is acknowledged, and a read is linearizable, only if the quorum leader heard from a
+//! quorum *after* it received the request. One round serves all requests that arrived before it
+//! started. Source: D. Ongaro, "Consensus: Bridging Theory and Practice", section 6.4.
 
 use std::collections::BTreeMap;
 
 use core::time::Duration;
 use tenure_core::{Moment, NodeId, SessionId};
 
-/// A question of one node.
+/// A read-index request from one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Question {
+pub(crate) struct ReadRequest {
     pub(crate) from: NodeId,
     pub(crate) number: u64,
     pub(crate) sessions: Vec<SessionId>,
@@ -22,41 +21,37 @@ pub(crate) struct Question {
 #[derive(Debug, Default)]
 pub(crate) struct ReadIndex {
     next: u64,
-    waiting: Vec<Question>,
-    /// One of them cannot wait for a heartbeat.
-    hurry: bool,
-    under_way: BTreeMap<u64, (Moment, Vec<Question>)>,
+    waiting: Vec<ReadRequest>,
+    /// A waiting request cannot wait for the next heartbeat.
+    urgent: bool,
+    in_flight: BTreeMap<u64, (Moment, Vec<ReadRequest>)>,
 }
 
 impl ReadIndex {
-    /// Takes a question in; with `hurry`, a round is begun for it without waiting for a
-    /// heartbeat.
-    pub(crate) fn ask(&mut self, question: Question, hurry: bool) {
-        self.hurry |= hurry;
-        self.waiting.push(question);
+    /// Queues a request. If `urgent` is set, a round starts without waiting for a heartbeat.
+    pub(crate) fn enqueue(&mut self, request: ReadRequest, urgent: bool) {
+        self.urgent |= urgent;
+        self.waiting.push(request);
     }
 
-    /// The number of a round to begin now, when one is wanted. While a round is under way the
-    /// next waits for it, so that one round carries what gathered meanwhile; after
-    /// `patience` it is taken for lost.
+    /// Returns the number of a round to start now, if one is needed. While a round is in flight the
+    /// next one waits, so that requests are batched. After `timeout` the round is considered lost.
     ///
-    /// Renewals can wait for the next heartbeat, since holders count from when they asked: then
-    /// the round is that heartbeat, and costs no message of its own. Questions about the present do
-    /// not wait, and neither do leases that a heartbeat is a large part of. A node that `measures`
-    /// wants a round with every heartbeat, asked or not.
-    pub(crate) fn begin(
+    /// Renewals can wait for the next heartbeat, since holders count from when they sent them. The
+    /// round then shares that heartbeat and costs no extra message. Reads do not wait, nor do
+    /// leases that last only a few heartbeats. With `is_measuring`, every heartbeat starts a round,
+    /// even without requests.
+    pub(crate) fn next_round(
         &mut self,
         now: Moment,
-        patience: Duration,
+        timeout: Duration,
         heartbeat_is_due: bool,
-        measures: bool,
+        is_measuring: bool,
     ) -> Option<u64> {
         let blocked =
-            self.under_way.values().next_back().is_some_and(|(at, _)| now.since(*at) < patience);
-        let wanted = match heartbeat_is_due {
-            true => measures || !self.waiting.is_empty(),
-            false => self.hurry,
-        };
+            self.in_flight.values().next_back().is_some_and(|(at, _)| now.since(*at) < timeout);
+        let wanted =
+            if heartbeat_is_due { is_measuring || !self.waiting.is_empty() } else { self.urgent };
         if !wanted || blocked {
             return None;
         }
@@ -64,168 +59,166 @@ impl ReadIndex {
         Some(self.next)
     }
 
-    /// The round was really begun: it now carries every question that waited.
-    pub(crate) fn began(&mut self, round: u64, now: Moment) {
-        self.hurry = false;
-        self.under_way.insert(round, (now, std::mem::take(&mut self.waiting)));
+    /// Assigns all waiting requests to the round that just started.
+    pub(crate) fn on_round_started(&mut self, round: u64, now: Moment) {
+        self.urgent = false;
+        self.in_flight.insert(round, (now, std::mem::take(&mut self.waiting)));
     }
 
-    /// When a round was begun that is under way.
-    pub(crate) fn begun_at(&self, round: u64) -> Option<Moment> {
-        self.under_way.get(&round).map(|(at, _)| *at)
+    /// When an in-flight round started.
+    pub(crate) fn started_at(&self, round: u64) -> Option<Moment> {
+        self.in_flight.get(&round).map(|(at, _)| *at)
     }
 
-    /// A quorum has confirmed: these questions are answered.
-    pub(crate) fn confirmed(&mut self, round: u64) -> Vec<Question> {
-        // An older round that got lost is answered by a newer one as well.
-        let later = self.under_way.split_off(&(round + 1));
-        let answered = std::mem::replace(&mut self.under_way, later);
-        answered.into_values().flat_map(|(_, questions)| questions).collect()
+    /// Returns the requests that a confirmed round completes.
+    pub(crate) fn on_round_confirmed(&mut self, round: u64) -> Vec<ReadRequest> {
+        // A newer round also confirms older ones that were lost.
+        let later = self.in_flight.split_off(&(round + 1));
+        let completed = std::mem::replace(&mut self.in_flight, later);
+        completed.into_values().flat_map(|(_, reads)| reads).collect()
     }
 }
 
-/// A request that waits at this node for a confirmation, by the driver's key.
+/// Identifies a client request that is waiting at this node, by the shell's keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Waiter {
     pub(crate) client: u64,
     pub(crate) number: u64,
 }
 
-/// When a question was asked, for whom, and which sessions it renews; with none, it is about the
-/// present.
-type OpenQuestion = (Moment, Waiter, Vec<SessionId>);
+/// Arrival time, waiter, and the sessions to renew. A plain read has no sessions.
+type PendingRead = (Moment, Waiter, Vec<SessionId>);
 
 #[derive(Debug)]
 struct Batch {
-    began: Moment,
-    /// When the batch is sent again unless it is confirmed, and the pause that follows then.
-    again: (Moment, Duration),
-    waiters: Vec<OpenQuestion>,
-    /// Set when confirmed: what to apply first, and which sessions are gone.
+    sent_at: Moment,
+    /// When to resend the batch if it is unconfirmed, and the backoff after that.
+    retry: (Moment, Duration),
+    waiters: Vec<PendingRead>,
+    /// Set once confirmed: the read index, and the sessions that are closed.
     confirmed: Option<(u64, Vec<SessionId>)>,
 }
 
-/// The asking side of one node: gathers what its clients ask while a question is under way.
+/// The requesting side: batches the reads and renewals of this node's clients while one batch is in
+/// flight.
 ///
-/// **Invariant:** no number is used by two starts of a node. An answer may be on its way for longer
-/// than a restart takes; taken for one to a later question, it would acknowledge renewals that no
-/// quorum has heard of.
+/// **Invariant:** request numbers are never reused across restarts. A response can be in flight for
+/// longer than a restart takes. If it were matched to a later request, it would acknowledge
+/// renewals that no quorum has seen.
 #[derive(Debug)]
-pub(crate) struct Questions {
+pub(crate) struct PendingReads {
     next: u64,
-    /// What is not sent yet. Apart from each other, since thousands of renewals may wait while the
-    /// machine asks after every input whether there is a question about the present.
-    present: Vec<OpenQuestion>,
-    renewals: Vec<OpenQuestion>,
-    under_way: BTreeMap<u64, Batch>,
-    /// Nothing that waits was asked before this. It may be too early, never too late.
+    /// Unsent requests. The queues are separate because thousands of renewals may be waiting, and
+    /// the replica checks for reads after every input.
+    reads: Vec<PendingRead>,
+    renewals: Vec<PendingRead>,
+    in_flight: BTreeMap<u64, Batch>,
+    /// A lower bound on the arrival time of all pending requests.
     oldest: Option<Moment>,
 }
 
-/// An answer for one client.
+/// The response for one client.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Confirmation {
     pub(crate) waiter: Waiter,
     pub(crate) gone: Vec<SessionId>,
 }
 
-impl Questions {
-    /// `seed` differs from start to start; where it cannot, `now` does.
+impl PendingReads {
+    /// `seed` should differ on every start. If it does not, `now` still does.
     pub(crate) fn new(seed: u64, now: Moment) -> Self {
-        // splitmix64, so that near seeds lie far apart.
+        // splitmix64, so that similar seeds give distant numbers.
         let mut number = seed ^ now.as_nanos().rotate_left(32);
         number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        // Room to count.
+        // Leave headroom, so that the counter cannot overflow.
         let next = (number ^ (number >> 31)) >> 1;
-        Self::after(next)
+        Self::starting_after(next)
     }
 
-    /// The first question has the number after this one.
-    fn after(next: u64) -> Self {
-        let (present, renewals) = (Vec::new(), Vec::new());
-        Self { next, present, renewals, under_way: BTreeMap::new(), oldest: None }
+    /// The first request gets the number `next + 1`.
+    fn starting_after(next: u64) -> Self {
+        let reads = Vec::new();
+        let renewals = Vec::new();
+        Self { next, reads, renewals, in_flight: BTreeMap::new(), oldest: None }
     }
 
-    fn gathering(&mut self, renews: bool) -> &mut Vec<OpenQuestion> {
-        if renews { &mut self.renewals } else { &mut self.present }
+    fn queue(&mut self, is_renewal: bool) -> &mut Vec<PendingRead> {
+        if is_renewal { &mut self.renewals } else { &mut self.reads }
     }
 
-    pub(crate) fn ask(&mut self, waiter: Waiter, sessions: Vec<SessionId>, now: Moment) {
+    pub(crate) fn enqueue(&mut self, waiter: Waiter, sessions: Vec<SessionId>, now: Moment) {
         self.oldest.get_or_insert(now);
-        self.gathering(!sessions.is_empty()).push((now, waiter, sessions));
+        self.queue(!sessions.is_empty()).push((now, waiter, sessions));
     }
 
-    /// The next question to send: about the present first, then renewals, each unless one of its
-    /// kind is under way that is younger than `patience`. They do not wait for each other, since
-    /// the quorum leader lets renewals wait for a heartbeat.
+    /// Returns the next batch to send: reads first, then renewals, each unless a batch of the same
+    /// kind has been in flight for less than `timeout`. The two kinds are independent, because the
+    /// quorum leader delays renewals until a heartbeat.
     ///
-    /// What has been under way for longer may be lost, and is sent again, later and later, under
-    /// its old number: an answer that is slow because there is much to do counts when it comes.
-    /// Whichever of the copies it answers, the quorum leader got it after it was asked.
-    pub(crate) fn next(
-        &mut self,
-        now: Moment,
-        patience: Duration,
-    ) -> Option<(u64, Vec<SessionId>)> {
-        [false, true].into_iter().find_map(|renews| self.next_of(renews, now, patience))
+    /// An older batch may be lost, and is resent with backoff under its original number, so that a
+    /// response that is merely slow still counts. Whichever copy the leader responds to, it
+    /// received that copy after the clients' requests arrived.
+    pub(crate) fn next(&mut self, now: Moment, timeout: Duration) -> Option<(u64, Vec<SessionId>)> {
+        [false, true].into_iter().find_map(|is_renewal| self.next_batch(is_renewal, now, timeout))
     }
 
-    fn next_of(
+    fn next_batch(
         &mut self,
-        renews: bool,
+        is_renewal: bool,
         now: Moment,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<(u64, Vec<SessionId>)> {
-        let mut waiting = self.under_way.iter_mut().filter(|(_, batch)| batch.waits(renews));
-        if let Some((&number, batch)) = waiting.find(|(_, batch)| batch.again.0 <= now) {
-            let pause = batch.again.1;
-            batch.again = (now + pause, pause * 2);
+        let mut waiting =
+            self.in_flight.iter_mut().filter(|(_, batch)| batch.is_pending(is_renewal));
+        if let Some((&number, batch)) = waiting.find(|(_, batch)| batch.retry.0 <= now) {
+            let backoff = batch.retry.1;
+            batch.retry = (now + backoff, backoff * 2);
             return Some((number, batch.sessions()));
         }
-        if self.newest(renews).is_some_and(|began| now.since(began) < patience) {
+        if self.newest(is_renewal).is_some_and(|sent_at| now.since(sent_at) < timeout) {
             return None;
         }
-        let waiters = std::mem::take(self.gathering(renews));
+        let waiters = std::mem::take(self.queue(is_renewal));
         if waiters.is_empty() {
             return None;
         }
         self.next += 1;
-        let again = (now + patience, patience * 2);
-        let batch = Batch { began: now, again, waiters, confirmed: None };
+        let retry = (now + timeout, timeout * 2);
+        let batch = Batch { sent_at: now, retry, waiters, confirmed: None };
         let sessions = batch.sessions();
-        self.under_way.insert(self.next, batch);
+        self.in_flight.insert(self.next, batch);
         Some((self.next, sessions))
     }
 
-    /// When the youngest of a kind that waits for its answer was asked.
-    fn newest(&self, renews: bool) -> Option<Moment> {
-        let waiting = self.under_way.values().filter(|batch| batch.waits(renews));
-        waiting.map(|batch| batch.began).max()
+    /// When the newest unconfirmed batch of this kind was first sent.
+    fn newest(&self, is_renewal: bool) -> Option<Moment> {
+        let waiting = self.in_flight.values().filter(|batch| batch.is_pending(is_renewal));
+        waiting.map(|batch| batch.sent_at).max()
     }
 
-    /// When [`Questions::next`] has something to send that it had not before.
-    pub(crate) fn next_deadline(&self, patience: Duration) -> Option<Moment> {
-        let waits = self.under_way.values().filter(|batch| batch.confirmed.is_none());
-        let again = waits.map(|batch| batch.again.0).min();
-        let next = |renews: bool, gathering: &[OpenQuestion]| {
-            self.newest(renews).filter(|_| !gathering.is_empty()).map(|began| began + patience)
+    /// When [`PendingReads::next`] will next have a batch to send.
+    pub(crate) fn next_deadline(&self, timeout: Duration) -> Option<Moment> {
+        let is_pending = self.in_flight.values().filter(|batch| batch.confirmed.is_none());
+        let next_retry = is_pending.map(|batch| batch.retry.0).min();
+        let next = |is_renewal: bool, queue: &[PendingRead]| {
+            self.newest(is_renewal).filter(|_| !queue.is_empty()).map(|sent_at| sent_at + timeout)
         };
-        let next = [again, next(false, &self.present), next(true, &self.renewals)];
+        let next = [next_retry, next(false, &self.reads), next(true, &self.renewals)];
         next.into_iter().flatten().min()
     }
 
-    /// The quorum leader has answered.
-    pub(crate) fn confirmed(&mut self, number: u64, index: u64, gone: Vec<SessionId>) {
-        if let Some(batch) = self.under_way.get_mut(&number) {
+    /// Records the quorum leader's response.
+    pub(crate) fn on_response(&mut self, number: u64, index: u64, gone: Vec<SessionId>) {
+        if let Some(batch) = self.in_flight.get_mut(&number) {
             batch.confirmed = Some((index, gone));
         }
     }
 
-    /// Answers whose index is applied here by now.
-    pub(crate) fn ready(&mut self, applied: u64) -> Vec<Confirmation> {
+    /// Removes and returns the confirmations whose read index is applied.
+    pub(crate) fn take_ready(&mut self, applied: u64) -> Vec<Confirmation> {
         let mut ready = Vec::new();
-        self.under_way.retain(|_, batch| {
+        self.in_flight.retain(|_, batch| {
             let Some((index, gone)) = &batch.confirmed else { return true };
             if *index > applied {
                 return true;
@@ -239,57 +232,59 @@ impl Questions {
         ready
     }
 
-    /// Forgets what was asked longer than `patience` ago: those get no answer.
-    pub(crate) fn give_up(&mut self, now: Moment, patience: Duration) -> Vec<Waiter> {
-        // After every input: thousands of renewals may wait for a heartbeat.
-        if self.oldest.is_none_or(|oldest| now.since(oldest) < patience) {
+    /// Drops requests older than `timeout` and returns their waiters.
+    pub(crate) fn expire(&mut self, now: Moment, timeout: Duration) -> Vec<Waiter> {
+        // Fast path: this runs after every input, and thousands of renewals may be waiting.
+        if self.oldest.is_none_or(|oldest| now.since(oldest) < timeout) {
             return Vec::new();
         }
-        let (mut lost, mut oldest) = (Vec::new(), None);
-        let mut keep = |(asked, waiter, _): &OpenQuestion| {
-            let keep = now.since(*asked) < patience;
+        let mut expired = Vec::new();
+        let mut oldest = None;
+        let mut keep = |(requested_at, waiter, _): &PendingRead| {
+            let keep = now.since(*requested_at) < timeout;
             if keep {
-                oldest = Some(oldest.map_or(*asked, |oldest: Moment| oldest.min(*asked)));
+                oldest =
+                    Some(oldest.map_or(*requested_at, |oldest: Moment| oldest.min(*requested_at)));
             } else {
-                lost.push(*waiter);
+                expired.push(*waiter);
             }
             keep
         };
-        self.present.retain(&mut keep);
+        self.reads.retain(&mut keep);
         self.renewals.retain(&mut keep);
-        for batch in self.under_way.values_mut() {
+        for batch in self.in_flight.values_mut() {
             batch.waiters.retain(&mut keep);
         }
-        self.under_way.retain(|_, batch| !batch.waiters.is_empty());
+        self.in_flight.retain(|_, batch| !batch.waiters.is_empty());
         self.oldest = oldest;
-        lost
+        expired
     }
 
-    /// What is under way is asked again: there is a new quorum leader.
-    pub(crate) fn ask_again(&mut self) {
-        for (number, batch) in core::mem::take(&mut self.under_way) {
+    /// Requeues unconfirmed batches for a new quorum leader.
+    pub(crate) fn requeue_in_flight(&mut self) {
+        for (number, batch) in core::mem::take(&mut self.in_flight) {
             if batch.confirmed.is_some() {
-                self.under_way.insert(number, batch);
+                self.in_flight.insert(number, batch);
                 continue;
             }
-            let gathering = if batch.renews() { &mut self.renewals } else { &mut self.present };
-            gathering.extend(batch.waiters);
+            let queue = if batch.is_renewal() { &mut self.renewals } else { &mut self.reads };
+            queue.extend(batch.waiters);
         }
     }
 }
 
 impl Batch {
-    /// Whether the batch has no answer yet and is of this kind: renewals, or about the present.
-    fn waits(&self, renews: bool) -> bool {
-        self.confirmed.is_none() && self.renews() == renews
+    /// Whether the batch is unconfirmed and of the given kind.
+    fn is_pending(&self, is_renewal: bool) -> bool {
+        self.confirmed.is_none() && self.is_renewal() == is_renewal
     }
 
-    /// All of a batch are of one kind.
-    fn renews(&self) -> bool {
+    /// All requests in a batch are of the same kind.
+    fn is_renewal(&self) -> bool {
         self.waiters.first().is_some_and(|(_, _, sessions)| !sessions.is_empty())
     }
 
-    /// Each session once.
+    /// The sessions to renew, deduplicated.
     fn sessions(&self) -> Vec<SessionId> {
         let mut sessions: Vec<_> =
             self.waiters.iter().flat_map(|(_, _, sessions)| sessions.iter().copied()).collect();
@@ -304,111 +299,115 @@ mod tests {
     use super::*;
     use tenure_core::Incarnation;
 
-    const PATIENCE: Duration = Duration::from_millis(10);
+    const TIMEOUT: Duration = Duration::from_millis(10);
 
-    fn question(sessions: u32) -> Question {
+    fn read_request(sessions: u32) -> ReadRequest {
         let process = Incarnation::from_random(1);
         let sessions = (1..=sessions).map(|number| SessionId { process, number }).collect();
-        Question { from: NodeId::new(1).unwrap(), number: 7, sessions }
+        ReadRequest { from: NodeId::new(1).unwrap(), number: 7, sessions }
     }
 
     #[test]
-    fn renewals_wait_for_a_heartbeat_and_questions_about_the_present_do_not() {
-        let (mut read_index, now) = (ReadIndex::default(), Moment::from_nanos(1));
-        read_index.ask(question(1), false);
-        assert_eq!(read_index.begin(now, PATIENCE, false, false), None);
-        assert_eq!(read_index.begin(now, PATIENCE, true, false), Some(1));
-        read_index.began(1, now);
-        read_index.ask(question(0), true);
-        // The first is under way, and is taken for lost later.
-        assert_eq!(read_index.begin(now, PATIENCE, false, false), None);
-        let now = now + PATIENCE;
-        assert_eq!(read_index.begin(now, PATIENCE, false, false), Some(2));
-        read_index.began(2, now);
-        assert_eq!(read_index.confirmed(2).len(), 2);
+    fn renewals_wait_for_a_heartbeat_but_reads_do_not() {
+        let mut read_index = ReadIndex::default();
+        let now = Moment::from_nanos(1);
+        read_index.enqueue(read_request(1), false);
+        assert_eq!(read_index.next_round(now, TIMEOUT, false, false), None);
+        assert_eq!(read_index.next_round(now, TIMEOUT, true, false), Some(1));
+        read_index.on_round_started(1, now);
+        read_index.enqueue(read_request(0), true);
+        // The first round is in flight, and times out later.
+        assert_eq!(read_index.next_round(now, TIMEOUT, false, false), None);
+        let now = now + TIMEOUT;
+        assert_eq!(read_index.next_round(now, TIMEOUT, false, false), Some(2));
+        read_index.on_round_started(2, now);
+        assert_eq!(read_index.on_round_confirmed(2).len(), 2);
     }
 
-    /// A start whose first question has number 1.
-    fn from_one() -> Questions {
-        Questions::after(0)
+    /// The first request gets number 1.
+    fn from_one() -> PendingReads {
+        PendingReads::starting_after(0)
     }
 
     #[test]
-    fn an_answer_to_a_former_start_is_for_nobody() {
+    fn response_from_before_a_restart_is_ignored() {
         let now = Moment::from_nanos(1);
         let waiter = Waiter { client: 1, number: 1 };
         let ask = |seed: u64, at: Moment| {
-            let mut questions = Questions::new(seed, at);
-            questions.ask(waiter, question(1).sessions, at);
-            let (number, _) = questions.next(at, PATIENCE).expect("it is sent");
-            (questions, number)
+            let mut reads = PendingReads::new(seed, at);
+            reads.enqueue(waiter, read_request(1).sessions, at);
+            let (number, _) = reads.next(at, TIMEOUT).expect("it is sent");
+            (reads, number)
         };
-        let (_, former) = ask(7, now);
-        // Another seed, or, where the machine gives no random numbers, at least another time.
-        for (seed, at) in [(8, now), (7, now + PATIENCE)] {
-            let (mut questions, number) = ask(seed, at);
-            assert!(number.abs_diff(former) > 1_000_000, "{number} is near {former}");
-            questions.confirmed(former, 5, Vec::new());
-            assert_eq!(questions.ready(5), []);
-            questions.confirmed(number, 5, Vec::new());
-            assert_eq!(questions.ready(5), [Confirmation { waiter, gone: Vec::new() }]);
+        let (_, previous) = ask(7, now);
+        // A different seed or, on a host without randomness, a different time.
+        for (seed, at) in [(8, now), (7, now + TIMEOUT)] {
+            let (mut reads, number) = ask(seed, at);
+            assert!(number.abs_diff(previous) > 1_000_000, "{number} is near {previous}");
+            reads.on_response(previous, 5, Vec::new());
+            assert_eq!(reads.take_ready(5), []);
+            reads.on_response(number, 5, Vec::new());
+            assert_eq!(reads.take_ready(5), [Confirmation { waiter, gone: Vec::new() }]);
         }
     }
 
     #[test]
-    fn whatever_was_asked_too_long_ago_is_given_up() {
-        let (mut questions, now) = (from_one(), Moment::from_nanos(1));
+    fn requests_expire_after_the_timeout() {
+        let mut reads = from_one();
+        let now = Moment::from_nanos(1);
         let waiter = |number| Waiter { client: 1, number };
-        questions.ask(waiter(1), question(1).sessions, now);
-        assert!(questions.next(now, PATIENCE).is_some());
-        questions.ask(waiter(2), Vec::new(), now + PATIENCE / 2);
-        assert_eq!(questions.give_up(now + PATIENCE / 2, PATIENCE), []);
-        assert_eq!(questions.give_up(now + PATIENCE, PATIENCE), [waiter(1)]);
-        assert_eq!(questions.give_up(now + PATIENCE, PATIENCE), []);
-        assert_eq!(questions.give_up(now + PATIENCE * 3 / 2, PATIENCE), [waiter(2)]);
-        questions.ask(waiter(3), Vec::new(), now + PATIENCE * 2);
-        assert_eq!(questions.give_up(now + PATIENCE * 3, PATIENCE), [waiter(3)]);
+        reads.enqueue(waiter(1), read_request(1).sessions, now);
+        assert!(reads.next(now, TIMEOUT).is_some());
+        reads.enqueue(waiter(2), Vec::new(), now + TIMEOUT / 2);
+        assert_eq!(reads.expire(now + TIMEOUT / 2, TIMEOUT), []);
+        assert_eq!(reads.expire(now + TIMEOUT, TIMEOUT), [waiter(1)]);
+        assert_eq!(reads.expire(now + TIMEOUT, TIMEOUT), []);
+        assert_eq!(reads.expire(now + TIMEOUT * 3 / 2, TIMEOUT), [waiter(2)]);
+        reads.enqueue(waiter(3), Vec::new(), now + TIMEOUT * 2);
+        assert_eq!(reads.expire(now + TIMEOUT * 3, TIMEOUT), [waiter(3)]);
     }
 
     #[test]
-    fn a_question_about_the_present_does_not_queue_behind_renewals() {
-        let (mut questions, now) = (from_one(), Moment::from_nanos(1));
+    fn read_does_not_queue_behind_renewals() {
+        let mut reads = from_one();
+        let now = Moment::from_nanos(1);
         let waiter = |number| Waiter { client: 1, number };
-        let renewed = question(2).sessions;
-        questions.ask(waiter(1), renewed.clone(), now);
-        assert_eq!(questions.next(now, PATIENCE), Some((1, renewed.clone())));
-        questions.ask(waiter(2), Vec::new(), now);
-        questions.ask(waiter(3), renewed.clone(), now);
-        // Alone, so that the quorum leader sees that it is in a hurry.
-        assert_eq!(questions.next(now, PATIENCE), Some((2, Vec::new())));
-        assert_eq!(questions.next(now, PATIENCE), None);
-        // Both may be lost: each is asked again under its number, and what gathered goes as well.
-        let now = now + PATIENCE;
-        assert_eq!(questions.next(now, PATIENCE), Some((2, Vec::new())));
-        assert_eq!(questions.next(now, PATIENCE), Some((1, renewed.clone())));
-        assert_eq!(questions.next(now, PATIENCE), Some((3, renewed)));
-        assert_eq!(questions.next(now, PATIENCE), None);
+        let renewed = read_request(2).sessions;
+        reads.enqueue(waiter(1), renewed.clone(), now);
+        assert_eq!(reads.next(now, TIMEOUT), Some((1, renewed.clone())));
+        reads.enqueue(waiter(2), Vec::new(), now);
+        reads.enqueue(waiter(3), renewed.clone(), now);
+        // Sent separately, so that the quorum leader treats it as urgent.
+        assert_eq!(reads.next(now, TIMEOUT), Some((2, Vec::new())));
+        assert_eq!(reads.next(now, TIMEOUT), None);
+        // Both may be lost: each is resent under its number, and the queued renewal is sent too.
+        let now = now + TIMEOUT;
+        assert_eq!(reads.next(now, TIMEOUT), Some((2, Vec::new())));
+        assert_eq!(reads.next(now, TIMEOUT), Some((1, renewed.clone())));
+        assert_eq!(reads.next(now, TIMEOUT), Some((3, renewed)));
+        assert_eq!(reads.next(now, TIMEOUT), None);
     }
 
     #[test]
-    fn an_answer_that_takes_longer_than_the_patience_counts_when_it_comes() {
-        let (mut questions, mut now) = (from_one(), Moment::from_nanos(1));
+    fn response_after_retries_is_accepted() {
+        let mut reads = from_one();
+        let mut now = Moment::from_nanos(1);
         let waiter = Waiter { client: 1, number: 1 };
-        questions.ask(waiter, question(1).sessions, now);
-        let (number, sessions) = questions.next(now, PATIENCE).expect("it is sent");
-        // As long as it has no answer it is sent again, each time after a longer pause.
-        for pause in [1, 2, 4] {
-            let due = now + PATIENCE * pause;
-            assert_eq!(questions.next_deadline(PATIENCE), Some(due));
-            assert_eq!(questions.next(due, PATIENCE), Some((number, sessions.clone())));
-            assert_eq!(questions.next(due, PATIENCE), None);
+        reads.enqueue(waiter, read_request(1).sessions, now);
+        let (number, sessions) = reads.next(now, TIMEOUT).expect("it is sent");
+        // It is resent with backoff until a response arrives.
+        for backoff in [1, 2, 4] {
+            let due = now + TIMEOUT * backoff;
+            assert_eq!(reads.next_deadline(TIMEOUT), Some(due));
+            assert_eq!(reads.next(due, TIMEOUT), Some((number, sessions.clone())));
+            assert_eq!(reads.next(due, TIMEOUT), None);
             now = due;
         }
-        questions.confirmed(number, 5, Vec::new());
-        assert_eq!(questions.ready(4), []);
-        assert_eq!(questions.ready(5), [Confirmation { waiter, gone: Vec::new() }]);
-        // The answers to its copies are for nobody.
-        questions.confirmed(number, 6, Vec::new());
-        assert_eq!(questions.ready(6), []);
+        reads.on_response(number, 5, Vec::new());
+        assert_eq!(reads.take_ready(4), []);
+        assert_eq!(reads.take_ready(5), [Confirmation { waiter, gone: Vec::new() }]);
+        // Responses to the duplicates are ignored.
+        reads.on_response(number, 6, Vec::new());
+        assert_eq!(reads.take_ready(6), []);
     }
 }

@@ -1,8 +1,9 @@
-//! What one node remembers, and how a new quorum begins with it when the old one is lost for good.
+//! Disaster recovery: starts a new cluster from one node's state after the quorum is permanently
+//! lost.
 //!
-//! The whole log counts, also what this node does not know to be committed: it confirmed those
-//! entries, so the others may have committed them and answered. A request that never had an answer
-//! may be carried out that way, as always.
+//! The whole log is applied, including entries that this node does not know to be committed. It
+//! acknowledged them, so the others may have committed them and responded to clients. As always, a
+//! request that never got a response may take effect.
 
 use core::time::Duration;
 use tenure_core::{
@@ -17,36 +18,35 @@ use crate::{
     replica::record_entry,
 };
 
-/// More changes in a second than any quorum makes.
-const CHANGES_A_SECOND: u64 = 1_000_000;
-/// What lost nodes can have changed when the clocks say that no time has passed: of the fastest
-/// ever measured, four months. Eight thousand such steps fit below 2^53, where readers of JSON
-/// begin to round.
-const AT_LEAST: u64 = 1 << 40;
-/// A longer silence is a wrong clock.
-const LONGEST_SILENCE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+/// An upper bound on the write rate of any cluster.
+const MAX_CHANGES_PER_SECOND: u64 = 1_000_000;
+/// The revision bump if the clocks show no elapsed time: four months of changes at the highest rate
+/// ever measured. Eight thousand such bumps fit below 2^53, where JSON readers start to round.
+const MIN_REVISION_BUMP: u64 = 1 << 40;
+/// A longer downtime means that the clock is wrong.
+const MAX_DOWNTIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Why nothing can begin with what a node has. Nothing was changed.
+/// Why a node's state cannot be recovered. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RemainsError {
-    /// The node had joined and never received anything.
+pub enum RecoveryError {
+    /// The node joined but never received a snapshot.
     #[error("it never received anything from its cluster")]
     Nothing,
-    /// Damaged, or written by a newer program.
+    /// Corrupt, or written by a newer version.
     #[error("the {what} at index {index} cannot be read: {source}")]
     Unreadable {
         /// Snapshot or entry.
         what: &'static str,
-        /// The place of the snapshot or entry in the log.
+        /// The log index of the snapshot or entry.
         index: u64,
         /// What is wrong with it.
         source: DecodeError,
     },
 }
 
-/// All that one node knows.
+/// The state that results from one node's snapshot and its whole log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Remains {
+pub struct RecoveredState {
     ledger: Ledger,
     membership: Membership,
     /// Index and term of the last entry.
@@ -54,29 +54,29 @@ pub struct Remains {
     term: u64,
 }
 
-impl Remains {
-    /// Puts together what the disk holds.
+impl RecoveredState {
+    /// Replays the persisted log on top of the snapshot.
     ///
     /// # Errors
-    /// [`RemainsError`] when there is nothing, or something that cannot be read.
-    pub fn read(restored: Restored) -> Result<Self, RemainsError> {
+    /// [`RecoveryError`] if there is no snapshot, or the snapshot or an entry cannot be decoded.
+    pub fn read(restored: Restored) -> Result<Self, RecoveryError> {
         let Restored { hard_state, snapshot, entries } = restored;
         let Some(Snapshot { index, term, membership, data }) = snapshot else {
-            return Err(RemainsError::Nothing);
+            return Err(RecoveryError::Nothing);
         };
         let unreadable =
-            |what, index| move |source| RemainsError::Unreadable { what, index, source };
+            |kind, index| move |source| RecoveryError::Unreadable { what: kind, index, source };
         let ledger = codec::decode(&data).map_err(unreadable("snapshot", index))?;
-        let mut remains = Self { ledger, membership, last: (index, term), term: hard_state.term };
-        // A snapshot that came from the quorum leader takes the place of a log that contradicts it.
-        let contradicts = |entry: &Entry| entry.index == index && entry.term != term;
-        if !entries.iter().any(contradicts) {
+        let mut state = Self { ledger, membership, last: (index, term), term: hard_state.term };
+        // A snapshot from the quorum leader replaces a log that conflicts with it.
+        let conflicts = |entry: &Entry| entry.index == index && entry.term != term;
+        if !entries.iter().any(conflicts) {
             for entry in entries.iter().filter(|entry| entry.index > index) {
-                remains.apply(entry).map_err(unreadable("entry", entry.index))?;
-                record_entry(&mut remains.ledger, entry);
+                state.apply(entry).map_err(unreadable("entry", entry.index))?;
+                record_entry(&mut state.ledger, entry);
             }
         }
-        Ok(remains)
+        Ok(state)
     }
 
     fn apply(&mut self, entry: &Entry) -> Result<(), DecodeError> {
@@ -99,30 +99,30 @@ impl Remains {
         Ok(())
     }
 
-    /// The ledger as the node knew it.
+    /// The recovered ledger.
     #[must_use]
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// Index and term of the last entry: of two nodes, the one with the later term, and then the
-    /// higher index, knows more.
+    /// Index and term of the last entry. Of two nodes, the one with the higher term, then the
+    /// higher index, is more up to date.
     #[must_use]
     pub fn last_entry(&self) -> (u64, u64) {
         self.last
     }
 
-    /// A revision that no lost node can have reached, when it is `at` by the wall clock. It grows
-    /// with the time, so it is also beyond the reach of an earlier restore of the same backup.
+    /// A revision that no lost node can have reached by wall time `at`. It grows with time, so it
+    /// also exceeds what an earlier restore of the same backup can have reached.
     #[must_use]
-    pub fn beyond_all(&self, at: WallTime) -> Revision {
-        let silence = at.since(self.ledger.last_change()).min(LONGEST_SILENCE);
-        let millis = u64::try_from(silence.as_millis()).unwrap_or_default();
-        let changes = AT_LEAST + millis * (CHANGES_A_SECOND / 1000);
+    pub fn safe_revision(&self, at: WallTime) -> Revision {
+        let downtime = at.since(self.ledger.last_change()).min(MAX_DOWNTIME);
+        let millis = u64::try_from(downtime.as_millis()).unwrap_or_default();
+        let changes = MIN_REVISION_BUMP + millis * (MAX_CHANGES_PER_SECOND / 1000);
         Revision::new(self.ledger.revision().get().saturating_add(changes))
     }
 
-    /// The remains in one piece, as a backup has them.
+    /// The state as a single snapshot, as stored in a backup.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let (index, term) = self.last;
@@ -131,22 +131,29 @@ impl Remains {
         Snapshot { index, term, membership, data }
     }
 
-    /// What a backup holds.
+    /// Reads the state from a backup's snapshot.
     ///
     /// # Errors
-    /// [`RemainsError::Unreadable`] when it cannot be read.
-    pub fn of_snapshot(snapshot: Snapshot) -> Result<Self, RemainsError> {
+    /// [`RecoveryError::Unreadable`] if it cannot be decoded.
+    pub fn from_snapshot(snapshot: Snapshot) -> Result<Self, RecoveryError> {
         let hard_state = HardState { term: snapshot.term, vote: None, commit: snapshot.index };
         Self::read(Restored { hard_state, snapshot: Some(snapshot), entries: Vec::new() })
     }
 
-    /// What the disk of this node must hold for a quorum of it alone, behind all that is there; see
-    /// [`Ledger::begin_anew`].
+    /// Returns the batch to append to this node's disk to make it a single-voter cluster; see
+    /// [`Ledger::force_new_cluster`].
     #[must_use]
-    pub fn begin_anew(self, id: NodeId, node: Member, above: Revision, at: WallTime) -> Persist {
+    pub fn force_new_cluster(
+        self,
+        id: NodeId,
+        node: Member,
+        above: Revision,
+        at: WallTime,
+    ) -> Persist {
         let Self { mut ledger, last, term, .. } = self;
-        ledger.begin_anew(id, node, above, at);
-        let (index, term) = (last.0 + 1, term.max(last.1) + 1);
+        ledger.force_new_cluster(id, node, above, at);
+        let index = last.0 + 1;
+        let term = term.max(last.1) + 1;
         let membership = Membership { voters: vec![id], learners: Vec::new() };
         let data = codec::encode_for(ledger.version(), &ledger).into();
         Persist {

@@ -1,16 +1,16 @@
-//! The machine: inputs in, outputs out.
+//! The replica state machine.
 
 mod apply;
+mod bootstrap;
 mod config;
 mod divergence;
-mod endings;
-mod founding;
-mod hand_over;
+mod handover;
 mod io;
 mod leader;
 mod pacing;
 mod peers;
-mod shown;
+mod report;
+mod session_close;
 mod snapshots;
 #[cfg(test)]
 mod tests;
@@ -26,29 +26,29 @@ use tenure_core::{
 };
 
 use crate::{
-    Entry, PeerBody, Presence, RaftRole, Restored, Wish,
+    Entry, NodeInfo, PeerBody, RaftRole, Restored, WriteRequest,
     adaptive_timeout::AdaptiveTimeout,
     codec,
-    contact::Contact,
-    dead::Dead,
+    contact::QuorumContact,
+    dead::DeadProcesses,
+    leader_contact::LeaderContact,
     mesh::Mesh,
-    raft::{Consensus, ConsensusConfig, Founding, RaftState},
-    read_index::{Questions, Waiter},
-    requests::Requests,
-    silence::Silence,
+    raft::{Bootstrap, Consensus, ConsensusConfig, RaftState},
+    read_index::{PendingReads, Waiter},
+    requests::PendingWrites,
     takeover::Takeover,
     transfer::Transfers,
 };
+pub use bootstrap::FounderStatus;
+use bootstrap::Founders;
 pub use config::Config;
 use divergence::Divergence;
 pub(crate) use divergence::record_entry;
-pub use founding::Founder;
-use founding::Founders;
-use hand_over::HandOver;
-pub use io::{Answer, Ask, Input, Now, Output, StartError};
-use leader::Leading;
-pub use snapshots::Draft;
-use snapshots::Snapshots;
+use handover::Handover;
+pub use io::{Input, Now, Output, ReplicaRequest, ReplicaResponse, StartError};
+use leader::LeaderState;
+pub use snapshots::PendingSnapshot;
+use snapshots::SnapshotPolicy;
 
 /// One replica of the ledger.
 #[derive(Debug)]
@@ -56,54 +56,55 @@ pub struct Replica {
     config: Config,
     consensus: Consensus,
     ledger: Ledger,
-    /// Committed, and not applied yet.
+    /// Entries that are committed but not applied yet.
     to_apply: VecDeque<Entry>,
-    /// Changes that may be applied before the shell has carried out what follows from others: they
-    /// are told, and the log goes on to other nodes, while the rest is applied.
-    room: u64,
-    /// The voters of the last applied membership: asked for with every frame.
+    /// How many more changes may be applied before the shell drains the outputs. This lets
+    /// notifications and replication proceed while a large backlog is applied.
+    apply_budget: u64,
+    /// The voters of the last applied membership, cached because every frame needs them.
     voters: Vec<NodeId>,
     mesh: Mesh,
-    contact: Contact,
+    contact: QuorumContact,
     adaptive_timeout: AdaptiveTimeout,
     takeover: Takeover,
-    silence: Silence,
-    requests: Requests,
-    questions: Questions,
-    /// What only the quorum leader has.
-    leading: Option<Leading>,
-    /// Processes proved dead whose sessions may still be open.
-    dead: Dead,
-    standing: RaftState,
+    leader_contact: LeaderContact,
+    requests: PendingWrites,
+    reads: PendingReads,
+    /// `Some` while this node is the quorum leader.
+    leader_state: Option<LeaderState>,
+    /// Processes proven dead whose sessions may still be open.
+    dead: DeadProcesses,
+    raft_state: RaftState,
     next_tick: Moment,
-    snapshots: Snapshots,
+    snapshots: SnapshotPolicy,
     transfers: Transfers,
-    /// The state of a snapshot, by its index and term, that the Raft library is just looking at.
-    opened: Option<((u64, u64), Ledger)>,
+    /// The decoded state of the snapshot that the Raft library is processing, with its index and
+    /// term.
+    decoded_snapshot: Option<((u64, u64), Ledger)>,
     founders: Founders,
     divergence: Divergence,
-    said_hello: Option<NodeId>,
-    /// Relays connected here, where each is, and when the quorum leader is told again.
-    members_here: (BTreeMap<NodeId, Presence>, Moment),
-    /// This node is to end.
-    hand_over: Option<HandOver>,
+    hello_sent_to: Option<NodeId>,
+    /// The relays connected to this node, and when to report them to the quorum leader next.
+    local_relays: (BTreeMap<NodeId, NodeInfo>, Moment),
+    /// Set when this node is shutting down.
+    handover: Option<Handover>,
     outputs: VecDeque<Output>,
 }
 
-/// Wishes that travel together, and enter the log together.
-const WISHES_IN_ONE_FRAME: usize = 64;
-/// The quorum leader is told this often which relays are there.
-const TELL_MEMBERS: Duration = Duration::from_secs(1);
-/// Zones that are told at once; the others follow.
-const TOLD_AT_ONCE: usize = 64;
+/// Maximum number of write requests that are forwarded and appended as one batch.
+const MAX_WRITES_PER_FRAME: usize = 64;
+/// How often connected relays are reported to the quorum leader.
+const RELAY_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of changed locations per report. The rest follow in later reports.
+const MAX_LOCATIONS_PER_REPORT: usize = 64;
 
 impl Replica {
-    /// Starts from what the disk gave back, or, on a new disk, from `founding`: the ledger of a
-    /// new cluster, the same on every founding node. A node that joins a running cluster has
+    /// Starts from the persisted state or, on an empty disk, from `founding`: the initial ledger of
+    /// a new cluster, identical on every founding node. A node that joins an existing cluster has
     /// neither.
     ///
     /// # Errors
-    /// [`StartError`] when what the disk gave back cannot be used; nothing was changed.
+    /// [`StartError`] if the persisted state is unusable. Nothing was changed.
     pub fn start(
         config: Config,
         restored: Restored,
@@ -111,17 +112,17 @@ impl Replica {
         seed: u64,
         now: Now,
     ) -> Result<Self, StartError> {
-        let founded = founding.as_ref().and_then(|ledger| {
+        let bootstrap = founding.as_ref().and_then(|ledger| {
             let membership = apply::membership_of(ledger)?;
-            Some(Founding { membership, data: codec::encode_for(ledger.version(), ledger) })
+            Some(Bootstrap { membership, data: codec::encode_for(ledger.version(), ledger) })
         });
         let ledger = match &restored.snapshot {
             Some(snapshot) => codec::decode(&snapshot.data)
                 .map_err(|source| StartError::Snapshot { index: snapshot.index, source })?,
             None => founding.unwrap_or_default(),
         };
-        if let Some(why) = version::misfit(config.speaks, ledger.version()) {
-            return Err(StartError::Version { why });
+        if let Some(reason) = version::version_mismatch(config.speaks, ledger.version()) {
+            return Err(StartError::Version { why: reason });
         }
         let ticks = |duration: Duration| {
             usize::try_from(duration.as_nanos() / config.tick().as_nanos()).unwrap_or(usize::MAX)
@@ -132,94 +133,94 @@ impl Replica {
             election_ticks: ticks(config.election_timeout),
             log_tail: config.log_tail,
         };
-        let is_new = founded.is_some() && restored == Restored::default();
+        let is_new = bootstrap.is_some() && restored == Restored::default();
         let founders = match &config.founders {
             None if is_new && config.asks_founders => {
                 let members = ledger.members().iter().map(|(id, _)| id);
                 let alone_at = now.moment + config.alone_after;
                 let alone_at = Some(alone_at).filter(|_| !config.alone_after.is_zero());
-                Founders::to_be_asked(members.filter(|id| *id != config.id), alone_at)
+                Founders::awaiting(members.filter(|id| *id != config.id), alone_at)
             }
             known => Founders::known(known.clone().unwrap_or_default()),
         };
-        let mut snapshots = Snapshots::default();
-        snapshots.restored(restored.snapshot.as_ref().map_or(0, |it| it.data.len()));
-        let consensus = Consensus::new(settings, restored, founded, seed)?;
+        let mut snapshots = SnapshotPolicy::default();
+        snapshots.reset(restored.snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len()));
+        let consensus = Consensus::new(settings, restored, bootstrap, seed)?;
         let mut replica = Self {
-            mesh: Mesh::new(config.id, config.dark_after(), config.heartbeat),
+            mesh: Mesh::new(config.id, config.link_timeout(), config.heartbeat),
             ledger,
             to_apply: VecDeque::new(),
-            room: config.changes_at_once,
+            apply_budget: config.changes_at_once,
             voters: Vec::new(),
-            contact: Contact::default(),
+            contact: QuorumContact::default(),
             adaptive_timeout: AdaptiveTimeout::new(
                 config.election_timeout,
                 config.heartbeat,
                 config.election_timeout_least,
             ),
             takeover: Takeover::default(),
-            silence: Silence::new(now.moment),
-            requests: Requests::default(),
-            questions: Questions::new(seed, now.moment),
-            leading: None,
-            dead: Dead::new(now.moment),
-            standing: consensus.standing(),
+            leader_contact: LeaderContact::new(now.moment),
+            requests: PendingWrites::default(),
+            reads: PendingReads::new(seed, now.moment),
+            leader_state: None,
+            dead: DeadProcesses::new(now.moment),
+            raft_state: consensus.state(),
             divergence: Divergence::new(consensus.applied()),
             consensus,
             next_tick: now.moment + config.tick(),
             snapshots,
             transfers: Transfers::new(config.piece),
-            opened: None,
+            decoded_snapshot: None,
             founders,
-            said_hello: None,
-            members_here: (BTreeMap::new(), now.moment),
-            hand_over: None,
+            hello_sent_to: None,
+            local_relays: (BTreeMap::new(), now.moment),
+            handover: None,
             outputs: VecDeque::new(),
             config,
         };
         replica.members_changed();
-        if replica.voters == [replica.config.id] && !replica.founders.are_awaited() {
-            // Nobody else to wait for.
+        if replica.voters == [replica.config.id] && !replica.founders.is_waiting() {
+            // A single voter need not wait for an election timeout.
             replica.consensus.campaign();
         }
-        replica.settle(now);
+        replica.process_pending(now);
         Ok(replica)
     }
 
-    /// Takes a question of a client in and does nothing about it yet: a shell that takes in many
-    /// together gives [`Input::Tick`] after the last, and all of them share what follows.
-    pub fn ask(&mut self, client: u64, number: u64, ask: Ask, now: Now) {
-        self.on_ask(Waiter { client, number }, ask, now);
+    /// Queues a client request without processing it. To batch many requests, queue them all and
+    /// then pass [`Input::Tick`].
+    pub fn ask(&mut self, client: u64, number: u64, ask: ReplicaRequest, now: Now) {
+        self.on_request(Waiter { client, number }, ask, now);
     }
 
-    /// Takes one input in. Moments never go back.
+    /// Handles one input. Time must be monotonic.
     pub fn handle(&mut self, input: Input, now: Now) {
-        self.pass_time(input.is_urgent(), now);
+        self.advance_time(input.is_urgent(), now);
         match input {
             Input::Tick => {}
             Input::Peer { link, frame } => self.on_frame(link, frame, now),
-            Input::PeerUp(peer) => self.mesh.arrived(peer, now.moment),
+            Input::PeerUp(peer) => self.mesh.on_connected(peer, now.moment),
             Input::PeerLost { peer, proven } => self.on_peer_lost(peer, proven, now),
             Input::Asked { client, number, ask } => {
-                self.on_ask(Waiter { client, number }, ask, now);
+                self.on_request(Waiter { client, number }, ask, now);
             }
             Input::Persisted(number) => {
-                let was_writing = self.consensus.is_writing_its_vote();
+                let was_writing = self.consensus.is_persisting_vote();
                 self.consensus.persisted(number);
-                if was_writing && !self.consensus.is_writing_its_vote() {
-                    self.takeover.gets_on(now.moment);
+                if was_writing && !self.consensus.is_persisting_vote() {
+                    self.takeover.on_progress(now.moment);
                 }
             }
             Input::Encoded(snapshot) => self.on_encoded(snapshot, now.moment),
-            Input::Opened(opened) => self.on_opened(*opened, now),
-            Input::Members(members) => self.members_here.0 = members,
+            Input::Opened(decoded_snapshot) => self.on_decoded(*decoded_snapshot, now),
+            Input::Members(members) => self.local_relays.0 = members,
             Input::Died { process, observed } => self.on_death(process, observed, now),
-            Input::HandOver => self.on_hand_over(now),
+            Input::HandOver => self.on_handover(now),
         }
-        self.settle(now);
+        self.process_pending(now);
     }
 
-    /// The next thing to do, until there is none.
+    /// Returns the next output, if any.
     pub fn poll(&mut self) -> Option<Output> {
         if self.divergence.is_detected() {
             // Queued responses may come from the wrong ledger.
@@ -228,38 +229,38 @@ impl Replica {
         }
         let next = self.outputs.pop_front();
         if next.is_none() {
-            self.room = self.config.changes_at_once;
+            self.apply_budget = self.config.changes_at_once;
         }
         next
     }
 
-    /// Whether more is committed than was applied: give [`Input::Tick`] as soon as what has come
-    /// meanwhile was looked at.
+    /// Whether committed entries are waiting to be applied. If so, pass [`Input::Tick`] as soon as
+    /// other pending inputs are handled.
     #[must_use]
     pub fn has_to_apply(&self) -> bool {
         !self.to_apply.is_empty()
     }
 
-    /// When [`Input::Tick`] must be given at the latest.
+    /// The latest time at which to pass [`Input::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
         if self.has_to_apply() {
             return Moment::default();
         }
         let ticks = u32::try_from(self.consensus.ticks_until_action()).unwrap_or(u32::MAX);
-        let tick = self.next_tick + self.tick() * ticks.saturating_sub(1);
-        // What is for the quorum leader waits, without a deadline, until there is one.
+        let tick = self.next_tick + self.tick_interval() * ticks.saturating_sub(1);
+        // Messages for the quorum leader need no deadline while there is no leader.
         let for_leader = self.leader().map(|_| {
             let report = self.dead.next_deadline();
-            let questions = self.questions.next_deadline(2 * self.config.heartbeat);
-            [self.requests.next_deadline(), questions, report].into_iter().flatten().min()
+            let reads = self.reads.next_deadline(2 * self.config.heartbeat);
+            [self.requests.next_deadline(), reads, report].into_iter().flatten().min()
         });
         [
             self.mesh.next_deadline(),
             self.takeover.next_deadline(),
-            self.leading.as_ref().and_then(Leading::next_deadline),
+            self.leader_state.as_ref().and_then(LeaderState::next_deadline),
             for_leader.flatten(),
-            self.hand_over.as_ref().map(HandOver::deadline),
+            self.handover.as_ref().map(Handover::deadline),
             self.transfers.next_deadline(),
             self.founders.next_deadline(),
         ]
@@ -268,287 +269,294 @@ impl Replica {
         .fold(tick, Moment::min)
     }
 
-    /// The state that the committed log has led to, as far as this node has applied it.
+    /// The state as of the last applied entry.
     #[must_use]
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// The quorum leader, as far as this node knows. [`Replica::status`] looks at all members
-    /// besides.
+    /// The quorum leader, as far as this node knows. Cheaper than [`Replica::status`], which visits
+    /// all members.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.standing.leader
+        self.raft_state.leader
     }
 
-    /// When each other voter was last heard on its own connection. They speak to each other with
-    /// every heartbeat; a node without a vote hears most of them rarely, and gets nothing here.
+    /// When each other voter was last heard on its direct connection. Voters exchange frames every
+    /// heartbeat interval. Empty on a non-voter, which rarely hears from most of them.
     pub fn last_heard(&self) -> impl Iterator<Item = (NodeId, Moment)> {
         self.mesh.last_heard()
     }
 
     // Clients
 
-    fn on_ask(&mut self, waiter: Waiter, ask: Ask, now: Now) {
+    fn on_request(&mut self, waiter: Waiter, ask: ReplicaRequest, now: Now) {
         match ask {
-            Ask::Wish(request, wish) => {
-                // The node that was asked first may have left with the answer.
-                let answered = || self.ledger.answered(request);
-                if let Some(outcome) = matches!(wish, Wish::Member(_)).then(answered).flatten() {
-                    return self.reply(waiter, Answer::Outcome(outcome));
+            ReplicaRequest::Wish(request, write) => {
+                // The node that first got this request may have been removed by it before
+                // responding.
+                let cached_outcome = || self.ledger.answered(request);
+                if let Some(outcome) =
+                    matches!(write, WriteRequest::Member(_)).then(cached_outcome).flatten()
+                {
+                    return self.reply(waiter, ReplicaResponse::Outcome(outcome));
                 }
-                // An older node could not even read it.
-                if let Wish::Command(command) = &wish
+                // Older nodes could not decode the command.
+                if let WriteRequest::Command(command) = &write
                     && let Err(refusal) = command.check_version(self.ledger.version())
                 {
-                    let answer = self.not_yet(refusal, now.moment);
-                    return self.reply(waiter, answer);
+                    let response = self.unsupported_version_response(refusal, now.moment);
+                    return self.reply(waiter, response);
                 }
-                // In the log it would stop every node, or hold up all of them.
-                if let Wish::Command(Command::Transact(transaction)) = &wish
+                // Once in the log, such a transaction would stop or stall every node.
+                if let WriteRequest::Command(Command::Transact(transaction)) = &write
                     && let Err(refusal) = transaction
                         .check_depth()
                         .and_then(|()| transaction.check_conditions())
                         .and_then(|()| transaction.check_length())
                 {
-                    return self.reply(waiter, Answer::Outcome(Outcome::NotTransacted(refusal)));
+                    return self
+                        .reply(waiter, ReplicaResponse::Outcome(Outcome::NotTransacted(refusal)));
                 }
-                if !self.requests.add(request, waiter, now.wall, wish, now.moment) {
-                    let why = String::from("this node has too many requests under way");
-                    self.reply(waiter, Answer::Unavailable { why });
+                if !self.requests.add(request, waiter, now.wall, write, now.moment) {
+                    let reason = String::from("this node has too many requests under way");
+                    self.reply(waiter, ReplicaResponse::Unavailable { why: reason });
                 }
             }
-            Ask::Confirm(sessions) => self.questions.ask(waiter, sessions, now.moment),
-            Ask::TransferQuorum(to) => {
-                let answer = match self.leader() {
-                    Some(_) => Answer::Accepted,
-                    None => Answer::Unavailable { why: self.why_unknown(now.moment) },
+            ReplicaRequest::Confirm(sessions) => self.reads.enqueue(waiter, sessions, now.moment),
+            ReplicaRequest::TransferQuorum(to) => {
+                let response = match self.leader() {
+                    Some(_) => ReplicaResponse::Accepted,
+                    None => {
+                        ReplicaResponse::Unavailable { why: self.unavailable_reason(now.moment) }
+                    }
                 };
-                self.tell_leader(PeerBody::TransferQuorum { to }, now);
-                self.reply(waiter, answer);
+                self.send_to_leader(PeerBody::TransferQuorum { to }, now);
+                self.reply(waiter, response);
             }
         }
     }
 
-    /// The answer to what the log must not hold yet, as far as this node has applied it. A node that
-    /// is behind does not know: another one may have taken the same wish already.
-    fn not_yet(&self, refusal: Refusal, now: Moment) -> Answer {
+    /// The response to a command that needs a newer cluster version than this node has applied. A
+    /// stale node must not reject it, because another node may already have accepted the same
+    /// request.
+    fn unsupported_version_response(&self, refusal: Refusal, now: Moment) -> ReplicaResponse {
         let limit = self.config.election_timeout;
-        match self.contact_age(now).is_some_and(|age| age <= limit) {
-            true => Answer::Outcome(Outcome::Refused(refusal)),
-            false => Answer::Unavailable { why: self.why_unknown(now) },
+        if self.contact_age(now).is_some_and(|age| age <= limit) {
+            ReplicaResponse::Outcome(Outcome::Refused(refusal))
+        } else {
+            ReplicaResponse::Unavailable { why: self.unavailable_reason(now) }
         }
     }
 
-    fn reply(&mut self, waiter: Waiter, answer: Answer) {
+    fn reply(&mut self, waiter: Waiter, response: ReplicaResponse) {
         let Waiter { client, number } = waiter;
-        self.outputs.push_back(Output::Reply { client, number, answer });
+        self.outputs.push_back(Output::Reply { client, number, answer: response });
     }
 
     fn refuse(&mut self, request: RequestId, refusal: &Refusal) {
         for waiter in self.requests.take(request) {
-            self.reply(waiter, Answer::Outcome(Outcome::Refused(refusal.clone())));
+            self.reply(waiter, ReplicaResponse::Outcome(Outcome::Refused(refusal.clone())));
         }
     }
 
     fn on_death(&mut self, process: Incarnation, observed: WallTime, now: Now) {
-        self.dead.learned(process, observed, now.moment);
+        self.dead.insert(process, observed, now.moment);
     }
 
     // Time and effects
 
-    fn pass_time(&mut self, is_urgent: bool, now: Now) {
-        if self.has_slept(now.moment) {
+    fn advance_time(&mut self, is_urgent: bool, now: Now) {
+        if self.was_stalled(now.moment) {
             self.adaptive_timeout
                 .woke_late(now.moment.since(self.next_tick.max(self.next_deadline())));
-            // What others sent meanwhile is still unread, so the silence proves nothing: let one
-            // tick pass and read first.
+            // Frames that arrived during the stall are still unread, so the gap proves nothing.
+            // Count only one tick, and read them first.
             self.next_tick = now.moment;
-            self.adaptive_timeout.begin_again();
+            self.adaptive_timeout.reset_leader_contact();
         }
         while self.next_tick <= now.moment {
-            let acts = self.consensus.ticks_until_action() == 1;
+            let timer_fires = self.consensus.ticks_until_action() == 1;
             let planned = self.next_tick;
-            self.next_tick = planned + self.tick();
-            if acts {
-                self.begin_round(now, true);
-                if self.leading.is_some() {
+            self.next_tick = planned + self.tick_interval();
+            if timer_fires {
+                self.start_read_round(now, true);
+                if self.leader_state.is_some() {
                     self.adaptive_timeout.woke_late(now.moment.since(planned));
                 }
             }
-            if !self.founders.are_awaited() {
+            if !self.founders.is_waiting() {
                 self.consensus.tick();
             }
-            if acts {
-                self.note_silence(now.moment);
+            if timer_fires {
+                self.record_election_timeout(now.moment);
             }
         }
-        self.begin_alone(now);
-        self.follow_pulse(now);
+        self.bootstrap_alone_if_due(now);
+        self.update_adaptive_timeout(now);
         for (to, rows) in self.mesh.pings_due(!is_urgent, now.moment) {
-            let frame = self.frame(to, PeerBody::Ping(rows), now);
+            let frame = self.build_frame(to, PeerBody::Ping(rows), now);
             self.outputs.push_back(Output::Send { to, frame });
         }
-        let patience = self.config.patience;
-        let lost = self.requests.give_up(now.moment, self.config.wishes_wait());
-        let unanswered = self.questions.give_up(now.moment, patience);
-        if !lost.is_empty() || !unanswered.is_empty() {
-            let why = self.why_unknown(now.moment);
-            for waiter in lost.into_iter().chain(unanswered) {
-                self.reply(waiter, Answer::Unavailable { why: why.clone() });
+        let timeout = self.config.patience;
+        let expired_writes = self.requests.expire(now.moment, self.config.write_timeout());
+        let expired_reads = self.reads.expire(now.moment, timeout);
+        if !expired_writes.is_empty() || !expired_reads.is_empty() {
+            let reason = self.unavailable_reason(now.moment);
+            for waiter in expired_writes.into_iter().chain(expired_reads) {
+                self.reply(waiter, ReplicaResponse::Unavailable { why: reason.clone() });
             }
         }
     }
 
-    /// Whether this process was away. A lone voter has nobody to ping, and nothing wakes it
-    /// before its time-out, which is longer than the shortest one: what counts is how late it
-    /// wakes.
-    fn has_slept(&self, now: Moment) -> bool {
+    /// Whether this process was stalled or suspended. A single voter has no peers to ping and
+    /// sleeps until its election timer, which is longer than the minimum timeout, so measure how
+    /// late it woke up.
+    fn was_stalled(&self, now: Moment) -> bool {
         let limit = self.adaptive_timeout.timeout();
         let late = |wakes_at: Moment| now.since(wakes_at) > limit;
         late(self.next_tick) && late(self.next_tick.max(self.next_deadline()))
     }
 
-    /// Carries out everything that follows from the input, until nothing does, or until so much
-    /// was applied that the rest must wait.
-    fn settle(&mut self, now: Now) {
-        // A node that has just been elected proposes what waits (the end of a dead leader's
-        // session, say) before its first entry leaves: both then take one round and one flush.
-        self.note_role(now);
+    /// Processes the effects of an input until there are none left or the apply budget is used up.
+    fn process_pending(&mut self, now: Now) {
+        // A newly elected leader proposes pending commands (such as closing the dead leader's
+        // session) before its first entry is sent, so that both share one round trip and one fsync.
+        self.update_role(now);
         self.attempt_takeover(now);
-        self.note_role(now);
-        self.pursue_hand_over(now.moment);
-        if self.founders.are_awaited() || self.divergence.is_detected() {
+        self.update_role(now);
+        self.drive_handover(now.moment);
+        if self.founders.is_waiting() || self.divergence.is_detected() {
             return;
         }
-        // First: an answer may wait for what was left to apply.
-        self.apply_some(now);
-        self.lead(now);
-        self.send_wishes(now);
+        // Apply first: a response may be waiting for the remaining entries.
+        self.apply_committed(now);
+        self.run_leader_tasks(now);
+        self.send_requests(now);
         while let Some(ready) = self.consensus.ready() {
-            self.carry_out(ready, now);
-            self.apply_some(now);
-            self.lead(now);
-            self.send_wishes(now);
+            self.handle_ready(ready, now);
+            self.apply_committed(now);
+            self.run_leader_tasks(now);
+            self.send_requests(now);
         }
-        // A snapshot that the Raft library did not need.
-        self.opened = None;
+        // Drop a decoded snapshot that the Raft library did not install.
+        self.decoded_snapshot = None;
         self.snapshot_if_due();
-        self.send_pieces(now);
-        self.note_contact(now.moment);
-        for confirmation in self.questions.ready(self.consensus.applied()) {
-            let answer = Answer::Confirmed { gone: confirmation.gone };
-            self.reply(confirmation.waiter, answer);
+        self.send_chunks(now);
+        self.record_quorum_contact(now.moment);
+        for confirmation in self.reads.take_ready(self.consensus.applied()) {
+            let response = ReplicaResponse::Confirmed { gone: confirmation.gone };
+            self.reply(confirmation.waiter, response);
         }
     }
 
-    /// Compares role, term and leader with what was last told, and acts on a change.
-    fn note_role(&mut self, now: Now) {
-        let standing = self.consensus.standing();
-        let before = std::mem::replace(&mut self.standing, standing);
-        if standing == before {
+    /// Detects and handles a change of role, term or leader.
+    fn update_role(&mut self, now: Now) {
+        let raft_state = self.consensus.state();
+        let before = std::mem::replace(&mut self.raft_state, raft_state);
+        if raft_state == before {
             return;
         }
-        let RaftState { role, term, leader } = standing;
+        let RaftState { role, term, leader } = raft_state;
         if before.role == RaftRole::Leader {
-            self.silence.ends(now.moment);
+            self.leader_contact.record_contact(now.moment);
         }
         if role != RaftRole::Leader {
-            self.leading = None;
+            self.leader_state = None;
             self.transfers.stop_sending();
         } else if before.role != RaftRole::Leader || before.term != term {
             self.start_leading(now);
         }
         if leader.is_none() && term > before.term {
             match role {
-                RaftRole::Follower => self.takeover.give_way(now.moment),
-                _ => self.takeover.gets_on(now.moment),
+                RaftRole::Follower => self.takeover.yield_to_other(now.moment),
+                _ => self.takeover.on_progress(now.moment),
             }
         }
         if leader.is_some() && (leader != before.leader || term != before.term) {
             self.takeover.end();
-            self.requests.send_all();
-            self.questions.ask_again();
-            self.dead.begin_again(now.moment);
+            self.requests.resend_all();
+            self.reads.requeue_in_flight();
+            self.dead.report_all_again(now.moment);
         }
         self.outputs.push_back(Output::Role { role, term, leader });
     }
 
-    fn send_wishes(&mut self, now: Now) {
+    fn send_requests(&mut self, now: Now) {
         let Some(_) = self.leader() else { return };
-        let pause = self.config.heartbeat;
+        let throttle_interval = self.config.heartbeat;
         loop {
-            let due = std::iter::from_fn(|| self.requests.next_due(now.moment, pause));
-            let wishes: Vec<_> = due.take(WISHES_IN_ONE_FRAME).collect();
-            if wishes.is_empty() {
+            let due = std::iter::from_fn(|| self.requests.next_due(now.moment, throttle_interval));
+            let writes: Vec<_> = due.take(MAX_WRITES_PER_FRAME).collect();
+            if writes.is_empty() {
                 break;
             }
-            self.tell_leader(PeerBody::Wishes(wishes), now);
+            self.send_to_leader(PeerBody::Wishes(writes), now);
         }
-        self.propose_wishes();
-        // The quorum leader may let it wait for a heartbeat.
-        let patience = 2 * self.config.heartbeat;
-        while let Some((number, sessions)) = self.questions.next(now.moment, patience) {
-            self.tell_leader(PeerBody::Confirm { number, sessions }, now);
+        self.propose_writes();
+        // The quorum leader may delay a renewal until its next heartbeat.
+        let timeout = 2 * self.config.heartbeat;
+        while let Some((number, sessions)) = self.reads.next(now.moment, timeout) {
+            self.send_to_leader(PeerBody::Confirm { number, sessions }, now);
         }
         let has_session = |process| self.ledger.sessions_of(process).next().is_some();
-        for (process, observed) in self.dead.due(now.moment, has_session) {
-            self.tell_leader(PeerBody::Dead { process, observed }, now);
+        for (process, observed) in self.dead.take_due(now.moment, has_session) {
+            self.send_to_leader(PeerBody::Dead { process, observed }, now);
         }
-        self.say_hello(now);
-        if self.members_here.1 <= now.moment {
-            self.members_here.1 = now.moment + TELL_MEMBERS;
-            self.tell_members(now);
+        self.send_hello(now);
+        if self.local_relays.1 <= now.moment {
+            self.local_relays.1 = now.moment + RELAY_REPORT_INTERVAL;
+            self.report_members(now);
         }
     }
 
-    /// Tells which relays are here, which nodes are elsewhere than the log has it, and what they
-    /// speak.
-    fn tell_members(&mut self, now: Now) {
-        let (here, known) = (&self.members_here.0, self.ledger.members());
-        let members: BTreeSet<NodeId> = here.keys().copied().collect();
-        let own = Presence::new(self.config.location.clone(), self.config.speaks);
-        let all = here.iter().chain([(&self.config.id, &own)]);
+    /// Reports the connected relays, changed locations and supported versions to the quorum leader.
+    fn report_members(&mut self, now: Now) {
+        let relays = &self.local_relays.0;
+        let known = self.ledger.members();
+        let members: BTreeSet<NodeId> = relays.keys().copied().collect();
+        let own = NodeInfo::new(self.config.location.clone(), self.config.speaks);
+        let all = relays.iter().chain([(&self.config.id, &own)]);
         let all = all.filter(|(id, _)| known.get(**id).is_some());
         let (moved, others): (Vec<_>, Vec<_>) = all.partition(|(id, presence)| {
             known.get(**id).is_some_and(|member| !presence.location().is_of(member))
         });
-        let moved = moved.into_iter().take(TOLD_AT_ONCE);
-        let mut told: BTreeMap<_, _> = moved.map(|(id, it)| (*id, it.clone())).collect();
+        let moved = moved.into_iter().take(MAX_LOCATIONS_PER_REPORT);
+        let mut updates: BTreeMap<_, _> = moved.map(|(id, info)| (*id, info.clone())).collect();
         if self.config.speaks.most > known.version() {
-            // Where they are is known: only what they speak is news.
-            let news = |it: &Presence| Presence { address: None, ..it.clone() };
-            told.extend(others.into_iter().map(|(id, it)| (*id, news(it))));
+            // Their addresses are unchanged, so only report their versions.
+            let without_address = |info: &NodeInfo| NodeInfo { address: None, ..info.clone() };
+            updates.extend(others.into_iter().map(|(id, info)| (*id, without_address(info))));
         }
         if self.config.replace_after.is_some() && !members.is_empty() {
-            self.tell_leader(PeerBody::Members(members), now);
+            self.send_to_leader(PeerBody::Members(members), now);
         }
-        if !told.is_empty() {
-            self.tell_leader(PeerBody::Located(told), now);
+        if !updates.is_empty() {
+            self.send_to_leader(PeerBody::Located(updates), now);
         }
     }
 
-    /// Tells the quorum leader, itself included.
-    fn tell_leader(&mut self, body: PeerBody, now: Now) {
+    /// Sends to the quorum leader, which may be this node.
+    fn send_to_leader(&mut self, body: PeerBody, now: Now) {
         match self.leader() {
             Some(leader) if leader == self.config.id => {
-                self.on_body(self.config.id, body, now);
+                self.on_message(self.config.id, body, now);
             }
             Some(leader) => self.send(leader, body, now),
             None => {}
         }
     }
 
-    /// A first node tells which data directory it carries, so that it cannot come back with an
-    /// empty one under its old id.
-    fn say_hello(&mut self, now: Now) {
+    /// A founding node registers its data directory ID, so that it cannot come back under its old
+    /// node ID with an empty directory.
+    fn send_hello(&mut self, now: Now) {
         let unknown = |member: &tenure_core::ledger::Member| member.directory.is_none();
         let leader = self.leader();
-        if self.said_hello != leader
+        if self.hello_sent_to != leader
             && self.ledger.members().get(self.config.id).is_some_and(unknown)
         {
-            self.said_hello = leader;
-            self.tell_leader(PeerBody::Hello { directory: self.config.directory }, now);
+            self.hello_sent_to = leader;
+            self.send_to_leader(PeerBody::Hello { directory: self.config.directory }, now);
         }
     }
 }

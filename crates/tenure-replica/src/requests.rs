@@ -1,158 +1,157 @@
-//! Wishes of this node's clients that wait for their outcome.
+//! Write requests from this node's clients that are waiting for their outcome.
 //!
-//! A wish is sent to the quorum leader, and sent again when there is another one or an answer takes
-//! long. Its outcome is learned by *applying* it here, so the client's next read at this node
-//! shows what it was told. **Invariant:** a wish without an outcome is reported as unknown,
-//! never as refused.
+//! A request is forwarded to the quorum leader, and retried after a timeout or a leader change.
+//! This node learns the outcome by *applying* the entry, so the client's next read here sees its
+//! write. **Invariant:** a request without an outcome is reported as unknown, never as rejected.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use core::time::Duration;
 use tenure_core::{Moment, RequestId, WallTime};
 
-use crate::{NamedWish, Wish, read_index::Waiter};
+use crate::{ForwardedWrite, WriteRequest, read_index::Waiter};
 
 #[derive(Debug)]
-struct Pending {
+struct PendingWrite {
     waiters: Vec<Waiter>,
     at: WallTime,
-    wish: Wish,
-    asked: Moment,
-    /// When the wish is sent once more, if it was sent.
-    again: Option<Moment>,
-    /// The pause between the next sending and the one after it.
-    again_after: Duration,
+    write: WriteRequest,
+    received_at: Moment,
+    /// When to resend the request. `None` if it was not sent yet.
+    retry_at: Option<Moment>,
+    /// The retry delay after the next send.
+    backoff: Duration,
 }
 
-/// Wishes by their names. Ten thousand may wait at once, and the machine asks after every input
-/// what is due: nothing here looks at more of them than it gives.
+/// Pending writes by request ID. Ten thousand may be pending and the replica polls after every
+/// input, so polling only visits the requests that it returns.
 #[derive(Debug, Default)]
-pub(crate) struct Requests {
-    pending: BTreeMap<RequestId, Pending>,
-    /// The wishes that wait until others have their outcome, by when they were asked.
-    waiting: BTreeSet<(Moment, RequestId)>,
-    /// The wishes that were sent, by when they are sent again.
-    schedule: BTreeSet<(Moment, RequestId)>,
-    /// In the order in which they were asked; some have their outcome by now.
-    ages: VecDeque<(Moment, RequestId)>,
-    /// Bytes that were sent lately, and until when they count.
+pub(crate) struct PendingWrites {
+    pending: BTreeMap<RequestId, PendingWrite>,
+    /// Requests that wait for an in-flight slot, by arrival time.
+    unsent: BTreeSet<(Moment, RequestId)>,
+    /// Requests that were sent, by retry time.
+    in_flight: BTreeSet<(Moment, RequestId)>,
+    /// All requests in arrival order, including some that have completed.
+    by_age: VecDeque<(Moment, RequestId)>,
+    /// Bytes sent in the current interval, and when that interval ends.
     sent: (usize, Moment),
 }
 
-/// Most wishes that may wait at one node; beyond it new ones are turned away.
+/// Maximum number of pending writes per node. Further ones are rejected.
 const MAX_PENDING: usize = 65_536;
-/// Most of them that are with the quorum leader at a time. Of a hundred thousand it would not get to the
-/// last before all were sent again, and then to none of these.
-const UNDER_WAY: usize = 1024;
-/// Time after which a wish is sent to the quorum leader again.
-const SEND_AGAIN: Duration = Duration::from_millis(250);
-/// Each time it waits twice as long, up to this: what is late because there is too much to do
-/// does not become more to do.
-const SEND_AGAIN_LATEST: Duration = Duration::from_secs(2);
-/// Bytes of wishes after which the others wait a little. Forty long ones are more than may wait for a
-/// node: they would take the place of everything else on the way to the quorum leader.
-const AT_ONCE: usize = 8 << 20;
+/// Maximum number of writes in flight to the quorum leader. With a hundred thousand, all would be
+/// retried before the leader reached the last, and it would never catch up.
+const MAX_IN_FLIGHT: usize = 1024;
+/// Delay before the first retry.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+/// The delay doubles up to this limit, so that retries do not add to an overload.
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// Bytes to send per interval. Forty large writes would overflow the peer's send queue and displace
+/// all other frames to the quorum leader.
+const MAX_BURST_BYTES: usize = 8 << 20;
 
-impl Requests {
-    /// Takes a wish in. False when there is no room.
+impl PendingWrites {
+    /// Adds a write request. Returns `false` if too many are pending.
     pub(crate) fn add(
         &mut self,
         request: RequestId,
         waiter: Waiter,
         at: WallTime,
-        wish: Wish,
+        write: WriteRequest,
         now: Moment,
     ) -> bool {
         if let Some(pending) = self.pending.get_mut(&request) {
-            // The wish is on its way already.
+            // A retry of a pending request.
             pending.waiters.push(waiter);
             return true;
         }
         if self.pending.len() >= MAX_PENDING {
             return false;
         }
-        let pending = Pending {
+        let pending = PendingWrite {
             waiters: vec![waiter],
             at,
-            wish,
-            asked: now,
-            again: None,
-            again_after: SEND_AGAIN,
+            write,
+            received_at: now,
+            retry_at: None,
+            backoff: INITIAL_BACKOFF,
         };
         self.pending.insert(request, pending);
-        self.waiting.insert((now, request));
-        self.ages.push_back((now, request));
+        self.unsent.insert((now, request));
+        self.by_age.push_back((now, request));
         true
     }
 
-    /// The next wish to send to the quorum leader now. When very much was sent, it comes after this
-    /// pause.
-    pub(crate) fn next_due(&mut self, now: Moment, pause: Duration) -> Option<NamedWish> {
+    /// Returns the next request to send to the quorum leader now. At most `MAX_BURST_BYTES` bytes
+    /// are sent per `interval`.
+    pub(crate) fn next_due(&mut self, now: Moment, interval: Duration) -> Option<ForwardedWrite> {
         let next @ (_, request) = self.next().filter(|(at, _)| *at <= now)?;
         if self.sent.1 <= now {
-            self.sent = (0, now + pause);
+            self.sent = (0, now + interval);
         }
-        if self.sent.0 >= AT_ONCE {
+        if self.sent.0 >= MAX_BURST_BYTES {
             return None;
         }
-        // The wish is in one of the two sets.
-        self.waiting.remove(&next);
-        self.schedule.remove(&next);
+        // The request is in one of the two sets.
+        self.unsent.remove(&next);
+        self.in_flight.remove(&next);
         let pending = self.pending.get_mut(&request)?;
-        self.sent.0 += pending.wish.bytes();
-        let again = now + pending.again_after;
-        pending.again = Some(again);
-        pending.again_after = (pending.again_after * 2).min(SEND_AGAIN_LATEST);
-        self.schedule.insert((again, request));
-        Some(NamedWish { request, at: pending.at, wish: pending.wish.clone() })
+        self.sent.0 += pending.write.approx_size();
+        let retry_at = now + pending.backoff;
+        pending.retry_at = Some(retry_at);
+        pending.backoff = (pending.backoff * 2).min(MAX_BACKOFF);
+        self.in_flight.insert((retry_at, request));
+        Some(ForwardedWrite { request, at: pending.at, wish: pending.write.clone() })
     }
 
-    /// The wish that is sent next, and when.
+    /// The next request to send, and when.
     fn next(&self) -> Option<(Moment, RequestId)> {
-        let fresh = self.waiting.first().filter(|_| self.schedule.len() < UNDER_WAY);
-        fresh.into_iter().chain(self.schedule.first()).min().copied()
+        let fresh = self.unsent.first().filter(|_| self.in_flight.len() < MAX_IN_FLIGHT);
+        fresh.into_iter().chain(self.in_flight.first()).min().copied()
     }
 
-    /// The quorum leader has changed: everything is sent again as soon as there is room.
-    pub(crate) fn send_all(&mut self) {
-        self.schedule.clear();
+    /// Requeues all requests after a leader change.
+    pub(crate) fn resend_all(&mut self) {
+        self.in_flight.clear();
         for (request, pending) in &mut self.pending {
-            (pending.again, pending.again_after) = (None, SEND_AGAIN);
-            self.waiting.insert((pending.asked, *request));
+            (pending.retry_at, pending.backoff) = (None, INITIAL_BACKOFF);
+            self.unsent.insert((pending.received_at, *request));
         }
     }
 
-    /// A wish has its outcome.
+    /// Removes a completed request and returns its waiters.
     pub(crate) fn take(&mut self, request: RequestId) -> Vec<Waiter> {
         let Some(pending) = self.pending.remove(&request) else { return Vec::new() };
-        match pending.again {
-            Some(again) => self.schedule.remove(&(again, request)),
-            None => self.waiting.remove(&(pending.asked, request)),
+        match pending.retry_at {
+            Some(retry_at) => self.in_flight.remove(&(retry_at, request)),
+            None => self.unsent.remove(&(pending.received_at, request)),
         };
         pending.waiters
     }
 
-    /// Wishes older than `patience`: their outcome is unknown.
-    pub(crate) fn give_up(&mut self, now: Moment, patience: Duration) -> Vec<Waiter> {
-        let mut lost = Vec::new();
-        while let Some((asked, request)) = self.ages.front().copied() {
-            // A wish of that name may have been asked for again since.
-            let waits = self.pending.get(&request).is_some_and(|it| it.asked == asked);
-            if waits && now.since(asked) < patience {
+    /// Drops requests older than `timeout` and returns their waiters. Their outcome is unknown.
+    pub(crate) fn expire(&mut self, now: Moment, timeout: Duration) -> Vec<Waiter> {
+        let mut expired = Vec::new();
+        while let Some((received_at, request)) = self.by_age.front().copied() {
+            // The same request ID may have been added again since.
+            let is_pending =
+                self.pending.get(&request).is_some_and(|entry| entry.received_at == received_at);
+            if is_pending && now.since(received_at) < timeout {
                 break;
             }
-            self.ages.pop_front();
-            if waits {
-                lost.append(&mut self.take(request));
+            self.by_age.pop_front();
+            if is_pending {
+                expired.append(&mut self.take(request));
             }
         }
-        lost
+        expired
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Moment> {
         let (sent, until) = self.sent;
         let next = self.next().map(|(at, _)| at);
-        next.map(|at| if sent >= AT_ONCE { at.max(until) } else { at })
+        next.map(|at| if sent >= MAX_BURST_BYTES { at.max(until) } else { at })
     }
 }
 
@@ -162,61 +161,66 @@ mod tests {
         ElectionName, Incarnation,
         ledger::{
             Command,
-            records::{Bound, Operation, Put, Transaction},
+            records::{Operation, Put, SessionBinding, Transaction},
         },
     };
 
     use super::*;
 
-    const PAUSE: Duration = Duration::from_millis(50);
+    const INTERVAL: Duration = Duration::from_millis(50);
 
     fn request(number: u64) -> RequestId {
         RequestId { process: Incarnation::from_random(1), number }
     }
 
-    fn sent(requests: &mut Requests, now: Moment) -> Vec<u64> {
-        let due = std::iter::from_fn(|| requests.next_due(now, PAUSE));
-        due.map(|wish| wish.request.number).collect()
+    fn sent(requests: &mut PendingWrites, now: Moment) -> Vec<u64> {
+        let due = std::iter::from_fn(|| requests.next_due(now, INTERVAL));
+        due.map(|write| write.request.number).collect()
     }
 
-    /// The quorum leader was sent all of them, and all again before it came to the last.
+    /// Regression: all requests were sent, and all were retried before the leader reached the last.
     #[test]
-    fn of_very_many_wishes_few_are_under_way_and_each_outcome_makes_room() {
-        let (mut requests, now) = (Requests::default(), Moment::from_nanos(1));
-        let room = UNDER_WAY as u64;
-        for number in 0..10 * room {
+    fn in_flight_writes_are_limited_and_each_outcome_frees_a_slot() {
+        let mut requests = PendingWrites::default();
+        let now = Moment::from_nanos(1);
+        let limit = MAX_IN_FLIGHT as u64;
+        for number in 0..10 * limit {
             let election = ElectionName::new("e").expect("a name");
-            let wish = Wish::Command(Command::Pause { election });
+            let write = WriteRequest::Command(Command::Pause { election });
             let waiter = Waiter { client: 1, number };
-            assert!(requests.add(request(number), waiter, WallTime::default(), wish, now));
+            assert!(requests.add(request(number), waiter, WallTime::default(), write, now));
         }
-        assert_eq!(sent(&mut requests, now), (0..room).collect::<Vec<_>>());
+        assert_eq!(sent(&mut requests, now), (0..limit).collect::<Vec<_>>());
         assert!(requests.next_deadline() > Some(now));
         for number in 0..100 {
             assert_eq!(requests.take(request(number)), [Waiter { client: 1, number }]);
-            assert_eq!(sent(&mut requests, now), [room + number]);
+            assert_eq!(sent(&mut requests, now), [limit + number]);
         }
-        // The next one hears of the oldest first.
-        requests.send_all();
-        assert_eq!(sent(&mut requests, now), (100..100 + room).collect::<Vec<_>>());
+        // A new leader gets the oldest first.
+        requests.resend_all();
+        assert_eq!(sent(&mut requests, now), (100..100 + limit).collect::<Vec<_>>());
     }
 
-    /// All of them left at once, and most were dropped on the way, with whatever else was to leave.
+    /// Regression: all were sent at once, and most were dropped, along with other frames.
     #[test]
-    fn very_long_wishes_leave_a_few_at_a_time() {
+    fn large_writes_are_sent_in_bursts() {
         let value = Some(vec![0_u8; 1 << 20].into());
-        let put = Put { key: "a".into(), value, session: Bound::Nothing, tell: false };
+        let put = Put { key: "a".into(), value, session: SessionBinding::Nothing, tell: false };
         let then = vec![Operation::Put(put)];
-        let wish = Wish::Command(Command::Transact(Transaction { then, ..Transaction::default() }));
-        let (mut requests, mut now) = (Requests::default(), Moment::from_nanos(1));
+        let write = WriteRequest::Command(Command::Transact(Transaction {
+            then,
+            ..Transaction::default()
+        }));
+        let mut requests = PendingWrites::default();
+        let mut now = Moment::from_nanos(1);
         for number in 0..20 {
             let waiter = Waiter { client: 1, number };
-            assert!(requests.add(request(number), waiter, WallTime::default(), wish.clone(), now));
+            assert!(requests.add(request(number), waiter, WallTime::default(), write.clone(), now));
         }
         for count in [8, 8, 4] {
             assert_eq!(requests.next_deadline(), Some(now));
             assert_eq!(sent(&mut requests, now).len(), count);
-            now = now + PAUSE;
+            now = now + INTERVAL;
         }
     }
 }

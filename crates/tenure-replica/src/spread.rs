@@ -1,6 +1,6 @@
-//! Where votes should lie: over zones, so that the loss of one takes as few of them as can be.
+//! Voter placement: spreads voters across zones, so that losing a zone loses as few as possible.
 //!
-//! Nodes that say no zone count as one zone of their own: nothing says that they are apart.
+//! Nodes without a zone count as one shared zone, since they are not known to be independent.
 
 use std::collections::BTreeMap;
 
@@ -13,85 +13,91 @@ pub(crate) struct ZonedNode<'a> {
     pub(crate) zone: Option<&'a Zone>,
 }
 
-/// A vote that would lie better elsewhere.
+/// A swap that improves the spread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Move {
-    /// The voter that has it.
+pub(crate) struct VoteMove {
+    /// The voter to demote.
     pub(crate) from: NodeId,
-    /// The node that should have it.
+    /// The node to promote.
     pub(crate) to: NodeId,
 }
 
-type Votes<'a> = BTreeMap<Option<&'a Zone>, usize>;
+type VotesByZone<'a> = BTreeMap<Option<&'a Zone>, usize>;
 
-fn votes<'a>(voters: &[ZonedNode<'a>]) -> Votes<'a> {
-    let mut votes = Votes::new();
+fn votes_by_zone<'a>(voters: &[ZonedNode<'a>]) -> VotesByZone<'a> {
+    let mut votes = VotesByZone::new();
     for voter in voters {
         *votes.entry(voter.zone).or_default() += 1;
     }
     votes
 }
 
-/// The candidate that should vote next: the first of those in the zone with the fewest votes.
-/// Chosen so one after the other, voters lie as evenly as the candidates allow.
-pub(crate) fn next<'a>(voters: &[ZonedNode<'a>], candidates: &[ZonedNode<'a>]) -> Option<NodeId> {
-    let votes = votes(voters);
-    let of = |it: &&ZonedNode<'a>| votes.get(&it.zone).copied().unwrap_or_default();
-    candidates.iter().min_by_key(of).map(|it| it.id)
-}
-
-/// The voter that should give way to a newcomer: one from the zone that then has the most votes,
-/// from the newcomer's own if several have as many, and not `keeps` if another is as good. The last
-/// such voter in the order given.
-pub(crate) fn relieved(
-    voters: &[ZonedNode<'_>],
-    newcomer: ZonedNode<'_>,
-    keeps: NodeId,
+/// The next candidate to promote: the first in the zone with the fewest voters. Repeating this
+/// spreads voters as evenly as the candidates allow.
+pub(crate) fn next_voter<'a>(
+    voters: &[ZonedNode<'a>],
+    candidates: &[ZonedNode<'a>],
 ) -> Option<NodeId> {
-    let mut votes = votes(voters);
-    *votes.entry(newcomer.zone).or_default() += 1;
-    let weight = |it: &&ZonedNode<'_>| (votes[&it.zone], it.zone == newcomer.zone, it.id != keeps);
-    voters.iter().max_by_key(weight).map(|it| it.id)
+    let votes = votes_by_zone(voters);
+    let votes_in_zone = |node: &&ZonedNode<'a>| votes.get(&node.zone).copied().unwrap_or_default();
+    candidates.iter().min_by_key(votes_in_zone).map(|node| node.id)
 }
 
-/// A move that makes the spread better; none while a voter says no zone, because then the spread is
-/// not known.
+/// The voter that `new_voter` should replace: one from the zone that would then have the most
+/// voters. Ties prefer the new voter's own zone, then a node other than `leader`, then the last in
+/// the given order.
+pub(crate) fn voter_to_replace(
+    voters: &[ZonedNode<'_>],
+    new_voter: ZonedNode<'_>,
+    leader: NodeId,
+) -> Option<NodeId> {
+    let mut votes = votes_by_zone(voters);
+    *votes.entry(new_voter.zone).or_default() += 1;
+    let weight =
+        |node: &&ZonedNode<'_>| (votes[&node.zone], node.zone == new_voter.zone, node.id != leader);
+    voters.iter().max_by_key(weight).map(|node| node.id)
+}
+
+/// Returns a move that improves the spread. `None` if any voter has no zone, because the spread is
+/// then unknown.
 ///
-/// The zone with the most votes has at least two more than the zone that gets one. So each move
-/// takes at least 2 off the sum of the squares of the zones' votes, and with nobody coming or
-/// going there are never more moves than half of that.
-pub(crate) fn better(
+/// The largest zone has at least two more voters than the receiving zone. Each move therefore
+/// lowers the sum of squares of the zone sizes by at least 2, which bounds the number of moves for
+/// a fixed set of nodes to half of that sum.
+pub(crate) fn rebalance(
     voters: &[ZonedNode<'_>],
     candidates: &[ZonedNode<'_>],
-    keeps: NodeId,
-) -> Option<Move> {
-    if voters.iter().any(|it| it.zone.is_none()) {
+    leader: NodeId,
+) -> Option<VoteMove> {
+    if voters.iter().any(|node| node.zone.is_none()) {
         return None;
     }
-    let located: Vec<_> = candidates.iter().filter(|it| it.zone.is_some()).copied().collect();
-    let votes = votes(voters);
-    let of = |zone| votes.get(&zone).copied().unwrap_or_default();
-    let to = next(voters, &located)?;
-    let least = located.iter().find(|it| it.id == to).map(|it| of(it.zone))?;
-    let (fullest, most) = votes.iter().max_by_key(|(_, votes)| **votes)?;
-    if *most < least + 2 {
+    let located: Vec<_> = candidates.iter().filter(|node| node.zone.is_some()).copied().collect();
+    let votes = votes_by_zone(voters);
+    let votes_in_zone = |zone| votes.get(&zone).copied().unwrap_or_default();
+    let to = next_voter(voters, &located)?;
+    let min_votes =
+        located.iter().find(|node| node.id == to).map(|node| votes_in_zone(node.zone))?;
+    let (largest_zone, max_votes) = votes.iter().max_by_key(|(_, votes)| **votes)?;
+    if *max_votes < min_votes + 2 {
         return None;
     }
-    let from = voters.iter().rev().find(|it| it.zone == *fullest && it.id != keeps)?;
-    Some(Move { from: from.id, to })
+    let from = voters.iter().rev().find(|node| node.zone == *largest_zone && node.id != leader)?;
+    Some(VoteMove { from: from.id, to })
 }
 
 /// The zone that has a majority of the votes, and how many.
-pub(crate) fn majority<'a>(voters: &[ZonedNode<'a>]) -> Option<(&'a Zone, usize)> {
-    let all = votes(voters);
+pub(crate) fn majority_zone<'a>(voters: &[ZonedNode<'a>]) -> Option<(&'a Zone, usize)> {
+    let all = votes_by_zone(voters);
     all.into_iter()
         .find_map(|(zone, votes)| Some((zone?, votes)).filter(|_| votes * 2 > voters.len()))
 }
 
-/// Whether a change of the voters makes the spread worse: more of them would go with one zone.
+/// Whether a change of voters concentrates them in fewer zones.
 pub(crate) fn is_worse(before: &[ZonedNode<'_>], after: &[ZonedNode<'_>]) -> bool {
-    let square = |voters| votes(voters).values().map(|votes| votes * votes).sum::<usize>();
-    square(after) > square(before)
+    let sum_of_squares =
+        |voters| votes_by_zone(voters).values().map(|votes| votes * votes).sum::<usize>();
+    sum_of_squares(after) > sum_of_squares(before)
 }
 
 #[cfg(test)]
@@ -104,117 +110,118 @@ mod tests {
     }
 
     /// Nodes numbered from `first` in these zones.
-    fn at<'a>(zones: &'a [Zone], of: &[usize], first: usize) -> Vec<ZonedNode<'a>> {
+    fn nodes_in<'a>(zones: &'a [Zone], of: &[usize], first: usize) -> Vec<ZonedNode<'a>> {
         let id = |number: usize| NodeId::new(number as u64 + 1).expect("not zero");
-        let place = |(at, zone): (usize, &usize)| ZonedNode {
+        let zoned = |(at, zone): (usize, &usize)| ZonedNode {
             id: id(first + at),
             zone: Some(&zones[*zone]),
         };
-        of.iter().enumerate().map(place).collect()
+        of.iter().enumerate().map(zoned).collect()
     }
 
-    /// Fewest votes that the fullest zone can have.
+    /// The minimum possible number of voters in the largest zone.
     fn best(voters: &[usize], candidates: &[usize], wanted: usize) -> usize {
-        let count = |of: &[usize], zone| of.iter().filter(|it| **it == zone).count();
-        let fits = |most: usize| {
+        let count = |of: &[usize], zone| of.iter().filter(|node| **node == zone).count();
+        let fits = |max_votes: usize| {
             let of = |zone| {
                 let has = count(voters, zone);
-                has.max((has + count(candidates, zone)).min(most))
+                has.max((has + count(candidates, zone)).min(max_votes))
             };
             (0..5).map(of).sum::<usize>() >= wanted
         };
-        let least = (0..5).map(|zone| count(voters, zone)).max().unwrap_or(0);
-        (least..).find(|most| fits(*most) || *most > wanted).expect("a number")
+        let min_votes = (0..5).map(|zone| count(voters, zone)).max().unwrap_or(0);
+        (min_votes..).find(|max_votes| fits(*max_votes) || *max_votes > wanted).expect("a number")
     }
 
-    fn fullest(voters: &[ZonedNode<'_>]) -> usize {
-        votes(voters).into_values().max().unwrap_or(0)
+    fn largest_zone(voters: &[ZonedNode<'_>]) -> usize {
+        votes_by_zone(voters).into_values().max().unwrap_or(0)
     }
 
     proptest! {
-        /// Whichever voters are left after a failure, replacing the others one by one spreads them
-        /// as evenly as can be.
+        /// Whichever voters survive a failure, replacing the others one by one gives an optimal
+        /// spread.
         #[test]
-        fn replacements_lie_as_evenly_as_they_can(
+        fn replacements_are_spread_optimally(
             left in proptest::collection::vec(0usize..5, 0..7),
             spare in proptest::collection::vec(0usize..5, 0..12),
             wanted in 1usize..8,
         ) {
             let zones = zones();
-            let mut voters = at(&zones, &left, 0);
-            let mut candidates = at(&zones, &spare, left.len());
+            let mut voters = nodes_in(&zones, &left, 0);
+            let mut candidates = nodes_in(&zones, &spare, left.len());
             while voters.len() < wanted {
-                let Some(id) = next(&voters, &candidates) else { break };
-                let taken = candidates.iter().position(|it| it.id == id).expect("one of them");
+                let Some(id) = next_voter(&voters, &candidates) else { break };
+                let taken = candidates.iter().position(|node| node.id == id).expect("one of them");
                 voters.push(candidates.remove(taken));
             }
             let wanted = voters.len();
-            prop_assert_eq!(fullest(&voters), best(&left, &spare, wanted));
+            prop_assert_eq!(largest_zone(&voters), best(&left, &spare, wanted));
         }
 
-        /// Moves end, are few, and leave nothing better; the quorum leader keeps its vote.
+        /// Rebalancing ends after few moves with no improvement left, and the leader stays a voter.
         #[test]
-        fn moves_end_where_nothing_is_better(
+        fn rebalancing_terminates_at_an_optimum(
             voting in proptest::collection::vec(0usize..5, 1..8),
             spare in proptest::collection::vec(0usize..5, 0..12),
-            keeps in 0usize..7,
+            leader in 0usize..7,
         ) {
             let zones = zones();
-            let mut voters = at(&zones, &voting, 0);
-            let mut candidates = at(&zones, &spare, voting.len());
-            let keeps = voters[keeps % voters.len()].id;
+            let mut voters = nodes_in(&zones, &voting, 0);
+            let mut candidates = nodes_in(&zones, &spare, voting.len());
+            let leader = voters[leader % voters.len()].id;
             let mut moves = 0;
-            while let Some(Move { from, to }) = better(&voters, &candidates, keeps) {
+            while let Some(VoteMove { from, to }) = rebalance(&voters, &candidates, leader) {
                 let before = voters.clone();
-                prop_assert_ne!(from, keeps);
-                let from = voters.iter().position(|it| it.id == from).expect("a voter");
-                let to = candidates.iter().position(|it| it.id == to).expect("a candidate");
-                // The one that gives its vote up may get one again.
+                prop_assert_ne!(from, leader);
+                let from = voters.iter().position(|node| node.id == from).expect("a voter");
+                let to = candidates.iter().position(|node| node.id == to).expect("a candidate");
+                // A demoted voter can be promoted again.
                 std::mem::swap(&mut voters[from], &mut candidates[to]);
                 prop_assert!(!is_worse(&before, &voters));
                 moves += 1;
                 prop_assert!(moves <= voters.len() * voters.len() / 2);
             }
-            let votes = votes(&voters);
-            let most = fullest(&voters);
+            let votes = votes_by_zone(&voters);
+            let max_votes = largest_zone(&voters);
             for spare in &candidates {
-                prop_assert!(votes.get(&spare.zone).copied().unwrap_or(0) + 2 > most);
+                prop_assert!(votes.get(&spare.zone).copied().unwrap_or(0) + 2 > max_votes);
             }
         }
 
-        /// No other voter could be relieved for a better spread; the quorum leader only if nobody
-        /// else is as good.
+        /// No other choice gives a better spread, and the leader is only chosen if there is no
+        /// equivalent.
         #[test]
-        fn the_fullest_zone_is_relieved(
-            voting in proptest::collection::vec(0usize..5, 2..8), zone in 0usize..5, keeps in 0usize..7,
+        fn replaced_voter_comes_from_the_largest_zone(
+            voting in proptest::collection::vec(0usize..5, 2..8), zone in 0usize..5, leader in 0usize..7,
         ) {
             let zones = zones();
-            let voters = at(&zones, &voting, 0);
-            let newcomer = at(&zones, &[zone], voting.len())[0];
-            let keeps = voters[keeps % voters.len()].id;
-            let gone = relieved(&voters, newcomer, keeps).expect("one of them");
+            let voters = nodes_in(&zones, &voting, 0);
+            let new_voter = nodes_in(&zones, &[zone], voting.len())[0];
+            let leader = voters[leader % voters.len()].id;
+            let replaced = voter_to_replace(&voters, new_voter, leader).expect("one of them");
             let with = |without: NodeId| {
-                let rest = voters.iter().filter(|it| it.id != without).copied();
-                rest.chain([newcomer]).collect::<Vec<_>>()
+                let rest = voters.iter().filter(|node| node.id != without).copied();
+                rest.chain([new_voter]).collect::<Vec<_>>()
             };
             for other in &voters {
-                prop_assert!(!is_worse(&with(other.id), &with(gone)));
-                let same = voters.iter().any(|it| it.id == gone && it.zone == other.zone);
-                prop_assert!(gone != keeps || other.id == keeps || !same);
+                prop_assert!(!is_worse(&with(other.id), &with(replaced)));
+                let same = voters.iter().any(|node| node.id == replaced && node.zone == other.zone);
+                prop_assert!(replaced != leader || other.id == leader || !same);
             }
         }
     }
 
     #[test]
-    fn nobody_moves_while_a_voter_says_no_zone() {
+    fn no_rebalancing_while_a_voter_has_no_zone() {
         let zones = zones();
-        let (mut voters, spare) = (at(&zones, &[0, 0, 0], 0), at(&zones, &[1], 3));
-        let keeps = voters[0].id;
-        let moved = better(&voters, &spare, keeps);
-        assert_eq!(moved, Some(Move { from: voters[2].id, to: spare[0].id }));
-        assert_eq!(majority(&voters), Some((&zones[0], 3)));
+        let mut voters = nodes_in(&zones, &[0, 0, 0], 0);
+        let spare = nodes_in(&zones, &[1], 3);
+        let leader = voters[0].id;
+        let moved = rebalance(&voters, &spare, leader);
+        assert_eq!(moved, Some(VoteMove { from: voters[2].id, to: spare[0].id }));
+        assert_eq!(majority_zone(&voters), Some((&zones[0], 3)));
         voters[1].zone = None;
-        assert_eq!(better(&voters, &spare, keeps), None);
-        assert_eq!(next(&voters, &spare), Some(spare[0].id));
+        assert_eq!(rebalance(&voters, &spare, leader), None);
+        assert_eq!(next_voter(&voters, &spare), Some(spare[0].id));
     }
 }

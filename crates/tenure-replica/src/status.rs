@@ -1,10 +1,10 @@
-//! What a replica tells about itself.
+//! Status types of a replica.
 
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use tenure_core::{NodeId, NodeName, ledger::Versions};
 
-/// What this node is in the Raft group.
+/// A node's role in the Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RaftRole {
@@ -18,68 +18,67 @@ pub enum RaftRole {
     PreCandidate,
     /// Receives the log without a vote.
     Learner,
-    /// Has no log: said of nodes that are no replica.
+    /// Has no log. Only used for nodes that are not replicas.
     #[serde(rename = "member")]
     Relay,
 }
 
-/// Why a node that is no longer a member stops: its id is never given again.
+/// The message with which a removed node stops. Its ID is never reused.
 #[must_use]
-pub fn removed(name: &NodeName) -> String {
+pub fn removal_message(name: &NodeName) -> String {
     format!(
         "{name} was removed from the cluster; its data directory is of no more use. To bring this \
          host back: `tenure node --join` with an empty one"
     )
 }
 
-/// How far a replica is.
+/// A replica's term and log indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Position {
+pub struct LogPosition {
     /// The term.
     pub term: u64,
-    /// Index up to which it knows the log to be committed.
+    /// The commit index.
     pub committed: u64,
-    /// Index up to which its ledger has applied the log.
+    /// The last applied index.
     pub applied: u64,
 }
 
-/// How far a snapshot is.
+/// The progress of a snapshot transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
-    /// Bytes that the follower has.
+pub struct SnapshotProgress {
+    /// Bytes that the follower has received.
     pub received: u64,
-    /// Bytes of the whole.
+    /// The snapshot's size in bytes.
     pub total: u64,
 }
 
-/// One node as this node knows it.
+/// This node's view of a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStatus {
     /// The node.
     pub id: NodeId,
-    /// Whether anything was heard from it lately.
+    /// Whether a frame from it arrived recently.
     pub reachable: bool,
-    /// How far its log is known to agree; only the quorum leader knows.
+    /// Its match index. Only set on the quorum leader.
     pub matched: Option<u64>,
-    /// The versions of the cluster that it speaks, when it has said so lately; only the quorum
-    /// leader knows, and only while there is a later one to come.
+    /// The cluster versions that it recently reported as supported. Only set on the quorum leader,
+    /// and only while an upgrade is pending.
     #[serde(default)]
     pub speaks: Option<Versions>,
-    /// How much it has of a snapshot that the quorum leader is sending to it; only the quorum
-    /// leader knows.
+    /// The progress of a snapshot that is being sent to it. Only set on the quorum leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub snapshot: Option<Progress>,
-    /// The voters that it hears, as it told lately; only voters tell each other.
+    pub snapshot: Option<SnapshotProgress>,
+    /// The voters that it recently reported hearing. Only exchanged between voters.
     #[serde(default)]
     pub hears: Option<Vec<NodeId>>,
 }
 
-/// A replica at one moment.
+/// A replica's status at one point in time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// This node.
     pub id: NodeId,
-    /// The node's part in the Raft group.
+    /// The node's role in the Raft group.
     pub role: RaftRole,
     /// The node's term.
     pub term: u64,
@@ -91,21 +90,21 @@ pub struct Status {
     pub applied: u64,
     /// Index of the last entry here.
     pub last_index: u64,
-    /// How long ago a quorum last stood behind what this node shows; none when never.
+    /// Time since a quorum last confirmed this node's state. `None` if that never happened.
     pub contact_age: Option<Duration>,
-    /// The silence of the quorum leader that it puts up with now; none from an older node.
+    /// The current election timeout. `None` from an older node.
     #[serde(default)]
     pub election_timeout: Option<Duration>,
-    /// The longest that it may put up with: what a lease must suit. None from an older node.
+    /// The maximum election timeout, which lease TTLs must allow for. `None` from an older node.
     #[serde(default)]
     pub longest_election_timeout: Option<Duration>,
-    /// Time between two heartbeats of the quorum leader; other nodes do not say.
+    /// The heartbeat interval. Only set on the quorum leader.
     #[serde(default)]
     pub heartbeat: Option<Duration>,
     /// The version of the cluster.
     #[serde(default = "first")]
     pub version: u16,
-    /// The versions that it speaks.
+    /// The cluster versions that it supports.
     #[serde(default)]
     pub speaks: Versions,
     /// The other nodes.

@@ -1,202 +1,202 @@
-//! What a node does when the connection to the quorum leader breaks: skip the waiting, never the
-//! vote.
+//! Fast failover when the connection to the quorum leader closes: skips the election timeout, but
+//! never the vote.
 //!
-//! Every survivor forgets the leader at once, so that nobody refuses a vote for its sake. The
-//! first in rank campaigns immediately, the others follow a few milliseconds apart, so that
-//! votes do not split; a node with too short a log is refused and the next one steps in. With
-//! *proof* that the leader's process is dead the first attempt skips the pre-vote. A broken
-//! connection alone is only a hint: pre-vote refuses the attempt while others still hear the
-//! leader.
+//! Every survivor forgets the leader immediately, so that none refuses a vote because of it. The
+//! first-ranked voter campaigns at once and the others follow a few milliseconds apart, to avoid a
+//! split vote. If a node's log is too short it loses and the next one tries. With *proof* that the
+//! leader's process is dead, the first attempt skips the pre-vote. A closed connection alone is
+//! only a hint: the pre-vote fails while others still hear the leader.
 
 use core::time::Duration;
 use tenure_core::{Moment, NodeId};
 
-/// Distance between two ranks: long enough for a vote on a local network with its flush.
+/// Delay between consecutive ranks: enough for a vote on a local network, including its fsync.
 const STAGGER: Duration = Duration::from_millis(8);
-/// How often as long as all until now the next steps of a campaign may take.
-const PATIENCE: u32 = 4;
+/// The rest of a campaign may take this many times as long as the takeover has taken so far.
+const CAMPAIGN_TIME_FACTOR: u32 = 4;
 /// Attempts after which the ordinary election timeout takes over.
-const ATTEMPTS: u32 = 6;
-/// Shortest time between two takeovers that rest on a hint: a flapping link must not keep the
+const MAX_ATTEMPTS: u32 = 6;
+/// Minimum time between two takeovers based on a hint, so that a flapping link cannot keep the
 /// quorum busy.
-const HINT_INTERVAL: Duration = Duration::from_millis(250);
+const MIN_HINT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How to campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Attempt {
-    /// With pre-vote; votes that were split meanwhile are asked for anew.
-    Ask,
-    /// With pre-vote, unless votes are being counted already.
-    AskAgain,
-    /// The leader is proved dead: without pre-vote.
+pub(crate) enum CampaignKind {
+    /// With a pre-vote. Restarts an election that ended in a split vote.
+    PreVote,
+    /// With a pre-vote, unless this node is already a candidate.
+    RetryPreVote,
+    /// Without a pre-vote, because the leader is proven dead.
     Forced,
 }
 
-/// The first in rank asks again this soon: it may have seen the connection break a moment
-/// before the others did, and they do not answer while they still believe in the leader.
-const ASK_AGAIN: Duration = Duration::from_millis(2);
+/// The first-ranked voter retries after this delay. It may have seen the connection close before
+/// the others, which ignore pre-votes while they still have a leader.
+const PRE_VOTE_RETRY_DELAY: Duration = Duration::from_millis(2);
 
 #[derive(Debug)]
-struct Running {
-    /// The leader that was lost.
-    lost: NodeId,
+struct ActiveTakeover {
+    lost_leader: NodeId,
     rank: usize,
-    begun: Moment,
-    next: Moment,
+    started_at: Moment,
+    next_attempt: Moment,
     round: Duration,
     attempts: u32,
     /// The next attempt skips the pre-vote.
     force: bool,
-    /// The next attempt repeats the first, a moment later.
-    repeats: bool,
-    /// Another node campaigns since, or is about to. To skip the pre-vote now could depose the leader
-    /// that was elected there.
-    gave_way: bool,
-    /// This node woke late for its next attempt, and waits for its turn once more.
-    overslept: bool,
+    /// The next attempt is a quick retry of the first.
+    is_retry: bool,
+    /// Another node is campaigning or about to. Skipping the pre-vote now could depose the winner.
+    yielded: bool,
+    /// This node woke up late for its attempt, and is waiting for its turn again.
+    woke_late: bool,
 }
 
-/// The present takeover, if any.
+/// The takeover in progress, if any.
 #[derive(Debug, Default)]
 pub(crate) struct Takeover {
-    running: Option<Running>,
+    active: Option<ActiveTakeover>,
     last_hint: Option<Moment>,
 }
 
 impl Takeover {
-    /// The leader is lost. False when it was a hint too soon after the last one.
+    /// Starts a takeover. Returns `false` for a hint that comes too soon after the previous one.
     pub(crate) fn begin(
         &mut self,
-        lost: NodeId,
+        lost_leader: NodeId,
         me: NodeId,
         voters: &[NodeId],
         proven: bool,
         now: Moment,
     ) -> bool {
         if !proven {
-            if self.last_hint.is_some_and(|last| now.since(last) < HINT_INTERVAL) {
+            if self.last_hint.is_some_and(|last| now.since(last) < MIN_HINT_INTERVAL) {
                 return false;
             }
             self.last_hint = Some(now);
         }
-        let rank = rank(voters, me, lost);
-        match &mut self.running {
-            // The kernel closes sockets before it reports the death: the proof follows the hint
-            // within a moment and turns the next attempt into a forced one.
-            Some(running) if proven && !running.gave_way => {
-                running.force = true;
-                if running.rank == 0 {
-                    running.next = now;
+        let rank = rank(voters, me, lost_leader);
+        match &mut self.active {
+            // The kernel closes sockets before it reports the death, so the proof closely follows
+            // the hint. It turns the next attempt into a forced one.
+            Some(active) if proven && !active.yielded => {
+                active.force = true;
+                if active.rank == 0 {
+                    active.next_attempt = now;
                 }
             }
             Some(_) => {}
             None => {
-                self.running = Some(Running {
-                    lost,
+                self.active = Some(ActiveTakeover {
+                    lost_leader,
                     rank,
-                    begun: now,
-                    next: now + turns(rank),
-                    round: turns(voters.len()),
+                    started_at: now,
+                    next_attempt: now + stagger(rank),
+                    round: stagger(voters.len()),
                     attempts: 0,
                     force: proven,
-                    repeats: false,
-                    gave_way: false,
-                    overslept: false,
+                    is_retry: false,
+                    yielded: false,
+                    woke_late: false,
                 });
             }
         }
         true
     }
 
-    /// There is a leader again.
+    /// Called when a leader is known again.
     pub(crate) fn end(&mut self) {
-        self.running = None;
+        self.active = None;
     }
 
-    /// Another node campaigns: it is given the time to win before this node steps in. Without
-    /// that, on a busy machine, every rank would undo the campaign of the one before.
-    pub(crate) fn give_way(&mut self, now: Moment) {
-        self.gets_on(now);
-        if let Some(running) = &mut self.running {
-            (running.force, running.repeats, running.gave_way) = (false, false, true);
+    /// Gives another node's campaign time to finish. Otherwise, on a busy host, each rank would
+    /// disrupt the campaign of the previous one.
+    pub(crate) fn yield_to_other(&mut self, now: Moment) {
+        self.on_progress(now);
+        if let Some(active) = &mut self.active {
+            (active.force, active.is_retry, active.yielded) = (false, false, true);
         }
     }
 
-    /// A campaign, this node's or another one's, has come a step further. What is left of it takes
-    /// no longer than a few times what it took until now: that is known of any network and any disk.
-    pub(crate) fn gets_on(&mut self, now: Moment) {
-        if let Some(running) = &mut self.running {
-            running.overslept = false;
-            let turns = turns(running.rank.max(1)) + STAGGER;
-            running.next = running.next.max(now + turns.max(now.since(running.begun) * PATIENCE));
+    /// A campaign, by this node or another, made progress. Allow a multiple of the time taken so
+    /// far for the rest, which scales with any network and disk.
+    pub(crate) fn on_progress(&mut self, now: Moment) {
+        if let Some(active) = &mut self.active {
+            active.woke_late = false;
+            let stagger = stagger(active.rank.max(1)) + STAGGER;
+            active.next_attempt = active
+                .next_attempt
+                .max(now + stagger.max(now.since(active.started_at) * CAMPAIGN_TIME_FACTOR));
         }
     }
 
-    /// Nothing can be won before this node's own vote is written: asks later, and ever later.
-    pub(crate) fn wait(&mut self, now: Moment) {
-        if let Some(running) = &mut self.running {
-            let pause = STAGGER.max(now.since(running.begun));
-            running.next = running.next.max(now + pause);
+    /// Delays the next attempt, increasingly. No campaign can succeed until this node's vote is
+    /// durable.
+    pub(crate) fn back_off(&mut self, now: Moment) {
+        if let Some(active) = &mut self.active {
+            let delay = STAGGER.max(now.since(active.started_at));
+            active.next_attempt = active.next_attempt.max(now + delay);
         }
     }
 
-    /// All voters that are left have voted, and this node has not won: the first in rank asks anew
-    /// at once, the others in their turn.
-    pub(crate) fn split(&mut self, now: Moment) {
-        if let Some(running) = &mut self.running {
-            running.next = running.next.min(now + turns(running.rank));
-            (running.force, running.repeats) = (false, false);
+    /// All remaining voters have voted and this node has not won. The first-ranked voter retries
+    /// immediately, the others in rank order.
+    pub(crate) fn on_split_vote(&mut self, now: Moment) {
+        if let Some(active) = &mut self.active {
+            active.next_attempt = active.next_attempt.min(now + stagger(active.rank));
+            (active.force, active.is_retry) = (false, false);
         }
     }
 
     /// How to campaign now, if at all.
-    pub(crate) fn attempt(&mut self, now: Moment) -> Option<Attempt> {
-        let running = self.running.as_mut()?;
-        if now < running.next {
+    pub(crate) fn attempt(&mut self, now: Moment) -> Option<CampaignKind> {
+        let active = self.active.as_mut()?;
+        if now < active.next_attempt {
             return None;
         }
-        // On a busy machine all wake late, and at the same moment: the turns of all are over then. What the
-        // others have said meanwhile was not read yet either.
-        let late = running.rank > 0 && now.since(running.next) >= STAGGER / 2;
-        if late && !std::mem::replace(&mut running.overslept, true) {
-            running.next = now + turns(running.rank);
+        // On a busy host all voters wake up late and together, when all their turns have passed.
+        // They have not read each other's messages yet either.
+        let late = active.rank > 0 && now.since(active.next_attempt) >= STAGGER / 2;
+        if late && !std::mem::replace(&mut active.woke_late, true) {
+            active.next_attempt = now + stagger(active.rank);
             return None;
         }
-        running.overslept = false;
-        running.attempts += 1;
-        let forced = std::mem::take(&mut running.force);
-        let first = !forced && running.rank == 0 && running.attempts == 1;
-        let again = std::mem::replace(&mut running.repeats, first) && !forced;
-        let round = running.round.max(now.since(running.begun));
-        running.next = now + if first { ASK_AGAIN } else { round };
-        if running.attempts >= ATTEMPTS {
-            self.running = None;
+        active.woke_late = false;
+        active.attempts += 1;
+        let forced = std::mem::take(&mut active.force);
+        let first = !forced && active.rank == 0 && active.attempts == 1;
+        let is_retry = std::mem::replace(&mut active.is_retry, first) && !forced;
+        let round = active.round.max(now.since(active.started_at));
+        active.next_attempt = now + if first { PRE_VOTE_RETRY_DELAY } else { round };
+        if active.attempts >= MAX_ATTEMPTS {
+            self.active = None;
         }
-        Some(match (forced, again) {
-            (true, _) => Attempt::Forced,
-            (false, true) => Attempt::AskAgain,
-            (false, false) => Attempt::Ask,
+        Some(match (forced, is_retry) {
+            (true, _) => CampaignKind::Forced,
+            (false, true) => CampaignKind::RetryPreVote,
+            (false, false) => CampaignKind::PreVote,
         })
     }
 
-    /// Whether the takeover under way deals with the loss of this leader.
-    pub(crate) fn is_about(&self, leader: NodeId) -> bool {
-        self.running.as_ref().is_some_and(|running| running.lost == leader)
+    /// Whether the takeover in progress is for the loss of this leader.
+    pub(crate) fn is_for_leader(&self, leader: NodeId) -> bool {
+        self.active.as_ref().is_some_and(|active| active.lost_leader == leader)
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Moment> {
-        self.running.as_ref().map(|running| running.next)
+        self.active.as_ref().map(|active| active.next_attempt)
     }
 }
 
-/// So many ranks apart.
-fn turns(ranks: usize) -> Duration {
+/// The delay for this many ranks.
+fn stagger(ranks: usize) -> Duration {
     STAGGER * u32::try_from(ranks).unwrap_or(8).min(8)
 }
 
-/// This node's place among the voters that may take over, in the order of their ids.
-fn rank(voters: &[NodeId], me: NodeId, lost: NodeId) -> usize {
-    voters.iter().filter(|&&voter| voter != lost && voter < me).count()
+/// This node's position among the remaining voters, ordered by ID.
+fn rank(voters: &[NodeId], me: NodeId, lost_leader: NodeId) -> usize {
+    voters.iter().filter(|&&voter| voter != lost_leader && voter < me).count()
 }
 
 #[cfg(test)]
@@ -209,77 +209,87 @@ mod tests {
         NodeId::new(number).unwrap()
     }
 
-    /// Node 5 led, and this one has seen its connection break.
-    fn begun(me: u64, now: Moment) -> Takeover {
+    /// A takeover after the connection to the leader, node 5, closed.
+    fn started(me: u64, now: Moment) -> Takeover {
         let mut takeover = Takeover::default();
         assert!(takeover.begin(id(5), id(me), &[1, 2, 3, 4, 5].map(id), false, now));
         takeover
     }
 
     #[test]
-    fn a_proof_that_comes_after_somebody_elses_campaign_deposes_nobody() {
+    fn proof_of_death_does_not_force_a_campaign_after_yielding() {
         let now = Moment::from_nanos(1_000_000_000);
         for me in 1..=4 {
-            for gives_way in [false, true] {
-                let mut takeover = begun(me, now);
+            for yields in [false, true] {
+                let mut takeover = started(me, now);
                 let _ = takeover.attempt(now);
-                if gives_way {
-                    takeover.give_way(now + MS);
+                if yields {
+                    takeover.yield_to_other(now + MS);
                 }
                 takeover.begin(id(5), id(me), &[1, 2, 3, 4, 5].map(id), true, now + MS);
                 let next = takeover.next_deadline().unwrap();
-                let how = if gives_way { Attempt::Ask } else { Attempt::Forced };
-                assert_eq!(takeover.attempt(next), Some(how), "node {me}");
-                assert_eq!(next > now + STAGGER, gives_way || me > 2, "node {me}");
+                let kind = if yields { CampaignKind::PreVote } else { CampaignKind::Forced };
+                assert_eq!(takeover.attempt(next), Some(kind), "node {me}");
+                assert_eq!(next > now + STAGGER, yields || me > 2, "node {me}");
             }
         }
     }
 
-    /// A quorum leader died that served half of a thousand nodes. Its voters got the processor 24 ms later, all
-    /// of them asked for votes, and nobody won.
+    /// Regression: a quorum leader that served half of a thousand nodes died. The voters were
+    /// scheduled 24 ms later, all campaigned at once, and none won.
     #[test]
-    fn voters_that_wake_late_together_ask_one_after_another() {
+    fn voters_that_wake_late_together_still_stagger_campaigns() {
         let now = Moment::from_nanos(1_000_000_000);
         for proven in [false, true] {
-            let asks_at = [1, 2, 3, 4].map(|me| {
-                let (mut takeover, mut at) = (begun(me, now), now + STAGGER * 4);
+            let campaigns_at = [1, 2, 3, 4].map(|me| {
+                let mut takeover = started(me, now);
+                let mut at = now + STAGGER * 4;
                 if proven {
                     takeover.begin(id(5), id(me), &[1, 2, 3, 4, 5].map(id), true, at);
                 }
-                let how = loop {
+                let kind = loop {
                     match takeover.attempt(at) {
-                        Some(how) => break how,
+                        Some(kind) => break kind,
                         None => at = takeover.next_deadline().unwrap(),
                     }
                 };
-                assert_eq!(how, if proven { Attempt::Forced } else { Attempt::Ask });
+                assert_eq!(kind, if proven { CampaignKind::Forced } else { CampaignKind::PreVote });
                 at.since(now)
             });
-            assert_eq!(asks_at, [4, 5, 6, 7].map(|turn| STAGGER * turn));
+            assert_eq!(campaigns_at, [4, 5, 6, 7].map(|turn| STAGGER * turn));
         }
-        // Once: who always wakes late must ask at some time.
-        let (mut takeover, late) = (begun(2, now), now + STAGGER * 4);
+        // The attempt is postponed only once, so a node that always wakes up late still campaigns.
+        let mut takeover = started(2, now);
+        let late = now + STAGGER * 4;
         assert_eq!(takeover.attempt(late), None);
-        assert_eq!(takeover.attempt(late + STAGGER * 4), Some(Attempt::Ask));
+        assert_eq!(takeover.attempt(late + STAGGER * 4), Some(CampaignKind::PreVote));
     }
 
     #[test]
-    fn the_first_in_rank_repeats_its_question_once_and_then_begins_anew() {
+    fn first_ranked_voter_retries_pre_vote_once_then_restarts() {
         let now = Moment::from_nanos(1_000_000_000);
-        let (mut hint, mut proof) = (begun(1, now), begun(1, now));
+        let mut hint = started(1, now);
+        let mut proof = started(1, now);
         proof.begin(id(5), id(1), &[1, 2, 3, 4, 5].map(id), true, now);
         let next = |takeover: &mut Takeover| {
             let at = takeover.next_deadline().unwrap();
             (takeover.attempt(at).unwrap(), at.since(now))
         };
-        let asked = [(); 3].map(|()| next(&mut hint));
+        let attempts = [(); 3].map(|()| next(&mut hint));
         let round = STAGGER * 5;
-        let repeated = (Attempt::AskAgain, ASK_AGAIN);
+        let repeated = (CampaignKind::RetryPreVote, PRE_VOTE_RETRY_DELAY);
         assert_eq!(
-            asked,
-            [(Attempt::Ask, Duration::ZERO), repeated, (Attempt::Ask, ASK_AGAIN + round)]
+            attempts,
+            [
+                (CampaignKind::PreVote, Duration::ZERO),
+                repeated,
+                (CampaignKind::PreVote, PRE_VOTE_RETRY_DELAY + round)
+            ]
         );
         let forced = [(); 2].map(|()| next(&mut proof));
-        assert_eq!(forced, [(Attempt::Forced, Duration::ZERO), (Attempt::Ask, round)]);
+        assert_eq!(
+            forced,
+            [(CampaignKind::Forced, Duration::ZERO), (CampaignKind::PreVote, round)]
+        );
     }
 }

@@ -1,9 +1,9 @@
-//! Snapshots on their way to a follower: in pieces, each confirmed.
+//! Chunked snapshot transfer to followers, with acknowledgements.
 //!
-//! A large state in one frame would hold up everything else that two nodes say to each other, and a
-//! break would cost all of it. Few pieces are on their way at a time, and after a break the sender
-//! goes on behind the last one that came. A follower that has them all decodes the state beside its
-//! other work and only then shows the whole message to the Raft library.
+//! A large state in one frame would block all other traffic between two nodes, and a disconnect
+//! would lose all of it. Only a few chunks are in flight at a time, and after a disconnect the
+//! sender resumes after the last acknowledged one. A follower that has all chunks decodes the state
+//! in the background, and only then passes the whole message to the Raft library.
 
 use std::collections::BTreeMap;
 
@@ -15,58 +15,57 @@ use tenure_core::{Moment, NodeId, ledger::Ledger};
 use crate::{
     codec::{self, DecodeError},
     raft::RaftMessage,
-    status::Progress,
+    status::SnapshotProgress,
 };
 
-/// Pieces on their way at once.
-const WINDOW: usize = 8;
-/// No state is larger; what a damaged frame announces beyond it is dropped.
-const LARGEST: u64 = 64 << 30;
+const MAX_CHUNKS_IN_FLIGHT: usize = 8;
+/// A chunk that declares a larger total size is corrupt, and is dropped.
+const MAX_SNAPSHOT_BYTES: u64 = 64 << 30;
 
 /// Index and term of a snapshot.
 type SnapshotId = (u64, u64);
 
-/// A piece of a snapshot.
+/// A chunk of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Piece {
-    /// The message that it belongs to, without the state.
+pub struct SnapshotChunk {
+    /// The Raft message that it belongs to, without the snapshot data.
     message: Box<RaftMessage>,
-    /// Bytes of the whole state.
+    /// The total size of the snapshot data.
     total: u64,
-    /// Where this piece begins.
+    /// The offset of this chunk.
     at: u64,
     bytes: Bytes,
 }
 
-/// How much of a snapshot has come.
+/// Acknowledges the bytes of a snapshot that were received so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Received {
+pub struct SnapshotAck {
     index: u64,
     term: u64,
     bytes: u64,
 }
 
-/// A whole snapshot that came in pieces, to be decoded.
+/// A fully received snapshot that has not been decoded yet.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Parcel {
+pub struct SnapshotTransfer {
     message: RaftMessage,
     data: Bytes,
 }
 
-impl Parcel {
-    /// Decodes the state, which may take long; nothing waits for it.
+impl SnapshotTransfer {
+    /// Decodes the state. This can be slow, and is meant to run in the background.
     #[must_use]
-    pub fn open(self) -> Opened {
+    pub fn open(self) -> DecodedSnapshot {
         let ledger = codec::decode(&self.data);
         let mut message = self.message;
-        message.put_state(self.data);
-        Opened { message, ledger }
+        message.set_snapshot_data(self.data);
+        DecodedSnapshot { message, ledger }
     }
 }
 
-/// What was in a [`Parcel`].
+/// The result of decoding a [`SnapshotTransfer`].
 #[derive(Debug, Clone, PartialEq)]
-pub struct Opened {
+pub struct DecodedSnapshot {
     pub(crate) message: RaftMessage,
     pub(crate) ledger: Result<Ledger, DecodeError>,
 }
@@ -76,13 +75,13 @@ struct Outgoing {
     message: RaftMessage,
     id: SnapshotId,
     data: Bytes,
-    /// The follower has said that it has so much.
+    /// Bytes that the follower has acknowledged.
     received: usize,
     sent: usize,
-    /// When the follower last had more.
-    moved: Moment,
-    /// When what was not confirmed is sent again.
-    again: Moment,
+    /// When the follower last acknowledged new bytes.
+    last_progress: Moment,
+    /// When to resend unacknowledged chunks.
+    retry_at: Moment,
 }
 
 #[derive(Debug)]
@@ -94,144 +93,156 @@ struct Incoming {
     complete: Option<u64>,
 }
 
-/// All snapshots on their way from and to one node.
+/// All of one node's outgoing and incoming snapshot transfers.
 #[derive(Debug)]
 pub(crate) struct Transfers {
-    piece: usize,
+    chunk_size: usize,
     outgoing: BTreeMap<NodeId, Outgoing>,
     incoming: Option<Incoming>,
 }
 
 impl Transfers {
-    /// Pieces have so many bytes.
-    pub(crate) fn new(piece: usize) -> Self {
-        Self { piece: piece.max(1), outgoing: BTreeMap::new(), incoming: None }
+    pub(crate) fn new(chunk_size: usize) -> Self {
+        Self { chunk_size: chunk_size.max(1), outgoing: BTreeMap::new(), incoming: None }
     }
 
     // The sender
 
-    /// Takes the library's message with a snapshot in. A snapshot that is under way to this
-    /// follower already goes on, also when this one is newer: where the state is large and changes
-    /// often, none would arrive otherwise. Gives the index of the one that is sent.
+    /// Starts a transfer for the library's snapshot message, and returns the index of the snapshot
+    /// being sent. A transfer in progress to this follower continues even if this snapshot is
+    /// newer: with a large, frequently changing state, none would ever complete otherwise.
     pub(crate) fn begin(&mut self, mut message: RaftMessage, now: Moment) -> Option<u64> {
         let to = message.to();
         let id = message.snapshot_id()?;
-        if let Some(known) = self.outgoing.get_mut(&to)
-            && (known.id == id || known.received > 0)
+        if let Some(existing) = self.outgoing.get_mut(&to)
+            && (existing.id == id || existing.received > 0)
         {
-            known.message.follow_term_of(&message);
-            // What was under way may be lost.
-            (known.sent, known.again) = (known.received, now);
-            return Some(known.id.0);
+            existing.message.update_term_from(&message);
+            // Chunks in flight may have been lost.
+            (existing.sent, existing.retry_at) = (existing.received, now);
+            return Some(existing.id.0);
         }
-        let data = message.take_state()?;
-        let (received, sent) = (0, 0);
-        let outgoing = Outgoing { message, id, data, received, sent, moved: now, again: now };
+        let data = message.take_snapshot_data()?;
+        let received = 0;
+        let sent = 0;
+        let outgoing =
+            Outgoing { message, id, data, received, sent, last_progress: now, retry_at: now };
         self.outgoing.insert(to, outgoing);
         Some(id.0)
     }
 
-    /// What is to be sent now. What was not confirmed for `patience` is sent again.
-    pub(crate) fn due(&mut self, now: Moment, patience: Duration) -> Vec<(NodeId, Piece)> {
-        let (size, mut due) = (self.piece, Vec::new());
-        for (to, it) in &mut self.outgoing {
-            let repeats = it.again <= now;
-            if repeats {
-                (it.sent, it.again) = (it.received, now + patience);
+    /// Returns the chunks to send now. Resends chunks that are unacknowledged after `timeout`.
+    pub(crate) fn poll_chunks(
+        &mut self,
+        now: Moment,
+        timeout: Duration,
+    ) -> Vec<(NodeId, SnapshotChunk)> {
+        let size = self.chunk_size;
+        let mut due = Vec::new();
+        for (to, transfer) in &mut self.outgoing {
+            let is_retry = transfer.retry_at <= now;
+            if is_retry {
+                (transfer.sent, transfer.retry_at) = (transfer.received, now + timeout);
             }
-            let end = (it.received + WINDOW * size).min(it.data.len());
-            // A follower that has everything is asked now and then whether it still does.
-            while it.sent < end || (repeats && due.last().is_none_or(|(last, _)| last != to)) {
-                let next = (it.sent + size).min(it.data.len());
-                let piece = Piece {
-                    message: Box::new(it.message.clone()),
-                    total: it.data.len() as u64,
-                    at: it.sent as u64,
-                    bytes: it.data.slice(it.sent..next),
+            let end = (transfer.received + MAX_CHUNKS_IN_FLIGHT * size).min(transfer.data.len());
+            // Probe a follower that has acknowledged everything, in case it has lost the data.
+            while transfer.sent < end || (is_retry && due.last().is_none_or(|(last, _)| last != to))
+            {
+                let next = (transfer.sent + size).min(transfer.data.len());
+                let chunk = SnapshotChunk {
+                    message: Box::new(transfer.message.clone()),
+                    total: transfer.data.len() as u64,
+                    at: transfer.sent as u64,
+                    bytes: transfer.data.slice(transfer.sent..next),
                 };
-                due.push((*to, piece));
-                it.sent = next;
+                due.push((*to, chunk));
+                transfer.sent = next;
             }
         }
         due
     }
 
-    /// A follower has so much. Gives whether that is more than before.
-    pub(crate) fn received(&mut self, from: NodeId, what: Received, now: Moment) -> bool {
-        let Some(it) = self.outgoing.get_mut(&from) else { return false };
-        let bytes = usize::try_from(what.bytes).unwrap_or(usize::MAX);
-        if (what.index, what.term) != it.id || bytes > it.data.len() {
+    /// Records an acknowledgement. Returns whether it covers new bytes.
+    pub(crate) fn on_ack(&mut self, from: NodeId, ack: SnapshotAck, now: Moment) -> bool {
+        let Some(transfer) = self.outgoing.get_mut(&from) else { return false };
+        let bytes = usize::try_from(ack.bytes).unwrap_or(usize::MAX);
+        if (ack.index, ack.term) != transfer.id || bytes > transfer.data.len() {
             return false;
         }
-        let more = bytes > it.received;
-        if more {
-            it.moved = now;
+        let progressed = bytes > transfer.received;
+        if progressed {
+            transfer.last_progress = now;
         }
-        // Less than before: it has begun anew.
-        it.sent = if bytes < it.received { bytes } else { it.sent.max(bytes) };
-        it.received = bytes;
-        more
+        // Fewer bytes than before means that the follower started over.
+        transfer.sent = if bytes < transfer.received { bytes } else { transfer.sent.max(bytes) };
+        transfer.received = bytes;
+        progressed
     }
 
-    /// Forgets what has arrived, and followers that are no members any more.
-    pub(crate) fn forget(&mut self, is_done: impl Fn(NodeId, u64) -> bool) {
-        self.outgoing.retain(|to, it| !is_done(*to, it.id.0));
+    /// Drops transfers that are complete or whose follower is no longer a member.
+    pub(crate) fn remove_finished(&mut self, is_done: impl Fn(NodeId, u64) -> bool) {
+        self.outgoing.retain(|to, transfer| !is_done(*to, transfer.id.0));
     }
 
-    /// This node sends nothing any more.
+    /// Cancels all outgoing transfers.
     pub(crate) fn stop_sending(&mut self) {
         self.outgoing.clear();
     }
 
-    /// The log behind the oldest snapshot that gets on must stay, or it would arrive in vain.
-    pub(crate) fn needs_log_after(&self, now: Moment, patience: Duration) -> Option<u64> {
-        let moving = self.outgoing.values().filter(|it| now.since(it.moved) < patience);
-        moving.map(|it| it.id.0).min()
+    /// The log after the oldest snapshot that is making progress must be kept, or the follower
+    /// could not catch up from it.
+    pub(crate) fn needs_log_after(&self, now: Moment, timeout: Duration) -> Option<u64> {
+        let active =
+            self.outgoing.values().filter(|transfer| now.since(transfer.last_progress) < timeout);
+        active.map(|transfer| transfer.id.0).min()
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Moment> {
-        self.outgoing.values().map(|it| it.again).min()
+        self.outgoing.values().map(|transfer| transfer.retry_at).min()
     }
 
-    pub(crate) fn progress(&self, to: NodeId) -> Option<Progress> {
-        let it = self.outgoing.get(&to)?;
-        Some(Progress { received: it.received as u64, total: it.data.len() as u64 })
+    pub(crate) fn progress(&self, to: NodeId) -> Option<SnapshotProgress> {
+        let transfer = self.outgoing.get(&to)?;
+        Some(SnapshotProgress {
+            received: transfer.received as u64,
+            total: transfer.data.len() as u64,
+        })
     }
 
     // The receiver
 
-    /// Takes a piece in; gives what to answer, and the whole once it is complete.
-    pub(crate) fn take(
+    /// Stores a chunk. Returns the acknowledgement, and the snapshot once it is complete.
+    pub(crate) fn on_chunk(
         &mut self,
         from: NodeId,
-        piece: Piece,
-    ) -> Option<(Received, Option<Parcel>)> {
-        let Piece { message, total, at, bytes } = piece;
-        let id @ (index, term) = message.snapshot_id().filter(|_| total <= LARGEST)?;
-        let is_known = |it: &&mut Incoming| (it.from, it.id) == (from, id);
-        if self.incoming.as_mut().as_ref().is_none_or(|it| !is_known(it)) {
+        chunk: SnapshotChunk,
+    ) -> Option<(SnapshotAck, Option<SnapshotTransfer>)> {
+        let SnapshotChunk { message, total, at, bytes } = chunk;
+        let id @ (index, term) = message.snapshot_id().filter(|_| total <= MAX_SNAPSHOT_BYTES)?;
+        let is_known = |transfer: &&mut Incoming| (transfer.from, transfer.id) == (from, id);
+        if self.incoming.as_mut().as_ref().is_none_or(|transfer| !is_known(transfer)) {
             self.incoming = Some(Incoming { from, id, data: Vec::new(), complete: None });
         }
-        let it = self.incoming.as_mut()?;
-        let received = |bytes: u64| Received { index, term, bytes };
-        if let Some(total) = it.complete {
+        let transfer = self.incoming.as_mut()?;
+        let received = |bytes: u64| SnapshotAck { index, term, bytes };
+        if let Some(total) = transfer.complete {
             return Some((received(total), None));
         }
-        // Only what follows: the rest is sent again.
-        if at == it.data.len() as u64 && at + bytes.len() as u64 <= total {
-            it.data.extend_from_slice(&bytes);
+        // Accept only the next chunk in order. The sender resends the others.
+        if at == transfer.data.len() as u64 && at + bytes.len() as u64 <= total {
+            transfer.data.extend_from_slice(&bytes);
         }
-        let has = it.data.len() as u64;
-        let whole = (has == total).then(|| {
-            it.complete = Some(total);
-            Parcel { message: *message, data: std::mem::take(&mut it.data).into() }
+        let received_bytes = transfer.data.len() as u64;
+        let complete = (received_bytes == total).then(|| {
+            transfer.complete = Some(total);
+            SnapshotTransfer { message: *message, data: std::mem::take(&mut transfer.data).into() }
         });
-        Some((received(has), whole))
+        Some((received(received_bytes), complete))
     }
 
-    /// What was complete has been looked at.
-    pub(crate) fn opened(&mut self) {
-        self.incoming.take_if(|it| it.complete.is_some());
+    /// Drops the completed transfer after it was decoded.
+    pub(crate) fn on_decoded(&mut self) {
+        self.incoming.take_if(|transfer| transfer.complete.is_some());
     }
 }
 
@@ -240,7 +251,7 @@ mod tests {
     use super::*;
     use crate::{Membership, Snapshot};
 
-    const PATIENCE: Duration = Duration::from_millis(100);
+    const TIMEOUT: Duration = Duration::from_millis(100);
 
     fn id(number: u64) -> NodeId {
         NodeId::new(number).expect("not zero")
@@ -249,61 +260,67 @@ mod tests {
     fn message(index: u64, bytes: &[u8]) -> RaftMessage {
         let membership = Membership { voters: vec![id(1), id(2)], learners: Vec::new() };
         let data = Bytes::copy_from_slice(bytes);
-        RaftMessage::of_snapshot(id(1), id(2), 3, Snapshot { index, term: 2, membership, data })
+        RaftMessage::with_snapshot(id(1), id(2), 3, Snapshot { index, term: 2, membership, data })
     }
 
-    /// Carries pieces over until nothing is due, without those that `lost` names by their number.
-    fn carry(
+    /// Delivers chunks until none is due, dropping those whose sequence number is in `lost`.
+    fn deliver(
         sender: &mut Transfers,
         receiver: &mut Transfers,
         now: Moment,
         lost: &[usize],
-    ) -> (usize, Option<Parcel>) {
-        let (mut carried, mut whole) = (0, None);
+    ) -> (usize, Option<SnapshotTransfer>) {
+        let mut delivered = 0;
+        let mut complete = None;
         loop {
-            let due = sender.due(now, PATIENCE);
+            let due = sender.poll_chunks(now, TIMEOUT);
             if due.is_empty() {
-                return (carried, whole);
+                return (delivered, complete);
             }
-            for (to, piece) in due {
-                carried += 1;
-                if !lost.contains(&carried) {
-                    let (received, parcel) = receiver.take(id(1), piece).expect("a snapshot");
-                    sender.received(to, received, now);
-                    whole = whole.or(parcel);
+            for (to, chunk) in due {
+                delivered += 1;
+                if !lost.contains(&delivered) {
+                    let (received, assembled) =
+                        receiver.on_chunk(id(1), chunk).expect("a snapshot");
+                    sender.on_ack(to, received, now);
+                    complete = complete.or(assembled);
                 }
             }
         }
     }
 
     #[test]
-    fn a_snapshot_goes_on_behind_what_has_arrived() {
+    fn transfer_resumes_after_the_last_acknowledged_chunk() {
         let state: Vec<u8> = (0..=255).collect();
-        let (mut sender, mut receiver) = (Transfers::new(10), Transfers::new(10));
+        let mut sender = Transfers::new(10);
+        let mut receiver = Transfers::new(10);
         let mut now = Moment::from_nanos(1);
         assert_eq!(sender.begin(message(7, &state), now), Some(7));
-        let (carried, whole) = carry(&mut sender, &mut receiver, now, &[13]);
-        assert!(whole.is_none() && carried < 26, "{carried}");
-        let progress = Progress { received: 120, total: 256 };
+        let (delivered, complete) = deliver(&mut sender, &mut receiver, now, &[13]);
+        assert!(complete.is_none() && delivered < 26, "{delivered}");
+        let progress = SnapshotProgress { received: 120, total: 256 };
         assert_eq!(sender.progress(id(2)), Some(progress));
-        assert_eq!(sender.needs_log_after(now, PATIENCE), Some(7));
+        assert_eq!(sender.needs_log_after(now, TIMEOUT), Some(7));
 
-        // The connection broke. A newer snapshot does not make the first part worthless.
-        now = now + PATIENCE / 2;
+        // After a disconnect the transfer resumes, even though there is a newer snapshot.
+        now = now + TIMEOUT / 2;
         assert_eq!(sender.begin(message(9, &[1; 300]), now), Some(7));
-        let (carried, whole) = carry(&mut sender, &mut receiver, now, &[]);
-        let parcel = whole.expect("the rest has come");
-        assert_eq!((carried, &parcel.data[..]), (14, &state[..]));
-        assert_eq!(parcel.message.snapshot_id(), Some((7, 2)));
+        let (delivered, complete) = deliver(&mut sender, &mut receiver, now, &[]);
+        let assembled = complete.expect("the rest has come");
+        assert_eq!((delivered, &assembled.data[..]), (14, &state[..]));
+        assert_eq!(assembled.message.snapshot_id(), Some((7, 2)));
 
-        // While it is being decoded, nothing is sent twice but the question whether it has come.
-        now = now + PATIENCE;
-        assert_eq!(carry(&mut sender, &mut receiver, now, &[]).0, 1);
-        // A follower that has lost it gets it from the beginning.
-        now = now + PATIENCE;
-        let (carried, whole) = carry(&mut sender, &mut Transfers::new(10), now, &[]);
-        assert!(carried >= 26 && whole.is_some_and(|it| it.data == parcel.data), "{carried}");
-        sender.forget(|to, index| (to, index) == (id(2), 7));
+        // While the follower decodes it, only a probe is sent.
+        now = now + TIMEOUT;
+        assert_eq!(deliver(&mut sender, &mut receiver, now, &[]).0, 1);
+        // A follower that lost the data gets it from the start.
+        now = now + TIMEOUT;
+        let (delivered, complete) = deliver(&mut sender, &mut Transfers::new(10), now, &[]);
+        assert!(
+            delivered >= 26 && complete.is_some_and(|transfer| transfer.data == assembled.data),
+            "{delivered}"
+        );
+        sender.remove_finished(|to, index| (to, index) == (id(2), 7));
         assert_eq!(sender.next_deadline(), None);
     }
 }

@@ -1,16 +1,16 @@
-//! `--address`: addresses that this host has while this instance leads, and no longer.
+//! `--address`: IP addresses that this host has only while this instance leads.
 //!
-//! The kernel is told how long it may keep them, and is told anew with each renewal of the lease.
-//! So they go by themselves, before another host can lead, also when all of our processes are
-//! killed or stopped. How long that is, is decided in [`lifetime`].
+//! Each address is assigned with a kernel lifetime, which every lease renewal extends. It therefore
+//! expires before another host can lead, even if all our processes are killed or stopped.
+//! [`lifetime`] computes the lifetime.
 //!
-//! **Invariant:** the kernel is told nothing while the supervisor's fuse does not burn. A process
-//! that was stopped between its look at the clock and its word to the kernel is killed by the fuse
-//! before it can say that word too late.
+//! **Invariant:** a lifetime is set only while the supervisor's kill timer is armed. If the process
+//! is stopped between reading the clock and sending the netlink request, the timer kills it before
+//! it can send a stale lifetime.
 
 mod announce;
-mod kernel;
 pub(crate) mod lifetime;
+mod netlink;
 
 use std::{fmt, io, net::IpAddr, process::ExitCode, str::FromStr};
 
@@ -19,29 +19,28 @@ use tenure_core::Moment;
 
 use crate::budget::Budget;
 use announce::Announcer;
-use kernel::Kernel;
 use lifetime::Lifetime;
+use netlink::NetlinkSocket;
 
-/// First argument of the process that stands for the command when there is none.
-pub(crate) const WORD: &str = "__hold";
-/// So many renewals are announced one after another: a switch or a neighbour may have missed the
-/// first.
-const OFTEN: u32 = 8;
-/// And then one of so many, for those that were away.
-const SELDOM: u32 = 32;
+/// First argument of the placeholder process that runs when there is no command.
+pub(crate) const SUBCOMMAND: &str = "__hold";
+/// Announce on each of the first this many renewals: a switch or neighbour may miss one.
+const INITIAL_ANNOUNCEMENTS: u32 = 8;
+/// After that, announce once per this many renewals, for neighbours that were offline.
+const ANNOUNCE_EVERY: u32 = 32;
 
 /// An address of the leader's host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(crate) ip: IpAddr,
-    /// Bits that all of its network have in common.
-    pub(crate) length: u8,
+    /// Network prefix length, in bits.
+    pub(crate) prefix_len: u8,
     pub(crate) device: String,
 }
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}@{}", self.ip, self.length, self.device)
+        write!(f, "{}/{}@{}", self.ip, self.prefix_len, self.device)
     }
 }
 
@@ -49,41 +48,42 @@ impl FromStr for Address {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = |why: &str| format!("{text:?} {why}: give IP/LEN@DEV, like 10.0.0.5/24@eth0");
+        let invalid =
+            |reason: &str| format!("{text:?} {reason}: give IP/LEN@DEV, like 10.0.0.5/24@eth0");
         let (address, device) =
-            text.split_once('@').ok_or_else(|| wrong("names no network device"))?;
+            text.split_once('@').ok_or_else(|| invalid("names no network device"))?;
         if device.is_empty() || device.len() > 15 || device.contains(['/', ' ']) {
-            return Err(wrong("does not end with the name of a network device"));
+            return Err(invalid("does not end with the name of a network device"));
         }
         let (ip, length) = address.split_once('/').map_or((address, None), |(ip, n)| (ip, Some(n)));
-        let ip: IpAddr = ip.parse().map_err(|_| wrong("does not begin with an address"))?;
-        let longest = if ip.is_ipv4() { 32 } else { 128 };
+        let ip: IpAddr = ip.parse().map_err(|_| invalid("does not begin with an address"))?;
+        let max_len = if ip.is_ipv4() { 32 } else { 128 };
         let length = match length.map(str::parse::<u8>) {
-            None => longest,
-            Some(Ok(length)) if (1..=longest).contains(&length) => length,
-            Some(_) => return Err(wrong("has an invalid prefix length")),
+            None => max_len,
+            Some(Ok(length)) if (1..=max_len).contains(&length) => length,
+            Some(_) => return Err(invalid("has an invalid prefix length")),
         };
         if ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() {
-            return Err(wrong("is not an address at which other hosts can reach this one"));
+            return Err(invalid("is not an address at which other hosts can reach this one"));
         }
-        Ok(Self { ip, length, device: device.to_owned() })
+        Ok(Self { ip, prefix_len: length, device: device.to_owned() })
     }
 }
 
-/// Whether the kernel can keep addresses, if there are any, while such a lease is renewed.
-pub(crate) fn suits(addresses: &[Address], budget: &Budget) -> bool {
+/// Whether this lease is long enough to keep the addresses, if any, between renewals.
+pub(crate) fn fits_budget(addresses: &[Address], budget: &Budget) -> bool {
     addresses.is_empty() || lifetime::fits(budget)
 }
 
-/// Refuses what cannot work, before anything is contended for.
+/// Validates the addresses and permissions before the campaign starts.
 pub(crate) fn check(addresses: &[Address], budget: &Budget) -> Outcome<()> {
     if addresses.is_empty() {
         return Ok(());
     }
     lifetime::check(budget)?;
-    let mut kernel = Kernel::open().map_err(|error| refused(&error))?;
-    kernel.check_rights().map_err(|error| refused(&error))?;
-    let fixed = kernel.fixed().map_err(|error| refused(&error))?;
+    let mut kernel = NetlinkSocket::open().map_err(|error| network_error(&error))?;
+    kernel.check_permission().map_err(|error| network_error(&error))?;
+    let permanent = kernel.permanent_addresses().map_err(|error| network_error(&error))?;
     for address in addresses {
         Announcer::find(&address.device).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => Failure::new(
@@ -92,16 +92,16 @@ pub(crate) fn check(addresses: &[Address], budget: &Budget) -> Outcome<()> {
                 format!("--address wants {} on it", address.ip),
                 "ip link shows the devices",
             ),
-            _ => refused(&error),
+            _ => network_error(&error),
         })?;
-        if fixed.contains(&address.ip) {
+        if permanent.contains(&address.ip) {
             return Err(Failure::new(
                 Exit::Conflict,
                 format!("this host has {} already, whoever leads", address.ip),
                 "the network configuration or another program has assigned it permanently",
                 format!(
                     "remove it there, then run: ip address del {}/{} dev {}",
-                    address.ip, address.length, address.device
+                    address.ip, address.prefix_len, address.device
                 ),
             ));
         }
@@ -109,149 +109,154 @@ pub(crate) fn check(addresses: &[Address], budget: &Budget) -> Outcome<()> {
     Ok(())
 }
 
-fn refused(error: &io::Error) -> Failure {
-    let what = "the network of this host cannot be changed";
+fn network_error(error: &io::Error) -> Failure {
+    let summary = "the network of this host cannot be changed";
     if error.kind() != io::ErrorKind::PermissionDenied {
-        return Failure::io(what, error, "fix the cause above, then try again");
+        return Failure::io(summary, error, "fix the cause above, then try again");
     }
     Failure::new(
         Exit::Denied,
-        what,
+        summary,
         "--address needs CAP_NET_ADMIN to set addresses, and CAP_NET_RAW to announce them",
         "run it as root; in a unit: AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW",
     )
 }
 
-/// The addresses of one instance, and what the kernel was told of them.
+/// The addresses of one instance, and their current assignment.
 #[derive(Debug)]
 pub(crate) struct Addresses {
-    all: Vec<Address>,
-    told: Option<Assignment>,
+    addresses: Vec<Address>,
+    assignment: Option<Assignment>,
 }
 
 #[derive(Debug)]
 struct Assignment {
-    kernel: Kernel,
+    kernel: NetlinkSocket,
     announcers: Vec<Announcer>,
     lifetime: Lifetime,
     rounds: u32,
 }
 
 impl Addresses {
-    pub(crate) fn new(all: Vec<Address>) -> Self {
-        Self { all, told: None }
+    pub(crate) fn new(addresses: Vec<Address>) -> Self {
+        Self { addresses, assignment: None }
     }
 
-    /// For people and for events.
-    pub(crate) fn shown(&self) -> Vec<String> {
-        self.all.iter().map(ToString::to_string).collect()
+    /// The addresses as text, for messages and events.
+    pub(crate) fn to_strings(&self) -> Vec<String> {
+        self.addresses.iter().map(ToString::to_string).collect()
     }
 
-    /// The first device that has no link, if there is one: nobody would find the address there.
-    pub(crate) fn without_link(&self) -> Option<&str> {
-        let mut devices = self.all.iter().map(|address| address.device.as_str());
+    /// The first device whose link is down, if any. An address on it would be unreachable.
+    pub(crate) fn device_without_link(&self) -> Option<&str> {
+        let mut devices = self.addresses.iter().map(|address| address.device.as_str());
         devices.find(|device| {
             let found = Announcer::find(device);
-            let has_link = found.and_then(|found| Kernel::open()?.has_link(found.index()));
+            let has_link = found.and_then(|found| NetlinkSocket::open()?.has_link(found.index()));
             !has_link.unwrap_or(false)
         })
     }
 
-    /// Whether the lease ends too soon for the kernel: its renewal is late.
-    pub(crate) fn come_too_late(&self, deadline: Moment, now: Moment) -> bool {
-        !self.all.is_empty() && Lifetime::default().next(deadline, now).is_none()
+    /// Whether too little of the lease remains to set a lifetime, because a renewal is late.
+    pub(crate) fn is_too_late(&self, deadline: Moment, now: Moment) -> bool {
+        !self.addresses.is_empty() && Lifetime::default().next_seconds(deadline, now).is_none()
     }
 
-    /// Gives this host the addresses, for as long as the lease allows; says whether it had none.
-    pub(crate) fn take(&mut self, deadline: Moment, now: Moment) -> io::Result<bool> {
-        if self.all.is_empty() || self.told.is_some() {
+    /// Assigns the addresses for the rest of the lease. Returns whether they were newly assigned.
+    pub(crate) fn assign(&mut self, deadline: Moment, now: Moment) -> io::Result<bool> {
+        if self.addresses.is_empty() || self.assignment.is_some() {
             return Ok(false);
         }
-        let announcers = self.all.iter().map(|address| Announcer::find(&address.device));
+        let announcers = self.addresses.iter().map(|address| Announcer::find(&address.device));
         let announcers = announcers.collect::<io::Result<_>>()?;
-        let (kernel, lifetime) = (Kernel::open()?, Lifetime::default());
-        self.told = Some(Assignment { kernel, announcers, lifetime, rounds: 0 });
-        let taken = match self.renew(deadline, now) {
+        let kernel = NetlinkSocket::open()?;
+        let lifetime = Lifetime::default();
+        self.assignment = Some(Assignment { kernel, announcers, lifetime, rounds: 0 });
+        let result = match self.renew(deadline, now) {
             Ok(false) => Err(io::Error::other("the lease is nearly over")),
             renewed => renewed,
         };
-        if taken.is_err() {
-            self.give_up();
+        if result.is_err() {
+            self.release();
         }
-        taken
+        result
     }
 
-    /// Lets the kernel keep them for as long as the lease allows by now; says whether it was told
-    /// so. Fails when a device is gone or has lost its link.
+    /// Extends the lifetimes as far as the lease allows, and returns whether it did. Fails if a
+    /// device is gone or its link is down.
     pub(crate) fn renew(&mut self, deadline: Moment, now: Moment) -> io::Result<bool> {
-        let Some(told) = &mut self.told else { return Ok(false) };
-        for (address, announcer) in self.all.iter().zip(&told.announcers) {
-            if !told.kernel.has_link(announcer.index())? {
-                let why = no_link(&address.device);
-                return Err(io::Error::new(io::ErrorKind::NetworkDown, why));
+        let Some(assignment) = &mut self.assignment else { return Ok(false) };
+        for (address, announcer) in self.addresses.iter().zip(&assignment.announcers) {
+            if !assignment.kernel.has_link(announcer.index())? {
+                let reason = no_link_message(&address.device);
+                return Err(io::Error::new(io::ErrorKind::NetworkDown, reason));
             }
         }
-        let Some(seconds) = told.lifetime.next(deadline, now) else { return Ok(false) };
-        for (address, announcer) in self.all.iter().zip(&told.announcers) {
-            told.kernel.set(address, announcer.index(), seconds)?;
+        let Some(seconds) = assignment.lifetime.next_seconds(deadline, now) else {
+            return Ok(false);
+        };
+        for (address, announcer) in self.addresses.iter().zip(&assignment.announcers) {
+            assignment.kernel.set(address, announcer.index(), seconds)?;
         }
-        told.lifetime.told(seconds, now);
-        if told.rounds < OFTEN || told.rounds.is_multiple_of(SELDOM) {
-            for (address, announcer) in self.all.iter().zip(&told.announcers) {
-                // A neighbour that missed it asks when its own entry is too old.
+        assignment.lifetime.record(seconds, now);
+        if assignment.rounds < INITIAL_ANNOUNCEMENTS
+            || assignment.rounds.is_multiple_of(ANNOUNCE_EVERY)
+        {
+            for (address, announcer) in self.addresses.iter().zip(&assignment.announcers) {
+                // A neighbour that misses this asks again when its cache entry expires.
                 if let Err(error) = announcer.announce(address.ip) {
                     tracing::warn!(%error, %address, "cannot announce an address");
                 }
             }
         }
-        told.rounds += 1;
+        assignment.rounds += 1;
         Ok(true)
     }
 
-    /// When [`Self::renew`] can make them last longer, although the lease was not renewed.
+    /// When [`Self::renew`] can next extend the lifetimes without a lease renewal.
     pub(crate) fn next_deadline(&self, deadline: Moment, now: Moment) -> Option<Moment> {
-        self.told.as_ref()?.lifetime.due(deadline, now)
+        self.assignment.as_ref()?.lifetime.next_update_at(deadline, now)
     }
 
-    /// Takes them from this host, if it has them. The next one may have them at once, so this goes
-    /// the way on which they came: it needs no file, and a device may have another name by now.
-    pub(crate) fn give_up(&mut self) {
-        let Some(mut told) = self.told.take() else { return };
-        for (address, announcer) in self.all.iter().zip(&told.announcers) {
-            tell_what_stays(address, told.kernel.remove(address, announcer.index()));
+    /// Removes the addresses, if assigned. The next leader may take them immediately, so this
+    /// reuses the socket and device index: it needs no new descriptor, and works if a device was
+    /// renamed.
+    pub(crate) fn release(&mut self) {
+        let Some(mut assignment) = self.assignment.take() else { return };
+        for (address, announcer) in self.addresses.iter().zip(&assignment.announcers) {
+            warn_if_not_removed(address, assignment.kernel.remove(address, announcer.index()));
         }
     }
 }
 
-/// Takes addresses from this host. What is not there is gone already; what cannot be removed goes
-/// when its time is over.
+/// Removes addresses from this host. A missing address is fine; one that cannot be removed expires.
 pub(crate) fn remove(addresses: &[Address]) {
     if addresses.is_empty() {
         return;
     }
-    let Ok(mut kernel) = Kernel::open() else { return };
+    let Ok(mut kernel) = NetlinkSocket::open() else { return };
     for address in addresses {
         let removed = Announcer::find(&address.device)
             .and_then(|announcer| kernel.remove(address, announcer.index()));
-        tell_what_stays(address, removed);
+        warn_if_not_removed(address, removed);
     }
 }
 
-/// What people are told of a device on which nobody would find an address.
-pub(crate) fn no_link(device: &str) -> String {
+/// The message for a device whose link is down.
+pub(crate) fn no_link_message(device: &str) -> String {
     format!("the network device {device} has no link: is its cable pulled, or is it down?")
 }
 
-fn tell_what_stays(address: &Address, removed: io::Result<()>) {
+fn warn_if_not_removed(address: &Address, removed: io::Result<()>) {
     match removed {
         Err(error) if error.kind() != io::ErrorKind::AddrNotAvailable => {
-            tracing::warn!(%error, %address, "cannot remove an address; it goes by itself");
+            tracing::warn!(%error, %address, "cannot remove an address; it will expire");
         }
         _ => {}
     }
 }
 
-/// The whole life of the process that stands for the command when there is none.
+/// Entry point of the placeholder process that runs when there is no command.
 pub(crate) fn main() -> ExitCode {
     let _ = rustix::thread::set_name(c"tenure-address");
     loop {
@@ -264,12 +269,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_a_device_and_a_network() {
+    fn parses_ip_prefix_and_device() {
         let read = |text: &str| text.parse::<Address>().map(|address| address.to_string());
         assert_eq!(read("10.0.0.5/24@eth0").as_deref(), Ok("10.0.0.5/24@eth0"));
         assert_eq!(read("10.0.0.5@eth0").as_deref(), Ok("10.0.0.5/32@eth0"));
         assert_eq!(read("fd00::5/64@bond0.7").as_deref(), Ok("fd00::5/64@bond0.7"));
-        for wrong in [
+        for invalid in [
             "10.0.0.5",
             "10.0.0.5@",
             "10.0.0.5/33@eth0",
@@ -280,8 +285,8 @@ mod tests {
             "224.0.0.18@eth0",
             "10.0.0.5@a-name-that-is-too-long",
         ] {
-            let refused = read(wrong).unwrap_err();
-            assert!(refused.contains("IP/LEN@DEV"), "{wrong}: {refused}");
+            let error = read(invalid).unwrap_err();
+            assert!(error.contains("IP/LEN@DEV"), "{invalid}: {error}");
         }
     }
 }

@@ -1,12 +1,12 @@
-//! The third of our processes: it kills the command's process group when the supervisor is gone.
+//! The backstop process kills the command's process group when the supervisor dies.
 //!
-//! When front and supervisor are killed at once, the kernel ends the command itself
-//! (`PR_SET_PDEATHSIG`), but nothing of what that had started. The same when both are stopped and
-//! the fuse ends the supervisor. So a process that does nothing else reads from a pipe which group
-//! is at work; the end of the pipe is the end of the supervisor, whatever caused it.
+//! If the front process and the supervisor are killed together, the kernel kills the command
+//! (`PR_SET_PDEATHSIG`) but not its descendants. The same happens if both are stopped and the kill
+//! timer kills the supervisor. The backstop reads the current process group id from a pipe; EOF
+//! means that the supervisor has died, for whatever reason.
 //!
-//! It is a child of the front: among the descendants of the supervisor it would have to be dead
-//! before leadership is given up.
+//! It is a child of the front process, because every descendant of the supervisor must be dead
+//! before leadership is released.
 
 use std::{
     fs::File,
@@ -20,86 +20,86 @@ use rustix::{
     fs::{OFlags, fcntl_setfl},
     process::{Pid, Signal, kill_process_group},
 };
-use tenure_command::{error::Exit, process::pid_of};
+use tenure_command::{error::Exit, process::to_pid};
 
-use crate::{signals::Signals, tree};
+use crate::{process_tree, signals::SignalReader};
 
-/// First argument of such a process.
-pub(crate) const WORD: &str = "__guard";
-/// How often the backstop kills at most: a process that is being born may escape the first time.
-const ROUNDS: u32 = 100;
+/// First argument of the backstop process.
+pub(crate) const SUBCOMMAND: &str = "__guard";
+/// The kill is repeated, because a process that is being forked can escape it.
+const MAX_KILL_ROUNDS: u32 = 100;
 
-/// The backstop, as the front sees it.
+/// The front process's handle to the backstop.
 #[derive(Debug)]
 pub(crate) struct Backstop(Child);
 
 impl Backstop {
-    /// Starts the backstop. The end of its pipe that is returned is for the supervisor alone.
+    /// Starts the backstop. Only the supervisor may keep the returned write end of its pipe.
     pub(crate) fn start() -> io::Result<(Self, OwnedFd)> {
-        let (theirs, ours) = io::pipe()?;
-        // A backstop that is stopped does not read, and must not hold up the supervisor.
-        fcntl_setfl(&ours, OFlags::NONBLOCK)?;
+        let (reader, writer) = io::pipe()?;
+        // A stopped backstop does not read, and must not block the supervisor.
+        fcntl_setfl(&writer, OFlags::NONBLOCK)?;
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("tenure").arg(WORD).current_dir("/").process_group(0);
-        command.stdin(Stdio::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());
-        Ok((Self(command.spawn()?), ours.into()))
+        command.arg0("tenure").arg(SUBCOMMAND).current_dir("/").process_group(0);
+        command.stdin(Stdio::from(reader)).stdout(Stdio::null()).stderr(Stdio::null());
+        Ok((Self(command.spawn()?), writer.into()))
     }
 
     pub(crate) fn pid(&self) -> u32 {
         self.0.id()
     }
 
-    /// Ends the backstop: the front itself does its work from here on.
-    pub(crate) fn dismiss(mut self) {
+    /// Kills the backstop. From here on, the front process cleans up itself.
+    pub(crate) fn kill(mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// The way from the supervisor to the backstop.
+/// The supervisor's end of the pipe to the backstop.
 #[derive(Debug)]
-pub(crate) struct Ward {
+pub(crate) struct BackstopPipe {
     pipe: Option<File>,
-    /// The group that the backstop was told last.
+    /// The process group that was last sent.
     group: Option<u32>,
 }
 
-impl Ward {
+impl BackstopPipe {
     pub(crate) fn new(pipe: Option<OwnedFd>) -> Self {
         Self { pipe: pipe.map(File::from), group: None }
     }
 
-    /// From now on this group is at work, or none.
-    pub(crate) fn names(&mut self, group: Option<u32>) {
+    /// Sets the process group to kill, or none.
+    pub(crate) fn set_group(&mut self, group: Option<u32>) {
         if group == self.group {
             return;
         }
         if let Some(pipe) = &mut self.pipe
             && pipe.write_all(format!("{}\n", group.unwrap_or(0)).as_bytes()).is_ok()
         {
-            // What did not fit is tried again; without it the others still watch.
+            // A failed write is retried on the next call; the other safeguards still apply.
             self.group = group;
         }
     }
 
-    /// The command has ended. When nobody is left in its group, strangers may get the number.
-    pub(crate) fn forgets_the_gone(&mut self) {
-        let group = self.group.and_then(pid_of);
-        if group.is_some_and(tree::is_gone) {
-            self.names(None);
+    /// Call after the command has exited: once its group is empty, the id may be reused.
+    pub(crate) fn clear_if_empty(&mut self) {
+        let group = self.group.and_then(to_pid);
+        if group.is_some_and(process_tree::is_group_empty) {
+            self.set_group(None);
         }
     }
 }
 
-/// The whole life of the backstop.
+/// Entry point of the backstop process.
 pub(crate) fn main() -> ExitCode {
-    // Signals that are sent to everybody are not meant for the backstop.
-    let _signals = Signals::take();
+    // Ignore signals that are sent to all processes.
+    let _signals = SignalReader::install();
     let _ = rustix::thread::set_name(c"run-guard");
     let lines = io::stdin().lines().map_while(Result::ok);
     let group = lines.last().and_then(|line| line.parse().ok()).and_then(Pid::from_raw);
     if let Some(group) = group {
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_KILL_ROUNDS {
             if kill_process_group(group, Signal::KILL).is_err() {
                 break;
             }
@@ -116,22 +116,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_named_for_as_long_as_somebody_is_in_it() {
-        let (mut told, ours) = io::pipe().unwrap();
-        let mut ward = Ward::new(Some(ours.into()));
+    fn group_is_cleared_once_it_is_empty() {
+        let (mut reader, writer) = io::pipe().unwrap();
+        let mut backstop = BackstopPipe::new(Some(writer.into()));
         let mut command = Command::new("cat");
         let command = command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null());
         let mut command = command.spawn().unwrap();
         let group = command.id();
-        ward.names(Some(group));
-        ward.forgets_the_gone();
-        // `cat` ends with its input, and its number is free once it was waited for.
+        backstop.set_group(Some(group));
+        backstop.clear_if_empty();
+        // `cat` exits at EOF, and its PID is free once it is reaped.
         command.wait().unwrap();
-        ward.forgets_the_gone();
-        ward.names(None);
-        drop(ward);
-        let mut all = String::new();
-        told.read_to_string(&mut all).unwrap();
-        assert_eq!(all, format!("{group}\n0\n"));
+        backstop.clear_if_empty();
+        backstop.set_group(None);
+        drop(backstop);
+        let mut written = String::new();
+        reader.read_to_string(&mut written).unwrap();
+        assert_eq!(written, format!("{group}\n0\n"));
     }
 }

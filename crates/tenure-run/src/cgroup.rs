@@ -1,5 +1,5 @@
-//! A control group of our own (version 2): one write kills all that is in it, also what forks
-//! faster than the process table can be read.
+//! A dedicated cgroup (v2). One write kills every process in it, even those that fork faster than
+//! the process table can be scanned.
 
 use std::{
     fs, io,
@@ -8,28 +8,28 @@ use std::{
 
 use tenure_command::error::{Exit, Failure, Outcome};
 
-/// A group below the one of this process; removed when this value is dropped.
+/// A child of this process's cgroup. Removed on drop.
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct Cgroup {
     dir: PathBuf,
 }
 
-impl Group {
-    /// Makes one, if this process may.
+impl Cgroup {
+    /// Creates the cgroup, if permitted.
     pub(crate) fn create() -> Outcome<Self> {
-        let parent = own_group().map_err(|error| impossible(&error))?;
+        let parent = own_cgroup_dir().map_err(|error| unsupported(&error))?;
         let dir = parent.join(format!("tenure-{}", std::process::id()));
-        fs::create_dir(&dir).map_err(|error| impossible(&naming(&dir, &error)))?;
+        fs::create_dir(&dir).map_err(|error| unsupported(&with_path(&dir, &error)))?;
         let group = Self { dir };
-        // Before anything depends on it: the kernel has the file since 5.14, and a directory
-        // that is not ours cannot be written to.
+        // Check before relying on it: `cgroup.kill` needs Linux 5.14, and the directory must be
+        // delegated to us.
         let kill = group.dir.join("cgroup.kill");
         let usable = fs::OpenOptions::new().write(true).open(&kill);
         let usable = usable
             .and_then(|_| fs::OpenOptions::new().write(true).open(parent.join("cgroup.procs")));
         match usable {
             Ok(_) => Ok(group),
-            Err(error) => Err(impossible(&naming(&kill, &error))),
+            Err(error) => Err(unsupported(&with_path(&kill, &error))),
         }
     }
 
@@ -38,42 +38,43 @@ impl Group {
     }
 }
 
-impl Drop for Group {
+impl Drop for Cgroup {
     fn drop(&mut self) {
-        // With a process in it the directory stays, which is better than to lose sight of it.
+        // This fails while the cgroup has processes, which is better than losing track of them.
         let _ = fs::remove_dir(&self.dir);
     }
 }
 
-/// Kills all that is in a group.
+/// Kills every process in a cgroup.
 pub(crate) fn kill(group: &Path) -> io::Result<()> {
     fs::write(group.join("cgroup.kill"), "1")
 }
 
-/// The directory of the group that this process is in.
-fn own_group() -> io::Result<PathBuf> {
+/// The directory of this process's cgroup.
+fn own_cgroup_dir() -> io::Result<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mountinfo")?;
-    let own = fs::read_to_string("/proc/self/cgroup")?;
+    let own_cgroup = fs::read_to_string("/proc/self/cgroup")?;
     let mount = mount_point(&mounts)
         .ok_or_else(|| io::Error::other("no control groups of version 2 are mounted"))?;
-    let own = own.lines().find_map(|line| line.strip_prefix("0::"));
-    let own = own.ok_or_else(|| io::Error::other("this process is in no group of version 2"))?;
-    Ok(mount.join(own.trim_start_matches('/')))
+    let own_cgroup = own_cgroup.lines().find_map(|line| line.strip_prefix("0::"));
+    let own_cgroup =
+        own_cgroup.ok_or_else(|| io::Error::other("this process is in no group of version 2"))?;
+    Ok(mount.join(own_cgroup.trim_start_matches('/')))
 }
 
 fn mount_point(mounts: &str) -> Option<PathBuf> {
     mounts.lines().find_map(|line| {
         let (before, after) = line.split_once(" - ")?;
-        let is_ours = after.split(' ').next() == Some("cgroup2");
-        is_ours.then(|| before.split(' ').nth(4).map(PathBuf::from))?
+        let is_cgroup2 = after.split(' ').next() == Some("cgroup2");
+        is_cgroup2.then(|| before.split(' ').nth(4).map(PathBuf::from))?
     })
 }
 
-fn naming(path: &Path, error: &io::Error) -> io::Error {
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-fn impossible(error: &io::Error) -> Failure {
+fn unsupported(error: &io::Error) -> Failure {
     Failure::new(
         Exit::Tool,
         "--cgroup does not work here",
@@ -88,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mount_point_is_found_among_others() {
+    fn finds_the_cgroup2_mount_point() {
         let mounts = "25 30 0:23 / /sys rw - sysfs sysfs rw\n\
                       31 25 0:27 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu\n\
                       32 25 0:28 / /sys/fs/cgroup/unified rw shared:9 - cgroup2 cgroup2 rw\n";

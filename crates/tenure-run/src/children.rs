@@ -1,5 +1,5 @@
-//! What the supervisor starts: the command, hooks and checks. All of them are its children, and
-//! nothing is given up while one of them, or a descendant, is alive.
+//! The supervisor's child processes: the command, hooks and checks. Leadership is not released
+//! while any of them, or any descendant, is alive.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -14,45 +14,46 @@ use rustix::{
     io::Errno,
     process::{Pid, Signal, kill_process_group, test_kill_process},
 };
-use tenure_command::process::{number_of, pid_of};
+use tenure_command::process::{from_pid, to_pid};
 use tenure_core::{CandidateId, Moment};
 
 use crate::{
     cgroup,
-    environment::{self, Occasion},
+    environment::{self, HookContext},
     hooks::Hook,
-    launch::Launch,
+    launch::LaunchSpec,
     machine::STOP_SIGNALS,
     options::StdinFrom,
+    process_tree,
     settings::Settings,
-    systemd, tree,
+    systemd,
 };
 
-/// What was started.
+/// The role of a child process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ChildKind {
     /// The command itself.
     Command,
-    /// The hook before it.
+    /// The `--on-promote` hook.
     Promote,
-    /// The hook after it.
+    /// The `--on-demote` hook.
     Demote,
-    /// A hook that nothing waits for.
-    Aside(&'static str),
+    /// A hook that runs in the background.
+    Background(&'static str),
     /// The health check.
     Check,
-    /// What must succeed before it contends.
+    /// The `--ready-check`, which must pass before campaigning.
     ReadyCheck,
 }
 
-impl Kind {
-    /// What a hook is told of why it runs.
+impl ChildKind {
+    /// The event name that is passed to a hook.
     pub(crate) fn event(self) -> &'static str {
         match self {
             Self::Command => "promoted",
             Self::Promote => "promote",
             Self::Demote => "demote",
-            Self::Aside(event) => event,
+            Self::Background(event) => event,
             Self::Check | Self::ReadyCheck => "check",
         }
     }
@@ -60,7 +61,7 @@ impl Kind {
 
 /// The result of a hard kill.
 #[derive(Debug)]
-pub(crate) enum Killed {
+pub(crate) enum KillOutcome {
     /// Nothing was alive.
     Nothing,
     Processes,
@@ -68,17 +69,17 @@ pub(crate) enum Killed {
     Denied(Vec<String>),
 }
 
-/// Something that runs.
+/// A running child process.
 #[derive(Debug, Clone, Copy)]
 struct Child {
-    kind: Kind,
-    /// When the child is killed; the machine decides that for the command and its two hooks.
-    until: Option<Moment>,
+    kind: ChildKind,
+    /// When to kill the child. For the command and its two hooks, the state machine decides.
+    deadline: Option<Moment>,
 }
 
-/// What the front was started with, for the command.
+/// What the command inherits from the front process.
 #[derive(Debug)]
-pub(crate) struct Inheritance {
+pub(crate) struct InheritedState {
     pub(crate) stdin: OwnedFd,
     /// Standard input is a terminal, and this process group has it.
     pub(crate) terminal: bool,
@@ -88,204 +89,209 @@ pub(crate) struct Inheritance {
     pub(crate) blocked: u64,
 }
 
-/// Everything that was started and has not ended.
+/// All running children and queued hooks.
 #[derive(Debug)]
 pub(crate) struct Children {
     settings: Settings,
     id: CandidateId,
-    given: Inheritance,
+    inherited: InheritedState,
     /// The process group of the last command, which may have been given the terminal.
     group: Option<Pid>,
     cgroup: Option<PathBuf>,
-    /// The kernel's lock that keeps others from leading, where that is how it is done. It is
-    /// inherited by whatever is started: the lock lives as long as any of that.
+    /// The file lock that excludes other leaders, if the store uses one. Every child inherits it,
+    /// so it is held as long as any of them lives.
     pub(crate) lock: Option<OwnedFd>,
-    /// Here the last step before the command says that it could not become the command.
-    verdict: Option<PipeReader>,
+    /// The launcher writes to this pipe if it cannot exec the command.
+    exec_error: Option<PipeReader>,
     running: BTreeMap<u32, Child>,
-    /// Hooks that nothing waits for run one at a time.
-    queue: VecDeque<Occasion>,
+    /// Background hooks, which run one at a time.
+    queue: VecDeque<HookContext>,
     /// The last signal for the command came from the terminal.
-    pub(crate) signal_is_of_terminal: bool,
+    pub(crate) signal_from_terminal: bool,
 }
 
 impl Children {
     pub(crate) fn new(
         settings: Settings,
         id: CandidateId,
-        given: Inheritance,
+        inherited: InheritedState,
         cgroup: Option<PathBuf>,
     ) -> Self {
-        let (running, queue) = (BTreeMap::new(), VecDeque::new());
-        let (lock, verdict, group) = (None, None, None);
+        let running = BTreeMap::new();
+        let queue = VecDeque::new();
+        let lock = None;
+        let exec_error = None;
+        let group = None;
         Self {
             settings,
             id,
-            given,
+            inherited,
             group,
             cgroup,
             lock,
-            verdict,
+            exec_error,
             running,
             queue,
-            signal_is_of_terminal: false,
+            signal_from_terminal: false,
         }
     }
 
-    /// Starts the command; it is too late when the soft stop before this deadline is due.
-    pub(crate) fn start(&mut self, occasion: &Occasion, deadline: Moment) -> io::Result<u32> {
+    /// Starts the command. The launcher refuses if the soft stop for `deadline` is already due.
+    pub(crate) fn start(&mut self, context: &HookContext, deadline: Moment) -> io::Result<u32> {
         let program = self.settings.program.clone();
         let program = program.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
-        // Something that the last command had started may have had it to the end.
-        self.take_terminal_back();
+        // A descendant of the previous command may still have been in the foreground.
+        self.reclaim_terminal();
         let child = &self.settings.options.child;
-        let (verdict, told) = io::pipe()?;
-        rustix::fs::fcntl_setfl(&verdict, rustix::fs::OFlags::NONBLOCK)?;
-        let told = inheritable(&told.into())?;
-        let launch = Launch {
-            told: Some(told.as_raw_fd()),
+        let (exec_error, error_writer) = io::pipe()?;
+        rustix::fs::fcntl_setfl(&exec_error, rustix::fs::OFlags::NONBLOCK)?;
+        let error_writer = inheritable(&error_writer.into())?;
+        let launch = LaunchSpec {
+            error_fd: Some(error_writer.as_raw_fd()),
             parent: std::process::id(),
-            before: Some(self.settings.budget.soft_at(deadline)),
+            deadline: Some(self.settings.budget.soft_stop_at(deadline)),
             cgroup: self.cgroup.clone(),
             terminal: self.has_terminal() && self.front_has_terminal(),
-            blocked: self.given.blocked,
+            blocked: self.inherited.blocked,
         };
         let mut command = launch.command(&program.file, &program.name);
         command.args(&program.arguments);
-        environment::prepare(&mut command, &self.settings, &self.id, occasion);
+        environment::prepare(&mut command, &self.settings, &self.id, context);
         if !child.clear_env {
-            systemd::address_to_command(&mut command, self.given.front);
+            systemd::retarget_pid_variables(&mut command, self.inherited.front);
         }
         let stdin = match child.stdin {
-            StdinFrom::Inherit => Stdio::from(self.given.stdin.try_clone()?),
+            StdinFrom::Inherit => Stdio::from(self.inherited.stdin.try_clone()?),
             StdinFrom::Null => Stdio::null(),
         };
         command.stdin(stdin);
-        let group = if child.foreground { self.given.front_group } else { 0 };
+        let group = if child.foreground { self.inherited.front_group } else { 0 };
         command.process_group(i32::try_from(group).unwrap_or(0));
         if let Some(dir) = &child.cwd {
             command.current_dir(dir);
         }
-        self.verdict = Some(verdict);
-        let pid = self.spawn(command, Kind::Command, None)?;
-        self.group = pid_of(pid);
+        self.exec_error = Some(exec_error);
+        let pid = self.spawn(command, ChildKind::Command, None)?;
+        self.group = to_pid(pid);
         Ok(pid)
     }
 
-    /// Whether the command that has just ended was never executed. Asked once for each.
-    pub(crate) fn never_began(&mut self) -> bool {
-        self.verdict.take().is_some_and(|mut told| told.read(&mut [0]).is_ok_and(|said| said > 0))
+    /// Whether the command that just exited was never executed. Call once per command.
+    pub(crate) fn exec_failed(&mut self) -> bool {
+        self.exec_error
+            .take()
+            .is_some_and(|mut reader| reader.read(&mut [0]).is_ok_and(|len| len > 0))
     }
 
-    fn hook(&self, kind: Kind) -> Option<&Hook> {
+    fn hook(&self, kind: ChildKind) -> Option<&Hook> {
         let hooks = &self.settings.hooks;
         match kind {
-            Kind::Command => None,
-            Kind::Promote => hooks.promote.as_ref(),
-            Kind::Demote => hooks.demote.as_ref(),
-            Kind::Aside("standby") => hooks.standby.as_ref(),
-            Kind::Aside("change") => hooks.change.as_ref(),
-            Kind::Aside(_) => hooks.loss.as_ref(),
-            Kind::Check => hooks.check.as_ref(),
-            Kind::ReadyCheck => hooks.ready_check.as_ref(),
+            ChildKind::Command => None,
+            ChildKind::Promote => hooks.promote.as_ref(),
+            ChildKind::Demote => hooks.demote.as_ref(),
+            ChildKind::Background("standby") => hooks.standby.as_ref(),
+            ChildKind::Background("change") => hooks.change.as_ref(),
+            ChildKind::Background(_) => hooks.loss.as_ref(),
+            ChildKind::Check => hooks.check.as_ref(),
+            ChildKind::ReadyCheck => hooks.ready_check.as_ref(),
         }
     }
 
-    /// Remembers a hook that nothing waits for, if there is one for this occasion.
-    pub(crate) fn queue_hook(&mut self, occasion: Occasion) {
-        if self.hook(Kind::Aside(occasion.event)).is_some() {
-            self.queue.push_back(occasion);
+    /// Queues the background hook for this event, if one is configured.
+    pub(crate) fn queue_hook(&mut self, context: HookContext) {
+        if self.hook(ChildKind::Background(context.event)).is_some() {
+            self.queue.push_back(context);
         }
     }
 
-    /// Starts the next of the queued hooks: one at a time, in order. Gives its name.
+    /// Starts the next queued hook unless one is running, and returns its name.
     pub(crate) fn start_queued(&mut self, now: Moment) -> Option<(&'static str, io::Result<u32>)> {
-        if self.runs(|kind| matches!(kind, Kind::Aside(_))) {
+        if self.is_running(|kind| matches!(kind, ChildKind::Background(_))) {
             return None;
         }
-        let occasion = self.queue.pop_front()?;
-        let until = now + self.settings.options.hooks.hook_timeout;
+        let context = self.queue.pop_front()?;
+        let deadline = now + self.settings.options.hooks.hook_timeout;
         Some((
-            occasion.event,
-            self.start_hook(Kind::Aside(occasion.event), &occasion, Some(until))?,
+            context.event,
+            self.start_hook(ChildKind::Background(context.event), &context, Some(deadline))?,
         ))
     }
 
-    /// Starts a hook or a check; none when there is none of this kind.
+    /// Starts a hook or a check. Returns `None` if none of this kind is configured.
     pub(crate) fn start_hook(
         &mut self,
-        kind: Kind,
-        occasion: &Occasion,
-        until: Option<Moment>,
+        kind: ChildKind,
+        context: &HookContext,
+        deadline: Option<Moment>,
     ) -> Option<io::Result<u32>> {
-        let ground = (self.cgroup.clone(), self.given.blocked);
-        let command = hook_command(&self.settings, &self.id, self.hook(kind)?, occasion, ground);
+        let setup = (self.cgroup.clone(), self.inherited.blocked);
+        let command = hook_command(&self.settings, &self.id, self.hook(kind)?, context, setup);
         Some(command.and_then(|mut command| {
-            if !matches!(kind, Kind::Check | Kind::ReadyCheck) {
-                let token = occasion.token.map(|token| token.to_string()).unwrap_or_default();
-                command.args([occasion.event, occasion.role(), occasion.election.as_str(), &token]);
+            if !matches!(kind, ChildKind::Check | ChildKind::ReadyCheck) {
+                let token = context.token.map(|token| token.to_string()).unwrap_or_default();
+                command.args([context.event, context.role(), context.election.as_str(), &token]);
             }
-            self.spawn(command, kind, until)
+            self.spawn(command, kind, deadline)
         }))
     }
 
     fn spawn(
         &mut self,
         mut command: std::process::Command,
-        kind: Kind,
-        until: Option<Moment>,
+        kind: ChildKind,
+        deadline: Option<Moment>,
     ) -> io::Result<u32> {
-        let inherited = self.lock.as_ref().map(inheritable).transpose()?;
+        let lock_copy = self.lock.as_ref().map(inheritable).transpose()?;
         let pid = command.spawn()?.id();
-        drop(inherited);
-        self.running.insert(pid, Child { kind, until });
+        drop(lock_copy);
+        self.running.insert(pid, Child { kind, deadline });
         Ok(pid)
     }
 
-    /// A child has ended.
-    pub(crate) fn ended(&mut self, pid: u32) -> Option<Kind> {
+    /// Removes a child that has exited, and returns its kind.
+    pub(crate) fn on_exit(&mut self, pid: u32) -> Option<ChildKind> {
         self.running.remove(&pid).map(|child| child.kind)
     }
 
-    /// No child is left, says the kernel: whatever is still in the books has ended.
-    pub(crate) fn none_is_left(&mut self) {
+    /// The kernel reports no children, so all tracked ones have exited.
+    pub(crate) fn clear(&mut self) {
         self.running.clear();
     }
 
-    /// Whether anything runs, or waits for its turn.
+    /// Whether any child is running or any hook is queued.
     pub(crate) fn is_busy(&self) -> bool {
         !self.running.is_empty() || !self.queue.is_empty()
     }
 
-    /// Whether something of this kind runs.
-    fn runs(&self, is_it: impl Fn(Kind) -> bool) -> bool {
-        self.running.values().any(|job| is_it(job.kind))
+    /// Whether a child of a matching kind is running.
+    fn is_running(&self, matches: impl Fn(ChildKind) -> bool) -> bool {
+        self.running.values().any(|child| matches(child.kind))
     }
 
-    /// The command itself, while it runs.
+    /// The PID of the command, while it runs.
     pub(crate) fn command(&self) -> Option<u32> {
-        self.running.iter().find(|(_, job)| job.kind == Kind::Command).map(|(pid, _)| *pid)
+        self.running.iter().find(|(_, child)| child.kind == ChildKind::Command).map(|(pid, _)| *pid)
     }
 
-    /// The next time at which a job is killed.
+    /// The earliest deadline of any child.
     pub(crate) fn next_deadline(&self) -> Option<Moment> {
-        self.running.values().filter_map(|job| job.until).min()
+        self.running.values().filter_map(|child| child.deadline).min()
     }
 
-    /// Kills what was given a time that is over.
-    pub(crate) fn kill_late(&mut self, now: Moment) {
-        for (pid, job) in &mut self.running {
-            if job.until.is_some_and(|until| now >= until) {
-                job.until = None;
+    /// Kills the children whose deadline has passed.
+    pub(crate) fn kill_overdue(&mut self, now: Moment) {
+        for (pid, child) in &mut self.running {
+            if child.deadline.is_some_and(|deadline| now >= deadline) {
+                child.deadline = None;
                 signal_group(*pid, Signal::KILL);
             }
         }
     }
 
-    /// Passes a signal on to the command.
+    /// Forwards a signal to the command.
     pub(crate) fn forward(&self, signal: i32) {
         let Some(pid) = self.command() else { return };
-        // A command that stands still cannot end.
+        // A stopped command cannot exit.
         let wake = STOP_SIGNALS.contains(&signal).then_some(Signal::CONT);
         let Some(signal) = Signal::from_named_raw(signal) else { return };
         if !self.settings.options.child.foreground {
@@ -294,129 +300,135 @@ impl Children {
             }
             [signal].into_iter().chain(wake).for_each(|signal| signal_group(pid, signal));
         } else {
-            // In one group with the front, the command has heard what came from the terminal.
-            let unheard = (!self.signal_is_of_terminal).then_some(signal);
-            for signal in unheard.into_iter().chain(wake) {
-                let _ = pid_of(pid).map(|pid| rustix::process::kill_process(pid, signal));
+            // The command shares the front process's group, so it already got terminal signals.
+            let undelivered = (!self.signal_from_terminal).then_some(signal);
+            for signal in undelivered.into_iter().chain(wake) {
+                let _ = to_pid(pid).map(|pid| rustix::process::kill_process(pid, signal));
             }
         }
     }
 
-    /// Asks everything that was started to stop: the groups, while the command lives; when it
-    /// is gone, whatever it left behind, which is named.
+    /// Sends the stop signal: to each child's process group while the command lives, and afterwards
+    /// to all remaining descendants. Returns the names of those leftovers.
     pub(crate) fn soft_stop(&self) -> Vec<String> {
         let signal = self.settings.options.child.stop_signal;
         let Some(signal) = Signal::from_named_raw(signal) else { return Vec::new() };
-        let left = match self.running.is_empty() {
-            true => tree::names(std::process::id()),
-            false => Vec::new(),
+        let leftovers = if self.running.is_empty() {
+            process_tree::names(std::process::id())
+        } else {
+            Vec::new()
         };
         // A check may still run when the command is gone.
-        let is_gone =
-            !self.runs(|kind| matches!(kind, Kind::Command | Kind::Promote | Kind::Demote));
+        let is_gone = !self.is_running(|kind| {
+            matches!(kind, ChildKind::Command | ChildKind::Promote | ChildKind::Demote)
+        });
         if is_gone || self.settings.options.child.foreground {
-            // What cannot be found now is killed later.
-            let _ = tree::signal_all(std::process::id(), &[], signal);
-            let _ = tree::signal_all(std::process::id(), &[], Signal::CONT);
+            // Anything missed here is killed later.
+            let _ = process_tree::signal_all(std::process::id(), &[], signal);
+            let _ = process_tree::signal_all(std::process::id(), &[], Signal::CONT);
         }
         for pid in self.running.keys().filter(|_| !is_gone) {
             signal_group(*pid, signal);
-            // A process that stands still cannot end.
+            // A stopped process cannot exit.
             signal_group(*pid, Signal::CONT);
         }
-        left
+        leftovers
     }
 
-    /// If the command may not be signalled: the processes for which that is so.
-    pub(crate) fn protected(&self) -> Option<Vec<String>> {
-        let command = pid_of(self.command()?)?;
+    /// If the command may not be signalled, returns the descendants that may not be.
+    pub(crate) fn unkillable(&self) -> Option<Vec<String>> {
+        let command = to_pid(self.command()?)?;
         (test_kill_process(command) == Err(Errno::PERM))
-            .then(|| tree::protected(std::process::id()))
+            .then(|| process_tree::unkillable(std::process::id()))
     }
 
-    /// Kills everything that was started.
-    pub(crate) fn hard_kill(&self) -> Killed {
+    /// Kills all descendants.
+    pub(crate) fn hard_kill(&self) -> KillOutcome {
         let by_cgroup = self.cgroup.as_ref().is_some_and(|group| cgroup::kill(group).is_ok());
         for pid in self.running.keys() {
             signal_group(*pid, Signal::KILL);
         }
-        let own = std::process::id();
-        let found = tree::signal_all(own, &[], Signal::KILL).is_ok_and(|count| count > 0);
+        let own_pid = std::process::id();
+        let found =
+            process_tree::signal_all(own_pid, &[], Signal::KILL).is_ok_and(|count| count > 0);
         // A process that forks meanwhile is found in the next round.
-        let survives = found && !tree::kill_all(own, &[]).unwrap_or(true);
-        let protected = if survives && !by_cgroup { tree::protected(own) } else { Vec::new() };
-        if !protected.is_empty() {
-            Killed::Denied(protected)
+        let survives = found && !process_tree::kill_all(own_pid, &[]).unwrap_or(true);
+        let unkillable =
+            if survives && !by_cgroup { process_tree::unkillable(own_pid) } else { Vec::new() };
+        if !unkillable.is_empty() {
+            KillOutcome::Denied(unkillable)
         } else if found || !self.running.is_empty() {
-            Killed::Processes
+            KillOutcome::Processes
         } else {
-            Killed::Nothing
+            KillOutcome::Nothing
         }
     }
 
-    /// The terminal goes back to the process that the user started, from the command or a group
-    /// that is gone. Anybody else keeps it: the shell, when this was sent to the background.
-    pub(crate) fn take_terminal_back(&self) {
-        let is_ours = |held| self.group == Some(held) || tree::is_gone(held);
-        if self.given.terminal
-            && rustix::termios::tcgetpgrp(&self.given.stdin).is_ok_and(is_ours)
-            && let Some(front) = pid_of(self.given.front_group)
+    /// Returns the terminal to the front process if the command or an empty group has it. Any other
+    /// group keeps it, such as the shell after this job was moved to the background.
+    pub(crate) fn reclaim_terminal(&self) {
+        let is_ours =
+            |foreground| self.group == Some(foreground) || process_tree::is_group_empty(foreground);
+        if self.inherited.terminal
+            && rustix::termios::tcgetpgrp(&self.inherited.stdin).is_ok_and(is_ours)
+            && let Some(front) = to_pid(self.inherited.front_group)
         {
-            let _ = rustix::termios::tcsetpgrp(&self.given.stdin, front);
+            let _ = rustix::termios::tcsetpgrp(&self.inherited.stdin, front);
         }
     }
 
-    /// Whether the command is alone in its process group: in that of the front it is not.
+    /// Whether the command has its own process group, rather than the front process's.
     pub(crate) fn has_own_group(&self) -> bool {
         !self.settings.options.child.foreground
     }
 
     /// Whether the front was started on a terminal.
     pub(crate) fn is_on_terminal(&self) -> bool {
-        self.given.terminal
+        self.inherited.terminal
     }
 
     /// Whether the command was given the terminal.
     pub(crate) fn has_terminal(&self) -> bool {
-        self.given.terminal && !self.settings.options.child.foreground
+        self.inherited.terminal && !self.settings.options.child.foreground
     }
 
     fn give_terminal(&self, command: u32) {
-        if self.given.terminal
+        if self.inherited.terminal
             && self.front_has_terminal()
-            && let Some(group) = pid_of(command)
+            && let Some(group) = to_pid(command)
         {
-            let _ = rustix::termios::tcsetpgrp(&self.given.stdin, group);
+            let _ = rustix::termios::tcsetpgrp(&self.inherited.stdin, group);
         }
     }
 
     fn front_has_terminal(&self) -> bool {
-        let group = rustix::termios::tcgetpgrp(&self.given.stdin);
-        group.is_ok_and(|group| number_of(group) == self.given.front_group)
+        let group = rustix::termios::tcgetpgrp(&self.inherited.stdin);
+        group.is_ok_and(|group| from_pid(group) == self.inherited.front_group)
     }
 }
 
-/// A hook or a check, in a process group of its own, in this control group and with these signals
-/// blocked. What it says goes to standard error: standard output belongs to the command.
+/// Builds the command for a hook or check, with its own process group, this cgroup and this signal
+/// mask. Its output goes to stderr, because stdout belongs to the command.
 pub(crate) fn hook_command(
     settings: &Settings,
     id: &CandidateId,
     hook: &Hook,
-    occasion: &Occasion,
+    context: &HookContext,
     (cgroup, blocked): (Option<PathBuf>, u64),
 ) -> io::Result<std::process::Command> {
     let parent = std::process::id();
-    let launch = Launch { told: None, parent, before: None, cgroup, terminal: false, blocked };
+    let launch =
+        LaunchSpec { error_fd: None, parent, deadline: None, cgroup, terminal: false, blocked };
     let mut command = launch.command(&hook.file, &hook.file.clone().into());
     command.args(&hook.arguments);
-    environment::prepare(&mut command, settings, id, occasion);
+    environment::prepare(&mut command, settings, id, context);
     let stderr = io::stderr().as_fd().try_clone_to_owned()?;
     command.stdin(Stdio::null()).stdout(Stdio::from(stderr)).process_group(0);
     Ok(command)
 }
 
-/// A copy that a program keeps when it begins. Out of the way of scripts, which like the low
-/// numbers, unless so many are not allowed.
+/// Duplicates a descriptor without `CLOEXEC`. Uses a high number if the limit allows, because
+/// scripts use the low ones.
 fn inheritable(lock: &OwnedFd) -> io::Result<OwnedFd> {
     use rustix::io::{FdFlags, fcntl_dupfd_cloexec, fcntl_setfd};
     let copy = fcntl_dupfd_cloexec(lock, 200).or_else(|_| fcntl_dupfd_cloexec(lock, 3))?;
@@ -424,9 +436,9 @@ fn inheritable(lock: &OwnedFd) -> io::Result<OwnedFd> {
     Ok(copy)
 }
 
-/// The number is a child's that was not waited for, so it is nobody else's.
+/// `pid` must be an unreaped child, so that it cannot have been reused.
 pub(crate) fn signal_group(pid: u32, signal: Signal) {
-    if let Some(pid) = pid_of(pid) {
+    if let Some(pid) = to_pid(pid) {
         let _ = kill_process_group(pid, signal);
     }
 }

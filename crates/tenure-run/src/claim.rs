@@ -1,42 +1,43 @@
-//! One leader among the processes of a user, also where they do not see the same files.
+//! Ensures one leader among a user's processes, even if they do not share a file system.
 //!
-//! A service with a `/var/tmp` of its own (`PrivateTmp=`), or a container on the network of its host, locks
-//! files that nobody else sees. A name among the abstract unix sockets belongs to one process of a
-//! network namespace, whatever it sees of the disk, and the kernel takes it back when that one dies.
+//! A service with a private `/var/tmp` (`PrivateTmp=`), or a container on the host's network, locks
+//! files that other processes cannot see. An abstract unix socket name is unique in its network
+//! namespace regardless of mounts, and the kernel frees it when its owner dies.
 
 use std::{ffi::OsString, io, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
 
 use rustix::{net::sockopt::socket_peercred, process::geteuid};
-use tenure_command::place::files;
+use tenure_command::targets::files;
 use tenure_core::ElectionName;
 use tokio::{
     net::{UnixListener, UnixStream},
     time::{Instant, sleep},
 };
 
-/// The last leader is dead, or has given up, and its socket is about to be closed.
-const CLOSING: Duration = Duration::from_millis(100);
+/// How long to wait for the previous leader's socket to close.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Lasts until it is dropped. Nobody is answered there.
+/// Holds the socket name until dropped. Connections are never accepted.
 #[derive(Debug)]
 pub(crate) struct Claim(#[allow(dead_code)] UnixListener);
 
-/// Claims an election for the process that was elected in its files. None where the kernel, or another user
-/// who has taken the name, does not allow it: then the files alone count.
+/// Claims an election that this process has won in the file store. Returns `None` if the kernel
+/// refuses, or another user has taken the name; then only the file lock applies.
 ///
 /// # Errors
-/// When another process of this user leads it in other files, with what to do about that.
+/// If another process of this user leads it in another directory. The message says how to fix that.
 pub(crate) async fn claim(election: &ElectionName) -> Result<Option<Claim>, String> {
-    // Whoever names a directory means that one, and may mean several.
-    if files::named_dir().is_some() {
+    // With explicit directories, separate elections of one name may be intended.
+    if files::dir_from_env().is_some() {
         return Ok(None);
     }
-    let (name, begun) = (address(election), Instant::now());
+    let name = address(election);
+    let start = Instant::now();
     loop {
         match UnixListener::bind(&name) {
             Ok(listener) => return Ok(Some(Claim(listener))),
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => return Ok(None),
-            Err(_) if begun.elapsed() < CLOSING => sleep(CLOSING / 50).await,
+            Err(_) if start.elapsed() < CLOSE_TIMEOUT => sleep(CLOSE_TIMEOUT / 50).await,
             Err(_) => break,
         }
     }
@@ -45,7 +46,7 @@ pub(crate) async fn claim(election: &ElectionName) -> Result<Option<Claim>, Stri
             Ok(peer) if peer.uid == geteuid() => format!("process {}", peer.pid.as_raw_nonzero()),
             _ => return Ok(None),
         },
-        // The holder of the claim was asked so often that its queue is full.
+        // The holder's listen backlog is full.
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => String::from("another process"),
         Err(_) => return Ok(None),
     };
@@ -56,10 +57,10 @@ pub(crate) async fn claim(election: &ElectionName) -> Result<Option<Claim>, Stri
 }
 
 fn address(election: &ElectionName) -> PathBuf {
-    // FNV-1a: names may be longer than that of a socket.
-    let mix = |sum: u64, byte| (sum ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let number = election.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, mix);
-    let name = format!("\0tenure/{}/{number:016x}", geteuid().as_raw());
+    // Hash with FNV-1a: election names can be longer than a socket name.
+    let mix = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = election.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, mix);
+    let name = format!("\0tenure/{}/{hash:016x}", geteuid().as_raw());
     PathBuf::from(OsString::from_vec(name.into_bytes()))
 }
 
@@ -68,13 +69,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_process_at_a_time_has_an_election_whatever_files_it_sees() {
+    async fn only_one_process_can_claim_an_election() {
         let name =
             |name: &str| ElectionName::new(format!("{name}-{}", std::process::id())).unwrap();
         let first = claim(&name("a")).await.unwrap();
         assert!(first.is_some() && claim(&name("b")).await.unwrap().is_some());
-        let why = claim(&name("a")).await.unwrap_err();
-        assert!(why.contains(&format!("process {} ", std::process::id())), "{why}");
+        let error = claim(&name("a")).await.unwrap_err();
+        assert!(error.contains(&format!("process {} ", std::process::id())), "{error}");
         drop(first);
         assert!(claim(&name("a")).await.unwrap().is_some());
     }

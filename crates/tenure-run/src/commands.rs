@@ -1,7 +1,7 @@
-//! The command lines of `tenure run`, `tenure lock` and `tenure address`: three ways to say one job.
+//! The command lines of `tenure run`, `tenure lock` and `tenure address`, which all describe a job.
 
 use clap::{ArgMatches, Args, Subcommand};
-use tenure_command::{args, global::Global, help::epilogue_of};
+use tenure_command::{args, global::Global, help::epilogue_with_codes};
 use tenure_core::ElectionName;
 
 use crate::{
@@ -9,8 +9,7 @@ use crate::{
     options::{OnLost, Options},
 };
 
-/// Exit codes of `tenure run`: of the family of timeout(1), so that they differ from those of
-/// most commands.
+/// Exit codes of `tenure run`. They are near those of timeout(1), which few commands use.
 pub const EXITS: [(&str, &str); 13] = [
     ("any", "the command's own"),
     ("0", "also with --once-per or --at-most-every: an earlier run did the job, so nothing ran"),
@@ -37,7 +36,7 @@ pub const EXITS: [(&str, &str); 13] = [
 /// even if you kill tenure itself. The command gets your signals, standard input and terminal, and
 /// you get its exit code.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = epilogue_of(
+#[command(after_help = epilogue_with_codes(
     &[
         ("tenure run web --forever -- ./serve", "a service: one copy runs, the others wait"),
         ("tenure run nightly --once-per 1d -- ./job", "a job: one run a day"),
@@ -72,7 +71,7 @@ pub struct RunArgs {
 /// --slots N, N processes hold it at once. A lock has a longer lease, so that a short outage does
 /// not stop a job halfway.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = epilogue_of(
+#[command(after_help = epilogue_with_codes(
     &[
         ("tenure lock backup -- rsync -a src dst", "one at a time, of this user, on this machine"),
         ("tenure lock backup -n -E 0 -- ./backup", "or not at all"),
@@ -82,7 +81,7 @@ pub struct RunArgs {
     &EXITS,
 ))]
 #[command(mut_arg("wait", |wait| {
-    wait.value_parser(args::or_seconds)
+    wait.value_parser(args::duration_or_seconds)
         .help("Give up if not elected within this time; a bare number means seconds")
 }))]
 pub struct LockArgs {
@@ -98,7 +97,7 @@ pub struct LockArgs {
 /// leader's. It equals `tenure run --address` without a command. If the leader's host dies, hangs
 /// or is cut off, its kernel removes the address before another host can take it.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = epilogue_of(
+#[command(after_help = epilogue_with_codes(
     &[
         ("tenure address web 10.0.0.5/24@eth0 -u tenure://10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400", ""),
         ("tenure address web 10.0.0.5/24@eth0 fd00::5/64@eth0 -u etcd://10.0.0.1:2379", "two at once"),
@@ -118,7 +117,7 @@ pub struct AddressArgs {
 }
 
 /// The commands that run a job.
-// clap would show what stands at a variant in the place of what stands at its arguments.
+// clap would show a variant's doc comment instead of its argument struct's.
 #[allow(missing_docs)]
 #[derive(Debug, Clone, Subcommand)]
 pub enum Job {
@@ -128,18 +127,22 @@ pub enum Job {
 }
 
 impl Job {
-    /// Settles which of `--url` and `--peers` says where the election is kept, and refuses flags that
-    /// would do nothing then. `own` are the matches of this command.
-    pub fn settle(&mut self, global: &mut Global, own: &ArgMatches) -> Result<(), clap::Error> {
+    /// Decides whether `--url` or `--peers` selects the store, and rejects flags that would then
+    /// have no effect. `matches` holds the matches of this subcommand.
+    pub fn resolve_store_flags(
+        &mut self,
+        global: &mut Global,
+        matches: &ArgMatches,
+    ) -> Result<(), clap::Error> {
         let options = match self {
             Self::Run(args) => &mut args.options,
             Self::Lock(args) => &mut args.options,
             Self::Address(args) => &mut args.options,
         };
-        options.member.settle(global, own)
+        options.member.resolve_store_flags(global, matches)
     }
 
-    /// The election, and all that is to be done about it.
+    /// The election name and the options.
     pub(crate) fn into_parts(self) -> (ElectionName, Options) {
         match self {
             Self::Run(args) => (args.election, args.options),
@@ -147,7 +150,7 @@ impl Job {
             Self::Address(args) => {
                 let AddressArgs { election, addresses, mut options } = *args;
                 options.address.extend(addresses);
-                // The address is there for as long as the host is.
+                // Keep competing for the address as long as the host is up.
                 options.after.on_lost.get_or_insert(OnLost::Standby);
                 (election, options)
             }
@@ -162,16 +165,16 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct Cli {
         #[command(subcommand)]
         job: Job,
     }
 
-    /// `tenure run` has never taken a number for a time.
+    /// `tenure run` has never accepted a duration without a unit.
     #[test]
-    fn a_lock_is_waited_for_in_seconds_as_with_flock() {
+    fn lock_wait_accepts_bare_seconds_like_flock() {
         let wait =
-            |line: &str| Line::try_parse_from(line.split(' ')).ok()?.job.into_parts().1.time.wait;
+            |line: &str| Cli::try_parse_from(line.split(' ')).ok()?.job.into_parts().1.time.wait;
         let seconds = |number| Some(std::time::Duration::from_secs(number));
         assert_eq!(wait("tenure lock a -w 10 -- b"), seconds(10));
         assert_eq!(wait("tenure lock a --wait 2m -- b"), seconds(120));

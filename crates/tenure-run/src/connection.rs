@@ -1,5 +1,4 @@
-//! The connection with the store: tried until it is there, and with it the node in this process,
-//! which is kept running.
+//! Connects to the store with retries, and keeps the embedded node running.
 
 use std::time::Duration;
 
@@ -11,47 +10,50 @@ use tenure_command::{
 use tenure_quorum::node::Node;
 use tokio::{task::JoinHandle, time::sleep};
 
-use crate::{own_node, settings::Settings, store::Store};
+use crate::{embedded_node, settings::Settings, store::StoreTarget};
 
-/// Pause before a store that was not reached is tried again.
-const AGAIN: Duration = Duration::from_millis(100);
-/// The longest of them.
-const SELDOM: Duration = Duration::from_secs(1);
+/// Initial delay before retrying an unreachable store.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Connects. After a boot this may run before the store does: an instance that may wait goes on
-/// trying, and only what does not pass by itself is a failure.
+/// Connects. After a boot, this may run before the store is up, so an instance that may wait
+/// retries transient errors.
 pub(super) async fn open(
     settings: &Settings,
-    how: &ElectorBuilder,
-    tell: impl Fn(Failure),
+    builder: &ElectorBuilder,
+    on_error: impl Fn(Failure),
 ) -> Outcome<(Elector, Option<Node>)> {
-    let (chosen, drift, mut pause) = (settings.chosen_ttl(), settings.budget.drift, AGAIN);
+    let ttl = settings.explicit_ttl();
+    let drift = settings.budget.drift;
+    let mut delay = MIN_RETRY_DELAY;
     loop {
         let store = &settings.store;
-        let connecting = store.connect(how.clone(), chosen, drift, settings.realtime);
+        let connecting = store.connect(builder.clone(), ttl, drift, settings.realtime);
         match connecting.await {
             Err(failure) if failure.exit == Exit::Unavailable && !settings.options.time.no_wait => {
-                tell(failure);
-                sleep(pause).await;
-                pause = (pause * 2).min(SELDOM);
+                on_error(failure);
+                sleep(delay).await;
+                delay = (delay * 2).min(MAX_RETRY_DELAY);
             }
-            ended => return ended,
+            result => return result,
         }
     }
 }
 
-/// Keeps the node in this process running, when there is one; see [`own_node`].
-pub(super) fn keep(
+/// Keeps the embedded node running, if there is one; see [`embedded_node`].
+pub(super) fn spawn_node_supervisor(
     settings: &Settings,
     node: Option<Node>,
     elector: &Elector,
-    tell: impl Fn(Result<(), String>) + Send + Sync + 'static,
+    on_vote: impl Fn(Result<(), String>) + Send + Sync + 'static,
 ) -> Option<JoinHandle<()>> {
-    let (Some(node), Store::Quorum(member)) = (node, &settings.store) else { return None };
+    let (Some(node), StoreTarget::Quorum(member)) = (node, &settings.store) else { return None };
     let client = elector.client()?.clone();
-    // The times fitted when the node was started, so they fit now.
-    let timing = Timing::choose(settings.chosen_ttl(), None, None).ok()?;
+    // This succeeded when the node was started, so it cannot fail now.
+    let timing = Timing::choose(settings.explicit_ttl(), None, None).ok()?;
     let config = member.config(timing, settings.budget.drift, settings.realtime);
-    let tell = move |vote: Result<(), String>| tell(vote.map_err(|why| own_node::advice(&why)));
-    Some(tokio::spawn(async move { own_node::keep(node, config, client, tell).await }))
+    let on_vote = move |vote: Result<(), String>| {
+        on_vote(vote.map_err(|reason| embedded_node::adapt_advice(&reason)));
+    };
+    Some(tokio::spawn(async move { embedded_node::supervise(node, config, client, on_vote).await }))
 }

@@ -1,10 +1,9 @@
-//! A thread that only watches the time. It shares nothing with the loop that supervises and
-//! nothing with the async runtime but the deadline itself: when the loop is stuck, in a write
-//! or by a fault of ours, the command is killed all the same.
+//! The deadman thread enforces the lease deadline. It shares only that deadline with the
+//! supervisor's loop and the async runtime, so the command is killed even if the loop blocks in a
+//! write or hangs on a bug.
 //!
-//! And a timer of the kernel's, for when no thread of this process runs at all because it is
-//! stopped, and the front as well: a signal from the kernel kills a stopped process, too, and
-//! the command dies with it.
+//! The kill timer covers the case where this process and the front process are both stopped. The
+//! kernel's SIGKILL also kills a stopped process, and the command dies with it.
 
 use std::{
     io,
@@ -31,31 +30,31 @@ use tenure_command::{
 use tenure_core::Moment;
 use tenure_quorum::clock;
 
-use crate::{budget::Budget, cgroup, contest::Lease, tree};
+use crate::{budget::Budget, cgroup, process_tree, store_thread::SharedLease};
 
-/// After the deadline, what is left is looked for again this soon, and then more and more slowly.
-const AGAIN: Duration = Duration::from_millis(5);
-/// At least this often.
-const SLOWLY: Duration = Duration::from_secs(1);
+/// After the deadline, the kill is repeated with exponential backoff from this interval.
+const MIN_KILL_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_KILL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether something may run that must be dead before the lease is over.
+/// Handle to the deadman thread. It is armed while anything may run that must die before the lease
+/// expires.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Deadman(Arc<(Mutex<bool>, Condvar)>);
 
 impl Deadman {
     /// Starts the thread.
     pub(crate) fn start(
-        lease: Lease,
+        lease: SharedLease,
         budget: Budget,
         cgroup: Option<PathBuf>,
         realtime: Option<ThreadHook>,
     ) -> Outcome<Self> {
         let deadman = Self::default();
-        let watched = deadman.clone();
+        let watcher = deadman.clone();
         let spawned = std::thread::Builder::new().name("deadman".into()).spawn(move || {
-            // Real time was allowed a moment ago; and ordinary scheduling keeps the deadline, too.
-            let _ = realtime.map_or(Ok(()), |first| first());
-            watched.watch(&lease, budget, cgroup.as_deref());
+            // Real-time priority was just checked, and normal scheduling also meets the deadline.
+            let _ = realtime.map_or(Ok(()), |hook| hook());
+            watcher.watch(&lease, budget, cgroup.as_deref());
         });
         spawned
             .map_err(|error| Failure::io("cannot start a thread", &error, "free some memory"))?;
@@ -71,26 +70,28 @@ impl Deadman {
         *self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn watch(&self, lease: &Lease, budget: Budget, cgroup: Option<&std::path::Path>) {
-        let mut again = AGAIN;
+    fn watch(&self, lease: &SharedLease, budget: Budget, cgroup: Option<&std::path::Path>) {
+        let mut interval = MIN_KILL_INTERVAL;
         loop {
             let armed = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
             drop(self.0.1.wait_while(armed, |armed| !*armed));
             let now = clock::moment();
-            // The loop had a quarter of the margin; the front has another quarter after this.
-            let due = lease.deadline().map(|at| budget.kill_at(at) + budget.kill_margin / 4);
+            // The loop gets the first quarter of the margin; the front process acts a quarter after
+            // this.
+            let due =
+                lease.deadline().map(|deadline| budget.kill_at(deadline) + budget.kill_margin / 4);
             match due {
                 Some(due) if due > now => {
-                    again = AGAIN;
+                    interval = MIN_KILL_INTERVAL;
                     sleep_until(due);
                 }
                 _ if self.is_armed() => {
                     if let Some(group) = cgroup {
                         let _ = cgroup::kill(group);
                     }
-                    let _ = tree::kill_all(std::process::id(), &[]);
-                    sleep_until(now + again);
-                    again = (again * 2).min(SLOWLY);
+                    let _ = process_tree::kill_all(std::process::id(), &[]);
+                    sleep_until(now + interval);
+                    interval = (interval * 2).min(MAX_KILL_INTERVAL);
                 }
                 _ => {}
             }
@@ -98,47 +99,48 @@ impl Deadman {
     }
 }
 
-/// By the clock that goes on while the machine is suspended.
-fn sleep_until(at: Moment) {
-    // A signal cuts it short; the loop around it looks again.
-    let _ = clock_nanosleep_absolute(ClockId::Boottime, &timespec(at));
+/// Sleeps on `CLOCK_BOOTTIME`, which keeps running during suspend.
+fn sleep_until(deadline: Moment) {
+    // A signal may interrupt the sleep; the caller rechecks the time.
+    let _ = clock_nanosleep_absolute(ClockId::Boottime, &timespec(deadline));
 }
 
-/// A point on that clock, as the kernel wants it.
-pub(crate) fn timespec(at: Moment) -> Timespec {
-    let nanos = at.as_nanos();
+/// Converts a `CLOCK_BOOTTIME` moment to a `Timespec`.
+pub(crate) fn timespec(deadline: Moment) -> Timespec {
+    let nanos = deadline.as_nanos();
     Timespec {
         tv_sec: i64::try_from(nanos / 1_000_000_000).unwrap_or(i64::MAX),
         tv_nsec: i64::try_from(nanos % 1_000_000_000).unwrap_or(0),
     }
 }
 
-/// Kills this process at a time, unless that is put off. It burns also while this process is
-/// stopped.
+/// A POSIX timer that sends SIGKILL to this process unless it is postponed. It also fires while the
+/// process is stopped.
 #[derive(Debug)]
-pub(crate) struct Fuse {
+pub(crate) struct KillTimer {
     timer: Timer,
-    at: Option<Moment>,
+    deadline: Option<Moment>,
 }
 
-impl Fuse {
+impl KillTimer {
     pub(crate) fn new() -> io::Result<Self> {
         let signal = SigevNotify::SigevSignal { signal: Signal::SIGKILL, si_value: 0 };
         let timer = Timer::new(Clock::CLOCK_BOOTTIME, SigEvent::new(signal))?;
-        Ok(Self { timer, at: None })
+        Ok(Self { timer, deadline: None })
     }
 
-    /// Sets the time; without one it does not burn. One that is over kills at once.
-    pub(crate) fn set(&mut self, at: Option<Moment>) {
-        if at == self.at {
+    /// Sets the expiry, or disarms the timer with `None`. A time in the past kills at once.
+    pub(crate) fn set(&mut self, deadline: Option<Moment>) {
+        if deadline == self.deadline {
             return;
         }
-        self.at = at;
-        // Zero would put it out.
-        let at = at.map_or(Duration::ZERO, |at| Duration::from_nanos(at.as_nanos().max(1)));
-        let when = Expiration::OneShot(at.into());
-        if let Err(error) = self.timer.set(when, TimerSetTimeFlags::TFD_TIMER_ABSTIME) {
-            // The thread and the front remain.
+        self.deadline = deadline;
+        // Zero would disarm the timer.
+        let deadline = deadline
+            .map_or(Duration::ZERO, |deadline| Duration::from_nanos(deadline.as_nanos().max(1)));
+        let expiration = Expiration::OneShot(deadline.into());
+        if let Err(error) = self.timer.set(expiration, TimerSetTimeFlags::TFD_TIMER_ABSTIME) {
+            // The deadman thread and the front process still enforce the deadline.
             tracing::error!(%error, "cannot set a timer");
         }
     }

@@ -1,4 +1,4 @@
-//! `--dry-run`: the time that there is for each step, and what is promised.
+//! `--dry-run`: prints the time budget and the guarantees.
 
 use std::time::Duration;
 
@@ -11,73 +11,79 @@ use crate::{
     settings::Settings,
 };
 
-/// The sheet.
-pub(super) fn of(settings: &Settings, as_json: bool) -> String {
+/// Renders the budget as text or JSON.
+pub(super) fn render(settings: &Settings, as_json: bool) -> String {
     let budget = settings.budget;
-    let good = budget.good_for(budget.ttl);
+    let validity = budget.validity(budget.ttl);
     let sent = Moment::from_nanos(u64::MAX / 2);
     let after = |at: Moment| at.since(sent);
-    let deadline = sent + good;
-    let (soft, kill) = (after(budget.soft_at(deadline)), after(budget.kill_at(deadline)));
-    let guard = after(budget.guard_at(deadline));
+    let deadline = sent + validity;
+    let soft = after(budget.soft_stop_at(deadline));
+    let kill = after(budget.kill_at(deadline));
+    let front_kill = after(budget.front_kill_at(deadline));
     let ttl = budget.ttl.get();
-    let longest = settings.lease.longest().get();
+    let max_ttl = settings.lease.longest().get();
     let renew = budget.ttl.renew_interval();
-    let elsewhere = ttl + (ttl - good);
-    let smallest = budget.smallest_ttl().map_or(Duration::ZERO, |ttl| ttl.get());
+    let failover = ttl + (ttl - validity);
+    let min_ttl = budget.smallest_ttl().map_or(Duration::ZERO, |ttl| ttl.get());
     if as_json {
         return json!({
             "election": settings.election,
             "store": settings.store.describe(),
-            "store_silent_ms": millis(budget.outlasts()),
-            "host_lost_ms": millis(elsewhere),
+            "store_silent_ms": millis(budget.outage_tolerance()),
+            "host_lost_ms": millis(failover),
             "drain_ms": millis(budget.drain_timeout),
             "ttl_ms": millis(ttl),
-            "longest_ttl_ms": millis(longest),
+            "longest_ttl_ms": millis(max_ttl),
             "renew_ms": millis(renew),
             "round_trip_ms": millis(Budget::round_trip(budget.ttl)),
             "soft_stop_ms": millis(soft),
             "hard_kill_ms": millis(kill),
-            "guard_ms": millis(guard),
-            "deadline_ms": millis(good),
-            "next_holder_ms": millis(elsewhere),
-            "smallest_ttl_ms": millis(smallest),
+            "guard_ms": millis(front_kill),
+            "deadline_ms": millis(validity),
+            "next_holder_ms": millis(failover),
+            "smallest_ttl_ms": millis(min_ttl),
         })
         .to_string();
     }
-    let line = |what: &str, at: Duration, more: &str| {
+    let line = |label: &str, at: Duration, note: &str| {
         let at = format!("{:?}", whole_millis(at));
-        format!("  {what:<37} {at:>9}  {more}").trim_end().to_owned()
+        format!("  {label:<37} {at:>9}  {note}").trim_end().to_owned()
     };
     [
         format!("{} through {}", settings.election, settings.store.describe()),
         line(
             "the store may be silent for",
-            budget.outlasts(),
+            budget.outage_tolerance(),
             "the command goes on, whenever that begins",
         ),
-        line("a lost host is replaced within", elsewhere, settings.store.is_late().unwrap_or("")),
+        line(
+            "a lost host is replaced within",
+            failover,
+            settings.store.expiry_lag_note().unwrap_or(""),
+        ),
         line(
             "an orderly stop may take",
             budget.drain_timeout,
             "--drain-timeout, while renewals succeed",
         ),
         String::from("counted from the sending of the last renewal that was acknowledged:"),
-        match settings.lease.is_fixed() {
-            true => String::new(),
-            false => format!("with the shortest lease, {ttl:?}; it adapts, to {longest:?} at most"),
+        if settings.lease.is_fixed() {
+            String::new()
+        } else {
+            format!("with the shortest lease, {ttl:?}; it adapts, to {max_ttl:?} at most")
         },
         line("renews every", renew, ""),
-        line("tenure stops the command after", soft, &before_the_kill(&budget)),
+        line("tenure stops the command after", soft, &soft_stop_note(&budget)),
         line("tenure kills what is left after", kill, "--kill-margin before the deadline"),
         line(
             "the front kills in its place after",
-            guard,
+            front_kill,
             "when the supervisor is stopped or stuck",
         ),
-        line("this process leads no longer after", good, "ttl less the drift"),
-        line("another may lead after", elsewhere, "ttl and the drift, counted from receipt"),
-        line("smallest ttl for this time to stop", smallest, ""),
+        line("this process leads no longer after", validity, "ttl less the drift"),
+        line("another may lead after", failover, "ttl and the drift, counted from receipt"),
+        line("smallest ttl for this time to stop", min_ttl, ""),
         String::from(
             "promised: never two commands of this election at once, while clocks differ by less \
              than the drift",
@@ -94,7 +100,7 @@ pub(super) fn of(settings: &Settings, as_json: bool) -> String {
 }
 
 /// How long the command has to stop.
-fn before_the_kill(budget: &Budget) -> String {
+fn soft_stop_note(budget: &Budget) -> String {
     let Budget { stop_timeout, stop_at_risk, .. } = budget;
     if stop_at_risk == stop_timeout {
         return String::from("--stop-timeout before the kill");

@@ -1,4 +1,4 @@
-//! What the command and the hooks find in their environment.
+//! The environment variables of the command and the hooks.
 
 use std::{ffi::OsString, process::Command};
 
@@ -6,38 +6,38 @@ use tenure_command::{error::Outcome, name::random_id, output::time};
 use tenure_core::{CandidateId, ElectionName, Token};
 
 use crate::{
-    notify::{Notify, VARIABLES},
-    parse::{Compat, Listen},
+    notify::{NOTIFY_VARS, Notify},
+    parse::{CompatEnv, ListenAddress},
     settings::Settings,
 };
 
-/// Set for whatever a leader starts, and by nobody else.
-pub(crate) const EVENT: &str = "TENURE_EVENT";
+/// Set only for processes that `tenure run` starts.
+pub(crate) const EVENT_VAR: &str = "TENURE_EVENT";
 
 /// Whether this process was started by another `tenure run`, whose id is in the environment.
-pub fn is_inside() -> bool {
-    std::env::var_os(EVENT).is_some()
+pub fn is_nested() -> bool {
+    std::env::var_os(EVENT_VAR).is_some()
 }
 
-/// The name under which this instance contends; `front` is the process that the user started.
+/// The candidate id of this instance. `front` is the PID of the front process.
 pub(crate) fn candidate_id(settings: &Settings, front: u32) -> Outcome<CandidateId> {
     if let Some(id) = &settings.options.who.id {
         return Ok(id.clone());
     }
-    // Inside another `tenure run` the name of the pod is taken.
-    let pod = std::env::var("POD_NAME").ok().filter(|_| !is_inside());
+    // In a nested `tenure run`, the outer one already uses the pod name.
+    let pod = std::env::var("POD_NAME").ok().filter(|_| !is_nested());
     let pod = pod.and_then(|name| CandidateId::new(name).ok());
     pod.map_or_else(|| random_id(front), Ok)
 }
 
-/// Why something is started, and in which role.
+/// The event and the election state that are passed to a child process.
 #[derive(Debug, Clone)]
-pub(crate) struct Occasion {
+pub(crate) struct HookContext {
     pub(crate) event: &'static str,
-    pub(crate) leads: bool,
+    pub(crate) is_leader: bool,
     pub(crate) election: ElectionName,
     pub(crate) token: Option<Token>,
-    /// Who leads as far as is known, and who did before.
+    /// The last known leader, and the one before it.
     pub(crate) leader: Option<CandidateId>,
     pub(crate) previous: Option<CandidateId>,
     pub(crate) reason: Option<&'static str>,
@@ -46,28 +46,29 @@ pub(crate) struct Occasion {
     pub(crate) exit_code: Option<u8>,
 }
 
-impl Occasion {
+impl HookContext {
     pub(crate) fn role(&self) -> &'static str {
-        if self.leads { "leader" } else { "standby" }
+        if self.is_leader { "leader" } else { "standby" }
     }
 }
 
 /// Sets up the environment.
 ///
-/// Nothing of Tenure's own settings gets through: a variable of ours may hold a secret or point
-/// at one, also one that a later version invents. What the command may know is set anew.
+/// All inherited `TENURE_` variables are removed, because any of them, including future ones, may
+/// hold or point to a secret. Those that the command needs are set again.
 pub(crate) fn prepare(
     command: &mut Command,
     settings: &Settings,
     id: &CandidateId,
-    occasion: &Occasion,
+    context: &HookContext,
 ) {
     let child = &settings.options.child;
     if child.clear_env {
         command.env_clear();
     }
     for (name, _) in std::env::vars_os() {
-        if is_ours(&name) || (settings.options.outside.notify != Notify::Pass && is_manager(&name))
+        if is_tenure_var(&name)
+            || (settings.options.outside.notify != Notify::Pass && is_notify_var(&name))
         {
             command.env_remove(name);
         }
@@ -77,49 +78,51 @@ pub(crate) fn prepare(
     }
     let value = settings.options.who.value.as_ref().map_or(id.as_str(), |value| value.as_str());
     command
-        .env("TENURE_ELECTION", occasion.election.as_str())
+        .env("TENURE_ELECTION", context.election.as_str())
         .env("TENURE_ID", id.as_str())
         .env("TENURE_VALUE", value)
         .env("TENURE_TTL_MS", time::millis(settings.budget.ttl.get()).to_string())
-        .env(EVENT, occasion.event)
-        .env("TENURE_ROLE", occasion.role());
-    if let Some(token) = occasion.token {
+        .env(EVENT_VAR, context.event)
+        .env("TENURE_ROLE", context.role());
+    if let Some(token) = context.token {
         command.env("TENURE_TOKEN", token.to_string());
     }
     if let Some(work) = &settings.work {
-        command.env("TENURE_SLOT", work.shown.as_str());
-        command.envs(occasion.attempt.map(|attempt| ("TENURE_ATTEMPT", attempt.to_string())));
+        command.env("TENURE_SLOT", work.name.as_str());
+        command.envs(context.attempt.map(|attempt| ("TENURE_ATTEMPT", attempt.to_string())));
     }
-    command.envs(occasion.exit_code.map(|code| ("TENURE_EXIT_CODE", code.to_string())));
+    command.envs(context.exit_code.map(|code| ("TENURE_EXIT_CODE", code.to_string())));
     if let Some((partition, count)) = settings.partition {
         command.env("TENURE_PARTITION", partition.to_string());
         command.env("TENURE_PARTITIONS", count.to_string());
     }
-    if let Some(leader) = &occasion.leader {
+    if let Some(leader) = &context.leader {
         command.env("TENURE_LEADER", leader.as_str());
     }
-    if let Some(previous) = &occasion.previous {
+    if let Some(previous) = &context.previous {
         command.env("TENURE_PREV_LEADER", previous.as_str());
     }
-    if let Some(reason) = occasion.reason {
+    if let Some(reason) = context.reason {
         command.env("TENURE_REASON", reason);
     }
     if let Some(url) = settings.store.url() {
         command.env("TENURE_URL", url);
     }
     match &settings.options.outside.listen {
-        Some(Listen::Tcp(address)) => _ = command.env("TENURE_API", format!("http://{address}")),
-        Some(Listen::Unix(path)) => {
+        Some(ListenAddress::Tcp(address)) => {
+            _ = command.env("TENURE_API", format!("http://{address}"));
+        }
+        Some(ListenAddress::Unix(path)) => {
             command.env("TENURE_API", format!("unix:{}", path.display()));
         }
         None => {}
     }
-    if let (true, Some(token)) = (occasion.leads, occasion.token) {
+    if let (true, Some(token)) = (context.is_leader, context.token) {
         for compat in &child.compat_env {
             match compat {
-                Compat::Consul => _ = command.env("CONSUL_LOCK_HELD", "true"),
-                Compat::Etcd => {
-                    let key = format!("{}/{token}", occasion.election);
+                CompatEnv::Consul => _ = command.env("CONSUL_LOCK_HELD", "true"),
+                CompatEnv::Etcd => {
+                    let key = format!("{}/{token}", context.election);
                     command.env("ETCD_LOCK_KEY", key).env("ETCD_LOCK_REV", token.to_string());
                 }
             }
@@ -127,10 +130,10 @@ pub(crate) fn prepare(
     }
 }
 
-fn is_ours(name: &OsString) -> bool {
+fn is_tenure_var(name: &OsString) -> bool {
     name.as_encoded_bytes().starts_with(b"TENURE_")
 }
 
-fn is_manager(name: &OsString) -> bool {
-    VARIABLES.iter().any(|variable| name == variable)
+fn is_notify_var(name: &OsString) -> bool {
+    NOTIFY_VARS.iter().any(|variable| name == variable)
 }

@@ -1,22 +1,22 @@
-//! When a check is due, and when it has failed too often.
+//! Schedules health checks and counts their failures.
 
 use std::time::Duration;
 
 use tenure_core::Moment;
 
-use crate::{children::Kind, machine::Phase, options::Options, settings::Settings};
+use crate::{children::ChildKind, machine::Phase, options::Options, settings::Settings};
 
-/// What people are told of an instance that may not contend yet.
+/// The message for an instance that is not ready to campaign.
 pub(crate) const NOT_READY: &str = "--ready-check fails; tenure keeps trying";
 
-/// What follows from a check.
+/// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Finding {
-    /// This instance may contend.
+pub(crate) enum CheckOutcome {
+    /// This instance may campaign.
     Ready,
-    /// This instance may not contend, and people do not know yet.
+    /// This instance is not ready, and that has not been reported yet.
     NotReady,
-    /// The check of the leader has failed so often in a row.
+    /// The leader's check has failed this many times in a row.
     Failures(u32),
 }
 
@@ -26,14 +26,14 @@ pub(crate) struct Health {
     checks_leader: bool,
     checks_candidate: bool,
     interval: Duration,
-    most: u32,
+    max_failures: u32,
     failures: u32,
-    /// This instance may not contend yet, and people know.
-    waits: bool,
-    next: Moment,
+    /// The failing ready check has been reported.
+    not_ready_reported: bool,
+    next_check: Moment,
     running: bool,
-    /// This instance waits until the leader's address could be reached on this host.
-    pub(crate) lacks_link: bool,
+    /// This instance is waiting for the link of an `--address` device.
+    pub(crate) link_down: bool,
     /// The election is known to have no leader.
     pub(crate) is_vacant: bool,
     /// A check may probe the command itself, and then cannot succeed while that is stopped. So if
@@ -51,12 +51,12 @@ impl Health {
             checks_leader: settings.hooks.check.is_some(),
             checks_candidate: settings.hooks.ready_check.is_some(),
             interval: health.check_interval,
-            most: health.check_fail,
+            max_failures: health.check_fail,
             failures: 0,
-            waits: false,
-            next: Moment::default(),
+            not_ready_reported: false,
+            next_check: Moment::default(),
             running: false,
-            lacks_link: false,
+            link_down: false,
             is_vacant: false,
             retry_delay: (after.forever && has_command).then_some(after.backoff.1),
             failed_at: Moment::default(),
@@ -66,88 +66,96 @@ impl Health {
     fn applies(&self, phase: Phase) -> bool {
         match phase {
             Phase::Running | Phase::Holding => self.checks_leader,
-            // An instance that failed as a leader must be well before it contends again.
+            // An instance that failed as the leader must pass its check before it campaigns again.
             Phase::Preparing => self.checks_candidate || self.has_failed(),
             _ => false,
         }
     }
 
-    /// Whether the leader was found ill.
+    /// Whether the leader's check has reached the failure limit.
     pub(crate) fn has_failed(&self) -> bool {
-        self.failures >= self.most
+        self.failures >= self.max_failures
     }
 
     /// When the next check is due.
     pub(crate) fn next_deadline(&self, phase: Phase) -> Option<Moment> {
-        (!self.running && self.applies(phase)).then_some(self.next)
+        (!self.running && self.applies(phase)).then_some(self.next_check)
     }
 
-    /// Whether a check is to start now; gives when it must have ended.
-    pub(crate) fn due(&mut self, phase: Phase, now: Moment) -> Option<Moment> {
-        self.next_deadline(phase).filter(|next| *next <= now)?;
+    /// If a check is due, marks it as running and returns its deadline.
+    pub(crate) fn start_if_due(&mut self, phase: Phase, now: Moment) -> Option<Moment> {
+        self.next_deadline(phase).filter(|next_check| *next_check <= now)?;
         self.running = true;
-        self.next = now + self.interval;
+        self.next_check = now + self.interval;
         Some(now + self.interval)
     }
 
-    /// Which check is the one for this phase.
-    pub(crate) fn kind(&self, phase: Phase) -> Kind {
-        if phase == Phase::Preparing && !self.has_failed() { Kind::ReadyCheck } else { Kind::Check }
+    /// The check to run in this phase.
+    pub(crate) fn kind(&self, phase: Phase) -> ChildKind {
+        if phase == Phase::Preparing && !self.has_failed() {
+            ChildKind::ReadyCheck
+        } else {
+            ChildKind::Check
+        }
     }
 
-    /// A check has ended in this phase.
-    pub(crate) fn checked(
+    /// Handles the result of a check that finished in this phase.
+    pub(crate) fn on_result(
         &mut self,
-        kind: Kind,
+        kind: ChildKind,
         phase: Phase,
         ok: bool,
         now: Moment,
-    ) -> Option<Finding> {
+    ) -> Option<CheckOutcome> {
         if matches!(phase, Phase::Stopping { .. } | Phase::Demoting { .. }) {
-            // The check was asked to stop, too, and says nothing about this instance.
-            self.cut_short();
+            // The check got the stop signal too, so its result is meaningless.
+            self.cancel();
             return None;
         }
-        if kind == Kind::ReadyCheck {
-            self.lacks_link &= ok;
-            let is_news = self.saw_whether_ready(ok);
-            return if ok { Some(Finding::Ready) } else { is_news.then_some(Finding::NotReady) };
+        if kind == ChildKind::ReadyCheck {
+            self.link_down &= ok;
+            let should_report = self.record_readiness(ok);
+            return if ok {
+                Some(CheckOutcome::Ready)
+            } else {
+                should_report.then_some(CheckOutcome::NotReady)
+            };
         }
         if phase != Phase::Preparing {
             self.failed_at = now;
         }
         let is_due = self.retry_delay.is_some_and(|delay| now >= self.failed_at + delay);
         let ok = ok || (phase == Phase::Preparing && self.is_vacant && is_due);
-        let failures = self.ended(ok);
+        let failures = self.record_result(ok);
         match phase {
-            // An instance that is well again may have to be ready, too.
-            Phase::Preparing => (ok && !self.checks_candidate).then_some(Finding::Ready),
-            _ => (failures > 0).then_some(Finding::Failures(failures)),
+            // A recovered instance may still have to pass the ready check.
+            Phase::Preparing => (ok && !self.checks_candidate).then_some(CheckOutcome::Ready),
+            _ => (failures > 0).then_some(CheckOutcome::Failures(failures)),
         }
     }
 
-    /// The command has begun: it has one interval to get ready.
+    /// Gives a newly started command one interval to become healthy.
     pub(crate) fn command_started(&mut self, now: Moment) {
-        (self.failures, self.next) = (0, now + self.interval);
+        (self.failures, self.next_check) = (0, now + self.interval);
     }
 
-    /// A check has ended; gives how often it has failed in a row.
-    fn ended(&mut self, ok: bool) -> u32 {
+    /// Records a result, and returns the number of consecutive failures.
+    fn record_result(&mut self, ok: bool) -> u32 {
         self.running = false;
         self.failures = if ok { 0 } else { self.failures.saturating_add(1) };
         self.failures
     }
 
-    /// A check has ended that could not say what it found.
-    fn cut_short(&mut self) {
+    /// Discards the result of an interrupted check.
+    fn cancel(&mut self) {
         self.running = false;
     }
 
-    /// Notes whether this candidate may contend; gives whether it is news that it may not.
-    fn saw_whether_ready(&mut self, ok: bool) -> bool {
+    /// Records a ready check. Returns true for the first failure in a row.
+    fn record_readiness(&mut self, ok: bool) -> bool {
         self.running = false;
-        let knew = std::mem::replace(&mut self.waits, !ok);
-        !ok && !knew
+        let was_reported = std::mem::replace(&mut self.not_ready_reported, !ok);
+        !ok && !was_reported
     }
 }
 
@@ -161,18 +169,20 @@ mod tests {
 
     fn health(checks_candidate: bool) -> Health {
         let interval = Duration::from_millis(10);
-        let (failures, waits, next) = (0, false, at(0));
+        let failures = 0;
+        let not_ready_reported = false;
+        let next_check = at(0);
         let checks_leader = true;
         Health {
             checks_leader,
             checks_candidate,
             interval,
-            most: 2,
+            max_failures: 2,
             failures,
-            waits,
-            next,
+            not_ready_reported,
+            next_check,
             running: false,
-            lacks_link: false,
+            link_down: false,
             is_vacant: false,
             retry_delay: Some(Duration::from_millis(100)),
             failed_at: at(0),
@@ -183,65 +193,65 @@ mod tests {
     fn service_whose_check_keeps_failing_retries_only_while_nobody_leads() {
         let mut health = health(false);
         for _ in 0..2 {
-            health.checked(Kind::Check, Phase::Running, false, at(50));
+            health.on_result(ChildKind::Check, Phase::Running, false, at(50));
         }
         let mut check = |is_vacant, millis| {
             health.is_vacant = is_vacant;
-            health.checked(Kind::Check, Phase::Preparing, false, at(millis))
+            health.on_result(ChildKind::Check, Phase::Preparing, false, at(millis))
         };
         assert_eq!(check(true, 149), None);
         assert_eq!(check(false, 150), None);
-        assert_eq!(check(true, 150), Some(Finding::Ready));
+        assert_eq!(check(true, 150), Some(CheckOutcome::Ready));
     }
 
     #[test]
-    fn so_many_failures_in_a_row_are_one_too_many() {
+    fn fails_after_max_consecutive_failures() {
         let mut health = health(false);
         health.command_started(at(0));
-        assert_eq!(health.due(Phase::Running, at(9)), None);
-        assert_eq!(health.due(Phase::Running, at(10)), Some(at(20)));
-        assert_eq!(health.due(Phase::Running, at(30)), None, "one at a time");
-        assert_eq!((health.ended(false), health.has_failed()), (1, false));
-        assert!(health.due(Phase::Running, at(30)).is_some());
-        assert_eq!((health.ended(true), health.has_failed()), (0, false));
+        assert_eq!(health.start_if_due(Phase::Running, at(9)), None);
+        assert_eq!(health.start_if_due(Phase::Running, at(10)), Some(at(20)));
+        assert_eq!(health.start_if_due(Phase::Running, at(30)), None, "one at a time");
+        assert_eq!((health.record_result(false), health.has_failed()), (1, false));
+        assert!(health.start_if_due(Phase::Running, at(30)).is_some());
+        assert_eq!((health.record_result(true), health.has_failed()), (0, false));
         for failures in 1..=2 {
-            assert!(health.due(Phase::Running, at(30 + failures * 10)).is_some());
-            assert_eq!(u64::from(health.ended(false)), failures);
+            assert!(health.start_if_due(Phase::Running, at(30 + failures * 10)).is_some());
+            assert_eq!(u64::from(health.record_result(false)), failures);
         }
         assert!(health.has_failed());
-        // The instance must be well again before it contends.
+        // The instance must pass its check before it campaigns again.
         assert!(health.next_deadline(Phase::Preparing).is_some());
-        assert_eq!(health.next_deadline(Phase::Contending), None);
-        health.ended(true);
+        assert_eq!(health.next_deadline(Phase::Campaigning), None);
+        health.record_result(true);
         assert_eq!(health.next_deadline(Phase::Preparing), None);
     }
 
     #[test]
-    fn a_check_that_was_cut_short_has_not_failed() {
+    fn cancelled_check_is_not_a_failure() {
         let mut health = health(false);
         health.command_started(at(0));
-        assert!(health.due(Phase::Running, at(10)).is_some());
-        assert_eq!(health.ended(false), 1);
-        assert!(health.due(Phase::Running, at(20)).is_some());
-        health.cut_short();
-        assert!(!health.has_failed() && health.due(Phase::Running, at(30)).is_some());
+        assert!(health.start_if_due(Phase::Running, at(10)).is_some());
+        assert_eq!(health.record_result(false), 1);
+        assert!(health.start_if_due(Phase::Running, at(20)).is_some());
+        health.cancel();
+        assert!(!health.has_failed() && health.start_if_due(Phase::Running, at(30)).is_some());
     }
 
     #[test]
-    fn a_candidate_is_checked_only_if_asked_for() {
+    fn candidate_is_checked_only_with_ready_check() {
         assert_eq!(health(false).next_deadline(Phase::Preparing), None);
         assert_eq!(health(true).next_deadline(Phase::Preparing), Some(at(0)));
     }
 
-    /// After as many failures as a leader may have it was never asked again.
+    /// Regression: the ready check stopped running once it reached the leader's failure limit.
     #[test]
-    fn a_candidate_that_is_not_ready_is_not_ill() {
+    fn failed_ready_checks_do_not_count_as_health_failures() {
         let mut health = health(true);
         for round in 0..5 {
-            assert!(health.due(Phase::Preparing, at(round * 10)).is_some());
-            assert_eq!(health.saw_whether_ready(false), round == 0, "told once");
+            assert!(health.start_if_due(Phase::Preparing, at(round * 10)).is_some());
+            assert_eq!(health.record_readiness(false), round == 0, "reported once");
             assert!(!health.has_failed());
         }
-        assert!(!health.saw_whether_ready(true) && health.saw_whether_ready(false));
+        assert!(!health.record_readiness(true) && health.record_readiness(false));
     }
 }

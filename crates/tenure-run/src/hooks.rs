@@ -1,4 +1,4 @@
-//! The programs that are run when something happens, found before anything starts.
+//! Resolves and validates hook programs at startup.
 
 use std::{
     ffi::OsStr,
@@ -13,13 +13,13 @@ use tenure_command::{
 };
 
 use crate::{
-    launch::not_started,
+    launch::start_failure,
     options::Options,
     probe,
-    program::{find_program, interpreter, search_path},
+    program::{check_interpreter, find_program, search_path},
 };
 
-/// A program that is run when something happens.
+/// A program that runs on an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hook {
     /// The program's file.
@@ -28,7 +28,7 @@ pub(crate) struct Hook {
     pub(crate) arguments: Vec<String>,
 }
 
-/// The hooks there are.
+/// The configured hooks and checks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Hooks {
     pub(crate) promote: Option<Hook>,
@@ -40,16 +40,17 @@ pub(crate) struct Hooks {
     pub(crate) ready_check: Option<Hook>,
 }
 
-/// The programs that the command line names.
+/// Resolves the hooks and checks on the command line.
 ///
 /// # Errors
 /// When one of them could not be started.
 pub(super) fn find(options: &Options) -> Outcome<Hooks> {
-    let (hooks, health) = (options.hooks.clone(), options.health.clone());
+    let hooks = options.hooks.clone();
+    let health = options.health.clone();
     let path = search_path(&options.child);
-    let hook = |flag, words| hook(flag, words, path.as_deref());
+    let hook = |flag, argv| resolve_hook(flag, argv, path.as_deref());
     let check = |flag, check| match check {
-        Some(Check::Command(words)) => hook(flag, Some(words)),
+        Some(Check::Command(argv)) => hook(flag, Some(argv)),
         Some(Check::Probe(uri)) => Ok(Some(Hook {
             file: PathBuf::from("/proc/self/exe"),
             arguments: vec![probe::SUBCOMMAND.to_owned(), uri.to_string()],
@@ -67,37 +68,41 @@ pub(super) fn find(options: &Options) -> Outcome<Hooks> {
     })
 }
 
-/// A hook whose program can be run. It is looked for on the `PATH` of this process; what its first
-/// line names, on `inner`.
-fn hook(flag: &str, words: Option<CommandLine>, inner: Option<&OsStr>) -> Outcome<Option<Hook>> {
-    let Some(CommandLine(words)) = words else { return Ok(None) };
-    let program = Path::new(&words[0]);
+/// Resolves a hook on this process's `PATH`, and its `#!` interpreter on `child_path`.
+fn resolve_hook(
+    flag: &str,
+    argv: Option<CommandLine>,
+    child_path: Option<&OsStr>,
+) -> Outcome<Option<Hook>> {
+    let Some(CommandLine(argv)) = argv else { return Ok(None) };
+    let program = Path::new(&argv[0]);
     let path = std::env::var_os("PATH");
     let file = find_program(program, path.as_deref())
-        .map_err(|error| wrong_hook(flag, not_started(program, &error)))?;
-    // A check that cannot be started would cost the leadership after a while.
-    interpreter(&file, inner, None).map_err(|(_, failure)| wrong_hook(flag, failure))?;
+        .map_err(|error| invalid_hook(flag, start_failure(program, &error)))?;
+    // A check that cannot start would eventually make the leader resign.
+    check_interpreter(&file, child_path, None)
+        .map_err(|(_, failure)| invalid_hook(flag, failure))?;
     if rustix::process::geteuid().is_root() {
-        let refuse = |why: &str| Err(wrong_hook(flag, refused(&file, why)));
-        let about = std::fs::metadata(&file)
-            .map_err(|error| wrong_hook(flag, not_started(program, &error)))?;
-        if about.uid() != 0 {
+        let refuse = |reason: &str| Err(invalid_hook(flag, insecure_file(&file, reason)));
+        let metadata = std::fs::metadata(&file)
+            .map_err(|error| invalid_hook(flag, start_failure(program, &error)))?;
+        if metadata.uid() != 0 {
             return refuse("it belongs to another user, who could change what root runs");
         }
-        if about.mode() & 0o002 != 0 {
+        if metadata.mode() & 0o002 != 0 {
             return refuse("everybody may write to it, and so could change what root runs");
         }
     }
-    Ok(Some(Hook { file, arguments: words[1..].to_vec() }))
+    Ok(Some(Hook { file, arguments: argv[1..].to_vec() }))
 }
 
-fn refused(file: &Path, why: &str) -> Failure {
+fn insecure_file(file: &Path, reason: &str) -> Failure {
     let next = format!("chown root {0}; chmod go-w {0}", file.display());
-    Failure::new(Exit::Tool, file.display(), why, next)
+    Failure::new(Exit::Tool, file.display(), reason, next)
 }
 
-fn wrong_hook(flag: &str, failure: Failure) -> Failure {
-    Failure { what: format!("{flag}: {} is refused", failure.what), ..failure }
+fn invalid_hook(flag: &str, failure: Failure) -> Failure {
+    Failure { message: format!("{flag}: {} is refused", failure.message), ..failure }
 }
 
 #[cfg(test)]
@@ -105,18 +110,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hook_that_cannot_be_started_is_refused_before_anything_is() {
+    fn unstartable_hook_is_rejected_at_startup() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("check");
-        let of = |text: &str| {
+        let resolve_script = |text: &str| {
             std::fs::write(&path, text).unwrap();
             let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
             std::fs::set_permissions(&path, mode).unwrap();
-            hook("--check", Some(CommandLine(vec![path.display().to_string()])), None)
+            resolve_hook("--check", Some(CommandLine(vec![path.display().to_string()])), None)
         };
-        let refused = of("#!/bin/sh\r\nexit 0\r\n").unwrap_err();
-        assert!(refused.what.starts_with("--check: "), "{refused:?}");
-        assert!(refused.why.contains("carriage return"), "{refused:?}");
-        assert!(of("#!/bin/sh\nexit 0\n").is_ok_and(|hook| hook.is_some()));
+        let error = resolve_script("#!/bin/sh\r\nexit 0\r\n").unwrap_err();
+        assert!(error.message.starts_with("--check: "), "{error:?}");
+        assert!(error.why.contains("carriage return"), "{error:?}");
+        assert!(resolve_script("#!/bin/sh\nexit 0\n").is_ok_and(|hook| hook.is_some()));
     }
 }

@@ -1,4 +1,4 @@
-//! Answers for others on this machine: load balancers, probes, scripts.
+//! The `--listen` HTTP endpoints, for load balancers, probes and scripts.
 
 use std::{
     io,
@@ -10,43 +10,43 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 use tenure_command::{
     error::{Exit, Failure, Outcome},
-    http::{JSON, Listening, Page},
+    http::{HttpListener, JSON, Page},
     output::time,
 };
 use tenure_core::{
     CandidateId, ElectionName, Token,
     work::{ExitStatus, ServiceStatus},
 };
-use tenure_quorum::{clock, transport::is_answered};
+use tenure_quorum::{clock, transport::is_listening};
 use tokio::net::{TcpListener, UnixListener};
 
-use crate::{contest::Lease, parse::Listen};
+use crate::{parse::ListenAddress, store_thread::SharedLease};
 
-/// What may be seen.
+/// The state that the endpoints expose.
 #[derive(Debug)]
 pub(crate) struct Status {
     pub(crate) election: ElectionName,
     pub(crate) id: CandidateId,
-    lease: Lease,
+    lease: SharedLease,
     pub(crate) child: Option<u32>,
     /// The command is running, or has exited under `--on-exit hold`.
     pub(crate) is_serving: bool,
     /// The state of the work in the current tenure or the last one.
     pub(crate) service: Option<ServiceStatus>,
-    pub(crate) contends: bool,
+    pub(crate) is_campaigning: bool,
     pub(crate) connected: bool,
-    /// Why the quorum lacks the vote of this process.
+    /// Why the embedded node is not voting.
     pub(crate) no_vote: Option<String>,
-    /// Who was seen to lead last.
+    /// The last observed leader.
     pub(crate) leader: Option<(CandidateId, Token)>,
 }
 
-/// The status that the supervisor writes and the port reads.
+/// The status that the supervisor writes and the HTTP server reads.
 #[derive(Debug, Clone)]
 pub(crate) struct SharedStatus(Arc<Mutex<Status>>);
 
 impl SharedStatus {
-    pub(crate) fn new(election: ElectionName, id: CandidateId, lease: Lease) -> Self {
+    pub(crate) fn new(election: ElectionName, id: CandidateId, lease: SharedLease) -> Self {
         Self(Arc::new(Mutex::new(Status::new(election, id, lease))))
     }
 
@@ -56,7 +56,7 @@ impl SharedStatus {
 }
 
 impl Status {
-    fn new(election: ElectionName, id: CandidateId, lease: Lease) -> Self {
+    fn new(election: ElectionName, id: CandidateId, lease: SharedLease) -> Self {
         Self {
             election,
             id,
@@ -64,21 +64,22 @@ impl Status {
             child: None,
             is_serving: false,
             service: None,
-            contends: false,
+            is_campaigning: false,
             connected: false,
             no_vote: None,
             leader: None,
         }
     }
 
-    fn answer(&self, path: &str) -> (StatusCode, Value) {
-        // Asked of the lease at this very moment: nothing that was remembered can be stale.
+    fn respond(&self, path: &str) -> (StatusCode, Value) {
+        // Check the lease on every request: a cached value could be stale.
         let token = self.lease.token();
-        let leads = token.is_some();
-        let waits = self.contends && !leads;
-        let left = self.lease.deadline().map(|at| at.since(clock::moment()));
-        let word = if leads { "leader" } else { "standby" };
-        let yes = |yes| if yes { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        let is_leader = token.is_some();
+        let is_standby = self.is_campaigning && !is_leader;
+        let remaining = self.lease.deadline().map(|at| at.since(clock::moment()));
+        let role = if is_leader { "leader" } else { "standby" };
+        let status_if =
+            |status_if| if status_if { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         let work = self.service.as_ref().map(|service| {
             let state = service.state.as_str();
             json!({
@@ -87,12 +88,12 @@ impl Status {
                 "last_exit_code": service.last_exit.map(ExitStatus::code),
             })
         });
-        let own = json!({
+        let body = json!({
             "id": self.id,
             "election": self.election,
-            "role": word,
+            "role": role,
             "token": token,
-            "remaining_ms": left.map(time::millis),
+            "remaining_ms": remaining.map(time::millis),
             "ttl_ms": self.lease.ttl().map(time::millis),
             "child": self.child,
             "work": work,
@@ -101,15 +102,15 @@ impl Status {
             "leader": self.leader.as_ref().map(|(id, token)| json!({ "id": id, "token": token })),
         });
         match path {
-            "/leader" => (yes(leads && self.is_serving), own),
-            "/standby" => (yes(waits), own),
+            "/leader" => (status_if(is_leader && self.is_serving), body),
+            "/standby" => (status_if(is_standby), body),
             "/livez" => (StatusCode::OK, json!({ "alive": true })),
-            "/readyz" => (yes(self.connected && (leads || waits)), own),
-            "/v1/self" => (StatusCode::OK, own),
-            // As the elector of Kubernetes answers.
+            "/readyz" => (status_if(self.connected && (is_leader || is_standby)), body),
+            "/v1/self" => (StatusCode::OK, body),
+            // Compatible with the Kubernetes leader-elector sidecar.
             "/" => {
                 let seen = self.leader.as_ref().map(|(id, _)| id);
-                let name = if leads { Some(&self.id) } else { seen };
+                let name = if is_leader { Some(&self.id) } else { seen };
                 (StatusCode::OK, json!({ "name": name.map_or("", |id| id.as_str()) }))
             }
             _ => (
@@ -120,47 +121,47 @@ impl Status {
     }
 }
 
-/// A place that listens, and answers nothing yet.
+/// A bound listener that is not serving yet.
 #[derive(Debug)]
-pub(crate) enum Bound {
+pub(crate) enum BoundListener {
     Tcp(std::net::TcpListener),
     Unix(std::os::unix::net::UnixListener),
 }
 
-/// Listens, so that nothing is started when it cannot.
-pub(crate) fn bind(listen: &Listen) -> Outcome<Bound> {
-    let (bound, place) = match listen {
-        Listen::Tcp(address) => (tcp(address), address.clone()),
-        Listen::Unix(path) => (unix(path), path.display().to_string()),
+/// Binds early, so that a failure is reported before anything starts.
+pub(crate) fn bind(listen: &ListenAddress) -> Outcome<BoundListener> {
+    let (bound, endpoint) = match listen {
+        ListenAddress::Tcp(address) => (tcp(address), address.clone()),
+        ListenAddress::Unix(path) => (unix(path), path.display().to_string()),
     };
     bound.map_err(|error| {
         let (exit, next) = match error.kind() {
             io::ErrorKind::AddrInUse => {
-                (Exit::Conflict, "stop what listens there, or give another place with --listen")
+                (Exit::Conflict, "stop what listens there, or give another address with --listen")
             }
-            _ => (Exit::Tool, "give another place with --listen"),
+            _ => (Exit::Tool, "give another address with --listen"),
         };
-        Failure::new(exit, format!("cannot answer HTTP on {place}"), error, next)
+        Failure::new(exit, format!("cannot answer HTTP on {endpoint}"), error, next)
     })
 }
 
-fn tcp(address: &str) -> io::Result<Bound> {
+fn tcp(address: &str) -> io::Result<BoundListener> {
     let listener = std::net::TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
-    Ok(Bound::Tcp(listener))
+    Ok(BoundListener::Tcp(listener))
 }
 
-fn unix(path: &Path) -> io::Result<Bound> {
+fn unix(path: &Path) -> io::Result<BoundListener> {
     use std::os::unix::{fs::FileTypeExt, net::UnixListener};
     let listener = match UnixListener::bind(path) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            // To connect there fails as it does with a socket that was left behind.
+            // Connecting to a regular file fails just like connecting to a stale socket.
             if std::fs::metadata(path).is_ok_and(|file| !file.file_type().is_socket()) {
-                let why = "that path exists and is not a socket";
-                return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
+                let reason = "that path exists and is not a socket";
+                return Err(io::Error::new(io::ErrorKind::AlreadyExists, reason));
             }
-            // A socket that nobody listens to was left behind by a process that was killed.
-            if is_answered(path).unwrap_or(false) {
+            // A socket without a listener was left by a killed process.
+            if is_listening(path).unwrap_or(false) {
                 return Err(error);
             }
             std::fs::remove_file(path)?;
@@ -169,24 +170,24 @@ fn unix(path: &Path) -> io::Result<Bound> {
         other => other?,
     };
     listener.set_nonblocking(true)?;
-    Ok(Bound::Unix(listener))
+    Ok(BoundListener::Unix(listener))
 }
 
-/// Answers from now on. Must be called in the runtime.
-pub(crate) fn start(bound: Bound, status: SharedStatus) {
+/// Starts serving. Must be called inside the runtime.
+pub(crate) fn start(bound: BoundListener, status: SharedStatus) {
     let accepting = match bound {
-        Bound::Tcp(listener) => TcpListener::from_std(listener).map(Listening::Tcp),
-        Bound::Unix(listener) => UnixListener::from_std(listener).map(Listening::Unix),
+        BoundListener::Tcp(listener) => TcpListener::from_std(listener).map(HttpListener::Tcp),
+        BoundListener::Unix(listener) => UnixListener::from_std(listener).map(HttpListener::Unix),
     };
     match accepting {
-        Ok(listening) => _ = tokio::spawn(listening.show(move |path| page(path, &status))),
+        Ok(listening) => _ = tokio::spawn(listening.serve(move |path| page(path, &status))),
         Err(error) => tracing::error!(%error, "cannot answer HTTP"),
     }
 }
 
 fn page(path: &str, status: &SharedStatus) -> Page {
-    let (code, body) = status.lock().answer(path);
-    Page { code, kind: JSON, text: format!("{body}\n") }
+    let (code, body) = status.lock().respond(path);
+    Page { code, content_type: JSON, text: format!("{body}\n") }
 }
 
 #[cfg(test)]
@@ -195,27 +196,27 @@ mod tests {
 
     use super::*;
 
-    /// The start waited until that process took connections in, for ever if need be.
+    /// Regression: startup blocked until that process accepted connections, possibly forever.
     #[test]
-    fn a_socket_of_a_busy_process_is_in_use() {
+    fn socket_with_full_backlog_is_in_use() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
         let busy = UnixListener::bind(&path).unwrap();
         rustix::net::listen(&busy, 0).unwrap();
         let _first = UnixStream::connect(&path).unwrap();
-        assert_eq!(bind(&Listen::Unix(path)).unwrap_err().exit, Exit::Conflict);
+        assert_eq!(bind(&ListenAddress::Unix(path)).unwrap_err().exit, Exit::Conflict);
     }
 
-    /// `--listen unix:settings.yaml` removed that file.
+    /// Regression: `--listen unix:settings.yaml` deleted that file.
     #[test]
-    fn only_a_socket_that_was_left_behind_is_replaced() {
+    fn only_a_stale_socket_is_replaced() {
         let dir = tempfile::tempdir().unwrap();
-        let [file, left] = ["file", "left"].map(|name| dir.path().join(name));
+        let [file, stale] = ["file", "left"].map(|name| dir.path().join(name));
         std::fs::write(&file, "precious").unwrap();
-        let refused = bind(&Listen::Unix(file.clone())).unwrap_err();
-        assert!(refused.why.contains("not a socket"), "{refused:?}");
+        let error = bind(&ListenAddress::Unix(file.clone())).unwrap_err();
+        assert!(error.why.contains("not a socket"), "{error:?}");
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "precious");
-        drop(UnixListener::bind(&left).unwrap());
-        bind(&Listen::Unix(left)).unwrap();
+        drop(UnixListener::bind(&stale).unwrap());
+        bind(&ListenAddress::Unix(stale)).unwrap();
     }
 }

@@ -1,12 +1,11 @@
-//! The last step before the command: a fresh process of this very program that ties itself to
-//! its parent and then becomes the command.
+//! The launcher: a re-exec of this program that sets its parent-death signal and then execs the
+//! command.
 //!
-//! `PR_SET_PDEATHSIG` must be set between fork and exec, by the child. The usual way is a hook
-//! that runs in the forked process, which is `unsafe` because hardly anything may be done
-//! there. A re-exec costs a millisecond or two and needs no such care: this is an ordinary
-//! program with one thread. What it sets survives its `exec` into the command, unless the
-//! command's file is setuid or has capabilities; then the kernel clears it, and the supervisor
-//! and the guard remain.
+//! The child must set `PR_SET_PDEATHSIG` between fork and exec. The usual way is a `pre_exec` hook,
+//! which is `unsafe` because almost nothing is allowed there. A re-exec costs a millisecond or two
+//! and is an ordinary single-threaded program. The setting survives the `exec` of the command,
+//! unless that is setuid or has file capabilities; then the kernel clears it, and only the
+//! supervisor and the front process enforce the deadline.
 
 use std::{
     ffi::{CString, OsString},
@@ -30,86 +29,86 @@ use tenure_quorum::clock;
 
 use crate::{machine::FAILED, signals, systemd};
 
-/// First argument of such a process.
-pub(crate) const WORD: &str = "__launch";
-/// The command is there, but cannot be executed.
-pub(crate) const CANNOT: u8 = 126;
-/// There is no such command.
-pub(crate) const MISSING: u8 = 127;
+/// First argument of the launcher process.
+pub(crate) const SUBCOMMAND: &str = "__launch";
+/// Exit code: the command exists, but cannot be executed.
+pub(crate) const NOT_EXECUTABLE: u8 = 126;
+/// Exit code: the command was not found.
+pub(crate) const NOT_FOUND: u8 = 127;
 
-/// What is to be set before the command begins.
+/// What the launcher sets up before it execs the command.
 #[derive(Debug, Clone)]
-pub(crate) struct Launch {
-    /// An open file, by its number, that hears when the command cannot be executed.
-    pub(crate) told: Option<i32>,
+pub(crate) struct LaunchSpec {
+    /// The descriptor to write to if the command cannot be executed.
+    pub(crate) error_fd: Option<i32>,
     /// The process that this one must not outlive.
     pub(crate) parent: u32,
-    /// The moment from which it is too late to begin.
-    pub(crate) before: Option<Moment>,
-    /// The control group to begin in.
+    /// The command must not start at or after this time.
+    pub(crate) deadline: Option<Moment>,
+    /// The cgroup to join.
     pub(crate) cgroup: Option<PathBuf>,
-    /// Standard input is a terminal that the command is to have.
+    /// Whether to put the command in the foreground of the terminal on stdin.
     pub(crate) terminal: bool,
-    /// The signals that the command finds blocked.
+    /// The command's signal mask.
     pub(crate) blocked: u64,
 }
 
-impl Launch {
-    /// A command that launches `program`, found by its path.
+impl LaunchSpec {
+    /// Builds a command that runs the launcher for the executable at `program`.
     pub(crate) fn command(&self, program: &Path, arg0: &OsString) -> Command {
-        // The program of this very process, also when its file was replaced meanwhile.
+        // This works even if the binary has been replaced on disk.
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("tenure").arg(WORD).arg(self.told.unwrap_or(-1).to_string());
+        command.arg0("tenure").arg(SUBCOMMAND).arg(self.error_fd.unwrap_or(-1).to_string());
         command.arg(self.parent.to_string());
-        command.arg(self.before.map_or(0, Moment::as_nanos).to_string());
+        command.arg(self.deadline.map_or(0, Moment::as_nanos).to_string());
         command.arg(self.cgroup.as_deref().unwrap_or(Path::new("-")));
         command.arg(if self.terminal { "terminal" } else { "-" }).arg(self.blocked.to_string());
         command.arg(program).arg(arg0);
         command
     }
 
-    fn read(words: &mut impl Iterator<Item = OsString>) -> Option<Self> {
-        let mut word = || words.next();
-        let number = |word: OsString| word.to_str()?.parse::<u64>().ok();
-        let told = word()?.to_str()?.parse().ok().filter(|number| *number >= 0);
-        let parent = u32::try_from(number(word()?)?).ok()?;
-        let before = Some(number(word()?)?).filter(|at| *at > 0).map(Moment::from_nanos);
-        let cgroup = Some(word()?).filter(|path| path != "-").map(PathBuf::from);
-        let terminal = word()? == "terminal";
-        let blocked = number(word()?)?;
-        Some(Self { told, parent, before, cgroup, terminal, blocked })
+    fn parse(args: &mut impl Iterator<Item = OsString>) -> Option<Self> {
+        let mut next_arg = || args.next();
+        let number = |arg: OsString| arg.to_str()?.parse::<u64>().ok();
+        let error_fd = next_arg()?.to_str()?.parse().ok().filter(|number| *number >= 0);
+        let parent = u32::try_from(number(next_arg()?)?).ok()?;
+        let deadline = Some(number(next_arg()?)?).filter(|at| *at > 0).map(Moment::from_nanos);
+        let cgroup = Some(next_arg()?).filter(|path| path != "-").map(PathBuf::from);
+        let terminal = next_arg()? == "terminal";
+        let blocked = number(next_arg()?)?;
+        Some(Self { error_fd, parent, deadline, cgroup, terminal, blocked })
     }
 
     fn prepare(&self) -> Result<(), Failure> {
-        let failed = |what: &str, error: io::Error| {
-            Failure::new(Exit::Tool, what, error, "see tenure run --help")
+        let failed = |summary: &str, error: io::Error| {
+            Failure::new(Exit::Tool, summary, error, "see tenure run --help")
         };
-        process::end_with(self.parent, Signal::KILL)
+        process::die_with_parent(self.parent, Signal::KILL)
             .map_err(|error| failed("the command cannot be tied to its supervisor", error))?;
         if let Some(group) = &self.cgroup {
             fs::write(group.join("cgroup.procs"), "0")
                 .map_err(|error| failed("the command cannot enter its control group", error))?;
         }
         if self.terminal {
-            // SIGTTOU is blocked here as in the supervisor, or the terminal's driver would stop
-            // this. Without the terminal the command still runs, in the background.
+            // SIGTTOU is blocked, as in the supervisor, or the terminal driver would stop this
+            // process. On failure the command still runs, in the background.
             let _ = rustix::termios::tcsetpgrp(io::stdin(), getpgrp());
         }
-        // Last of all: between the decision to start and this line the machine may have slept.
-        if self.before.is_some_and(|before| clock::moment() >= before) {
+        // Check last: the host may have been suspended since the decision to start.
+        if self.deadline.is_some_and(|deadline| clock::moment() >= deadline) {
             let late = io::Error::other("the lease is nearly over");
             return Err(failed("it is too late to start the command", late));
         }
-        signals::release(self.blocked)
+        signals::restore_mask(self.blocked)
             .map_err(|error| failed("signals cannot be given back", error))
     }
 }
 
-/// The whole life of such a process.
-pub(crate) fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
+/// Entry point of the launcher process.
+pub(crate) fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     let output = Output { json: false, quiet: false, color: Color::Auto };
     let Some((launch, program, arg0)) =
-        Launch::read(&mut words).and_then(|launch| Some((launch, words.next()?, words.next()?)))
+        LaunchSpec::parse(&mut args).and_then(|launch| Some((launch, args.next()?, args.next()?)))
     else {
         output.failure(&Failure::usage(
             "this is an internal command",
@@ -118,17 +117,17 @@ pub(crate) fn main(mut words: impl Iterator<Item = OsString>) -> ExitCode {
         ));
         return FAILED.into();
     };
-    let told = launch.told.and_then(take_over);
+    let error_fd = launch.error_fd.and_then(reopen_cloexec);
     let (code, failure) = match launch.prepare() {
         Err(failure) => (FAILED, failure),
         Ok(()) => {
             let error =
-                exec(Path::new(&program), &[arg0].into_iter().chain(words).collect::<Vec<_>>());
-            (code_of(&error), not_started(Path::new(&program), &error))
+                exec(Path::new(&program), &[arg0].into_iter().chain(args).collect::<Vec<_>>());
+            (exit_code_for(&error), start_failure(Path::new(&program), &error))
         }
     };
-    // Without a word the command counts as begun.
-    let _ = told.map(|mut told| told.write_all(b"!"));
+    // Unless something is written, the supervisor assumes that the command started.
+    let _ = error_fd.map(|mut error_fd| error_fd.write_all(b"!"));
     output.failure(&failure);
     code.into()
 }
@@ -168,20 +167,20 @@ fn is_plain_script(file: &Path) -> bool {
         && !first_line.contains(&0)
 }
 
-/// Opens the file with this number anew, under a number that the command does not inherit.
-fn take_over(number: i32) -> Option<File> {
+/// Reopens this descriptor with `CLOEXEC`, so that the command does not inherit it.
+fn reopen_cloexec(number: i32) -> Option<File> {
     let file = File::options().write(true).open(format!("/proc/self/fd/{number}"));
     let _ = nix::unistd::close(number);
     file.ok()
 }
 
 /// The exit code for a command that cannot be started.
-pub(crate) fn code_of(error: &io::Error) -> u8 {
-    if error.kind() == io::ErrorKind::NotFound { MISSING } else { CANNOT }
+pub(crate) fn exit_code_for(error: &io::Error) -> u8 {
+    if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
 }
 
 /// Why a command cannot be started.
-pub(crate) fn not_started(program: &Path, error: &io::Error) -> Failure {
+pub(crate) fn start_failure(program: &Path, error: &io::Error) -> Failure {
     let next = match error.kind() {
         io::ErrorKind::NotFound => "check the spelling and PATH; -c STRING runs a shell's command",
         io::ErrorKind::PermissionDenied => "chmod +x it, or name its interpreter: -- sh FILE",

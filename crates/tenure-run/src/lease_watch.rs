@@ -1,4 +1,4 @@
-//! What nobody tells and is found by looking: renewals that come or stay away, clocks that jump.
+//! Polls for changes that send no event: renewals, overdue renewals and clock jumps.
 
 use std::time::Duration;
 
@@ -6,35 +6,41 @@ use tenure_command::output::time;
 use tenure_core::{Moment, Token, WallTime, timing::Ttl};
 use tenure_quorum::clock;
 
-use crate::{budget::Budget, contest::Lease, report::Event};
+use crate::{budget::Budget, report::Event, store_thread::SharedLease};
 
-/// A smaller jump of the wall clock is one of its usual corrections.
-const SLEW: Duration = Duration::from_millis(500);
-/// A difference between clocks smaller than this is the time between reading them.
-const READING: Duration = Duration::from_millis(50);
+/// Smaller wall clock changes are normal corrections.
+const MAX_SLEW: Duration = Duration::from_millis(500);
+/// Smaller differences between clocks come from reading them at different times.
+const MAX_READ_SKEW: Duration = Duration::from_millis(50);
 
-/// Looks at the lease and at the clocks, each time that the supervisor wakes.
+/// Polls the lease and the clocks each time the supervisor wakes.
 #[derive(Debug)]
 pub(crate) struct LeaseWatch {
-    /// The length of the lease while none is held.
-    usual: Ttl,
-    tells_renewals: bool,
+    /// The TTL to assume while no lease is held.
+    default_ttl: Ttl,
+    report_renewals: bool,
     renewals: Renewals,
     clocks: Clocks,
 }
 
 impl LeaseWatch {
-    pub(crate) fn new(usual: Ttl, tells_renewals: bool) -> Self {
-        Self { usual, tells_renewals, renewals: Renewals::default(), clocks: Clocks::default() }
+    pub(crate) fn new(default_ttl: Ttl, report_renewals: bool) -> Self {
+        Self {
+            default_ttl,
+            report_renewals,
+            renewals: Renewals::default(),
+            clocks: Clocks::default(),
+        }
     }
 
-    /// What people should hear of since the last look.
-    pub(crate) fn look(&mut self, lease: &Lease, token: Option<Token>) -> Vec<Event> {
-        let (now, deadline) = (clock::moment(), lease.deadline());
-        let ttl = lease.ttl().and_then(|ttl| Ttl::new(ttl).ok()).unwrap_or(self.usual);
+    /// Returns the events to report since the last poll.
+    pub(crate) fn poll(&mut self, lease: &SharedLease, token: Option<Token>) -> Vec<Event> {
+        let now = clock::moment();
+        let deadline = lease.deadline();
+        let ttl = lease.ttl().and_then(|ttl| Ttl::new(ttl).ok()).unwrap_or(self.default_ttl);
         let remaining_ms = deadline.map_or(0, |at| time::millis(at.since(now)));
-        let renewal = match (self.renewals.look(deadline, ttl, now), token) {
-            (Some(Renewal::Came), Some(token)) if self.tells_renewals => {
+        let renewal = match (self.renewals.poll(deadline, ttl, now), token) {
+            (Some(Renewal::Acknowledged), Some(token)) if self.report_renewals => {
                 Some(Event::Renewed { token, remaining_ms })
             }
             (Some(Renewal::Overdue), Some(token)) => {
@@ -42,9 +48,9 @@ impl LeaseWatch {
             }
             _ => None,
         };
-        let running = Moment::from_nanos(clock::monotonic_nanos());
-        let jump = self.clocks.look(Reading { boot: now, running, wall: clock::wall() });
-        let jump = jump.map(|Jump { suspended, wall_ms }| Event::ClockJump {
+        let monotonic = Moment::from_nanos(clock::monotonic_nanos());
+        let jump = self.clocks.poll(ClockReading { boot: now, monotonic, wall: clock::wall() });
+        let jump = jump.map(|ClockJump { suspended, wall_ms }| Event::ClockJump {
             suspended_ms: time::millis(suspended),
             wall_ms,
         });
@@ -52,12 +58,12 @@ impl LeaseWatch {
     }
 }
 
-/// What a look at the lease shows.
+/// The result of polling the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Renewal {
-    /// One was acknowledged.
-    Came,
-    /// The next one should have been by now.
+    /// A renewal was acknowledged.
+    Acknowledged,
+    /// The next renewal is overdue.
     Overdue,
 }
 
@@ -65,68 +71,69 @@ enum Renewal {
 #[derive(Debug, Default)]
 struct Renewals {
     deadline: Option<Moment>,
-    /// When the deadline was seen to move last.
-    moved: Moment,
-    told: bool,
+    /// When the deadline was last seen to advance.
+    extended_at: Moment,
+    overdue_reported: bool,
 }
 
 impl Renewals {
-    /// Looks at the deadline of the lease.
-    fn look(&mut self, deadline: Option<Moment>, ttl: Ttl, now: Moment) -> Option<Renewal> {
-        let every = ttl.renew_interval();
+    /// Compares the lease deadline with the previous one.
+    fn poll(&mut self, deadline: Option<Moment>, ttl: Ttl, now: Moment) -> Option<Renewal> {
+        let interval = ttl.renew_interval();
         match (self.deadline, deadline) {
-            (Some(before), Some(deadline)) if deadline > before + every / 4 => {
-                (self.deadline, self.moved, self.told) = (Some(deadline), now, false);
-                Some(Renewal::Came)
+            (Some(before), Some(deadline)) if deadline > before + interval / 4 => {
+                (self.deadline, self.extended_at, self.overdue_reported) =
+                    (Some(deadline), now, false);
+                Some(Renewal::Acknowledged)
             }
             (Some(_), Some(_)) => {
-                // Looks are a sixteenth of the ttl apart, a quarter of a renewal.
-                let patience = every + every / 2 + Budget::round_trip(ttl);
-                let overdue = !self.told && now >= self.moved + patience;
-                self.told |= overdue;
+                // Polls are a sixteenth of the TTL apart, a quarter of the renewal interval.
+                let timeout = interval + interval / 2 + Budget::round_trip(ttl);
+                let overdue = !self.overdue_reported && now >= self.extended_at + timeout;
+                self.overdue_reported |= overdue;
                 overdue.then_some(Renewal::Overdue)
             }
             (_, deadline) => {
-                (self.deadline, self.moved, self.told) = (deadline, now, false);
+                (self.deadline, self.extended_at, self.overdue_reported) = (deadline, now, false);
                 None
             }
         }
     }
 }
 
-/// What the clocks show at one moment: with and without the time of suspension, and of day.
+/// One reading of `CLOCK_BOOTTIME`, `CLOCK_MONOTONIC` and the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Reading {
+struct ClockReading {
     boot: Moment,
-    running: Moment,
+    monotonic: Moment,
     wall: WallTime,
 }
 
 /// A jump between two readings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Jump {
+struct ClockJump {
     suspended: Duration,
     /// In milliseconds; negative when it was set back.
     wall_ms: i64,
 }
 
-/// The clocks, compared with each other.
+/// Detects jumps by comparing the clocks with their previous reading.
 #[derive(Debug, Default)]
-struct Clocks(Option<Reading>);
+struct Clocks(Option<ClockReading>);
 
 impl Clocks {
-    fn look(&mut self, reading: Reading) -> Option<Jump> {
+    fn poll(&mut self, reading: ClockReading) -> Option<ClockJump> {
         let before = self.0.replace(reading)?;
-        let passed = reading.boot.since(before.boot);
-        let suspended = passed.saturating_sub(reading.running.since(before.running));
+        let elapsed = reading.boot.since(before.boot);
+        let suspended = elapsed.saturating_sub(reading.monotonic.since(before.monotonic));
         let micros = |wall: WallTime| i64::try_from(wall.as_micros()).unwrap_or(i64::MAX);
-        let passed_us = i64::try_from(passed.as_micros()).unwrap_or(i64::MAX);
-        let wall_ms = (micros(reading.wall) - micros(before.wall) - passed_us) / 1000;
-        let is_set = wall_ms.unsigned_abs() > u64::try_from(SLEW.as_millis()).unwrap_or(0);
-        let slept = suspended > READING;
-        (slept || is_set).then_some(Jump {
+        let elapsed_us = i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX);
+        let wall_ms = (micros(reading.wall) - micros(before.wall) - elapsed_us) / 1000;
+        let was_stepped = wall_ms.unsigned_abs() > u64::try_from(MAX_SLEW.as_millis()).unwrap_or(0);
+        let slept = suspended > MAX_READ_SKEW;
+        (slept || was_stepped).then_some(ClockJump {
             suspended: if slept { suspended } else { Duration::ZERO },
-            wall_ms: if is_set { wall_ms } else { 0 },
+            wall_ms: if was_stepped { wall_ms } else { 0 },
         })
     }
 }
@@ -140,33 +147,33 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_that_stays_away_is_told_once() {
+    fn overdue_renewal_is_reported_once() {
         let ttl = Ttl::try_from(1600).unwrap();
         let mut renewals = Renewals::default();
-        let mut look = |deadline, now| renewals.look(deadline, ttl, at(now));
-        assert_eq!(look(None, 0), None);
-        assert_eq!(look(Some(at(1600)), 10), None);
-        assert_eq!(look(Some(at(2000)), 410), Some(Renewal::Came));
-        assert_eq!(look(Some(at(2000)), 1000), None);
-        assert_eq!(look(Some(at(2000)), 1100), Some(Renewal::Overdue));
-        assert_eq!(look(Some(at(2000)), 1200), None);
-        assert_eq!(look(Some(at(2800)), 1210), Some(Renewal::Came));
-        assert_eq!(look(None, 1300), None);
-        assert_eq!(look(Some(at(9000)), 5000), None, "another tenure");
+        let mut poll = |deadline, now| renewals.poll(deadline, ttl, at(now));
+        assert_eq!(poll(None, 0), None);
+        assert_eq!(poll(Some(at(1600)), 10), None);
+        assert_eq!(poll(Some(at(2000)), 410), Some(Renewal::Acknowledged));
+        assert_eq!(poll(Some(at(2000)), 1000), None);
+        assert_eq!(poll(Some(at(2000)), 1100), Some(Renewal::Overdue));
+        assert_eq!(poll(Some(at(2000)), 1200), None);
+        assert_eq!(poll(Some(at(2800)), 1210), Some(Renewal::Acknowledged));
+        assert_eq!(poll(None, 1300), None);
+        assert_eq!(poll(Some(at(9000)), 5000), None, "another tenure");
     }
 
     #[test]
-    fn clocks_that_go_together_have_not_jumped() {
+    fn detects_suspend_and_wall_clock_steps() {
         let mut clocks = Clocks::default();
-        let mut look = |boot, running, wall: u64| {
+        let mut poll = |boot, monotonic, wall: u64| {
             let wall = WallTime::from_micros(wall * 1000);
-            clocks.look(Reading { boot: at(boot), running: at(running), wall })
+            clocks.poll(ClockReading { boot: at(boot), monotonic: at(monotonic), wall })
         };
-        assert_eq!(look(100, 100, 50_000), None);
-        assert_eq!(look(200, 200, 50_099), None);
-        let slept = Jump { suspended: Duration::from_secs(60), wall_ms: 0 };
-        assert_eq!(look(60_300, 300, 110_199), Some(slept));
-        assert_eq!(look(60_400, 400, 107_000).unwrap().wall_ms, -3299);
-        assert_eq!(look(60_500, 500, 107_101), None);
+        assert_eq!(poll(100, 100, 50_000), None);
+        assert_eq!(poll(200, 200, 50_099), None);
+        let slept = ClockJump { suspended: Duration::from_secs(60), wall_ms: 0 };
+        assert_eq!(poll(60_300, 300, 110_199), Some(slept));
+        assert_eq!(poll(60_400, 400, 107_000).unwrap().wall_ms, -3299);
+        assert_eq!(poll(60_500, 500, 107_101), None);
     }
 }

@@ -1,70 +1,71 @@
-//! What a supervisor does next: start, soft stop, hard kill, resign, exit.
+//! The supervisor's state machine: start, soft stop, hard kill, resign, exit.
 //!
-//! No clock, no processes, no sockets: every input comes with the time, and what must be done
-//! comes out of [`Machine::poll`], to be carried out in order before the next input. The shell
-//! around it is `supervisor`.
+//! It has no clock and does no I/O. Every input comes with the current time. The caller,
+//! `supervisor`, must execute the effects from [`StateMachine::poll`] in order before the next
+//! input.
 //!
-//! **Invariant:** leadership is given up only after [`Input::TreeEmpty`], which the kernel
-//! proves: whatever could act in its name is dead.
-//! **Invariant:** nothing is started when there would be no time left to stop it.
+//! **Invariant:** leadership is released only after [`Input::TreeEmpty`], the kernel's proof that
+//! every process that could act as the leader is dead.
+//!
+//! **Invariant:** nothing is started unless there is time left to stop it.
 
-mod due;
-mod ending;
+mod exit;
 mod restart;
 #[cfg(test)]
 mod tests;
-mod words;
+mod timers;
+mod types;
 
 use std::{collections::VecDeque, time::Duration};
 
 use tenure_core::Moment;
 
-use ending::Verdict;
-pub(crate) use ending::{ALARM, Cause, End, FAILED, LOST, LOST_KILLED, UNKNOWN};
+use exit::NextStep;
+pub(crate) use exit::{ALARM, End, FAILED, LOST, LOST_KILLED, StopCause, UNKNOWN};
 use restart::Failures;
-pub(crate) use words::{Effect, Input, OnExit, Phase, Rules};
+pub(crate) use types::{Config, Effect, Input, OnExit, Phase};
 
-/// The signals that ask to end.
+/// SIGINT, SIGQUIT and SIGTERM.
 pub(crate) const STOP_SIGNALS: [i32; 3] = [2, 3, 15];
-const HANG_UP: i32 = 1;
-const INTERRUPT: i32 = 2;
-/// What comes so soon after a request to end is the same one: `timeout` and service managers send
-/// it to the process and to its group.
-pub(crate) const SAME_REQUEST: Duration = Duration::from_millis(200);
+const SIGHUP: i32 = 1;
+const SIGINT: i32 = 2;
+/// A stop signal this soon after the first is the same request: `timeout` and service managers
+/// signal both the process and its group.
+pub(crate) const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(200);
 
-/// One supervisor, from its start to its exit code.
+/// The state of one supervisor, from its start to its exit.
 #[derive(Debug)]
-pub(crate) struct Machine {
-    rules: Rules,
+pub(crate) struct StateMachine {
+    config: Config,
     phase: Phase,
-    began: Moment,
-    /// Until when this process may believe that it leads.
+    wait_started: Moment,
+    /// Until when the lease is valid locally.
     deadline: Option<Moment>,
-    /// Something that was started here may be alive.
-    tree: bool,
-    /// The last hard kill of what runs now.
-    struck: Option<Moment>,
-    /// How many hard kills there were.
-    strikes: u32,
-    /// The reason to stop what runs now was told already.
-    told: bool,
+    /// A child or descendant may be alive.
+    has_processes: bool,
+    /// When the current processes were last sent a hard kill.
+    last_kill: Option<Moment>,
+    /// The number of hard kills in the current stop.
+    kill_count: u32,
+    /// The reason for the current stop has been reported.
+    stop_reported: bool,
     /// The command of this tenure did not stop by itself.
     killed: bool,
     alarmed: bool,
-    /// Somebody else is known to lead.
-    rival: bool,
-    /// Why the present tenure, or the wait for it, ends.
-    why: Option<Cause>,
-    /// The user wants an end, whatever else happens.
-    leave: Option<Cause>,
-    /// When the first request to end came.
-    asked: Option<Moment>,
-    /// Something was begun in this tenure.
-    begun: bool,
-    /// A place in the queue was kept when leadership was given up last.
-    stays: bool,
-    /// How the command of this tenure ended.
-    end: Option<End>,
+    /// Another candidate is known to lead.
+    has_rival: bool,
+    /// Why the current tenure, or the wait for it, is ending.
+    cause: Option<StopCause>,
+    /// The user requested an exit, which overrides other causes.
+    exit_request: Option<StopCause>,
+    /// When the first stop signal arrived.
+    first_signal_at: Option<Moment>,
+    /// Work has started in this tenure.
+    work_started: bool,
+    /// The last release kept the queue position.
+    stays_queued: bool,
+    /// How the command of this tenure exited.
+    exit_status: Option<End>,
     started: Moment,
     /// The command of this tenure last ran for long enough to count as a successful start.
     ran_stably: bool,
@@ -77,26 +78,26 @@ pub(crate) struct Machine {
     effects: VecDeque<Effect>,
 }
 
-impl Machine {
-    pub(crate) fn new(rules: Rules, now: Moment) -> Self {
+impl StateMachine {
+    pub(crate) fn new(config: Config, now: Moment) -> Self {
         let mut machine = Self {
-            rules,
+            config,
             phase: Phase::Preparing,
-            began: now,
+            wait_started: now,
             deadline: None,
-            tree: false,
-            struck: None,
-            strikes: 0,
-            told: false,
+            has_processes: false,
+            last_kill: None,
+            kill_count: 0,
+            stop_reported: false,
             killed: false,
             alarmed: false,
-            rival: false,
-            why: None,
-            leave: None,
-            asked: None,
-            begun: false,
-            stays: false,
-            end: None,
+            has_rival: false,
+            cause: None,
+            exit_request: None,
+            first_signal_at: None,
+            work_started: false,
+            stays_queued: false,
+            exit_status: None,
             started: now,
             ran_stably: false,
             restarts: 0,
@@ -109,93 +110,95 @@ impl Machine {
         machine
     }
 
-    /// The next thing to do, until there is none.
+    /// Returns the next effect, if any.
     pub(crate) fn poll(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
     /// Whether a hard kill is under way.
-    pub(crate) fn kills(&self) -> bool {
-        self.struck.is_some()
+    pub(crate) fn is_killing(&self) -> bool {
+        self.last_kill.is_some()
     }
 
-    /// How often what runs now was killed.
-    pub(crate) fn strikes(&self) -> u32 {
-        self.strikes
+    /// The number of hard kills in the current stop.
+    pub(crate) fn kill_count(&self) -> u32 {
+        self.kill_count
     }
 
-    /// How the command of this tenure ended last.
-    pub(crate) fn end(&self) -> Option<End> {
-        self.end
+    /// How the command of this tenure last exited.
+    pub(crate) fn exit_status(&self) -> Option<End> {
+        self.exit_status
     }
 
-    /// While it waits before another start: how many there were, and how long it waits.
-    pub(crate) fn rests(&self) -> (u32, Duration) {
+    /// While waiting to restart: the number of restarts, and the delay.
+    pub(crate) fn restart_backoff(&self) -> (u32, Duration) {
         match self.phase {
-            Phase::Resting { .. } => (self.restarts, self.failures.delay),
+            Phase::RestartPending { .. } => (self.restarts, self.failures.delay),
             _ => (0, Duration::ZERO),
         }
     }
 
     /// Whether the user has asked this instance to exit.
     pub(crate) fn is_leaving(&self) -> bool {
-        self.leave.is_some()
+        self.exit_request.is_some()
     }
 
     pub(crate) fn phase(&self) -> Phase {
         self.phase
     }
 
-    /// Why the present tenure ended or is about to.
-    pub(crate) fn why(&self) -> Option<Cause> {
-        self.why
+    /// Why the current tenure ended or is ending.
+    pub(crate) fn cause(&self) -> Option<StopCause> {
+        self.cause
     }
 
-    /// A renewal was acknowledged, as with [`Input::Deadline`]. What follows from that waits for
-    /// the next input, which was seen before and would be taken for news of what has begun since.
-    pub(crate) fn renewed(&mut self, deadline: Moment) {
-        if let Some(known) = &mut self.deadline {
-            *known = deadline;
+    /// Extends the deadline like [`Input::Deadline`], but does not advance the state. The next
+    /// input was observed earlier, and would be mistaken for an event of any process started here.
+    pub(crate) fn extend_deadline(&mut self, deadline: Moment) {
+        if let Some(current) = &mut self.deadline {
+            *current = deadline;
         }
     }
 
-    /// Takes in what happened.
+    /// Handles one input.
     pub(crate) fn handle(&mut self, input: Input, now: Moment) {
         match input {
             Input::Prepared if self.phase == Phase::Preparing => {
-                self.phase = Phase::Contending;
-                self.act(Effect::Contend);
+                self.phase = Phase::Campaigning;
+                self.emit(Effect::Campaign);
             }
-            Input::AttemptsLeft(any) => self.has_attempts_left = any,
+            Input::AttemptsLeft(has_any) => self.has_attempts_left = has_any,
             Input::Elected(deadline) => self.on_elected(deadline, now),
-            Input::Deadline(deadline) => self.renewed(deadline),
-            Input::Lost(left) => self.on_lost(left, now),
-            Input::HandoverAsked if self.leads() => self.stop(Cause::Handover, now),
-            Input::Failed => self.stop(Cause::Failed, now),
-            Input::NoAnswer => self.stop(Cause::Unknown, now),
-            Input::Rival(known) => self.rival = known,
-            Input::NothingToDo if self.phase == Phase::Contending => {
-                self.stop(Cause::NothingToDo, now);
+            Input::Deadline(deadline) => self.extend_deadline(deadline),
+            Input::Lost(valid_until) => self.on_lost(valid_until, now),
+            Input::HandoverRequested if self.is_leading() => self.stop(StopCause::Handover, now),
+            Input::Failed => self.stop(StopCause::Failed, now),
+            Input::StoreUnavailable => self.stop(StopCause::Unknown, now),
+            Input::Rival(is_known) => self.has_rival = is_known,
+            Input::NothingToDo if self.phase == Phase::Campaigning => {
+                self.stop(StopCause::NothingToDo, now);
             }
-            Input::SlotLost if self.phase == Phase::Contending => self.stop(Cause::SlotLost, now),
-            Input::SlotPassed if self.phase == Phase::Contending => {
-                self.stop(Cause::SlotPassed, now);
+            Input::SlotLost if self.phase == Phase::Campaigning => {
+                self.stop(StopCause::SlotLost, now);
             }
-            Input::GiveUp if self.phase == Phase::Contending => self.give_up(now),
+            Input::SlotPassed if self.phase == Phase::Campaigning => {
+                self.stop(StopCause::SlotPassed, now);
+            }
+            Input::GiveUp if self.phase == Phase::Campaigning => self.give_up(now),
             Input::HookDone { ok } => self.on_hook(ok, now),
             Input::StartFailed(code)
                 if matches!(self.phase, Phase::Running | Phase::Promoting { .. }) =>
             {
-                self.stop(Cause::StartFailed(code), now);
+                self.stop(StopCause::StartFailed(code), now);
             }
-            Input::JobStarted => self.tree = true,
+            Input::HookStarted => self.has_processes = true,
             Input::ChildExited(end) => self.on_child_exited(end, now),
             Input::TreeEmpty => self.on_tree_empty(now),
             Input::Signal(signal) => self.on_signal(signal, false, now),
-            Input::Interrupted => self.on_signal(INTERRUPT, true, now),
-            Input::Hurry(signal) if self.tree => self.hurry(signal, now),
-            Input::CheckFailed if self.leads() => self.stop(Cause::CheckFailed, now),
-            Input::AddressLost if self.leads() => self.stop(Cause::AddressLost, now),
+            Input::Interrupted => self.on_signal(SIGINT, true, now),
+            Input::ForceStop(signal) if self.has_processes => self.force_stop(signal, now),
+            Input::CheckFailed if self.is_leading() => self.stop(StopCause::CheckFailed, now),
+            Input::AddressLost if self.is_leading() => self.stop(StopCause::AddressLost, now),
             Input::FrontGone => self.on_front_gone(now),
             Input::Released if self.phase == Phase::Releasing => self.on_released(now),
             _ => {}
@@ -203,273 +206,278 @@ impl Machine {
         self.advance(now, input == Input::Tick);
     }
 
-    fn act(&mut self, effect: Effect) {
+    fn emit(&mut self, effect: Effect) {
         self.effects.push_back(effect);
     }
 
-    /// Whether this process leads, and nothing speaks against that.
-    fn leads(&self) -> bool {
+    /// Whether this process leads and is not stopping.
+    fn is_leading(&self) -> bool {
         matches!(
             self.phase,
             Phase::Renewing
                 | Phase::Promoting { .. }
                 | Phase::Delaying { .. }
                 | Phase::Running
-                | Phase::Resting { .. }
+                | Phase::RestartPending { .. }
                 | Phase::Holding
         )
     }
 
     fn on_elected(&mut self, deadline: Moment, now: Moment) {
-        if self.phase != Phase::Contending {
-            // Too late: the candidacy is being given up already.
+        if self.phase != Phase::Campaigning {
+            // Too late: the campaign is already being withdrawn.
             return;
         }
-        (self.deadline, self.why, self.end, self.killed) = (Some(deadline), None, None, false);
+        (self.deadline, self.cause, self.exit_status, self.killed) =
+            (Some(deadline), None, None, false);
         self.restarts = 0;
-        self.begun = false;
+        self.work_started = false;
         self.ran_stably = false;
         self.phase = Phase::Renewing;
         if !self.is_at_risk(now) {
-            self.begin(now);
+            self.start_work(now);
         }
     }
 
-    /// There is enough of the lease to begin, and to stop again.
-    pub(super) fn begin(&mut self, now: Moment) {
-        self.begun = true;
-        if self.rules.promote {
-            self.tree = true;
-            self.phase = Phase::Promoting { until: now + self.rules.hook_timeout };
-            self.act(Effect::Promote);
+    /// Call only when enough of the lease remains to start and stop the work.
+    pub(super) fn start_work(&mut self, now: Moment) {
+        self.work_started = true;
+        if self.config.promote {
+            self.has_processes = true;
+            self.phase = Phase::Promoting { until: now + self.config.hook_timeout };
+            self.emit(Effect::Promote);
         } else {
             self.delay(now);
         }
     }
 
     fn delay(&mut self, now: Moment) {
-        if self.rules.delay.is_zero() {
+        if self.config.delay.is_zero() {
             self.start(now);
         } else {
-            self.phase = Phase::Delaying { until: now + self.rules.delay };
+            self.phase = Phase::Delaying { until: now + self.config.delay };
         }
     }
 
     fn start(&mut self, now: Moment) {
-        self.tree = true;
+        self.has_processes = true;
         self.started = now;
         self.phase = Phase::Running;
-        self.end = None;
-        self.act(Effect::Start);
+        self.exit_status = None;
+        self.emit(Effect::Start);
     }
 
     fn on_hook(&mut self, ok: bool, now: Moment) {
         match self.phase {
-            // Too late to begin: what follows is that everything stops.
+            // Too late to start; `advance` stops everything.
             Phase::Promoting { .. } if ok && self.is_at_risk(now) => {}
             Phase::Promoting { .. } if ok => self.delay(now),
-            Phase::Promoting { .. } => self.stop(Cause::PromoteFailed, now),
-            // What the hook left behind goes before leadership does.
-            Phase::Demoting { .. } if self.tree => self.kill(now),
+            Phase::Promoting { .. } => self.stop(StopCause::PromoteFailed, now),
+            // Kill the hook's leftovers before releasing leadership.
+            Phase::Demoting { .. } if self.has_processes => self.kill(now),
             _ => {}
         }
     }
 
-    fn on_child_exited(&mut self, end: End, now: Moment) {
-        self.end = Some(end);
-        self.failures.last_exit = Some(end);
+    fn on_child_exited(&mut self, status: End, now: Moment) {
+        self.exit_status = Some(status);
+        self.failures.last_exit = Some(status);
         match self.phase {
-            // A supervisor that wakes after its lease finds the command killed by others, in
+            // The supervisor woke after its lease expired, and a safeguard killed the command in
             // time.
             Phase::Running if self.deadline.is_some_and(|at| now >= at) => {
-                self.stop(Cause::Lost, now);
+                self.stop(StopCause::Lost, now);
             }
-            Phase::Running if self.is_at_risk(now) => self.stop(Cause::AtRisk, now),
-            Phase::Running => self.stop(Cause::Exited, now),
-            // What the command leaves behind was not asked to stop yet.
-            Phase::Stopping { .. } if self.struck.is_none() => self.soft_stop(),
+            Phase::Running if self.is_at_risk(now) => self.stop(StopCause::AtRisk, now),
+            Phase::Running => self.stop(StopCause::Exited, now),
+            // The command's leftovers have not had the stop signal yet.
+            Phase::Stopping { .. } if self.last_kill.is_none() => self.soft_stop(),
             _ => {}
         }
     }
 
-    /// A store may end a lease before its time: after a failover, or because somebody has deleted what it
-    /// kept. What runs then is killed at once, and is late only if it outlives that.
-    fn on_lost(&mut self, left: Option<Moment>, now: Moment) {
-        let Some(known) = self.deadline else { return };
-        let at_once = known.min(now + self.rules.budget.kill_margin);
-        self.deadline = Some(left.unwrap_or(at_once));
-        self.stop(Cause::Lost, now);
+    /// A store may end a lease early, after a failover or if its data is deleted. Running processes
+    /// are then killed at once, and count as late only if they outlive the kill margin.
+    fn on_lost(&mut self, valid_until: Option<Moment>, now: Moment) {
+        let Some(current) = self.deadline else { return };
+        let immediate = current.min(now + self.config.budget.kill_margin);
+        self.deadline = Some(valid_until.unwrap_or(immediate));
+        self.stop(StopCause::Lost, now);
     }
 
-    /// The tenure, or the wait for it, is to end.
-    fn stop(&mut self, why: Cause, now: Moment) {
+    /// Ends the tenure, or the wait for it.
+    fn stop(&mut self, cause: StopCause, now: Moment) {
         match self.phase {
-            Phase::Releasing | Phase::Over => return,
+            Phase::Releasing | Phase::Done => return,
             Phase::Stopping { .. } | Phase::Demoting { .. } => {
-                // A loss outweighs the wish that came before it.
-                if why == Cause::Lost {
-                    self.why = Some(why);
+                // A loss overrides the earlier cause.
+                if cause == StopCause::Lost {
+                    self.cause = Some(cause);
                 }
                 return;
             }
-            Phase::Running => self.note_run_time(now),
+            Phase::Running => self.record_run_time(now),
             _ => {}
         }
-        self.why = Some(why);
-        if self.tree {
-            let budget = &self.rules.budget;
-            let timeout = if why.is_orderly() { budget.drain_timeout } else { budget.stop_timeout };
+        self.cause = Some(cause);
+        if self.has_processes {
+            let budget = &self.config.budget;
+            let timeout =
+                if cause.is_orderly() { budget.drain_timeout } else { budget.stop_timeout };
             self.phase = Phase::Stopping { until: now + timeout };
-            match why {
-                // The signal itself is passed on, and asks to stop.
-                Cause::Signal(_) => {}
-                Cause::FrontGone => self.kill(now),
+            match cause {
+                // The forwarded signal acts as the stop signal.
+                StopCause::Signal(_) => {}
+                StopCause::FrontGone => self.kill(now),
                 _ => self.soft_stop(),
             }
         } else {
-            self.settle(now);
+            self.on_work_stopped(now);
         }
     }
 
-    /// Ends the wait. That another candidate leads must be known: callers take that for the job
-    /// being done, and it might not be.
+    /// Ends the wait. Reports a timeout only if another candidate is known to lead, because callers
+    /// take that to mean that the job is being done.
     fn give_up(&mut self, now: Moment) {
-        self.stop(if self.rival { Cause::TimedOut } else { Cause::Unknown }, now);
+        self.stop(if self.has_rival { StopCause::TimedOut } else { StopCause::Unknown }, now);
     }
 
     fn soft_stop(&mut self) {
-        let told = std::mem::replace(&mut self.told, true);
-        self.act(if told { Effect::StopRest } else { Effect::SoftStop });
+        let stop_reported = std::mem::replace(&mut self.stop_reported, true);
+        self.emit(if stop_reported { Effect::StopLeftovers } else { Effect::SoftStop });
     }
 
     fn kill(&mut self, now: Moment) {
-        (self.struck, self.strikes) = (Some(now), self.strikes.saturating_add(1));
-        self.killed |= matches!(self.phase, Phase::Stopping { .. }) && self.end.is_none();
-        self.act(Effect::HardKill);
+        (self.last_kill, self.kill_count) = (Some(now), self.kill_count.saturating_add(1));
+        self.killed |= matches!(self.phase, Phase::Stopping { .. }) && self.exit_status.is_none();
+        self.emit(Effect::HardKill);
     }
 
     fn on_tree_empty(&mut self, now: Moment) {
-        self.tree = false;
+        self.has_processes = false;
         match self.phase {
-            Phase::Stopping { .. } => self.settle(now),
-            // The command's end was told to nobody. Others must not wait for one that is gone.
+            Phase::Stopping { .. } => self.on_work_stopped(now),
+            // The command's exit was never reported. Do not keep leading without it.
             Phase::Running => self.on_child_exited(End::Code(FAILED), now),
             Phase::Demoting { .. } => self.release(),
             _ => {}
         }
-        // The hook that ends a tenure belongs to the same stop.
-        self.told &= matches!(self.phase, Phase::Demoting { .. });
+        // The demote hook is part of the same stop.
+        self.stop_reported &= matches!(self.phase, Phase::Demoting { .. });
     }
 
-    /// Nothing runs any more: what comes after?
-    fn settle(&mut self, now: Moment) {
-        (self.struck, self.strikes) = (None, 0);
+    /// All processes have exited: restart, hold, run the demote hook or release.
+    fn on_work_stopped(&mut self, now: Moment) {
+        (self.last_kill, self.kill_count) = (None, 0);
         if let Some(phase) = self.after_work(now) {
             self.phase = phase;
             return;
         }
-        let time_left = self.deadline.is_some_and(|at| now < self.rules.budget.kill_at(at));
-        if self.rules.demote && self.begun && time_left {
-            self.tree = true;
-            self.phase = Phase::Demoting { until: now + self.rules.hook_timeout };
-            self.act(Effect::Demote);
+        let has_time = self.deadline.is_some_and(|at| now < self.config.budget.kill_at(at));
+        if self.config.demote && self.work_started && has_time {
+            self.has_processes = true;
+            self.phase = Phase::Demoting { until: now + self.config.hook_timeout };
+            self.emit(Effect::Demote);
         } else {
             self.release();
         }
     }
 
     fn release(&mut self) {
-        (self.deadline, self.struck, self.strikes) = (None, None, 0);
+        (self.deadline, self.last_kill, self.kill_count) = (None, None, 0);
         self.phase = Phase::Releasing;
-        let may_contend =
-            !self.rules.checked && self.why != Some(Cause::AddressLost) && !self.steps_aside();
-        self.stays = matches!(self.verdict(), Verdict::Again) && may_contend;
-        self.act(Effect::Release { stay: self.stays });
+        let may_contend = !self.config.has_checks
+            && self.cause != Some(StopCause::AddressLost)
+            && !self.steps_aside();
+        self.stays_queued = matches!(self.next_step(), NextStep::CampaignAgain) && may_contend;
+        self.emit(Effect::Release { stay: self.stays_queued });
     }
 
     fn on_released(&mut self, now: Moment) {
-        match self.verdict() {
-            // An end was asked for meanwhile: nobody must be elected who is not there any more.
-            Verdict::Exit(_) if std::mem::take(&mut self.stays) => {
-                self.act(Effect::Release { stay: false });
+        match self.next_step() {
+            // An exit was requested meanwhile. Leave the queue, so that a dead process is not
+            // elected.
+            NextStep::Exit(_) if std::mem::take(&mut self.stays_queued) => {
+                self.emit(Effect::Release { stay: false });
             }
-            Verdict::Exit(code) => {
-                self.phase = Phase::Over;
-                self.act(Effect::Exit(code));
+            NextStep::Exit(code) => {
+                self.phase = Phase::Done;
+                self.emit(Effect::Exit(code));
             }
-            Verdict::Again => {
-                if self.begun {
-                    self.began = now;
+            NextStep::CampaignAgain => {
+                if self.work_started {
+                    self.wait_started = now;
                 }
                 if !self.steps_aside() {
                     return self.prepare();
                 }
-                if let (true, Verdict::Exit(code)) = (self.has_attempts_left, self.final_verdict())
+                if let (true, NextStep::Exit(code)) =
+                    (self.has_attempts_left, self.next_step_without_retry())
                 {
                     self.failed_attempt = Some(code);
                 }
-                self.forget_tenure();
+                self.reset_tenure();
                 self.phase = Phase::BackingOff { until: now + self.step_aside_delay() };
             }
         }
     }
 
-    fn forget_tenure(&mut self) {
-        self.why = None;
-        self.end = None;
-        self.begun = false;
+    fn reset_tenure(&mut self) {
+        self.cause = None;
+        self.exit_status = None;
+        self.work_started = false;
     }
 
     fn prepare(&mut self) {
-        self.forget_tenure();
+        self.reset_tenure();
         self.phase = Phase::Preparing;
-        self.act(Effect::Prepare);
+        self.emit(Effect::Prepare);
     }
 
     /// `is_delivered`: the command has received the signal already.
     fn on_signal(&mut self, signal: i32, is_delivered: bool, now: Moment) {
-        let asks = STOP_SIGNALS.contains(&signal)
-            || (signal == HANG_UP
-                && self.rules.hang_up_ends_waiting
+        let is_stop_signal = STOP_SIGNALS.contains(&signal)
+            || (signal == SIGHUP
+                && self.config.hang_up_ends_waiting
                 && self.service_state().is_none());
         let has_command = matches!(self.phase, Phase::Running | Phase::Stopping { .. });
-        if !asks {
-            if has_command && self.rules.forward.contains(&signal) {
-                self.act(Effect::Forward(signal));
+        if !is_stop_signal {
+            if has_command && self.config.forward.contains(&signal) {
+                self.emit(Effect::Forward(signal));
             }
             return;
         }
-        let again = self.leave.is_some();
-        let first = *self.asked.get_or_insert(now);
-        if again && (self.rules.is_partition || now.since(first) < SAME_REQUEST) {
+        let is_repeat = self.exit_request.is_some();
+        let first = *self.first_signal_at.get_or_insert(now);
+        if is_repeat && (self.config.is_partition || now.since(first) < SIGNAL_DEBOUNCE) {
             return;
         }
-        if again && self.tree {
-            return self.hurry(signal, now);
+        if is_repeat && self.has_processes {
+            return self.force_stop(signal, now);
         }
-        self.leave = Some(Cause::Signal(signal));
+        self.exit_request = Some(StopCause::Signal(signal));
         if has_command && is_delivered {
             // Many programs take a second signal as a request to exit without cleaning up.
-        } else if has_command && self.rules.forward.contains(&signal) {
-            self.act(Effect::Forward(signal));
-        } else if self.tree && !matches!(self.phase, Phase::Demoting { .. }) {
-            // The hook after the command is the end that was asked for.
+        } else if has_command && self.config.forward.contains(&signal) {
+            self.emit(Effect::Forward(signal));
+        } else if self.has_processes && !matches!(self.phase, Phase::Demoting { .. }) {
+            // The demote hook is part of the requested shutdown, so it keeps running.
             self.soft_stop();
         }
-        self.stop(Cause::Signal(signal), now);
+        self.stop(StopCause::Signal(signal), now);
     }
 
-    /// A user who asks twice does not want to wait.
-    fn hurry(&mut self, signal: i32, now: Moment) {
-        self.leave = Some(Cause::Signal(signal));
-        self.stop(Cause::Signal(signal), now);
+    /// Kills immediately, after a second stop request.
+    fn force_stop(&mut self, signal: i32, now: Moment) {
+        self.exit_request = Some(StopCause::Signal(signal));
+        self.stop(StopCause::Signal(signal), now);
         self.kill(now);
     }
 
     fn on_front_gone(&mut self, now: Moment) {
-        self.leave = Some(Cause::FrontGone);
-        self.stop(Cause::FrontGone, now);
-        if matches!(self.phase, Phase::Stopping { .. }) && self.struck.is_none() {
+        self.exit_request = Some(StopCause::FrontGone);
+        self.stop(StopCause::FrontGone, now);
+        if matches!(self.phase, Phase::Stopping { .. }) && self.last_kill.is_none() {
             self.kill(now);
         }
     }

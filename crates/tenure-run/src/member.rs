@@ -1,13 +1,13 @@
-//! The flags of a process that is a member of its own quorum, and whether they or `--url` count.
+//! The flags of the embedded node, and the precedence between `--peers` and `--url`.
 
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, error::ErrorKind, parser::ValueSource};
-use tenure_command::{args, given, global::Global, node::EtcdArgs};
+use tenure_command::{args, global::Global, node::EtcdArgs, sanitize};
 use tenure_core::{NodeName, Zone};
 
-/// Flags that mean something only beside --peers, and that the environment may hold for others.
-const OF_A_MEMBER: [(&str, &str); 7] = [
+/// Flags that need `--peers`. Their environment variables may be meant for other processes.
+const MEMBER_FLAGS: [(&str, &str); 7] = [
     ("node_id", "--node-id"),
     ("data_dir", "--data-dir"),
     ("zone", "--zone"),
@@ -16,16 +16,17 @@ const OF_A_MEMBER: [(&str, &str); 7] = [
     ("etcd_users", "--etcd-users"),
     ("etcd_certs", "--etcd-certs"),
 ];
-/// So many of them pass beside a --url that outweighs TENURE_PEERS, because they did in 0.1.0.
-const PASSED: usize = 3;
+/// For compatibility with 0.1.0, the first this many are accepted when `--url` overrides
+/// `TENURE_PEERS`.
+const LEGACY_FLAG_COUNT: usize = 3;
 
-/// A quorum of the very processes that contend.
+/// Flags for a quorum formed by the candidates themselves.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Member of a quorum in this process")]
-pub(crate) struct Member {
+pub(crate) struct MemberArgs {
     /// These processes form the quorum: a=HOST:PORT,b=HOST:PORT,...
     #[arg(long, env = "TENURE_PEERS", value_name = "LIST", value_delimiter = ',',
-          value_parser = args::node_at)]
+          value_parser = args::named_address)]
     pub(crate) peers: Vec<(NodeName, String)>,
     /// Join the peers as a new voter, after losing the data or to replace another process
     #[arg(long, requires = "peers")]
@@ -34,10 +35,10 @@ pub(crate) struct Member {
     #[arg(long, env = "TENURE_NODE_ID", value_name = "NAME")]
     pub(crate) node_id: Option<NodeName>,
     /// Directory for the node's log [default: ~/.local/state/tenure/nodes/NAME]
-    #[arg(long, env = "TENURE_DATA_DIR", value_name = "DIR", value_parser = given::data_dir())]
+    #[arg(long, env = "TENURE_DATA_DIR", value_name = "DIR", value_parser = sanitize::data_dir())]
     pub(crate) data_dir: Option<PathBuf>,
     /// Address to listen on for the peers [default: this process's entry in --peers]
-    #[arg(long, value_name = "HOST:PORT", value_parser = args::address_of, requires = "peers")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = args::host_port, requires = "peers")]
     pub(crate) node_listen: Option<String>,
     /// The rack, room or data centre of this process
     #[arg(long, env = "TENURE_ZONE", value_name = "NAME")]
@@ -50,38 +51,40 @@ pub(crate) struct Member {
     pub(crate) etcd: EtcdArgs,
 }
 
-impl Member {
-    /// Leaves only one of `--url` and `--peers` standing.
-    pub(crate) fn settle(
+impl MemberArgs {
+    /// Keeps only one of `--url` and `--peers`.
+    pub(crate) fn resolve_store_flags(
         &mut self,
         global: &mut Global,
-        own: &ArgMatches,
+        matches: &ArgMatches,
     ) -> Result<(), clap::Error> {
-        // Set for the nodes of this machine, they are no business of a command that has none.
-        let typed = |name: &&(&str, _)| own.value_source(name.0) == Some(ValueSource::CommandLine);
+        // Ignore environment variables: they may be set for this host's nodes.
+        let typed =
+            |name: &&(&str, _)| matches.value_source(name.0) == Some(ValueSource::CommandLine);
         if self.peers.is_empty()
-            && let Some((_, flag)) = OF_A_MEMBER.iter().find(typed)
+            && let Some((_, flag)) = MEMBER_FLAGS.iter().find(typed)
         {
             return Err(needs_peers(
                 flag,
                 "this option configures the node that --peers starts in this process",
             ));
         }
-        let peers = own.value_source("peers").filter(|_| !self.peers.is_empty());
+        let peers = matches.value_source("peers").filter(|_| !self.peers.is_empty());
         let url = global.url.as_ref().filter(|url| !url.is_empty());
-        let url = url.and_then(|_| own.value_source("url"));
-        match chosen(url, peers) {
-            Precedence::One => {}
+        let url = url.and_then(|_| matches.value_source("url"));
+        match precedence(url, peers) {
+            Precedence::NoConflict => {}
             Precedence::Url => {
-                if let Some((_, flag)) = OF_A_MEMBER[PASSED..].iter().find(typed) {
-                    let why = "--url outweighs TENURE_PEERS: this process is no member of a quorum";
-                    return Err(needs_peers(flag, why));
+                if let Some((_, flag)) = MEMBER_FLAGS[LEGACY_FLAG_COUNT..].iter().find(typed) {
+                    let reason =
+                        "--url overrides TENURE_PEERS: this process is not a quorum member";
+                    return Err(needs_peers(flag, reason));
                 }
                 self.peers.clear();
             }
             Precedence::Peers => global.url = None,
-            Precedence::Both(what) => {
-                let text = format!("{what}\nboth say where the election is: remove one");
+            Precedence::Conflict(message) => {
+                let text = format!("{message}\nboth say where the election is: remove one");
                 return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
             }
         }
@@ -89,31 +92,33 @@ impl Member {
     }
 }
 
-fn needs_peers(flag: &str, why: &str) -> clap::Error {
-    clap::Error::raw(ErrorKind::MissingRequiredArgument, format!("{flag} needs --peers\n{why}"))
+fn needs_peers(flag: &str, reason: &str) -> clap::Error {
+    clap::Error::raw(ErrorKind::MissingRequiredArgument, format!("{flag} needs --peers\n{reason}"))
 }
 
-/// Which of --url and --peers says where the election is kept.
+/// Which of `--url` and `--peers` selects the store.
 #[derive(Debug, PartialEq, Eq)]
 enum Precedence {
-    /// At most one of them says it.
-    One,
+    /// At most one of them is set.
+    NoConflict,
     Url,
     Peers,
-    Both(&'static str),
+    Conflict(&'static str),
 }
 
-/// What is typed outweighs what the environment happens to hold.
-fn chosen(url: Option<ValueSource>, peers: Option<ValueSource>) -> Precedence {
+/// The command line overrides the environment.
+fn precedence(url: Option<ValueSource>, peers: Option<ValueSource>) -> Precedence {
     use ValueSource::{CommandLine, EnvVariable};
     match (url, peers) {
-        (Some(CommandLine), Some(CommandLine)) => Precedence::Both("--url cannot go with --peers"),
+        (Some(CommandLine), Some(CommandLine)) => {
+            Precedence::Conflict("--url cannot go with --peers")
+        }
         (Some(EnvVariable), Some(EnvVariable)) => {
-            Precedence::Both("TENURE_URL and TENURE_PEERS are both set in the environment")
+            Precedence::Conflict("TENURE_URL and TENURE_PEERS are both set in the environment")
         }
         (Some(CommandLine), Some(_)) => Precedence::Url,
         (Some(_), Some(CommandLine)) => Precedence::Peers,
-        _ => Precedence::One,
+        _ => Precedence::NoConflict,
     }
 }
 
@@ -122,12 +127,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_typed_outweighs_the_environment() {
-        let (typed, set) = (Some(ValueSource::CommandLine), Some(ValueSource::EnvVariable));
-        assert_eq!(chosen(typed, set), Precedence::Url);
-        assert_eq!(chosen(set, typed), Precedence::Peers);
-        assert_eq!(chosen(set, None), Precedence::One);
-        assert!(matches!(chosen(typed, typed), Precedence::Both(what) if what.contains("--url")));
-        assert!(matches!(chosen(set, set), Precedence::Both(what) if what.contains("TENURE_URL")));
+    fn command_line_overrides_environment() {
+        let typed = Some(ValueSource::CommandLine);
+        let set = Some(ValueSource::EnvVariable);
+        assert_eq!(precedence(typed, set), Precedence::Url);
+        assert_eq!(precedence(set, typed), Precedence::Peers);
+        assert_eq!(precedence(set, None), Precedence::NoConflict);
+        assert!(
+            matches!(precedence(typed, typed), Precedence::Conflict(message) if message.contains("--url"))
+        );
+        assert!(
+            matches!(precedence(set, set), Precedence::Conflict(message) if message.contains("TENURE_URL"))
+        );
     }
 }

@@ -1,8 +1,8 @@
-//! The service manager: systemd's protocol of datagrams to `NOTIFY_SOCKET`.
+//! The sd_notify(3) protocol: datagrams to the service manager's `NOTIFY_SOCKET`.
 //!
-//! It listens to the main process of a unit only, so the front speaks, also for the command. A
-//! process that it hears could end the service or hand it descriptors, so only the command and what
-//! it has started are passed on.
+//! systemd accepts notifications only from a unit's main process, so the front process sends them,
+//! also for the command. A notification can stop the service or store descriptors, so only those
+//! from the command and its descendants are forwarded.
 
 use std::{
     ffi::OsStr,
@@ -30,16 +30,16 @@ use rustix::{
 };
 use tenure_command::{
     error::{Failure, Outcome},
-    process::number_of,
+    process::from_pid,
 };
 
-use crate::tree;
+use crate::process_tree;
 
-/// Environment that belongs to this process and not to the command.
-pub(crate) const VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
+/// Variables that are meant for this process and not for the command.
+pub(crate) const NOTIFY_VARS: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
 
-/// The kernel passes on no more open files at once.
-const MOST_FILES: usize = 253;
+/// The kernel's limit on descriptors in one message.
+const SCM_MAX_FD: usize = 253;
 
 /// Who talks to the service manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -52,7 +52,7 @@ pub enum Notify {
     Off,
 }
 
-/// What somebody says to the manager.
+/// A notification received on the proxy socket.
 struct Notification {
     bytes: Vec<u8>,
     files: Vec<OwnedFd>,
@@ -63,53 +63,54 @@ impl Notification {
     fn receive(proxy: &UnixDatagram) -> Option<Self> {
         let mut bytes = vec![0; 4096];
         let mut space =
-            [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MOST_FILES), ScmCredentials(1))];
+            [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SCM_MAX_FD), ScmCredentials(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
-        let mut into = [IoSliceMut::new(&mut bytes)];
-        let got = recvmsg(proxy, &mut into, &mut control, RecvFlags::CMSG_CLOEXEC).ok()?;
-        let (mut files, mut sender) = (Vec::new(), None);
+        let mut iov = [IoSliceMut::new(&mut bytes)];
+        let received = recvmsg(proxy, &mut iov, &mut control, RecvFlags::CMSG_CLOEXEC).ok()?;
+        let mut files = Vec::new();
+        let mut sender = None;
         for message in control.drain() {
             match message {
-                RecvAncillaryMessage::ScmRights(some) => files.extend(some),
-                RecvAncillaryMessage::ScmCredentials(who) => sender = Some(who),
+                RecvAncillaryMessage::ScmRights(fds) => files.extend(fds),
+                RecvAncillaryMessage::ScmCredentials(credentials) => sender = Some(credentials),
                 _ => {}
             }
         }
-        bytes.truncate(got.bytes);
+        bytes.truncate(received.bytes);
         Some(Self { bytes, files, sender })
     }
 
-    /// Whether the command, or what it has started, says it. A script that says a word and ends may
-    /// be gone by now: then its user counts, who could as well speak through the command.
-    fn is_heard(&self) -> bool {
+    /// Whether the sender is the command or a descendant. A short-lived script may already have
+    /// exited; then accept the same user, who could send through the command anyway.
+    fn is_from_command(&self) -> bool {
         let Some(sender) = &self.sender else { return false };
-        let number = number_of(sender.pid);
-        match tree::descends(number, std::process::id()) {
+        let pid = from_pid(sender.pid);
+        match process_tree::is_descendant(pid, std::process::id()) {
             Some(descends) => descends,
             None => sender.uid == geteuid(),
         }
     }
 }
 
-/// The way to the service manager, if there is one.
+/// The connection to the service manager, if there is one.
 #[derive(Debug, Default)]
-pub struct Manager {
+pub struct ServiceManager {
     socket: Option<(UnixDatagram, SocketAddrUnix)>,
     proxy: Option<(UnixDatagram, String)>,
     watchdog: Option<Duration>,
-    /// The supervisor was asked whether it lives, and has not answered.
-    asked: bool,
-    told: Option<Instant>,
+    /// A ping to the supervisor is outstanding.
+    ping_pending: bool,
+    last_keepalive: Option<Instant>,
     /// With `--notify pass`: the command is running, and keeps the watchdog alive itself.
     is_delegated: bool,
 }
 
-impl Manager {
+impl ServiceManager {
     /// Reads the environment.
-    pub fn find(how: Notify) -> Outcome<Self> {
+    pub fn find(mode: Notify) -> Outcome<Self> {
         let name = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty());
-        let Some(name) = name.filter(|_| how != Notify::Off) else { return Ok(Self::default()) };
-        Self::connect(&name, how).map_err(|error| {
+        let Some(name) = name.filter(|_| mode != Notify::Off) else { return Ok(Self::default()) };
+        Self::connect(&name, mode).map_err(|error| {
             Failure::io(
                 format!("cannot talk to the service manager at {}", name.to_string_lossy()),
                 &error,
@@ -118,15 +119,15 @@ impl Manager {
         })
     }
 
-    fn connect(name: &OsStr, how: Notify) -> io::Result<Self> {
+    fn connect(name: &OsStr, mode: Notify) -> io::Result<Self> {
         let socket = Some((UnixDatagram::unbound()?, address(name)?));
         let micros: Option<u64> =
             std::env::var("WATCHDOG_USEC").ok().and_then(|text| text.parse().ok());
-        let ours =
+        let is_for_us =
             std::env::var("WATCHDOG_PID").map_or(true, |pid| pid == std::process::id().to_string());
-        let watchdog = micros.filter(|_| ours).map(|micros| Duration::from_micros(micros) / 2);
+        let watchdog = micros.filter(|_| is_for_us).map(|micros| Duration::from_micros(micros) / 2);
         let mut manager = Self { socket, watchdog, ..Self::default() };
-        if how == Notify::Pass {
+        if mode == Notify::Pass {
             let name = format!("tenure-notify-{}", std::process::id());
             let proxy = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
             proxy.set_nonblocking(true)?;
@@ -136,8 +137,8 @@ impl Manager {
         Ok(manager)
     }
 
-    /// Whether there is one.
-    pub fn is_there(&self) -> bool {
+    /// Whether there is a service manager.
+    pub fn is_present(&self) -> bool {
         self.socket.is_some()
     }
 
@@ -145,12 +146,12 @@ impl Manager {
     pub(crate) fn prepare(&self, command: &mut Command) {
         match &self.proxy {
             Some((_, name)) => _ = command.env("NOTIFY_SOCKET", name),
-            None => VARIABLES.iter().for_each(|variable| _ = command.env_remove(variable)),
+            None => NOTIFY_VARS.iter().for_each(|variable| _ = command.env_remove(variable)),
         }
     }
 
     /// A standby is ready, also with `--notify pass`: its command may not start for months.
-    pub(crate) fn stands_by(&self) {
+    pub(crate) fn notify_standby(&self) {
         if self.proxy.is_some() {
             self.send(b"READY=1\nSTATUS=waits to lead", &[]);
         }
@@ -159,16 +160,16 @@ impl Manager {
     /// The command has started or exited. With `--notify pass`, it has the watchdog while it runs.
     pub(crate) fn set_command_running(&mut self, is_running: bool) {
         self.is_delegated = is_running && self.proxy.is_some();
-        self.asked = false;
-        self.told = None;
+        self.ping_pending = false;
+        self.last_keepalive = None;
         if self.is_delegated && self.watchdog.is_some() {
             // The command gets a whole interval to start.
             self.send(b"WATCHDOG=1", &[]);
         }
     }
 
-    /// Tells the service manager, unless the command does.
-    pub fn tell(&self, text: &str) {
+    /// Notifies the service manager, except with `--notify pass`.
+    pub fn notify(&self, text: &str) {
         if self.proxy.is_none() {
             self.send(text.as_bytes(), &[]);
         }
@@ -176,59 +177,61 @@ impl Manager {
 
     fn send(&self, bytes: &[u8], files: &[OwnedFd]) {
         let Some((socket, to)) = &self.socket else { return };
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MOST_FILES))];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SCM_MAX_FD))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
         if !files.is_empty() {
             control.push(SendAncillaryMessage::ScmRights(&files));
         }
-        // A manager that does not listen is no reason to stop.
+        // An unreachable service manager is not fatal.
         let _ = sendmsg_addr(socket, to, &[IoSlice::new(bytes)], &mut control, SendFlags::NOSIGNAL);
     }
 
-    /// Where the command talks to.
+    /// The socket that receives the command's notifications.
     pub(crate) fn proxy(&self) -> Option<&UnixDatagram> {
         self.proxy.as_ref().map(|(socket, _)| socket)
     }
 
     /// Forwards the command's notifications, except those that would change the main process. If
     /// this process outlives the command, the unit is not stopping when the command is.
-    pub(crate) fn pass_on(&mut self, outlives_command: bool) {
-        while let Some(word) = self.proxy().and_then(Notification::receive) {
-            if !word.is_heard() {
+    pub(crate) fn forward(&mut self, outlives_command: bool) {
+        while let Some(notification) = self.proxy().and_then(Notification::receive) {
+            if !notification.is_from_command() {
                 tracing::warn!(
-                    "another process than the command notifies the service manager; tenure ignores it"
+                    "ignoring a service manager notification that is not from the command"
                 );
                 continue;
             }
-            let lines = word.bytes.split(|byte| *byte == b'\n');
+            let lines = notification.bytes.split(|byte| *byte == b'\n');
             let is_dropped = |line: &&[u8]| {
                 line.starts_with(b"MAINPID") || (outlives_command && *line == b"STOPPING=1")
             };
             let kept: Vec<_> = lines.filter(|line| !is_dropped(line)).collect();
-            self.send(&kept.join(&b'\n'), &word.files);
+            self.send(&kept.join(&b'\n'), &notification.files);
         }
     }
 
-    /// Whether the time has come to ask the supervisor for a sign of life.
-    pub(crate) fn asks(&mut self) -> bool {
-        let asks = self.due() == Some(Duration::ZERO);
-        self.asked |= asks;
-        asks
+    /// Whether a ping to the supervisor is due. If so, marks it as outstanding.
+    pub(crate) fn should_ping(&mut self) -> bool {
+        let should_ping = self.time_to_ping() == Some(Duration::ZERO);
+        self.ping_pending |= should_ping;
+        should_ping
     }
 
-    /// The supervisor is alive.
-    pub(crate) fn heard(&mut self) {
-        if std::mem::take(&mut self.asked) {
+    /// Sends the watchdog keepalive if a ping was outstanding.
+    pub(crate) fn on_alive(&mut self) {
+        if std::mem::take(&mut self.ping_pending) {
             self.send(b"WATCHDOG=1", &[]);
-            self.told = Some(Instant::now());
+            self.last_keepalive = Some(Instant::now());
         }
     }
 
-    /// Until the next sign of life is due; none while one is waited for.
-    pub(crate) fn due(&self) -> Option<Duration> {
-        let every = self.watchdog.filter(|_| !self.asked && !self.is_delegated)?;
-        Some(self.told.map_or(Duration::ZERO, |told| every.saturating_sub(told.elapsed())))
+    /// The time until the next ping; `None` while one is outstanding.
+    pub(crate) fn time_to_ping(&self) -> Option<Duration> {
+        let interval = self.watchdog.filter(|_| !self.ping_pending && !self.is_delegated)?;
+        Some(self.last_keepalive.map_or(Duration::ZERO, |last_keepalive| {
+            interval.saturating_sub(last_keepalive.elapsed())
+        }))
     }
 }
 

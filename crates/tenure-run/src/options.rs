@@ -14,14 +14,14 @@ use tenure_core::{CandidateId, Value};
 
 use crate::{
     address::Address,
-    budget::Time,
-    member::Member,
+    budget::TimingArgs,
+    member::MemberArgs,
     notify::Notify,
-    parse::{self, Compat, Listen, Signals},
+    parse::{self, CompatEnv, ListenAddress, SignalList},
     slots::{self, OncePer},
 };
 
-/// What both have.
+/// The flags that both commands share.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Options {
     /// The program was started as `tenure lock`.
@@ -32,11 +32,11 @@ pub(crate) struct Options {
     #[command(flatten)]
     pub(crate) job: JobArgs,
     #[command(flatten)]
-    pub(crate) member: Member,
+    pub(crate) member: MemberArgs,
     #[command(flatten)]
-    pub(crate) time: Time,
+    pub(crate) time: TimingArgs,
     #[command(flatten)]
-    pub(crate) after: SequelArgs,
+    pub(crate) after: RestartArgs,
     #[command(flatten)]
     pub(crate) child: ChildArgs,
     #[command(flatten)]
@@ -49,7 +49,7 @@ pub(crate) struct Options {
     #[arg(help_heading = "Candidate")]
     pub(crate) address: Vec<Address>,
     #[command(flatten)]
-    pub(crate) outside: Outside,
+    pub(crate) outside: MonitoringArgs,
     /// Print how much time each step gets, and exit
     #[arg(long, help_heading = "Time")]
     pub(crate) dry_run: bool,
@@ -61,7 +61,7 @@ pub(crate) struct Options {
     pub(crate) command: Vec<OsString>,
 }
 
-/// Who contends.
+/// Flags that describe the candidate.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Candidate")]
 pub(crate) struct CandidateArgs {
@@ -103,7 +103,7 @@ pub(crate) struct CandidateArgs {
     #[arg(long, value_name = "SLOT", value_parser = slots::once_per)]
     pub(crate) once_per: Option<OncePer>,
     /// Run only if no host has started the command within this time
-    #[arg(long, value_name = "DUR", value_parser = args::some_time, conflicts_with = "once_per")]
+    #[arg(long, value_name = "DUR", value_parser = args::positive_duration, conflicts_with = "once_per")]
     pub(crate) at_most_every: Option<Duration>,
     /// Run again although the slot is taken, for example after a failure; the slot stays taken
     #[arg(long)]
@@ -117,10 +117,10 @@ pub(crate) struct CandidateArgs {
 #[command(next_help_heading = "Jobs")]
 pub(crate) struct JobArgs {
     /// Stop the command if it runs for longer than this, and exit with 118
-    #[arg(long, value_name = "DUR", value_parser = args::some_time)]
+    #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     pub(crate) time_limit: Option<Duration>,
     /// Report the job as overdue if this much time passes without a successful run
-    #[arg(long, value_name = "DUR", value_parser = args::some_time)]
+    #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     pub(crate) expect_every: Option<Duration>,
     /// If a run fails, times out or is lost, run its slot again, up to N times in all on all hosts
     #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "again",
@@ -128,10 +128,10 @@ pub(crate) struct JobArgs {
     pub(crate) attempts: u16,
 }
 
-/// What comes after.
+/// Flags for what happens after a loss, or after the command exits.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "After a loss, after the command")]
-pub(crate) struct SequelArgs {
+pub(crate) struct RestartArgs {
     /// What to do after losing or handing over leadership [default: exit; standby with --peers,
     /// where each exit costs the quorum a vote]
     #[arg(long, value_enum, value_name = "WHAT")]
@@ -140,7 +140,7 @@ pub(crate) struct SequelArgs {
     #[arg(long, value_enum, value_name = "WHAT", default_value_t = OnExit::Resign)]
     pub(crate) on_exit: OnExit,
     /// Minimum and maximum delay before a restart or another attempt; it doubles in between
-    #[arg(long, value_name = "DUR..DUR", default_value = "1s..30s", value_parser = args::span)]
+    #[arg(long, value_name = "DUR..DUR", default_value = "1s..30s", value_parser = args::duration_range)]
     pub(crate) backoff: (Duration, Duration),
     /// Resign and exit after this many restarts in one tenure [default: never exit; let a standby
     /// try after three consecutive runs shorter than a minute]
@@ -175,7 +175,7 @@ pub(crate) enum OnExit {
     Hold,
 }
 
-/// The command itself.
+/// Flags for running the command.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "The command")]
 pub(crate) struct ChildArgs {
@@ -203,14 +203,14 @@ pub(crate) struct ChildArgs {
     /// Signals to pass on, or none
     #[arg(long, value_name = "LIST", default_value = "HUP,INT,QUIT,TERM,USR1,USR2,WINCH,TSTP,CONT",
           value_parser = parse::signals)]
-    pub(crate) forward: Signals,
+    pub(crate) forward: SignalList,
     /// Run the command in its own control group, which tenure kills as a whole (needs delegated
     /// cgroups v2)
     #[arg(long)]
     pub(crate) cgroup: bool,
     /// Also set the variables that `consul lock` or `etcdctl lock` set: consul, etcd
     #[arg(long, value_enum, value_name = "LIST", value_delimiter = ',')]
-    pub(crate) compat_env: Vec<Compat>,
+    pub(crate) compat_env: Vec<CompatEnv>,
 }
 
 /// Where standard input comes from.
@@ -222,7 +222,7 @@ pub(crate) enum StdinFrom {
     Null,
 }
 
-/// Health.
+/// Health check flags.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Health")]
 pub(crate) struct HealthArgs {
@@ -231,7 +231,7 @@ pub(crate) struct HealthArgs {
     #[arg(long, value_name = "CMD|URL", value_parser = check::parse)]
     pub(crate) check: Option<Check>,
     /// Time between two checks, and the time limit of each
-    #[arg(long, value_name = "DUR", default_value = "2s", value_parser = args::some_time)]
+    #[arg(long, value_name = "DUR", default_value = "2s", value_parser = args::positive_duration)]
     pub(crate) check_interval: Duration,
     /// Resign after this many failures in a row
     #[arg(long, value_name = "N", default_value_t = 3,
@@ -262,14 +262,14 @@ pub(crate) struct HookArgs {
     #[arg(long, value_name = "CMD", value_parser = command_line::parse)]
     pub(crate) on_loss: Option<CommandLine>,
     /// Time limit for one hook
-    #[arg(long, value_name = "DUR", default_value = "10s", value_parser = args::some_time)]
+    #[arg(long, value_name = "DUR", default_value = "10s", value_parser = args::positive_duration)]
     pub(crate) hook_timeout: Duration,
 }
 
-/// Who may look on.
+/// Monitoring flags.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Monitoring")]
-pub(crate) struct Outside {
+pub(crate) struct MonitoringArgs {
     /// Write events to this open file descriptor, one JSON object per line
     #[arg(long, value_name = "N", conflicts_with = "events_file")]
     pub(crate) events_fd: Option<u32>,
@@ -278,7 +278,7 @@ pub(crate) struct Outside {
     pub(crate) events_file: Option<PathBuf>,
     /// Answer HTTP here: /leader /standby /livez /readyz /v1/self; HOST:PORT or unix:PATH
     #[arg(long, value_name = "WHERE", value_parser = parse::listen)]
-    pub(crate) listen: Option<Listen>,
+    pub(crate) listen: Option<ListenAddress>,
     #[command(flatten)]
     pub(crate) web: HttpArgs,
     /// Who notifies systemd

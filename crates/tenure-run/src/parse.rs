@@ -1,4 +1,4 @@
-//! What appears on the command line of `tenure run` only.
+//! Value parsers for flags that only `tenure run` has.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use rustix::process::Signal;
 use tenure_command::args;
 
-/// Signals by their names, with and without the prefix.
+/// Signal names, without the optional `SIG` prefix.
 const SIGNALS: [(&str, Signal); 12] = [
     ("HUP", Signal::HUP),
     ("INT", Signal::INT),
@@ -22,29 +22,29 @@ const SIGNALS: [(&str, Signal); 12] = [
     ("CONT", Signal::CONT),
 ];
 
-/// A list of signals; the type keeps clap from taking it for a repeated flag.
+/// A list of signals. The newtype keeps clap from treating it as a repeated flag.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Signals(pub(crate) Vec<i32>);
+pub(crate) struct SignalList(pub(crate) Vec<i32>);
 
-/// Where HTTP is answered.
+/// The address of `--listen`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Listen {
+pub(crate) enum ListenAddress {
     /// On a port.
     Tcp(String),
     /// On a unix socket.
     Unix(PathBuf),
 }
 
-/// Whose variables are set, too.
+/// The tool whose environment variables are also set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Compat {
+pub(crate) enum CompatEnv {
     /// CONSUL_LOCK_HELD.
     Consul,
     /// ETCD_LOCK_KEY and ETCD_LOCK_REV.
     Etcd,
 }
 
-/// A signal by its name.
+/// Parses a signal name.
 pub(crate) fn signal(text: &str) -> Result<i32, String> {
     let upper = text.trim().to_ascii_uppercase();
     let bare = upper.strip_prefix("SIG").unwrap_or(&upper);
@@ -56,11 +56,11 @@ pub(crate) fn signal(text: &str) -> Result<i32, String> {
 }
 
 /// A list of signals, or `none`.
-pub(crate) fn signals(text: &str) -> Result<Signals, String> {
+pub(crate) fn signals(text: &str) -> Result<SignalList, String> {
     if text == "none" {
-        return Ok(Signals(Vec::new()));
+        return Ok(SignalList(Vec::new()));
     }
-    text.split(',').map(signal).collect::<Result<_, _>>().map(Signals)
+    text.split(',').map(signal).collect::<Result<_, _>>().map(SignalList)
 }
 
 /// `K=V`.
@@ -72,11 +72,11 @@ pub(crate) fn assignment(text: &str) -> Result<(String, String), String> {
 }
 
 /// An address with a port, or `unix:PATH`.
-pub(crate) fn listen(text: &str) -> Result<Listen, String> {
+pub(crate) fn listen(text: &str) -> Result<ListenAddress, String> {
     if let Some(path) = text.strip_prefix("unix:") {
-        return Ok(Listen::Unix(PathBuf::from(path)));
+        return Ok(ListenAddress::Unix(PathBuf::from(path)));
     }
-    args::address_of(text).map(Listen::Tcp)
+    args::host_port(text).map(ListenAddress::Tcp)
 }
 
 #[cfg(test)]
@@ -84,24 +84,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_have_names() {
+    fn parses_signal_names() {
         assert_eq!(signal("TERM"), Ok(15));
         assert_eq!(signal("sigusr1"), Ok(10));
         assert!(signal("15").is_err());
-        assert_eq!(signals("none"), Ok(Signals(Vec::new())));
-        assert_eq!(signals("HUP,INT"), Ok(Signals(vec![1, 2])));
+        assert_eq!(signals("none"), Ok(SignalList(Vec::new())));
+        assert_eq!(signals("HUP,INT"), Ok(SignalList(vec![1, 2])));
         assert!(signals("HUP,").is_err());
     }
 
     #[test]
-    fn places_to_listen_have_a_port_or_a_path() {
-        assert_eq!(listen("unix:/run/x"), Ok(Listen::Unix("/run/x".into())));
-        assert!(matches!(listen("127.0.0.1:0"), Ok(Listen::Tcp(_))));
+    fn listen_address_needs_a_port_or_a_path() {
+        assert_eq!(listen("unix:/run/x"), Ok(ListenAddress::Unix("/run/x".into())));
+        assert!(matches!(listen("127.0.0.1:0"), Ok(ListenAddress::Tcp(_))));
         assert!(listen("4040").is_err());
     }
 
     #[test]
-    fn variables_have_names() {
+    fn assignment_needs_a_name() {
         assert!(assignment("A=b=c").is_ok_and(|(name, value)| name == "A" && value == "b=c"));
         assert!(assignment("=b").is_err());
     }

@@ -1,5 +1,5 @@
-//! A start of the same command right after its front was killed. The supervisor ends after the process
-//! that people kill, and has until then what only one process can have.
+//! Handles a restart right after the front process was killed. The old supervisor outlives it
+//! briefly, and still holds its ports, sockets and data directory.
 
 use std::{
     fmt::{self, Display},
@@ -12,41 +12,40 @@ use std::{
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tenure_command::output::{Output, time::span};
-use tenure_quorum::{client::is_loopback, storage::is_in_use, transport::is_answered};
+use tenure_quorum::{client::is_loopback, storage::is_in_use, transport::is_listening};
 
-use crate::{parse::Listen, settings::Settings, signals::Signals, store::Store};
+use crate::{parse::ListenAddress, settings::Settings, signals::SignalReader, store::StoreTarget};
 
-/// Longest wait for all of it. Most supervisors end in milliseconds; one that no quorum answers any more
-/// needs 2 s to give leadership up, and a moment for its last words.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Between two looks.
-const PAUSE: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
+/// Total timeout. Most supervisors exit in milliseconds; without a quorum, one needs 2 s to time
+/// out its release, and a moment to flush its events.
+const MAX_WAIT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 50_000_000 };
 
-/// What only one process has at a time.
+/// A resource that only one process can hold.
 #[derive(Debug)]
-enum Claim {
+enum Resource {
     Port(String),
     Socket(PathBuf),
     Directory(PathBuf),
 }
 
-impl Claim {
-    /// Whether a process has it at this moment, as far as that is known at once.
-    fn is_taken(&self) -> bool {
+impl Resource {
+    /// Whether a process holds it now, as far as can be checked without blocking.
+    fn is_in_use(&self) -> bool {
         match self {
             Self::Port(address) => {
-                // The name of a host is not looked up: that can take longer than all of this.
-                let is_plain = address.parse::<SocketAddr>().is_ok() || is_loopback(address);
+                // Do not resolve host names: that can take longer than the whole wait.
+                let is_literal = address.parse::<SocketAddr>().is_ok() || is_loopback(address);
                 let taken = |error: io::Error| error.kind() == io::ErrorKind::AddrInUse;
-                is_plain && TcpListener::bind(address).is_err_and(taken)
+                is_literal && TcpListener::bind(address).is_err_and(taken)
             }
-            Self::Socket(path) => is_answered(path).unwrap_or(false),
+            Self::Socket(path) => is_listening(path).unwrap_or(false),
             Self::Directory(path) => is_in_use(path),
         }
     }
 }
 
-impl Display for Claim {
+impl Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Port(address) => f.write_str(address),
@@ -55,51 +54,55 @@ impl Display for Claim {
     }
 }
 
-/// Waits for a supervisor that is ending and has what this start needs. It says so, because people
-/// also name ports that belong to others; those are refused afterwards, as they would have been.
-pub(super) fn outlast(settings: &Settings, signals: &Signals, output: Output) {
+/// Waits for an exiting supervisor to free the resources that this process needs. Prints a message,
+/// because a port may belong to an unrelated process; binding it then fails as usual.
+pub(super) fn wait_for_exit(settings: &Settings, signals: &SignalReader, output: Output) {
     let time = &settings.options.time;
-    let patience = match time.no_wait {
-        true => Duration::ZERO,
-        false => time.wait.unwrap_or(PATIENCE).min(PATIENCE),
-    };
-    wait(&claims(settings), patience, signals, |claim| {
-        output.talk(&format!(
-            "tenure: {}: {claim} is in use, perhaps by a process that is ending: waits for {} at most",
+    let timeout =
+        if time.no_wait { Duration::ZERO } else { time.wait.unwrap_or(MAX_WAIT).min(MAX_WAIT) };
+    wait(&resources(settings), timeout, signals, |resource| {
+        output.info(&format!(
+            "tenure: {}: {resource} is in use, perhaps by a process that is ending: waits for {} at most",
             settings.election,
-            span(patience)
+            span(timeout)
         ));
     });
 }
 
-fn claims(settings: &Settings) -> Vec<Claim> {
-    let outside = &settings.options.outside;
-    let listen = outside.listen.iter().map(|listen| match listen {
-        Listen::Tcp(address) => Claim::Port(address.clone()),
-        Listen::Unix(path) => Claim::Socket(path.clone()),
+fn resources(settings: &Settings) -> Vec<Resource> {
+    let monitoring = &settings.options.outside;
+    let listen = monitoring.listen.iter().map(|listen| match listen {
+        ListenAddress::Tcp(address) => Resource::Port(address.clone()),
+        ListenAddress::Unix(path) => Resource::Socket(path.clone()),
     });
-    let web = [&outside.web.http, &outside.web.http_probes].into_iter().flatten();
-    let web = web.cloned().map(Claim::Port);
-    let mut claims: Vec<_> = listen.chain(web).collect();
-    if let Store::Quorum(member) = &settings.store {
-        claims.extend(member.ports().cloned().map(Claim::Port));
-        claims.push(Claim::Directory(member.data_dir.clone()));
+    let web = [&monitoring.web.http, &monitoring.web.http_probes].into_iter().flatten();
+    let web = web.cloned().map(Resource::Port);
+    let mut resources: Vec<_> = listen.chain(web).collect();
+    if let StoreTarget::Quorum(member) = &settings.store {
+        resources.extend(member.ports().cloned().map(Resource::Port));
+        resources.push(Resource::Directory(member.data_dir.clone()));
     }
-    claims
+    resources
 }
 
-/// Until nobody has any of these, or a signal can be read, which is left to be read. Tells once what
-/// is waited for.
-fn wait(claims: &[Claim], patience: Duration, signals: &impl AsFd, tell: impl FnOnce(&Claim)) {
-    let (until, mut tell) = (Instant::now() + patience, Some(tell));
-    while let Some(taken) = claims.iter().find(|claim| claim.is_taken()) {
-        if Instant::now() >= until {
+/// Waits until all resources are free, or a signal is pending; the signal is not consumed. Reports
+/// the wait once.
+fn wait(
+    resources: &[Resource],
+    timeout: Duration,
+    signals: &impl AsFd,
+    on_wait: impl FnOnce(&Resource),
+) {
+    let deadline = Instant::now() + timeout;
+    let mut on_wait = Some(on_wait);
+    while let Some(taken) = resources.iter().find(|resource| resource.is_in_use()) {
+        if Instant::now() >= deadline {
             return;
         }
-        if let Some(tell) = tell.take() {
-            tell(taken);
+        if let Some(on_wait) = on_wait.take() {
+            on_wait(taken);
         }
-        let signal = poll(&mut [PollFd::new(signals, PollFlags::IN)], Some(&PAUSE));
+        let signal = poll(&mut [PollFd::new(signals, PollFlags::IN)], Some(&POLL_INTERVAL));
         if signal.is_ok_and(|ready| ready > 0) {
             return;
         }
@@ -120,37 +123,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_one_process_has_is_waited_for() {
+    fn waits_for_port_socket_and_directory() {
         let dir = tempfile::tempdir().unwrap();
         let [socket, data] = ["socket", "data"].map(|name| dir.path().join(name));
         let port = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = port.local_addr().unwrap().to_string();
         let listener = UnixListener::bind(&socket).unwrap();
         let directory = DataDir::open(&data, None).unwrap();
-        let held: [(Claim, Box<dyn Any>); 3] = [
-            (Claim::Port(address), Box::new(port)),
-            (Claim::Socket(socket), Box::new(listener)),
-            (Claim::Directory(data), Box::new(directory)),
+        let held: [(Resource, Box<dyn Any>); 3] = [
+            (Resource::Port(address), Box::new(port)),
+            (Resource::Socket(socket), Box::new(listener)),
+            (Resource::Directory(data), Box::new(directory)),
         ];
         let (signals, _sender) = UnixStream::pair().unwrap();
-        for (claim, holder) in held {
-            let mut told = false;
-            wait(from_ref(&claim), Duration::from_secs(3600), &signals, |_| {
+        for (resource, holder) in held {
+            let mut reported = false;
+            wait(from_ref(&resource), Duration::from_secs(3600), &signals, |_| {
                 drop(holder);
-                told = true;
+                reported = true;
             });
-            assert!(told && !claim.is_taken(), "{claim}");
+            assert!(reported && !resource.is_in_use(), "{resource}");
         }
     }
 
     #[test]
-    fn a_signal_ends_the_wait_and_nobody_waits_who_does_not_want_to() {
-        let stays = TcpListener::bind("127.0.0.1:0").unwrap();
-        let claim = Claim::Port(stays.local_addr().unwrap().to_string());
+    fn signal_or_zero_timeout_ends_the_wait() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let resource = Resource::Port(listener.local_addr().unwrap().to_string());
         let (signals, mut sender) = UnixStream::pair().unwrap();
-        wait(from_ref(&claim), Duration::ZERO, &signals, |claim| panic!("waits for {claim}"));
+        wait(from_ref(&resource), Duration::ZERO, &signals, |resource| {
+            panic!("waits for {resource}")
+        });
         sender.write_all(b"!").unwrap();
-        wait(from_ref(&claim), Duration::from_secs(3600), &signals, |_| {});
-        assert!(claim.is_taken());
+        wait(from_ref(&resource), Duration::from_secs(3600), &signals, |_| {});
+        assert!(resource.is_in_use());
     }
 }

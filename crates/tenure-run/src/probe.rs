@@ -10,7 +10,7 @@ use tenure_command::{
     runtime::block_on,
 };
 
-/// First argument of such a process.
+/// First argument of the probe process.
 pub(crate) const SUBCOMMAND: &str = "__probe";
 
 pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
@@ -23,6 +23,6 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     };
     // A standby may repeat a failing check for days.
     let quiet = std::env::var_os("TENURE_ROLE").is_none_or(|role| role != "leader");
-    Output { json: false, quiet, color: Color::Never }.talk(&format!("tenure: {reason}"));
+    Output { json: false, quiet, color: Color::Never }.info(&format!("tenure: {reason}"));
     Exit::No.into()
 }

@@ -1,5 +1,5 @@
-//! The command, found before anything is contended for: what would keep it from running must not
-//! use up a turn, or the slot of a day.
+//! Resolves and validates the command before campaigning, so that a command that cannot run does
+//! not use up a tenure or a slot.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -13,15 +13,15 @@ use tenure_command::error::{Exit, Failure};
 
 use crate::{
     address,
-    launch::{self, not_started},
+    launch::{self, start_failure},
     machine::FAILED,
     options::{ChildArgs, Options},
 };
 
-/// The kernel reads no more of a script's first line.
-const FIRST_LINE: usize = 256;
+/// The kernel reads at most this many bytes of a `#!` line.
+const MAX_SHEBANG_LEN: usize = 256;
 
-/// A program, its arguments, and what it is called.
+/// An executable, its `argv[0]` and its arguments.
 #[derive(Debug, Clone)]
 pub(crate) struct Program {
     pub(crate) file: PathBuf,
@@ -29,26 +29,26 @@ pub(crate) struct Program {
     pub(crate) arguments: Vec<OsString>,
 }
 
-/// Why nothing was started, and the exit code for it.
-pub(crate) type Refusal = (u8, Failure);
+/// The exit code and the error when nothing can be started.
+pub(crate) type StartError = (u8, Failure);
 
-/// What the command line names; none only for `--dry-run`.
-pub(crate) fn program(options: &Options) -> Result<Option<Program>, Refusal> {
+/// Resolves the command. Returns `None` only for `--dry-run`.
+pub(crate) fn resolve_program(options: &Options) -> Result<Option<Program>, StartError> {
     let dir = options.child.cwd.as_deref();
-    dir.map_or(Ok(()), usable).map_err(|failure| (FAILED, failure))?;
-    let words = &options.command;
+    dir.map_or(Ok(()), check_cwd).map_err(|failure| (FAILED, failure))?;
+    let argv = &options.command;
     if let Some(script) = &options.child.shell {
         let mut arguments = vec![OsString::from("-c"), script.clone(), OsString::from("sh")];
-        arguments.extend(words.iter().cloned());
+        arguments.extend(argv.iter().cloned());
         let name = OsString::from("sh");
         return Ok(Some(Program { file: PathBuf::from("/bin/sh"), name, arguments }));
     }
-    let Some((name, arguments)) = words.split_first() else {
+    let Some((name, arguments)) = argv.split_first() else {
         if !options.address.is_empty() {
             return Ok(Some(Program {
                 file: PathBuf::from("/proc/self/exe"),
                 name: OsString::from("tenure"),
-                arguments: vec![OsString::from(address::WORD)],
+                arguments: vec![OsString::from(address::SUBCOMMAND)],
             }));
         }
         if options.dry_run {
@@ -65,31 +65,34 @@ pub(crate) fn program(options: &Options) -> Result<Option<Program>, Refusal> {
     let path = search_path(&options.child);
     let program = Path::new(name);
     let file = locate(program, path.as_deref(), dir)
-        .map_err(|error| (launch::code_of(&error), not_started(program, &error)))?;
-    interpreter(&file, path.as_deref(), dir)?;
+        .map_err(|error| (launch::exit_code_for(&error), start_failure(program, &error)))?;
+    check_interpreter(&file, path.as_deref(), dir)?;
     Ok(Some(Program { file, name: name.clone(), arguments: arguments.to_vec() }))
 }
 
-/// The `PATH` on which the command is looked for: one that it is given counts, as in a shell.
+/// The `PATH` for finding the command. As in a shell, one set with `--env` takes precedence.
 pub(crate) fn search_path(child: &ChildArgs) -> Option<OsString> {
-    let own = child.env.iter().rev().find(|(name, _)| name == "PATH");
+    let explicit = child.env.iter().rev().find(|(name, _)| name == "PATH");
     let inherited = if child.clear_env { None } else { std::env::var_os("PATH") };
-    own.map(|(_, value)| OsString::from(value)).or(inherited)
+    explicit.map(|(_, value)| OsString::from(value)).or(inherited)
 }
 
-/// The directory in which the command is to begin.
-fn usable(dir: &Path) -> Result<(), Failure> {
-    let checked = fs::metadata(dir).and_then(|about| match about.is_dir() {
-        true => Ok(rustix::fs::access(dir, rustix::fs::Access::EXEC_OK)?),
-        false => Err(rustix::io::Errno::NOTDIR.into()),
+/// Checks the command's working directory.
+fn check_cwd(dir: &Path) -> Result<(), Failure> {
+    let checked = fs::metadata(dir).and_then(|metadata| {
+        if metadata.is_dir() {
+            Ok(rustix::fs::access(dir, rustix::fs::Access::EXEC_OK)?)
+        } else {
+            Err(rustix::io::Errno::NOTDIR.into())
+        }
     });
     checked.map_err(|error| {
-        let what = format!("the command cannot begin in {}", dir.display());
-        Failure::new(Exit::Tool, what, error, "give another directory with --cwd, or make it")
+        let summary = format!("the command cannot begin in {}", dir.display());
+        Failure::new(Exit::Tool, summary, error, "give another directory with --cwd, or make it")
     })
 }
 
-/// A relative path is meant from where the command begins.
+/// A relative path is resolved against the command's working directory.
 fn locate(program: &Path, path: Option<&OsStr>, dir: Option<&Path>) -> io::Result<PathBuf> {
     let is_path = program.as_os_str().as_encoded_bytes().contains(&b'/');
     match dir {
@@ -101,76 +104,76 @@ fn locate(program: &Path, path: Option<&OsStr>, dir: Option<&Path>) -> io::Resul
     }
 }
 
-/// The file of a program: itself when it names a path, else the first in `PATH`.
+/// Returns `program` if it contains a slash, and otherwise its first match in `PATH`.
 ///
 /// # Errors
-/// As `exec` would fail.
+/// The error that `exec` would return.
 pub(crate) fn find_program(program: &Path, path: Option<&OsStr>) -> io::Result<PathBuf> {
     if program.as_os_str().is_empty() {
         return Err(rustix::io::Errno::NOENT.into());
     }
     if program.as_os_str().as_encoded_bytes().contains(&b'/') {
-        return executable(program).map(|()| program.to_owned());
+        return check_executable(program).map(|()| program.to_owned());
     }
-    let usual = OsStr::new("/usr/local/bin:/usr/bin:/bin");
-    let mut refused = io::Error::from(rustix::io::Errno::NOENT);
-    for dir in std::env::split_paths(path.unwrap_or(usual)) {
+    let default_path = OsStr::new("/usr/local/bin:/usr/bin:/bin");
+    let mut last_error = io::Error::from(rustix::io::Errno::NOENT);
+    for dir in std::env::split_paths(path.unwrap_or(default_path)) {
         let candidate = dir.join(program);
-        match executable(&candidate) {
+        match check_executable(&candidate) {
             Ok(()) => return Ok(candidate),
             // As the shell does: a later one may be executable.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => refused = error,
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => last_error = error,
             Err(_) => {}
         }
     }
-    Err(refused)
+    Err(last_error)
 }
 
-fn executable(file: &Path) -> io::Result<()> {
+fn check_executable(file: &Path) -> io::Result<()> {
     if fs::metadata(file)?.is_dir() {
         return Err(rustix::io::Errno::ACCESS.into());
     }
     Ok(rustix::fs::access(file, rustix::fs::Access::EXEC_OK)?)
 }
 
-/// A script needs the program that its first line names. Without that, the kernel says "no such
-/// file" of a file that is there.
-pub(crate) fn interpreter(
+/// Checks that a script's `#!` interpreter exists. Otherwise the kernel reports "no such file" for
+/// a script that does exist.
+pub(crate) fn check_interpreter(
     file: &Path,
     path: Option<&OsStr>,
     dir: Option<&Path>,
-) -> Result<(), Refusal> {
-    let mut head = [0; FIRST_LINE];
-    // A user who may execute it may perhaps not read it.
+) -> Result<(), StartError> {
+    let mut head = [0; MAX_SHEBANG_LEN];
+    // The file may be executable but not readable.
     let length = File::open(file).and_then(|mut file| file.read(&mut head)).unwrap_or(0);
     let Some(line) = head[..length].strip_prefix(b"#!") else { return Ok(()) };
     let Some(end) = line.iter().position(|byte| *byte == b'\n') else { return Ok(()) };
-    let shown = file.display();
-    let refuse = |why: String, next: String| -> Result<(), Refusal> {
-        let what = format!("{shown} cannot be started");
-        Err((launch::MISSING, Failure::new(Exit::Tool, what, why, next)))
+    let display = file.display();
+    let refuse = |reason: String, next: String| -> Result<(), StartError> {
+        let summary = format!("{display} cannot be started");
+        Err((launch::NOT_FOUND, Failure::new(Exit::Tool, summary, reason, next)))
     };
     let line = &line[..end];
-    let mut words = line.split(|byte| matches!(byte, b' ' | b'\t')).filter(|it| !it.is_empty());
+    let mut words = line.split(|byte| matches!(byte, b' ' | b'\t')).filter(|word| !word.is_empty());
     let Some(first) = words.next() else { return Ok(()) };
-    let beside = |word: &[u8]| {
+    let resolve = |word: &[u8]| {
         let word = Path::new(OsStr::from_bytes(word));
         dir.map_or_else(|| word.to_owned(), |dir| dir.join(word))
     };
-    let is_wrong = words.clone().next_back().map_or(!beside(first).exists(), |_| true);
-    if line.ends_with(b"\r") && is_wrong {
-        let why = "its first line ends with a carriage return, as files saved on Windows do, and no \
+    let is_broken = words.clone().next_back().map_or(!resolve(first).exists(), |_| true);
+    if line.ends_with(b"\r") && is_broken {
+        let reason = "its first line ends with a carriage return, as files saved on Windows do, and no \
                    interpreter has such a name";
-        return refuse(String::from(why), format!("sed -i 's/\\r$//' {shown}"));
+        return refuse(String::from(reason), format!("sed -i 's/\\r$//' {display}"));
     }
     let missing = |word: &Path| {
         let next = "install it, or name another one in the first line";
         refuse(format!("its interpreter {} is not there", word.display()), String::from(next))
     };
-    if !beside(first).exists() {
+    if !resolve(first).exists() {
         return missing(Path::new(OsStr::from_bytes(first)));
     }
-    // `env` looks for what follows; its own options and variables are its business.
+    // `env` looks up its first argument. Its options and assignments are not checked.
     let is_env = first.rsplit(|byte| *byte == b'/').next() == Some(b"env");
     match words.next().filter(|word| is_env && !word.starts_with(b"-") && !word.contains(&b'=')) {
         Some(word) if find_program(Path::new(OsStr::from_bytes(word)), path).is_err() => {
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_are_found_as_a_shell_would() {
+    fn path_lookup_matches_the_shell() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("tool");
         fs::write(&path, "#!/bin/sh\n").unwrap();
@@ -204,12 +207,12 @@ mod tests {
     }
 
     #[test]
-    fn a_script_without_its_interpreter_is_known_before_it_is_started() {
+    fn missing_interpreter_is_detected_before_start() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("job");
         executable_file(&dir.path().join("own"), "");
-        let usual = std::env::var_os("PATH");
-        for (line, why) in [
+        let default_path = std::env::var_os("PATH");
+        for (line, reason) in [
             ("#!/bin/sh\n", ""),
             ("#! /bin/sh -e\n", ""),
             ("#!/usr/bin/env sh\n", ""),
@@ -222,12 +225,12 @@ mod tests {
             ("#!/usr/bin/env no-such-shell\n", "no-such-shell is not there"),
         ] {
             executable_file(&path, line);
-            let found = interpreter(&path, usual.as_deref(), Some(dir.path()));
-            match found {
-                Ok(()) => assert_eq!(why, "", "{line:?}"),
+            let result = check_interpreter(&path, default_path.as_deref(), Some(dir.path()));
+            match result {
+                Ok(()) => assert_eq!(reason, "", "{line:?}"),
                 Err((code, failure)) => {
-                    assert!(code == 127 && !why.is_empty(), "{line:?}: {failure:?}");
-                    assert!(failure.why.contains(why), "{line:?}: {failure:?}");
+                    assert!(code == 127 && !reason.is_empty(), "{line:?}: {failure:?}");
+                    assert!(failure.why.contains(reason), "{line:?}: {failure:?}");
                 }
             }
         }

@@ -1,7 +1,6 @@
-//! What a supervisor says: lines for machines, in order, and a few for people.
+//! The supervisor's output: ordered JSON events, and messages for some of them.
 //!
-//! A thread of its own writes them: a reader that is slow, or has stopped, cannot hold up the
-//! supervision.
+//! A dedicated thread writes them, so that a slow or stopped reader cannot block the supervisor.
 
 mod messages;
 
@@ -21,50 +20,50 @@ use tenure_command::{
 };
 use tenure_core::{CandidateId, ElectionName, Token};
 
-use crate::options::Outside;
+use crate::options::MonitoringArgs;
 
-/// Lines that wait for their reader; what comes after is dropped and counted.
-const QUEUE: usize = 1024;
-/// How long the end waits for a reader.
-const LAST_WORDS: Duration = Duration::from_millis(300);
+/// Lines beyond this backlog are dropped and counted.
+const QUEUE_CAPACITY: usize = 1024;
+/// How long to wait for the reader at exit.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// What happened.
+/// An event of `tenure run`. Variant and field names are the JSON event names and keys.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub(crate) enum Event {
-    /// This instance contends.
+    /// This instance has started a campaign.
     Campaigning,
-    /// The store has not said anything of use for a while, and why if that is known.
+    /// The store has not responded for a while; with the reason, if known.
     Unanswered {
         store: String,
         #[serde(skip_serializing_if = "Option::is_none")]
         reason: Option<String>,
     },
-    /// Somebody else leads.
+    /// This instance is waiting to lead.
     Standby {
         position: u32,
         /// Whether the store has a queue.
         #[serde(skip)]
         queue: bool,
-        /// An instance that does not wait says so once, at its end.
+        /// False with `--no-wait`: such an instance reports only at exit.
         #[serde(skip)]
         waits: bool,
-        /// Whether somebody was seen to lead: a store may let nobody lead yet.
+        /// Whether another leader was observed. The store may not be electing anyone yet.
         #[serde(skip)]
         rival: bool,
-        /// When the store lets nobody lead, in words.
+        /// Describes when the store elects no leader.
         #[serde(skip)]
         rests: Option<&'static str>,
     },
-    /// This instance may not contend, or not lead, for now.
+    /// This instance may not campaign or lead for now.
     Refused { reason: String },
-    /// The quorum lacks the vote of this process.
+    /// The embedded node is not voting.
     VoteMissing { reason: String },
-    /// The quorum has the vote of this process again.
+    /// The embedded node is voting again.
     VoteBack,
     /// This instance leads.
     Elected { token: Token },
-    /// The slot was taken before, by that tenure: nothing is run.
+    /// Tenure `slot_token` already took the slot, so nothing runs.
     SlotTaken {
         slot: String,
         slot_token: Token,
@@ -77,63 +76,61 @@ pub(crate) enum Event {
         #[serde(skip)]
         told: String,
     },
-    /// The slot was taken before, by that tenure, and its work is not done: nothing is run.
+    /// Tenure `slot_token` already took the slot and did not succeed. Nothing runs.
     SlotUndone {
         slot: String,
         slot_token: Token,
         #[serde(skip)]
         told: String,
     },
-    /// This instance leads, the slot was taken before, by that tenure, and `--again` runs the
-    /// command all the same.
+    /// Tenure `slot_token` already took the slot, but `--again` runs the command anyway.
     SlotAgain {
         slot: String,
         slot_token: Token,
-        /// For which slot: what was taken may be a later one.
+        /// The requested slot; the recorded one may be later.
         #[serde(skip)]
         asked: String,
     },
-    /// This instance leads, and a later slot was taken before, by that tenure: nothing is run, and
-    /// perhaps never was.
+    /// Tenure `slot_token` already took a later slot. This one does not run, and may never have.
     SlotPassed {
         slot: String,
         later: String,
         slot_token: Token,
-        /// The slot that was taken is later than now, or is no slot of this kind.
+        /// The recorded slot is in the future, or of another kind.
         #[serde(skip)]
         is_stuck: bool,
     },
-    /// Nothing was started for the slot that was taken: it is free again, unless there is a reason.
+    /// A slot was given back unused. `reason` is set if that failed.
     SlotGivenBack { slot: String, reason: Option<String> },
-    /// A renewal was acknowledged; told with -v.
+    /// A renewal was acknowledged. Emitted only with `-v`.
     Renewed { token: Token, remaining_ms: u64 },
     /// A renewal is overdue.
     RenewFailed { token: Token, remaining_ms: u64 },
-    /// The machine was suspended for so long, or its wall clock was set by so much.
+    /// The host was suspended, or its wall clock was stepped.
     ClockJump { suspended_ms: u64, wall_ms: i64 },
-    /// Another leader was seen, or none.
+    /// The observed leader has changed.
     Changed {
         leader: Option<CandidateId>,
         leader_token: Option<Token>,
-        /// This instance waits for that leader, and has named none before.
+        /// This is the first leader that this waiting instance reports.
         #[serde(skip)]
         is_awaited: bool,
     },
-    /// This host has these addresses from now on.
+    /// These addresses were assigned to this host.
     AddressTaken { token: Token, addresses: Vec<String> },
     /// The command is about to start, and its hook has succeeded.
     Promoted { token: Token },
     /// The command runs.
     ChildStarted { token: Token, child: u32 },
-    /// The command has ended.
+    /// The command has exited.
     ChildExited { token: Option<Token>, code: Option<u8>, signal: Option<u8> },
-    /// The command has ended, and processes that it had started have not.
+    /// The command has exited, but some of its descendants have not.
     LeftBehind { token: Option<Token>, processes: Vec<String> },
-    /// The command is started again after a pause, so often by now.
+    /// The command will be restarted after a delay.
     Restarts { token: Option<Token>, restarts: u32, pause_ms: u64, code: u8 },
-    /// Renewals are not acknowledged, and the lease is nearly over.
+    /// Renewals are not acknowledged, and the lease is about to expire.
     AtRisk { token: Token, remaining_ms: u64 },
-    /// Everything is asked to stop.
+    /// The stop signal is being sent to all children.
     Demoting { token: Option<Token>, reason: &'static str },
     /// Processes were killed.
     ChildKilled {
@@ -152,42 +149,42 @@ pub(crate) enum Event {
     RunNotRecorded { reason: String },
     /// Nothing runs any more.
     Demoted { token: Option<Token> },
-    /// Something may still act although the lease is over.
+    /// A process may have outlived the lease.
     SafetyAlarm { token: Option<Token> },
     /// This instance is asked to hand over.
     HandoverAsked { token: Token },
     /// This instance hands over: nothing runs any more.
     Handover { token: Token },
-    /// This instance gives leadership up: nothing runs any more.
+    /// This instance releases leadership: nothing runs any more.
     Resigned { token: Token },
-    /// This instance does not lead any more, against its will.
+    /// This instance has lost leadership.
     Lost { token: Token, reason: &'static str },
-    /// A hook has ended.
+    /// A hook has exited.
     HookEnded { hook: &'static str, code: Option<u8>, signal: Option<u8> },
     /// A hook was not run.
     HookSkipped { hook: &'static str, reason: &'static str },
-    /// The health check failed, so often in a row.
+    /// The health check has failed this many times in a row.
     CheckFailed { failures: u32 },
-    /// This instance ends.
+    /// This instance is exiting.
     Exiting {
         code: u8,
         reason: &'static str,
-        /// What people are told of an end that nobody has asked for.
+        /// The message for an exit that was not requested.
         #[serde(skip)]
         early: Option<String>,
     },
 }
 
-/// What every line has.
+/// The fields that every event has.
 #[derive(Debug, Serialize)]
-struct Common<'a> {
+struct CommonFields<'a> {
     #[serde(flatten)]
     when: time::Stamp,
     election: &'a ElectionName,
     id: &'a CandidateId,
-    /// The process that the user started.
+    /// The PID of the front process.
     pid: u32,
-    /// The one that holds the lease.
+    /// The PID of the supervisor.
     #[serde(rename = "warden")]
     supervisor: u32,
     #[serde(skip_serializing_if = "is_zero")]
@@ -200,56 +197,56 @@ fn is_zero(number: &u64) -> bool {
 }
 
 #[derive(Debug)]
-struct Line {
+struct OutputLine {
     json: String,
     human: Option<String>,
     is_error: bool,
 }
 
-/// Where it is said.
+/// Queues events for the writer thread.
 #[derive(Debug)]
-pub(crate) struct Report {
+pub(crate) struct EventLog {
     pub(crate) election: ElectionName,
-    /// The processes that have one leader, when people may expect others.
+    /// The scope of the election, if it is narrower than the user may expect.
     pub(crate) among: Option<&'static str>,
     id: CandidateId,
     front: u32,
-    queue: Option<SyncSender<Line>>,
+    queue: Option<SyncSender<OutputLine>>,
     written: Receiver<()>,
     dropped: u64,
 }
 
-impl Report {
-    /// Opens what the command line names.
+impl EventLog {
+    /// Opens the event outputs and starts the writer thread.
     pub(crate) fn start(
         election: ElectionName,
         id: CandidateId,
         front: u32,
-        outside: &Outside,
+        monitoring: &MonitoringArgs,
         output: Output,
     ) -> Outcome<Self> {
-        let events = match (&outside.events_fd, &outside.events_file) {
-            (Some(number), _) => Some(Journal { file: inherited(*number)?, path: None }),
-            (None, Some(path)) => Some(Journal { file: open(path)?, path: Some(path.clone()) }),
+        let events = match (&monitoring.events_fd, &monitoring.events_file) {
+            (Some(number), _) => Some(EventFile { file: inherited_fd(*number)?, path: None }),
+            (None, Some(path)) => Some(EventFile { file: open(path)?, path: Some(path.clone()) }),
             (None, None) => None,
         };
-        let (queue, lines) = sync_channel::<Line>(QUEUE);
+        let (queue, lines) = sync_channel::<OutputLine>(QUEUE_CAPACITY);
         let (done, written) = sync_channel(1);
         let name = election.clone();
         let write = move || {
             let mut events = events;
             for line in lines {
-                if let Some(journal) = &mut events
-                    && journal.write(&(line.json.clone() + "\n")).is_err()
+                if let Some(file) = &mut events
+                    && file.write(&(line.json.clone() + "\n")).is_err()
                 {
-                    // Nobody reads any more; the command matters more.
+                    // The reader is gone. Keep supervising the command.
                     events = None;
                 }
                 if output.json {
                     let _ = writeln!(io::stderr().lock(), "{}", line.json);
                 } else if let Some(human) = line.human {
                     let output = Output { quiet: output.quiet && !line.is_error, ..output };
-                    output.talk(&format!("tenure: {name}: {human}"));
+                    output.info(&format!("tenure: {name}: {human}"));
                 }
             }
             let _ = done.send(());
@@ -260,16 +257,16 @@ impl Report {
         Ok(Self { election, among: None, id, front, queue: Some(queue), written, dropped: 0 })
     }
 
-    /// Tells what there is to tell, which may be nothing.
-    pub(crate) fn tell_each(&mut self, events: impl IntoIterator<Item = Event>) {
+    /// Emits each event.
+    pub(crate) fn emit_all(&mut self, events: impl IntoIterator<Item = Event>) {
         for event in events {
-            self.tell(&event);
+            self.emit(&event);
         }
     }
 
-    /// Says it.
-    pub(crate) fn tell(&mut self, event: &Event) {
-        let common = Common {
+    /// Queues an event, or drops it if the queue is full.
+    pub(crate) fn emit(&mut self, event: &Event) {
+        let common = CommonFields {
             when: time::Stamp::now(),
             election: &self.election,
             id: &self.id,
@@ -277,11 +274,12 @@ impl Report {
             supervisor: std::process::id(),
             dropped: self.dropped,
         };
-        let mut human = event.human();
+        let mut human = event.message();
         if let (Event::Standby { .. } | Event::Elected { .. }, Some(among)) = (event, self.among) {
             human = human.map(|text| format!("{text} (among {among})"));
         }
-        let line = Line { json: json::line(event, &common), human, is_error: event.is_error() };
+        let line =
+            OutputLine { json: json::line(event, &common), human, is_error: event.is_error() };
         match self.queue.as_ref().map(|queue| queue.try_send(line)) {
             Some(Ok(())) => self.dropped = 0,
             Some(Err(TrySendError::Full(_))) => self.dropped += 1,
@@ -289,27 +287,27 @@ impl Report {
         }
     }
 
-    /// Waits for the last line to be written, but not for ever.
+    /// Waits for the queue to drain, with a timeout.
     pub(crate) fn finish(&mut self) {
         self.queue = None;
-        let _ = self.written.recv_timeout(LAST_WORDS);
+        let _ = self.written.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
 /// Where events are written.
-struct Journal {
+struct EventFile {
     file: File,
-    /// Of one that was given by its name.
+    /// Set if the file was opened by path.
     path: Option<PathBuf>,
 }
 
-impl Journal {
-    /// Also after the file was renamed, as logrotate does every night: what has the name now is the
-    /// one that people read. A pipe stays the one that was opened.
+impl EventFile {
+    /// Writes a line. Reopens a regular file that was renamed, for example by logrotate. A pipe is
+    /// never reopened.
     fn write(&mut self, line: &str) -> io::Result<()> {
         if let Some(path) = &self.path
-            && self.file.metadata().is_ok_and(|about| about.is_file())
-            && !is_same(&self.file, path)
+            && self.file.metadata().is_ok_and(|metadata| metadata.is_file())
+            && !is_same_file(&self.file, path)
             && let Ok(file) = open(path)
         {
             self.file = file;
@@ -318,43 +316,43 @@ impl Journal {
     }
 }
 
-fn is_same(file: &File, path: &Path) -> bool {
-    let place = |about: Metadata| (about.dev(), about.ino());
-    file.metadata().map(place).ok() == std::fs::metadata(path).map(place).ok()
+fn is_same_file(file: &File, path: &Path) -> bool {
+    let identity = |metadata: Metadata| (metadata.dev(), metadata.ino());
+    file.metadata().map(identity).ok() == std::fs::metadata(path).map(identity).ok()
 }
 
-/// A descriptor that this process was started with: itself, because a file that belongs to
-/// another user, or a socket, cannot be opened anew.
-fn inherited(number: u32) -> Outcome<File> {
+/// Duplicates an inherited descriptor. A socket or another user's file cannot be reopened through
+/// `/proc`.
+fn inherited_fd(number: u32) -> Outcome<File> {
     use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
-    let own = match number {
+    let fd = match number {
         1 => io::stdout().as_fd().try_clone_to_owned().ok(),
         2 => io::stderr().as_fd().try_clone_to_owned().ok(),
         _ => pidfd_open(getpid(), PidfdFlags::empty())
-            .and_then(|own| {
+            .and_then(|pidfd| {
                 let number = i32::try_from(number).map_err(|_| rustix::io::Errno::BADF)?;
-                pidfd_getfd(own, number, PidfdGetfdFlags::empty())
+                pidfd_getfd(pidfd, number, PidfdGetfdFlags::empty())
             })
             .ok(),
     };
-    match own {
-        Some(own) => Ok(File::from(own)),
-        // Not everywhere is the kernel allowed to do that.
+    match fd {
+        Some(fd) => Ok(File::from(fd)),
+        // `pidfd_getfd` is not permitted everywhere.
         None => open(Path::new(&format!("/proc/self/fd/{number}"))),
     }
 }
 
-/// For a pipe, reading as well keeps this from waiting for a reader.
+/// A FIFO is opened read-write, so that the open does not block waiting for a reader.
 fn open(path: &Path) -> Outcome<File> {
     use std::os::unix::fs::FileTypeExt;
-    let mut how = File::options();
-    let pipe = std::fs::metadata(path).is_ok_and(|about| about.file_type().is_fifo());
+    let mut options = File::options();
+    let pipe = std::fs::metadata(path).is_ok_and(|metadata| metadata.file_type().is_fifo());
     if pipe && !path.starts_with("/proc/self/fd") {
-        how.read(true).write(true);
+        options.read(true).write(true);
     } else {
-        how.append(true).create(!pipe);
+        options.append(true).create(!pipe);
     }
-    how.open(path).map_err(|error| {
+    options.open(path).map_err(|error| {
         let next = "name a writable file descriptor, file or named pipe";
         Failure::io(format!("cannot write events to {}", path.display()), &error, next)
     })

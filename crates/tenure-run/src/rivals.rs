@@ -1,169 +1,177 @@
-//! What is known of other leaders, and what to say when this process was not elected.
+//! Tracks whether another candidate leads, to explain why this process was not elected.
 //!
-//! **Unknown is not no.** "Somebody else does it" may be taken for success (`-n -E 0`), so it is
-//! said only when the store has said so, and not when it is silent.
+//! Callers may treat "another candidate leads" as success (`-n -E 0`). So that is reported only if
+//! the store has confirmed it, never when the store is unresponsive.
 
 use tenure_command::error::{Exit, Failure};
 use tenure_core::{CandidateId, Sighting, Token, View};
 
-/// What the store has said so far.
+/// What the store has reported so far.
 #[derive(Debug)]
-pub(crate) struct Rivals {
-    own: CandidateId,
-    /// The last tenure of this very process.
-    held: Option<Token>,
-    /// Another process contends under the same id.
-    has_twin: bool,
-    /// This process has contended for so long that it would know of its own grant.
-    waits_long: bool,
-    /// This process contends for several elections, and is shown none of them.
-    many: bool,
+pub(crate) struct RivalTracker {
+    own_id: CandidateId,
+    /// The token of this process's last tenure.
+    last_token: Option<Token>,
+    /// Another process uses the same candidate id.
+    has_duplicate_id: bool,
+    /// This process has campaigned long enough to have learned of its own grant.
+    grant_overdue: bool,
+    /// This process campaigns for several elections (`--slots`), and observes none of them.
+    has_slots: bool,
     queued: bool,
-    seen: Option<Sighting>,
+    sighting: Option<Sighting>,
     refused: Option<String>,
-    /// Why the store lets nobody contend from here: no permission, a full disk.
-    shut_out: Option<String>,
-    /// People know that the store is silent.
-    told: bool,
-    /// People know why the store is silent.
-    explained: bool,
+    /// Why the store denies campaigns from here, such as missing permission or a full disk.
+    denied: Option<String>,
+    /// The current outage has been reported.
+    outage_reported: bool,
+    /// The reason for the outage has been reported.
+    reason_reported: bool,
 }
 
-impl Rivals {
-    pub(crate) fn new(own: CandidateId, many: bool) -> Self {
+impl RivalTracker {
+    pub(crate) fn new(own_id: CandidateId, has_slots: bool) -> Self {
         Self {
-            own,
-            held: None,
-            has_twin: false,
-            waits_long: false,
-            many,
+            own_id,
+            last_token: None,
+            has_duplicate_id: false,
+            grant_overdue: false,
+            has_slots,
             queued: false,
-            seen: None,
+            sighting: None,
             refused: None,
-            shut_out: None,
-            told: false,
-            explained: false,
+            denied: None,
+            outage_reported: false,
+            reason_reported: false,
         }
     }
 
-    /// This process contends, perhaps not for the first time.
-    pub(crate) fn begin(&mut self) {
-        (self.queued, self.refused, self.told) = (false, None, false);
-        (self.has_twin, self.waits_long) = (false, false);
+    /// Resets the state for a new campaign.
+    pub(crate) fn on_campaign(&mut self) {
+        (self.queued, self.refused, self.outage_reported) = (false, None, false);
+        (self.has_duplicate_id, self.grant_overdue) = (false, false);
     }
 
-    /// This process has a place in the queue.
-    pub(crate) fn queue(&mut self) {
-        (self.queued, self.shut_out) = (true, None);
+    /// This process has joined the queue.
+    pub(crate) fn on_queued(&mut self) {
+        (self.queued, self.denied) = (true, None);
     }
 
     /// This process leads.
-    pub(crate) fn lead(&mut self, token: Token) {
-        (self.held, self.shut_out) = (Some(token), None);
+    pub(crate) fn on_elected(&mut self, token: Token) {
+        (self.last_token, self.denied) = (Some(token), None);
     }
 
-    /// This process has contended for a second.
-    pub(crate) fn wait_long(&mut self) {
-        self.waits_long = true;
+    /// This process has campaigned for a second.
+    pub(crate) fn on_grant_overdue(&mut self) {
+        self.grant_overdue = true;
     }
 
-    /// The store refuses this process, until that is mended or it has a place in the queue.
-    pub(crate) fn shut_out(&mut self, reason: &str) {
-        self.shut_out = Some(reason.to_owned());
+    /// The store denies this process. Cleared when it is queued or elected.
+    pub(crate) fn on_denied(&mut self, reason: &str) {
+        self.denied = Some(reason.to_owned());
     }
 
-    /// This process may not contend for now.
-    pub(crate) fn refuse(&mut self, reason: &str, has_twin: bool) {
+    /// The campaign is refused for now.
+    pub(crate) fn on_refused(&mut self, reason: &str, has_duplicate_id: bool) {
         self.refused = Some(reason.to_owned());
-        self.has_twin |= has_twin;
+        self.has_duplicate_id |= has_duplicate_id;
     }
 
-    /// Somebody leads, or nobody, or that is not known.
-    pub(crate) fn see(&mut self, sighting: &Sighting) {
-        // The next silence is news again.
-        self.told &= sighting.view == View::Unknown;
-        self.seen = Some(sighting.clone());
+    /// Records the observed state of the election.
+    pub(crate) fn on_sighting(&mut self, sighting: &Sighting) {
+        // Once the state is known, the next outage is reported again.
+        self.outage_reported &= sighting.view == View::Unknown;
+        self.sighting = Some(sighting.clone());
     }
 
-    /// Whether somebody else is known to lead.
+    /// Whether another candidate is known to lead.
     pub(crate) fn has_rival(&self) -> bool {
-        match self.seen.as_ref().map(|sighting| &sighting.view) {
+        match self.sighting.as_ref().map(|sighting| &sighting.view) {
             Some(View::Unknown) => false,
-            Some(View::Led(_)) if self.is_seen() => true,
-            Some(View::Led(_) | View::Vacant) => self.many && self.queued,
-            // A store that has a queue says where one stands in it.
+            Some(View::Led(_)) if self.saw_other_leader() => true,
+            Some(View::Led(_) | View::Vacant) => self.has_slots && self.queued,
+            // Nothing observed yet, but a queue position implies a leader.
             None => self.queued,
         }
     }
 
-    /// Whether somebody else was seen to lead, perhaps under the name of this process.
-    pub(crate) fn is_seen(&self) -> bool {
-        let leader = self.seen.as_ref().and_then(|sighting| sighting.view.leader());
+    /// Whether another process was observed to lead, possibly under this process's id.
+    pub(crate) fn saw_other_leader(&self) -> bool {
+        let leader = self.sighting.as_ref().and_then(|sighting| sighting.view.leader());
         leader.is_some_and(|leader| {
-            let is_twin = self.has_twin || self.waits_long;
-            leader.id != self.own || (is_twin && self.held != Some(leader.token))
+            let is_duplicate = self.has_duplicate_id || self.grant_overdue;
+            leader.id != self.own_id || (is_duplicate && self.last_token != Some(leader.token))
         })
     }
 
-    /// Whether an instance that does not want to wait has nothing more to learn. A place in the
-    /// queue alone is not enough: it is also given when nobody may be elected.
+    /// Whether a `--no-wait` instance can give up. A queue position alone is not enough: it is also
+    /// assigned while no candidate may be elected.
     pub(crate) fn is_settled(&self) -> bool {
-        let contends = self.queued || self.has_twin;
-        contends && self.has_rival() && (self.many || self.seen.is_some())
+        let is_campaigning = self.queued || self.has_duplicate_id;
+        is_campaigning && self.has_rival() && (self.has_slots || self.sighting.is_some())
     }
 
-    /// Whether people should hear that the store does not say anything of use: once for each silence.
-    pub(crate) fn is_news_that_it_is_silent(&mut self) -> bool {
-        let silent = match &self.seen {
+    /// Whether to report that the store is unresponsive. True once per outage.
+    pub(crate) fn should_report_outage(&mut self) -> bool {
+        let silent = match &self.sighting {
             Some(sighting) => sighting.view == View::Unknown,
             None => !self.queued && self.refused.is_none(),
         };
-        silent && !std::mem::replace(&mut self.told, silent)
+        silent && !std::mem::replace(&mut self.outage_reported, silent)
     }
 
-    /// Whether people were told that the store is silent.
-    pub(crate) fn is_called_silent(&self) -> bool {
-        self.told
+    /// Whether the current outage has been reported.
+    pub(crate) fn is_outage_reported(&self) -> bool {
+        self.outage_reported
     }
 
-    /// People were told that the store is silent, with the reason if there was one.
-    pub(crate) fn is_explained(&mut self, with_reason: bool) {
-        self.explained = with_reason;
+    /// Records whether the outage was reported with a reason.
+    pub(crate) fn set_reason_reported(&mut self, with_reason: bool) {
+        self.reason_reported = with_reason;
     }
 
-    /// Whether a reason has become known that people were not told.
-    pub(crate) fn can_explain(&self) -> bool {
-        self.told && !self.explained && self.why_unknown().is_some()
+    /// Whether the reason became known after the outage was reported.
+    pub(crate) fn has_unreported_reason(&self) -> bool {
+        self.outage_reported && !self.reason_reported && self.unknown_reason().is_some()
     }
 
-    /// Why the store does not know who leads, if it says so.
-    pub(crate) fn why_unknown(&self) -> Option<String> {
-        self.seen.as_ref()?.reason.clone()
+    /// The store's reason for not knowing the leader, if any.
+    pub(crate) fn unknown_reason(&self) -> Option<String> {
+        self.sighting.as_ref()?.reason.clone()
     }
 
-    /// Who leads instead, in words.
-    pub(crate) fn rival(&self) -> String {
-        let leader = self.seen.as_ref().and_then(|sighting| sighting.view.leader());
+    /// Describes the other leader.
+    pub(crate) fn describe_rival(&self) -> String {
+        let leader = self.sighting.as_ref().and_then(|sighting| sighting.view.leader());
         match leader {
             None => String::from("somebody else"),
-            Some(leader) if leader.id == self.own => format!("another process called {}", self.own),
+            Some(leader) if leader.id == self.own_id => {
+                format!("another process called {}", self.own_id)
+            }
             Some(leader) => leader.id.to_string(),
         }
     }
 
-    /// This instance cannot lead at all: that is no lost contest.
-    pub(crate) fn why_shut_out(&self, store: &str) -> Option<Failure> {
-        let reason = self.shut_out.as_ref()?;
-        let what = format!("cannot contend through {store}");
-        Some(Failure::new(Exit::Tool, what, reason, "fix that, and start it again"))
+    /// The error if the store denies this instance, which is different from losing the election.
+    pub(crate) fn denial_failure(&self, store: &str) -> Option<Failure> {
+        let reason = self.denied.as_ref()?;
+        let summary = format!("cannot contend through {store}");
+        Some(Failure::new(Exit::Tool, summary, reason, "fix that, and start it again"))
     }
 
-    /// Why this process was not elected although nobody else is known to lead. `rests` says when
-    /// the store lets nobody lead for a while.
-    pub(crate) fn failure(&self, store: &str, connected: bool, rests: Option<&str>) -> Failure {
-        let what = "not elected in time, and whether somebody else leads is not known: nothing ran";
-        let vacant = self.seen.as_ref().is_some_and(|sighting| sighting.view == View::Vacant);
-        let (why, next) = if !connected {
+    /// The error for not being elected while no other leader is known. `idle_reason` describes when
+    /// the store elects no leader.
+    pub(crate) fn failure(
+        &self,
+        store: &str,
+        connected: bool,
+        idle_reason: Option<&str>,
+    ) -> Failure {
+        let summary =
+            "not elected in time, and whether somebody else leads is not known: nothing ran";
+        let vacant = self.sighting.as_ref().is_some_and(|sighting| sighting.view == View::Vacant);
+        let (reason, next) = if !connected {
             (format!("{store} was not reached"), "check --url, and that the store runs")
         } else if let Some(refused) = &self.refused {
             (format!("this candidate was refused: {refused}"), "see tenure status")
@@ -172,8 +180,8 @@ impl Rivals {
                 Exit::Unavailable,
                 "not elected in time, and nobody else leads: nothing ran",
                 format!("{store} has not let any candidate lead so far"),
-                match rests {
-                    Some(why) => format!("allow more time with --wait: {why}"),
+                match idle_reason {
+                    Some(reason) => format!("allow more time with --wait: {reason}"),
                     None => String::from(
                         "check with tenure status whether the election is paused, or allow more \
                          time with \
@@ -182,11 +190,11 @@ impl Rivals {
                 },
             );
         } else {
-            let why = self.why_unknown().unwrap_or_else(|| String::from("no answer in time"));
-            (format!("{store}: {why}"), "check that a majority of its nodes runs")
+            let reason = self.unknown_reason().unwrap_or_else(|| String::from("no answer in time"));
+            (format!("{store}: {reason}"), "check that a majority of its nodes runs")
         };
         let next = format!("{next}; then start this again, or allow more time with --wait");
-        Failure::new(Exit::Unavailable, what, why, next)
+        Failure::new(Exit::Unavailable, summary, reason, next)
     }
 }
 
@@ -198,90 +206,96 @@ mod tests {
 
     use super::*;
 
-    fn seen(view: View) -> Sighting {
-        let (revision, age) = (Revision::default(), Duration::ZERO);
+    fn sighting_of(view: View) -> Sighting {
+        let revision = Revision::default();
+        let age = Duration::ZERO;
         Sighting { view, revision, age, reason: None }
     }
 
     fn led(id: &str) -> View {
         let id = CandidateId::new(id).unwrap();
-        let (value, ttl) = (Value::default(), Ttl::try_from(1000).unwrap());
+        let value = Value::default();
+        let ttl = Ttl::try_from(1000).unwrap();
         View::Led(Leader { id, value, token: Token::default(), ttl, since: WallTime::default() })
     }
 
-    fn rivals(many: bool) -> Rivals {
-        Rivals::new(CandidateId::new("me").unwrap(), many)
+    fn rivals(has_slots: bool) -> RivalTracker {
+        RivalTracker::new(CandidateId::new("me").unwrap(), has_slots)
     }
 
     #[test]
-    fn silence_is_no_rival() {
+    fn unresponsive_store_does_not_imply_a_rival() {
         let mut rivals = rivals(false);
-        assert!(rivals.is_news_that_it_is_silent() && !rivals.is_news_that_it_is_silent());
+        assert!(rivals.should_report_outage() && !rivals.should_report_outage());
         assert!(!rivals.has_rival() && !rivals.is_settled());
-        rivals.begin();
-        rivals.see(&seen(View::Unknown));
-        assert!(rivals.is_news_that_it_is_silent() && !rivals.has_rival());
-        rivals.see(&seen(led("other")));
+        rivals.on_campaign();
+        rivals.on_sighting(&sighting_of(View::Unknown));
+        assert!(rivals.should_report_outage() && !rivals.has_rival());
+        rivals.on_sighting(&sighting_of(led("other")));
         assert!(rivals.has_rival() && !rivals.is_settled(), "it may be elected yet");
-        rivals.queue();
+        rivals.on_queued();
         assert!(rivals.is_settled());
-        rivals.see(&seen(View::Unknown));
+        rivals.on_sighting(&sighting_of(View::Unknown));
         assert!(!rivals.has_rival(), "what was known is not known any more");
-        assert!(rivals.is_news_that_it_is_silent() && !rivals.is_news_that_it_is_silent());
+        assert!(rivals.should_report_outage() && !rivals.should_report_outage());
     }
 
-    /// "waits for an answer", and for hours not a word of the reason.
+    /// Regression: the outage was reported, but its reason was not, for hours.
     #[test]
-    fn a_reason_that_comes_after_the_news_is_told() {
+    fn outage_reason_is_reported_when_it_becomes_known() {
         let mut rivals = rivals(false);
-        let why = |why: &str| Sighting { reason: Some(why.to_owned()), ..seen(View::Unknown) };
-        rivals.see(&why("the disk hangs"));
-        assert!(!rivals.can_explain(), "nobody has asked");
-        assert!(rivals.is_news_that_it_is_silent());
-        rivals.is_explained(false);
-        assert!(rivals.can_explain());
-        rivals.is_explained(true);
-        rivals.see(&why("still"));
-        assert!(!rivals.can_explain());
+        let reason = |reason: &str| Sighting {
+            reason: Some(reason.to_owned()),
+            ..sighting_of(View::Unknown)
+        };
+        rivals.on_sighting(&reason("the disk hangs"));
+        assert!(!rivals.has_unreported_reason(), "nobody has asked");
+        assert!(rivals.should_report_outage());
+        rivals.set_reason_reported(false);
+        assert!(rivals.has_unreported_reason());
+        rivals.set_reason_reported(true);
+        rivals.on_sighting(&reason("still"));
+        assert!(!rivals.has_unreported_reason());
     }
 
     #[test]
-    fn who_was_let_in_is_not_shut_out_any_more() {
+    fn queueing_or_election_clears_a_denial() {
         let mut rivals = rivals(false);
-        assert_eq!(rivals.why_shut_out("file:///d"), None);
-        let ways: [fn(&mut Rivals); 2] = [Rivals::queue, |rivals| rivals.lead(Token::default())];
-        for let_in in ways {
-            rivals.shut_out("the disk is full");
-            rivals.begin();
-            let why = rivals.why_shut_out("file:///d").unwrap();
-            assert_eq!((why.exit, why.why.as_str()), (Exit::Tool, "the disk is full"));
-            let_in(&mut rivals);
-            assert_eq!(rivals.why_shut_out("file:///d"), None);
+        assert_eq!(rivals.denial_failure("file:///d"), None);
+        let admissions: [fn(&mut RivalTracker); 2] =
+            [RivalTracker::on_queued, |rivals| rivals.on_elected(Token::default())];
+        for admit in admissions {
+            rivals.on_denied("the disk is full");
+            rivals.on_campaign();
+            let reason = rivals.denial_failure("file:///d").unwrap();
+            assert_eq!((reason.exit, reason.why.as_str()), (Exit::Tool, "the disk is full"));
+            admit(&mut rivals);
+            assert_eq!(rivals.denial_failure("file:///d"), None);
         }
     }
 
     #[test]
-    fn a_place_in_the_queue_of_nobody_is_no_rival() {
-        let mut one = rivals(false);
-        one.queue();
-        assert!(one.has_rival() && !one.is_settled());
-        one.see(&seen(View::Vacant));
-        assert!(!one.has_rival());
-        one.see(&seen(led("me")));
-        assert!(!one.has_rival(), "that was this one, before");
-        // Somebody else may have the same name; what this process held is no rival.
-        one.wait_long();
-        assert!(one.is_settled() && one.rival().contains("another process"));
-        one.lead(Token::default());
-        assert!(!one.has_rival());
-        one.begin();
-        one.lead(Token::new(7));
-        one.refuse("taken", true);
-        assert!(one.is_settled(), "it has no place in the queue, and never will");
-        let mut many = rivals(true);
-        many.see(&seen(View::Vacant));
-        assert!(!many.has_rival());
-        many.queue();
-        assert!(many.is_settled(), "nobody leads the family itself");
+    fn queue_position_in_a_vacant_election_is_not_a_rival() {
+        let mut single = rivals(false);
+        single.on_queued();
+        assert!(single.has_rival() && !single.is_settled());
+        single.on_sighting(&sighting_of(View::Vacant));
+        assert!(!single.has_rival());
+        single.on_sighting(&sighting_of(led("me")));
+        assert!(!single.has_rival(), "that was this one, before");
+        // Another process may use the same id, but this process's own tenure is not a rival.
+        single.on_grant_overdue();
+        assert!(single.is_settled() && single.describe_rival().contains("another process"));
+        single.on_elected(Token::default());
+        assert!(!single.has_rival());
+        single.on_campaign();
+        single.on_elected(Token::new(7));
+        single.on_refused("taken", true);
+        assert!(single.is_settled(), "it has no place in the queue, and never will");
+        let mut slotted = rivals(true);
+        slotted.on_sighting(&sighting_of(View::Vacant));
+        assert!(!slotted.has_rival());
+        slotted.on_queued();
+        assert!(slotted.is_settled(), "nobody leads the family itself");
     }
 }

@@ -1,13 +1,13 @@
-//! What the command line means, checked before anything starts.
+//! The settings derived from the command line, validated before anything starts.
 
 use std::time::Duration;
 
 use tenure_command::{
     error::{Failure, Outcome},
     global::Global,
-    place::{self, files},
     realtime::{self, ThreadHook},
     service,
+    targets::{self, files},
 };
 use tenure_core::{
     ElectionName,
@@ -20,37 +20,37 @@ use crate::{
     address,
     budget::{Budget, Defaults},
     hooks::{self, Hooks},
-    machine::{OnExit, Rules},
-    options::{self as args, OnLost, Options, SequelArgs},
-    parse::Listen,
-    program::{Program, Refusal, program},
-    slots::{OncePer, Work},
-    store::{self, Store},
+    machine::{Config, OnExit},
+    options::{self as args, OnLost, Options, RestartArgs},
+    parse::ListenAddress,
+    program::{Program, StartError, resolve_program},
+    slots::{OncePer, SlotRequest},
+    store::{self, StoreTarget},
 };
 
-/// Everything that was decided.
+/// The validated settings of one job.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     pub(crate) election: ElectionName,
     pub(crate) options: Options,
-    /// How long the lease may be.
+    /// The range of the TTL.
     pub(crate) lease: TtlRange,
-    /// The time for each step when it is the shortest.
+    /// The time budget at the minimum TTL.
     pub(crate) budget: Budget,
-    /// What threads that lead do first; threads that work never do it.
+    /// Run at the start of the threads that keep the lease, and never for the command.
     pub(crate) realtime: Option<ThreadHook>,
     pub(crate) program: Option<Program>,
     pub(crate) hooks: Hooks,
-    pub(crate) store: Store,
-    /// Longest wait for one answer of the store.
-    pub(crate) patience: Duration,
-    /// What the command does once.
-    pub(crate) work: Option<Work>,
-    /// The partition that this process holds, of how many.
+    pub(crate) store: StoreTarget,
+    /// Timeout for one request to the store.
+    pub(crate) request_timeout: Duration,
+    /// The slot for `--once-per` or `--at-most-every`.
+    pub(crate) work: Option<SlotRequest>,
+    /// The partition that this process holds, and the number of partitions.
     pub(crate) partition: Option<(u32, u32)>,
-    /// Also what happens all the time is told.
+    /// Also report routine events, such as renewals.
     pub(crate) verbose: bool,
-    /// Likely mistakes that are no errors.
+    /// Warnings about likely mistakes.
     pub(crate) notices: Vec<String>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Settings {
 pub(crate) enum WorkKind {
     /// Each run and its result.
     Job,
-    /// Only that nobody is expected to lead between runs.
+    /// Only that the election is expected to be vacant between runs.
     Lock,
     /// The state of the command.
     Service,
@@ -71,27 +71,28 @@ impl Settings {
         election: ElectionName,
         mut options: Options,
         global: &Global,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, StartError> {
         let failed = |failure: Failure| (super::machine::FAILED, failure);
-        let global = &options.who.service.within(global).map_err(failed)?;
+        let global = &options.who.service.apply_to(global).map_err(failed)?;
         let time = &mut options.time;
-        // With a wait of zero it gives up as soon as somebody else is known to lead.
+        // `--wait 0` means `--no-wait`.
         time.no_wait |= time.wait.take_if(|wait| wait.is_zero()).is_some();
         let time = &options.time;
         let once = options.who.once_per.is_some() || options.who.at_most_every.is_some();
-        let usual = if once || options.is_lock { Defaults::JOB } else { Defaults::SERVICE };
-        let longest = place::store_url(global).and_then(tenure_command::store::longest_lease);
-        let usual = longest.map_or(usual, |longest| usual.at_most(longest));
+        let defaults = if once || options.is_lock { Defaults::JOB } else { Defaults::SERVICE };
+        let max_ttl = targets::store_url(global).and_then(tenure_command::store::max_ttl);
+        let defaults = max_ttl.map_or(defaults, |max_ttl| defaults.with_max_ttl(max_ttl));
         let on_kubernetes =
-            place::store_url(global).is_some_and(tenure_command::store::is_kubernetes);
-        let usual = if on_kubernetes { usual.on_kubernetes() } else { usual };
-        let slow = place::store_url(global).and_then(tenure_command::store::recovers_in);
-        let usual = slow.map_or(usual, |recovery| usual.recovers_in(recovery));
-        let suits = |budget: &Budget| address::suits(&options.address, budget);
-        // What cannot be stopped inside the shortest lease cannot be promised.
-        let (lease, budget) = Budget::choose(time, &usual, suits).map_err(failed)?;
-        let realtime = realtime::wanted(time.realtime).map_err(failed)?;
-        if options.slots_name(&election, options.who.slots - 1).is_none() {
+            targets::store_url(global).is_some_and(tenure_command::store::is_kubernetes);
+        let defaults = if on_kubernetes { defaults.on_kubernetes() } else { defaults };
+        let recovery_time =
+            targets::store_url(global).and_then(tenure_command::store::recovery_time);
+        let defaults = recovery_time.map_or(defaults, |recovery| defaults.with_recovery(recovery));
+        let accept = |budget: &Budget| address::fits_budget(&options.address, budget);
+        // The command must be stoppable within the minimum TTL.
+        let (lease, budget) = Budget::choose(time, &defaults, accept).map_err(failed)?;
+        let realtime = realtime::hook_if_enabled(time.realtime).map_err(failed)?;
+        if options.slot_election(&election, options.who.slots - 1).is_none() {
             return Err(failed(Failure::usage(
                 format!("{election} is too long a name for --slots"),
                 format!("each slot is an election of its own, called {election}/N"),
@@ -134,15 +135,17 @@ impl Settings {
                 "remove one of them",
             )));
         }
-        let several = options.who.slots > 1 || options.who.partitions.is_some();
-        if several && !options.address.is_empty() {
+        let has_many_leaders = options.who.slots > 1 || options.who.partitions.is_some();
+        if has_many_leaders && !options.address.is_empty() {
             return Err(failed(Failure::usage(
                 "an address cannot go with --slots or --partitions",
                 "several hosts would lead at once, and each would have the address",
                 "remove one of them",
             )));
         }
-        if several && global.url.as_ref().is_some_and(|url| service::without(url) != *url) {
+        if has_many_leaders
+            && global.url.as_ref().is_some_and(|url| service::strip_from(url) != *url)
+        {
             return Err(failed(Failure::usage(
                 "a service cannot go with --slots or --partitions",
                 "several pods would lead at once, and a service follows one",
@@ -150,15 +153,15 @@ impl Settings {
             )));
         }
         options.outside.web.check().map_err(failed)?;
-        // When this was started counts, not when it is elected: it is that tick's work.
+        // The start time selects the slot, not the time of the election.
         let work = match (&options.who.once_per, options.who.at_most_every) {
-            (Some(once), _) => Some(Work::new(once, clock::wall(), options.who.again)),
-            (None, every) => {
-                every.map(|every| Work::apart(every, clock::wall(), options.who.again))
-            }
+            (Some(once), _) => Some(SlotRequest::new(once, clock::wall(), options.who.again)),
+            (None, every) => every.map(|every| {
+                SlotRequest::with_min_interval(every, clock::wall(), options.who.again)
+            }),
         };
         let work = work.map(|work| work.with_attempts(options.job.attempts));
-        let mut notices = Vec::from_iter(budget.warning(&options.time, &usual));
+        let mut notices = Vec::from_iter(budget.warning(&options.time, &defaults));
         let has_timeout_flag =
             global.timeout.is_some() && std::env::var_os("TENURE_TIMEOUT").is_none();
         if once && has_timeout_flag && options.job.time_limit.is_none() {
@@ -167,14 +170,15 @@ impl Settings {
                  runs, use --time-limit",
             ));
         }
-        reachable(&options).map_err(failed)?;
+        check_listen_exposure(&options).map_err(failed)?;
         let hooks = hooks::find(&options).map_err(failed)?;
         let store = store::find(&options.member, global).map_err(failed)?;
-        if let (Some(_), Store::Files(url)) = (&work, &store) {
-            files::refuse_passing(url.expose()).map_err(failed)?;
+        if let (Some(_), StoreTarget::Files(url)) = (&work, &store) {
+            files::refuse_ephemeral(url.expose()).map_err(failed)?;
         }
-        let local = matches!(&store, Store::Url(url, _) if ["file", "mem"].contains(&url.scheme()));
-        let among = store.among().or(local.then_some("the processes of one machine"));
+        let local =
+            matches!(&store, StoreTarget::Url(url, _) if ["file", "mem"].contains(&url.scheme()));
+        let among = store.local_scope().or(local.then_some("the processes of one machine"));
         if let Some(among) = among.filter(|_| !options.address.is_empty()) {
             return Err(failed(Failure::usage(
                 "--address needs a store that several hosts can reach",
@@ -183,19 +187,20 @@ impl Settings {
             )));
         }
         address::check(&options.address, &budget).map_err(failed)?;
-        let patience = global.patience();
-        // A store that cannot be reached is to have said why before the wait is over.
-        let patience = options.time.wait.map_or(patience, |wait| patience.min(wait * 3 / 4));
+        let request_timeout = global.request_timeout();
+        // Let a request time out before `--wait` does, so that its error can be reported.
+        let request_timeout =
+            options.time.wait.map_or(request_timeout, |wait| request_timeout.min(wait * 3 / 4));
         let verbose = global.verbose > 0;
-        if options.who.partitions.is_some() && matches!(store, Store::Quorum(_)) {
+        if options.who.partitions.is_some() && matches!(store, StoreTarget::Quorum(_)) {
             return Err(failed(Failure::usage(
                 "--partitions cannot go with --peers",
                 "a separate process holds each partition, and only one can be the node",
                 "run tenure node on these machines, and give its --url",
             )));
         }
-        // Last: mistyped options are told first.
-        let program = program(&options)?;
+        // Last, so that invalid options are reported first.
+        let program = resolve_program(&options)?;
         Ok(Self {
             election,
             options,
@@ -205,7 +210,7 @@ impl Settings {
             program,
             hooks,
             store,
-            patience,
+            request_timeout,
             work,
             partition: None,
             verbose,
@@ -213,10 +218,10 @@ impl Settings {
         })
     }
 
-    /// People hear that their days are not those that count: where `tzdata` is not installed, hosts would
-    /// run the work of one day twice.
-    pub(crate) fn warn_of_unknown_zone(&self) {
-        // Hours begin at the same time in most places.
+    /// Warns if `TZ` is unknown here. Without `tzdata`, hosts would disagree on the day and run its
+    /// job twice.
+    pub(crate) fn warn_if_unknown_zone(&self) {
+        // Hours start at the same time in most zones.
         if let Some(OncePer::Period(length, zone)) = &self.options.who.once_per
             && *length > Duration::from_secs(3600)
             && let Some(name) = zone.unknown()
@@ -229,8 +234,8 @@ impl Settings {
         }
     }
 
-    /// These settings for one partition of the family that the command line names.
-    pub(crate) fn of_partition(mut self, partition: u32) -> Outcome<Self> {
+    /// These settings for one partition of the election.
+    pub(crate) fn for_partition(mut self, partition: u32) -> Outcome<Self> {
         let election = partition_name(self.election.as_str(), partition);
         self.election = election.map_err(|error| {
             Failure::usage("too long a name for --partitions", error, "a shorter one")
@@ -239,14 +244,14 @@ impl Settings {
         Ok(self)
     }
 
-    /// What decides.
-    pub(crate) fn rules(&self, terminal: bool) -> Rules {
+    /// The state machine's configuration.
+    pub(crate) fn machine_config(&self, terminal: bool) -> Config {
         let Options { time, after, child, .. } = &self.options;
         let restart = OnExit::Restart { max_restarts: after.max_restarts };
-        Rules {
+        Config {
             budget: self.budget,
-            // A store that knows who leads says so sooner.
-            wait: if time.no_wait { Some(self.patience * 5 / 4) } else { time.wait },
+            // Only a fallback: a store that knows the leader responds sooner.
+            wait: if time.no_wait { Some(self.request_timeout * 5 / 4) } else { time.wait },
             delay: time.delay,
             standby_after_loss: self.stands_by(),
             on_exit: match after.on_exit {
@@ -267,7 +272,7 @@ impl Settings {
             demote: self.hooks.demote.is_some(),
             hook_timeout: self.options.hooks.hook_timeout,
             holds_address: !self.options.address.is_empty(),
-            checked: self.hooks.check.is_some() || self.hooks.ready_check.is_some(),
+            has_checks: self.hooks.check.is_some() || self.hooks.ready_check.is_some(),
         }
     }
 
@@ -287,8 +292,8 @@ impl Settings {
         self.options.after.restarts() || self.options.job.attempts > 1
     }
 
-    /// The shortest lease, if somebody chose it.
-    pub(crate) fn chosen_ttl(&self) -> Option<Ttl> {
+    /// The minimum TTL, if `--ttl` was given.
+    pub(crate) fn explicit_ttl(&self) -> Option<Ttl> {
         self.options.time.ttl.map(TtlRange::shortest)
     }
 
@@ -303,12 +308,12 @@ impl Settings {
         if slots == 1 {
             return vec![self.election.clone()];
         }
-        (0..slots).filter_map(|slot| self.options.slots_name(&self.election, slot)).collect()
+        (0..slots).filter_map(|slot| self.options.slot_election(&self.election, slot)).collect()
     }
 }
 
 impl Options {
-    fn slots_name(&self, election: &ElectionName, slot: u16) -> Option<ElectionName> {
+    fn slot_election(&self, election: &ElectionName, slot: u16) -> Option<ElectionName> {
         if self.who.slots == 1 {
             return Some(election.clone());
         }
@@ -316,43 +321,46 @@ impl Options {
     }
 }
 
-impl SequelArgs {
+impl RestartArgs {
     fn restarts(&self) -> bool {
         self.forever || self.on_exit == args::OnExit::Restart
     }
 
-    /// Whether an instance contends again after a loss or a hand-over. A voter does unless told
-    /// otherwise: two routine hand-overs would end two of three, and nobody could be elected again.
-    fn stands_by(&self, votes: bool) -> bool {
-        let unless_told = votes && self.lost_code.is_none();
-        let otherwise = if unless_told { OnLost::Standby } else { OnLost::Exit };
-        self.forever || self.on_lost.unwrap_or(otherwise) == OnLost::Standby
+    /// Whether an instance campaigns again after a loss or handover. A voter does by default:
+    /// otherwise two routine handovers would stop two of three voters and lose the quorum.
+    fn stands_by(&self, is_voter: bool) -> bool {
+        let standby_by_default = is_voter && self.lost_code.is_none();
+        let default = if standby_by_default { OnLost::Standby } else { OnLost::Exit };
+        self.forever || self.on_lost.unwrap_or(default) == OnLost::Standby
     }
 }
 
-/// A port for HTTP tells everybody who leads. Only the user opens it to other machines.
-fn reachable(options: &Options) -> Outcome<()> {
-    let open = match &options.outside.listen {
-        Some(Listen::Tcp(address)) => !tenure_quorum::client::is_loopback(address),
+/// The HTTP port reveals the leader, so exposing it to other hosts needs `--insecure-listen`.
+fn check_listen_exposure(options: &Options) -> Outcome<()> {
+    let is_exposed = match &options.outside.listen {
+        Some(ListenAddress::Tcp(address)) => !tenure_quorum::client::is_loopback(address),
         _ => false,
     };
-    let Some(Listen::Tcp(address)) = options.outside.listen.as_ref().filter(|_| open) else {
-        return match options.member.insecure_listen && options.member.peers.is_empty() && !open {
-            true => Err(Failure::usage(
+    let Some(ListenAddress::Tcp(address)) = options.outside.listen.as_ref().filter(|_| is_exposed)
+    else {
+        return if options.member.insecure_listen && options.member.peers.is_empty() && !is_exposed {
+            Err(Failure::usage(
                 "--insecure-listen needs --peers, or --listen with an address of this host",
                 "without them, no other machine can reach this process",
                 "leave it out",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         };
     };
-    match options.member.insecure_listen {
-        true => Ok(()),
-        false => Err(Failure::usage(
+    if options.member.insecure_listen {
+        Ok(())
+    } else {
+        Err(Failure::usage(
             format!("{address} can be reached from other machines"),
             "any machine could ask there who leads; the port is read-only and not encrypted",
             "add --insecure-listen if you want that, for example for a kubelet's probes; or give \
              127.0.0.1:PORT or unix:PATH",
-        )),
+        ))
     }
 }

@@ -1,4 +1,4 @@
-//! Signals as things to read, not as interruptions.
+//! Synchronous signal handling with a signalfd.
 
 use std::{
     fs, io,
@@ -11,8 +11,8 @@ use nix::sys::{
     signalfd::{SfdFlags, SignalFd},
 };
 
-/// What a wrapper hears in place of its command.
-const HEARD: [Signal; 9] = [
+/// The signals that the wrapper receives on behalf of its command.
+const HANDLED: [Signal; 9] = [
     Signal::SIGHUP,
     Signal::SIGINT,
     Signal::SIGQUIT,
@@ -23,104 +23,104 @@ const HEARD: [Signal; 9] = [
     Signal::SIGTSTP,
     Signal::SIGCONT,
 ];
-/// `si_code` of a signal that the kernel sent by itself, as the terminal's driver does.
-const BY_KERNEL: i32 = 0x80;
+/// `si_code` of a signal from the kernel, such as one from the terminal driver.
+const SI_KERNEL: i32 = 0x80;
 
-/// The signals of this process.
+/// Reads the signals of this process.
 #[derive(Debug)]
-pub(crate) struct Signals {
-    heard: SignalFd,
-    /// The signals that were blocked before, as [`release`] wants them.
+pub(crate) struct SignalReader {
+    fd: SignalFd,
+    /// The original signal mask, for [`restore_mask`].
     blocked: u64,
 }
 
-impl Signals {
-    /// From now on signals wait to be read. Must come before other threads begin, which inherit
-    /// this. So do started programs, until they call [`release`].
+impl SignalReader {
+    /// Blocks the signals and opens a signalfd for them. Call before starting threads, which
+    /// inherit the mask. So do child processes, until they call [`restore_mask`].
     ///
-    /// A signal that this process was started to ignore (`nohup`) stays ignored, here and in
-    /// whatever it starts.
-    pub(crate) fn take() -> io::Result<Self> {
+    /// A signal that was ignored at startup (`nohup`) stays ignored, here and in child processes.
+    pub(crate) fn install() -> io::Result<Self> {
         let status = fs::read_to_string("/proc/self/status")?;
-        let (ignored, blocked) = (mask(&status, IGNORED), mask(&status, BLOCKED));
-        let mut heard: SigSet =
-            HEARD.into_iter().filter(|signal| ignored & bit(*signal) == 0).collect();
-        heard.add(Signal::SIGCHLD);
-        taken().collect::<SigSet>().thread_block()?;
+        let ignored = mask(&status, IGNORED_FIELD);
+        let blocked = mask(&status, BLOCKED_FIELD);
+        let mut handled: SigSet =
+            HANDLED.into_iter().filter(|signal| ignored & bit(*signal) == 0).collect();
+        handled.add(Signal::SIGCHLD);
+        blocked_signals().collect::<SigSet>().thread_block()?;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
-        Ok(Self { heard: SignalFd::with_flags(&heard, flags)?, blocked })
+        Ok(Self { fd: SignalFd::with_flags(&handled, flags)?, blocked })
     }
 
     /// The signals that were blocked when this process was started.
-    pub(crate) fn blocked_before(&self) -> u64 {
+    pub(crate) fn original_mask(&self) -> u64 {
         self.blocked
     }
 
-    /// The next one, if there is one: its number, and whether a key press caused it.
+    /// The next pending signal: its number, and whether a key press caused it.
     pub(crate) fn next(&self) -> Option<(i32, bool)> {
-        let signal = self.heard.read_signal().ok()??;
+        let signal = self.fd.read_signal().ok()??;
         let number = i32::try_from(signal.ssi_signo).ok()?;
-        Some((number, signal.ssi_code == BY_KERNEL))
+        Some((number, signal.ssi_code == SI_KERNEL))
     }
 }
 
-/// Takes back what [`Signals::take`] did, since a program inherits what its starter blocks. What was
-/// blocked before that stays so.
-pub(crate) fn release(blocked: u64) -> io::Result<()> {
-    let ours: SigSet = taken().filter(|signal| blocked & bit(*signal) == 0).collect();
-    Ok(ours.thread_unblock()?)
+/// Undoes [`SignalReader::install`], because the mask is inherited across exec. Signals in
+/// `blocked` stay blocked.
+pub(crate) fn restore_mask(blocked: u64) -> io::Result<()> {
+    let unblock: SigSet = blocked_signals().filter(|signal| blocked & bit(*signal) == 0).collect();
+    Ok(unblock.thread_unblock()?)
 }
 
-/// What this process blocks at present.
-pub(crate) fn blocked_now() -> u64 {
-    mask(&fs::read_to_string("/proc/self/status").unwrap_or_default(), BLOCKED)
+/// The current signal mask.
+pub(crate) fn current_mask() -> u64 {
+    mask(&fs::read_to_string("/proc/self/status").unwrap_or_default(), BLOCKED_FIELD)
 }
 
-/// Some daemons ignore SIGCHLD, and so does whatever they start: the kernel then tells nobody that a
-/// child has ended, nor how. With a handler it does, and a program that is started has the default.
-/// POSIX lets none count on more.
-pub(crate) fn hear_of_children() {
+/// Some daemons ignore SIGCHLD, and their children inherit that; the kernel then discards exit
+/// statuses. Installing a handler restores them, and exec resets the handler to the default, which
+/// is all that POSIX lets a program rely on.
+pub(crate) fn unignore_sigchld() {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    if mask(&status, IGNORED) & bit(Signal::SIGCHLD) != 0 {
-        // Refused for a few signals that nobody can handle, and for no other.
-        let _ = signal_hook::flag::register(CHILD, Arc::default());
+    if mask(&status, IGNORED_FIELD) & bit(Signal::SIGCHLD) != 0 {
+        // This fails only for signals that cannot be handled.
+        let _ = signal_hook::flag::register(SIGCHLD, Arc::default());
     }
 }
 
-/// The last one lets a process give the terminal away from the background.
-fn taken() -> impl Iterator<Item = Signal> {
-    HEARD.into_iter().chain([Signal::SIGCHLD, Signal::SIGTTOU])
+/// SIGTTOU is blocked so that `tcsetpgrp` works from the background.
+fn blocked_signals() -> impl Iterator<Item = Signal> {
+    HANDLED.into_iter().chain([Signal::SIGCHLD, Signal::SIGTTOU])
 }
 
-impl AsFd for Signals {
+impl AsFd for SignalReader {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.heard.as_fd()
+        self.fd.as_fd()
     }
 }
 
-/// A child has changed.
-pub(crate) const CHILD: i32 = Signal::SIGCHLD as i32;
+/// A child has changed state.
+pub(crate) const SIGCHLD: i32 = Signal::SIGCHLD as i32;
 /// Ctrl-C.
-pub(crate) const INTERRUPT: i32 = Signal::SIGINT as i32;
-/// The terminal asks to stop.
-pub(crate) const TERMINAL_STOP: i32 = Signal::SIGTSTP as i32;
+pub(crate) const SIGINT: i32 = Signal::SIGINT as i32;
+/// Ctrl-Z.
+pub(crate) const SIGTSTP: i32 = Signal::SIGTSTP as i32;
 
-/// Whether ctrl-C does nothing to a process.
+/// Whether a process ignores SIGINT.
 pub(crate) fn ignores_interrupt(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    mask(&status, IGNORED) & bit(Signal::SIGINT) != 0
+    mask(&status, IGNORED_FIELD) & bit(Signal::SIGINT) != 0
 }
 
 fn bit(signal: Signal) -> u64 {
     1 << (signal as i32 - 1)
 }
 
-/// How `/proc/PID/status` calls them.
-const IGNORED: &str = "SigIgn:";
-const BLOCKED: &str = "SigBlk:";
+/// Field names in `/proc/PID/status`.
+const IGNORED_FIELD: &str = "SigIgn:";
+const BLOCKED_FIELD: &str = "SigBlk:";
 
-fn mask(status: &str, which: &str) -> u64 {
-    let line = status.lines().find_map(|line| line.strip_prefix(which));
+fn mask(status: &str, field: &str) -> u64 {
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
     line.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }
 
@@ -129,12 +129,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ignored_and_blocked_signals_are_known() {
+    fn parses_ignored_and_blocked_masks() {
         let status = "Name:\tx\nSigBlk:\t0000000000004000\nSigIgn:\t0000000000001001\n";
-        let ignored = mask(status, IGNORED);
+        let ignored = mask(status, IGNORED_FIELD);
         assert_ne!(ignored & bit(Signal::SIGHUP), 0);
         assert_eq!(ignored & bit(Signal::SIGINT), 0);
-        assert_eq!(mask(status, BLOCKED), bit(Signal::SIGTERM));
-        assert_eq!(mask("", IGNORED), 0);
+        assert_eq!(mask(status, BLOCKED_FIELD), bit(Signal::SIGTERM));
+        assert_eq!(mask("", IGNORED_FIELD), 0);
     }
 }

@@ -1,105 +1,109 @@
-//! Work that is done once: for each name or time (`--once-per`), or not so soon after the last time
+//! Jobs that run once per name or period (`--once-per`), or with a minimum interval
 //! (`--at-most-every`).
 //!
-//! What counts is decided here, from what is [recorded](record) and what is asked, without clock or
+//! This module decides whether a job is due, from the [record] and the request, without a clock or
 //! I/O.
 
+mod acquire;
 mod attempts;
 mod calendar;
+mod describe;
 mod name;
 mod order;
+mod parse;
 mod record;
-mod taking;
-mod telling;
-mod wish;
 
 use std::{cmp::Ordering, time::Duration};
 
 use tenure_command::output::time;
 use tenure_core::{Token, Value, WallTime};
 
-pub(crate) use calendar::Zone;
-pub(crate) use record::signature;
-use record::{Fate, Record, Texts};
-pub(crate) use taking::{
-    OwnSlot, SlotError, SlotHolder, SlotState, done_before, let_others_go_first, take,
+pub(crate) use acquire::{
+    OwnSlot, SlotError, SlotHolder, SlotState, finished_state, take, yield_to_earlier_slots,
 };
-pub(crate) use wish::{OncePer, once_per};
+pub(crate) use calendar::Zone;
+pub(crate) use parse::{OncePer, once_per};
+pub(crate) use record::owner_label;
+use record::{EncodedRecords, RunStatus, SlotRecord};
 
-/// From its start to its election an instance needs no longer, where nobody else leads.
-const ELECTED: Duration = Duration::from_secs(1);
-/// Cron is late or early by no more: who started so shortly before a slot came for that one.
-const EARLY: Duration = Duration::from_secs(2);
-/// After a night without a store, whoever comes for the next slot in turn goes first. The others leave it so
-/// much time for each slot that may come before theirs.
-const TURN: Duration = Duration::from_secs(1);
-/// Before that, all must be back: who has waited for hours asks a quorum again only every eight seconds.
-const BACK: Duration = Duration::from_secs(10);
-/// For so many slots, and no more.
-const TURNS: u32 = 30;
-/// For so many where nothing is recorded, and the longest wait comes first.
-const FIRST_TURNS: u32 = 8;
-/// Lower than every slot: asking for it tells what is recorded.
-pub(crate) const NOTHING: &str = "!";
+/// Maximum time from startup to election when there is no other leader.
+const MAX_ELECTION_DELAY: Duration = Duration::from_secs(1);
+/// Cron is early or late by at most this. An instance started this close before a slot belongs to
+/// it.
+const MAX_CRON_SKEW: Duration = Duration::from_secs(2);
+/// After a long store outage, waiting instances run in slot order. Each yields this long for every
+/// slot that may precede its own.
+const YIELD_PER_SLOT: Duration = Duration::from_secs(1);
+/// Time for all instances to reconnect first: after hours of waiting, they retry only every 8 s.
+const RECONNECT_GRACE: Duration = Duration::from_secs(10);
+/// Maximum number of slots to yield for.
+const MAX_YIELD_SLOTS: u32 = 30;
+/// The same when nothing is recorded; then the instance that has waited longest goes first.
+const MAX_INITIAL_YIELD_SLOTS: u32 = 8;
+/// Sorts below every slot, so trying to take it returns the current record.
+pub(crate) const MIN_SLOT: &str = "!";
 
-/// What this process is to do once.
+/// The slot that this process wants to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Work {
-    what: Cadence,
-    /// When this process was started: it is that tick's work.
+pub(crate) struct SlotRequest {
+    cadence: Cadence,
+    /// When this process started, which selects the slot.
     started: WallTime,
-    /// The work is to be done although it was done before.
-    again: bool,
+    /// `--again`: run even if the slot was already taken.
+    rerun: bool,
     /// How often one slot may be run.
     pub(crate) max_attempts: u16,
-    /// For people, and for the command.
-    pub(crate) shown: Value,
+    /// The slot's name, for messages and `$TENURE_SLOT`.
+    pub(crate) name: Value,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Cadence {
-    /// For this name.
+    /// Once per name.
     Named,
-    /// In the slot of time that began then. Versions that knew UTC only call it by the other name.
-    Since { begun: WallTime, length: Duration, zone: Zone, former: WallTime },
-    /// Not so soon after the last start.
-    Apart(Duration),
+    /// Once in the period that starts at `start`. Older, UTC-only versions call it `utc_start`.
+    Period { start: WallTime, length: Duration, zone: Zone, utc_start: WallTime },
+    /// At least this long after the last start.
+    MinInterval(Duration),
 }
 
-/// What becomes of the work.
+/// Whether to run the slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Answer {
-    /// The work is to be done, as soon as its beginning is recorded.
-    Take(Texts),
-    /// The work was done, as far as the version that recorded it knows.
+pub(crate) enum SlotDecision {
+    /// Run the work once its start is recorded.
+    Take(EncodedRecords),
+    /// The work is done, as far as the version that recorded it knows.
     Done,
-    /// The work was begun, and is not done.
-    Undone,
-    /// Something later was done, and this perhaps never.
+    /// The work was started and did not succeed.
+    Unfinished,
+    /// A later slot was taken, so this one may never have run.
     Passed,
-    /// What is recorded is later than now, or of another kind, and would be for ever.
+    /// The recorded slot is in the future or of another kind, and would block the job indefinitely.
     Stuck,
 }
 
-impl Work {
-    pub(crate) fn new(once: &OncePer, started: WallTime, again: bool) -> Self {
-        let (what, shown) = match once {
+impl SlotRequest {
+    pub(crate) fn new(once: &OncePer, started: WallTime, rerun: bool) -> Self {
+        let (cadence, slot_name) = match once {
             OncePer::Name(name) => (Cadence::Named, name.clone()),
             OncePer::Period(length, zone) => {
-                let begun = zone.begin(*length, started);
+                let start = zone.period_start(*length, started);
                 let micros = u64::try_from(length.as_micros()).unwrap_or(u64::MAX).max(1);
-                let former = WallTime::from_micros(started.as_micros() / micros * micros);
-                let shown = Value::new(zone.show(begun)).unwrap_or_default();
-                (Cadence::Since { begun, length: *length, zone: zone.clone(), former }, shown)
+                let utc_start = WallTime::from_micros(started.as_micros() / micros * micros);
+                let slot_name = Value::new(zone.to_rfc3339(start)).unwrap_or_default();
+                (
+                    Cadence::Period { start, length: *length, zone: zone.clone(), utc_start },
+                    slot_name,
+                )
             }
         };
-        Self { what, started, again, max_attempts: 1, shown }
+        Self { cadence, started, rerun, max_attempts: 1, name: slot_name }
     }
 
-    /// Not within this time of the last start.
-    pub(crate) fn apart(length: Duration, started: WallTime, again: bool) -> Self {
-        let shown = Value::new(time::rfc3339(started)).unwrap_or_default();
-        Self { what: Cadence::Apart(length), started, again, max_attempts: 1, shown }
+    /// A request for `--at-most-every`.
+    pub(crate) fn with_min_interval(length: Duration, started: WallTime, rerun: bool) -> Self {
+        let name = Value::new(time::rfc3339(started)).unwrap_or_default();
+        Self { cadence: Cadence::MinInterval(length), started, rerun, max_attempts: 1, name }
     }
 
     pub(crate) fn with_attempts(self, max_attempts: u16) -> Self {
@@ -108,106 +112,124 @@ impl Work {
 
     /// Whether the slot is a name that never changes, so that the job runs only once, ever.
     pub(crate) fn is_constant(&self) -> bool {
-        self.what == Cadence::Named && name::is_constant(self.shown.as_str())
+        self.cadence == Cadence::Named && name::is_constant(self.name.as_str())
     }
 
-    /// Whether the work is to be done by the tenure with this token, which belongs to `by`.
+    /// Decides whether the tenure with this token, owned by `owner`, should run the work.
     pub(crate) fn decide(
         &self,
         recorded: Option<&str>,
         token: Token,
         now: WallTime,
-        by: &str,
-    ) -> Answer {
-        let recorded = recorded.filter(|text| *text != NOTHING);
-        let last = recorded.map(Record::read).filter(|last| !last.meaning.is_empty());
-        let at = last.and_then(|last| calendar::read(last.meaning));
-        let (begin, meaning) = match &self.what {
-            Cadence::Named => (self.shown.to_string(), self.shown.to_string()),
-            Cadence::Since { former, .. } => (time::rfc3339(*former), time::rfc3339(self.started)),
-            Cadence::Apart(_) => (time::rfc3339(now), time::rfc3339(now)),
+        owner: &str,
+    ) -> SlotDecision {
+        let recorded = recorded.filter(|text| *text != MIN_SLOT);
+        let last = recorded.map(SlotRecord::parse).filter(|last| !last.slot.is_empty());
+        let at = last.and_then(|last| calendar::parse(last.slot));
+        let (legacy, slot) = match &self.cadence {
+            Cadence::Named => (self.name.to_string(), self.name.to_string()),
+            Cadence::Period { utc_start, .. } => {
+                (time::rfc3339(*utc_start), time::rfc3339(self.started))
+            }
+            Cadence::MinInterval(_) => (time::rfc3339(now), time::rfc3339(now)),
         };
         let decided = match (last, at) {
             (None, _) => None,
-            (Some(last), _) if self.what == Cadence::Named => self.after_name(last, at),
-            (Some(last), Some(at)) => self.after_start(last, at, now),
-            // A name that no time will ever reach.
-            (Some(last), None) => (*begin < *last.meaning).then_some(Answer::Stuck),
+            (Some(last), _) if self.cadence == Cadence::Named => self.compare_name(last, at),
+            (Some(last), Some(at)) => self.compare_time(last, at, now),
+            // The record is a name that sorts above every timestamp.
+            (Some(last), None) => (*legacy < *last.slot).then_some(SlotDecision::Stuck),
         };
         match decided {
-            // Whoever asks for it once more does what was not done, or says that the record is wrong:
-            // from now on it is right.
-            Some(answer) if !self.again || !matches!(answer, Answer::Stuck | Answer::Undone) => {
-                answer
+            // `--again` reruns unfinished work, or overwrites a wrong record.
+            Some(decision)
+                if !self.rerun
+                    || !matches!(decision, SlotDecision::Stuck | SlotDecision::Unfinished) =>
+            {
+                decision
             }
-            _ => Answer::Take(Texts::new(recorded, token, (&begin, &meaning), by)),
+            _ => SlotDecision::Take(EncodedRecords::new(recorded, token, (&legacy, &slot), owner)),
         }
     }
 
-    fn after_name(&self, last: Record<'_>, at: Option<WallTime>) -> Option<Answer> {
-        let name = self.shown.as_str();
-        match order::compare(name, last.meaning) {
-            _ if name == last.meaning => Some(done(last)),
-            // Before there were names, there was a time.
-            Ordering::Less if at.is_some() && calendar::read(name).is_none() => Some(Answer::Stuck),
-            Ordering::Less => Some(Answer::Passed),
+    fn compare_name(&self, last: SlotRecord<'_>, at: Option<WallTime>) -> Option<SlotDecision> {
+        let own_name = self.name.as_str();
+        match order::compare(own_name, last.slot) {
+            _ if own_name == last.slot => Some(decision_for_same_slot(last)),
+            // The job has switched from periods to names.
+            Ordering::Less if at.is_some() && calendar::parse(own_name).is_none() => {
+                Some(SlotDecision::Stuck)
+            }
+            Ordering::Less => Some(SlotDecision::Passed),
             _ => None,
         }
     }
 
-    /// The work was last begun then.
-    fn after_start(&self, last: Record<'_>, at: WallTime, now: WallTime) -> Option<Answer> {
-        match &self.what {
-            Cadence::Since { length, .. } | Cadence::Apart(length) if at.since(now) > *length => {
-                Some(Answer::Stuck)
+    /// Decides for a time-based slot whose work last started at `at`.
+    fn compare_time(
+        &self,
+        last: SlotRecord<'_>,
+        at: WallTime,
+        now: WallTime,
+    ) -> Option<SlotDecision> {
+        match &self.cadence {
+            Cadence::Period { length, .. } | Cadence::MinInterval(length)
+                if at.since(now) > *length =>
+            {
+                Some(SlotDecision::Stuck)
             }
-            Cadence::Since { begun, length, zone, former } => {
-                // Versions that knew UTC only recorded when the slot began, not the start in it.
-                if at < *begun && !(last.is_plain && at >= *former) {
+            Cadence::Period { start, length, zone, utc_start } => {
+                // UTC-only versions recorded the start of the period, not the start of the run.
+                if at < *start && !(last.is_plain && at >= *utc_start) {
                     return None;
                 }
-                let next = zone.begin(*length, at);
-                let is_later = next > *begun && next.since(self.started) > EARLY.min(*length / 10);
-                Some(if is_later && !last.is_plain { Answer::Passed } else { done(last) })
+                let next = zone.period_start(*length, at);
+                let is_later =
+                    next > *start && next.since(self.started) > MAX_CRON_SKEW.min(*length / 10);
+                Some(if is_later && !last.is_plain {
+                    SlotDecision::Passed
+                } else {
+                    decision_for_same_slot(last)
+                })
             }
-            Cadence::Apart(length) => {
-                // Who waited for a long run to end came for the work that was being done.
-                let came_early = self.started.since(at) + ELECTED < *length;
-                (now.since(at) < *length || came_early).then_some(Answer::Done)
+            Cadence::MinInterval(length) => {
+                // An instance that waited for a long run was started for that same run.
+                let came_early = self.started.since(at) + MAX_ELECTION_DELAY < *length;
+                (now.since(at) < *length || came_early).then_some(SlotDecision::Done)
             }
             Cadence::Named => None,
         }
     }
 
-    /// How long to leave to others that may have waited for longer, for slots that come before this one.
-    /// If nobody has done anything by then, it is this one's turn.
-    pub(crate) fn yields(&self, recorded: Option<&str>, now: WallTime) -> Option<Duration> {
-        let Cadence::Since { begun, length, zone, .. } = &self.what else { return None };
-        // Nobody has waited who was elected at once.
-        if self.again || now.since(self.started) < ELECTED + EARLY {
+    /// How long to yield to instances that may be waiting with earlier slots. If none takes a slot
+    /// in that time, this instance goes next.
+    pub(crate) fn yield_delay(&self, recorded: Option<&str>, now: WallTime) -> Option<Duration> {
+        let Cadence::Period { start, length, zone, .. } = &self.cadence else { return None };
+        // An immediate election means that there was no outage.
+        if self.rerun || now.since(self.started) < MAX_ELECTION_DELAY + MAX_CRON_SKEW {
             return None;
         }
         let slots = |from: WallTime, to: WallTime| {
             let between = (to.since(from) + *length / 2).as_micros() / length.as_micros().max(1);
             u32::try_from(between).unwrap_or(u32::MAX)
         };
-        let last = recorded.and_then(|text| calendar::read(Record::read(text).meaning));
-        let pause = match last {
-            Some(at) => match slots(zone.begin(*length, at), *begun).saturating_sub(1) {
+        let last = recorded.and_then(|text| calendar::parse(SlotRecord::parse(text).slot));
+        let delay = match last {
+            Some(at) => match slots(zone.period_start(*length, at), *start).saturating_sub(1) {
                 0 => Duration::ZERO,
-                before => BACK + TURN * before.min(TURNS),
+                before => RECONNECT_GRACE + YIELD_PER_SLOT * before.min(MAX_YIELD_SLOTS),
             },
-            None => TURN * FIRST_TURNS.saturating_sub(slots(*begun, now)),
+            None => YIELD_PER_SLOT * MAX_INITIAL_YIELD_SLOTS.saturating_sub(slots(*start, now)),
         };
-        (!pause.is_zero()).then_some(pause)
+        (!delay.is_zero()).then_some(delay)
     }
 }
 
-/// The answer when this very slot was taken before.
-fn done(last: Record<'_>) -> Answer {
-    match last.fate {
-        Fate::Begun | Fate::Undone => Answer::Undone,
-        Fate::Unknown | Fate::Done => Answer::Done,
+/// The decision when this same slot was already taken.
+fn decision_for_same_slot(last: SlotRecord<'_>) -> SlotDecision {
+    match last.status {
+        RunStatus::Started | RunStatus::Failed => SlotDecision::Unfinished,
+        RunStatus::Unknown | RunStatus::Succeeded => SlotDecision::Done,
     }
 }
 

@@ -1,5 +1,5 @@
-//! Where an election is kept: a URL, a local cluster, a quorum of which this process is a
-//! member, or files of this user on this machine.
+//! Selects the store: a URL, a local cluster, a quorum with an embedded node, or this user's files
+//! on this host.
 
 use std::path::PathBuf;
 
@@ -9,10 +9,11 @@ use tenure_command::{
     dirs,
     error::{Exit, Failure, Outcome},
     global::Global,
-    node::{EtcdArgs, Timing, peer_here, refuse_open},
-    place::{self, Place},
+    node::{EtcdArgs, Timing, local_peer, require_loopback},
     realtime::ThreadHook,
-    service, store, web,
+    service, store,
+    targets::{self, Target},
+    web,
 };
 use tenure_core::{
     NodeName, Zone,
@@ -24,14 +25,14 @@ use tenure_quorum::{
     node::{Node, NodeConfig, NodeError, Start},
     tls::Files,
 };
-use tenure_serve::http::Reach;
+use tenure_serve::http::StoreAccess;
 
-use crate::{member::Member, own_node};
+use crate::{embedded_node, member::MemberArgs};
 
-/// Where an election is kept.
+/// The store that holds the election.
 #[derive(Debug, Clone)]
-pub(crate) enum Store {
-    /// Wherever this URL says, with these certificates unless it names others.
+pub(crate) enum StoreTarget {
+    /// A store URL, with default certificates that the URL may override.
     Url(StoreUrl, Option<Files>),
     /// A cluster on this machine, by its directory.
     Local(Vec<Endpoint>),
@@ -41,7 +42,7 @@ pub(crate) enum Store {
     Quorum(Box<Membership>),
 }
 
-/// This process as a member of a quorum.
+/// The configuration of the embedded node.
 #[derive(Debug, Clone)]
 pub(crate) struct Membership {
     name: NodeName,
@@ -49,28 +50,30 @@ pub(crate) struct Membership {
     listen: String,
     advertise: String,
     peers: Vec<(NodeName, String)>,
-    /// The others take it in, if it is new.
+    /// `--join`: a new node joins the existing cluster instead of founding one.
     joins: bool,
     zone: Option<Zone>,
     certificates: Option<Files>,
     etcd: EtcdArgs,
 }
 
-/// Finds out what the command line means.
-pub(crate) fn find(member: &Member, global: &Global) -> Outcome<Store> {
+/// Selects the store from the command line.
+pub(crate) fn find(member: &MemberArgs, global: &Global) -> Outcome<StoreTarget> {
     if !member.peers.is_empty() {
         return membership(member, global.certificates())
-            .map(|member| Store::Quorum(Box::new(member)));
+            .map(|member| StoreTarget::Quorum(Box::new(member)));
     }
-    Ok(match place::of_job(global)? {
-        Place::Store(url) if place::is_named(global) => Store::Url(url, global.certificates()),
-        Place::Store(url) => Store::Files(url),
-        Place::Cluster(cluster) => Store::Local(cluster.endpoints),
+    Ok(match targets::for_job(global)? {
+        Target::Store(url) if targets::is_explicit(global) => {
+            StoreTarget::Url(url, global.certificates())
+        }
+        Target::Store(url) => StoreTarget::Files(url),
+        Target::Cluster(cluster) => StoreTarget::Local(cluster.endpoints),
     })
 }
 
-impl Store {
-    /// In a few words, without secrets.
+impl StoreTarget {
+    /// A short description, without secrets.
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Url(url, _) => url.to_string(),
@@ -84,28 +87,31 @@ impl Store {
         }
     }
 
-    /// What has to answer before anybody can be elected.
-    pub(crate) fn awaited(&self) -> String {
+    /// Describes what must be reachable before a leader can be elected.
+    pub(crate) fn describe_awaited(&self) -> String {
         match self {
             Self::Quorum(member) if member.peers.len() > 1 => {
                 let others: Vec<_> =
-                    member.others().map(|(peer, at)| format!("{peer}={at}")).collect();
-                let (name, others, all) = (&member.name, others.join(", "), member.peers.len());
-                // Founders decide nothing before each of them has said that it is new.
-                let first = match member.joins {
-                    true => String::new(),
-                    false => format!(", and all {all} the first time"),
+                    member.others().map(|(peer, address)| format!("{peer}={address}")).collect();
+                let name = &member.name;
+                let others = others.join(", ");
+                let total = member.peers.len();
+                // Bootstrapping needs every founder to confirm that it is new.
+                let first = if member.joins {
+                    String::new()
+                } else {
+                    format!(", and all {total} the first time")
                 };
                 format!(
-                    "a quorum: {} of its {all} peers must run{first}; this is {name}, others are {others}",
-                    all / 2 + 1
+                    "a quorum: {} of its {total} peers must run{first}; this is {name}, others are {others}",
+                    total / 2 + 1
                 )
             }
             _ => self.describe(),
         }
     }
 
-    /// How many processes have a vote, when this is one of them.
+    /// The number of voters, if this process is one.
     pub(crate) fn voters(&self) -> Option<usize> {
         match self {
             Self::Quorum(member) => Some(member.peers.len()),
@@ -113,29 +119,29 @@ impl Store {
         }
     }
 
-    /// The processes among which one leads, when nobody has said where the election is kept: on
-    /// several hosts that would be several leaders.
-    pub(crate) fn among(&self) -> Option<&'static str> {
+    /// The scope of the election if no store was configured. Several hosts would each have their
+    /// own leader.
+    pub(crate) fn local_scope(&self) -> Option<&'static str> {
         matches!(self, Self::Files(_)).then_some("this user's processes on this machine")
     }
 
-    /// When the store lets nobody lead for a while, in words.
-    pub(crate) fn rests(&self) -> Option<&'static str> {
+    /// Describes when the store temporarily elects no leader.
+    pub(crate) fn idle_reason(&self) -> Option<&'static str> {
         match self {
-            Self::Url(url, _) => store::rests(url),
+            Self::Url(url, _) => store::blackout_reason(url),
             _ => None,
         }
     }
 
-    /// How much later than others the store ends a lease, in words.
-    pub(crate) fn is_late(&self) -> Option<&'static str> {
+    /// Describes how much later than other stores this one expires a lease.
+    pub(crate) fn expiry_lag_note(&self) -> Option<&'static str> {
         match self {
-            Self::Url(url, _) => store::is_late(url),
+            Self::Url(url, _) => store::expiry_delay_note(url),
             _ => None,
         }
     }
 
-    /// For the environment of the command.
+    /// The value of `TENURE_URL` for the command.
     pub(crate) fn url(&self) -> Option<String> {
         match self {
             Self::Url(url, _) => Some(url.without_secrets()),
@@ -148,71 +154,75 @@ impl Store {
         }
     }
 
-    /// Connects; a member of a quorum starts its node, which must be kept, and fits this lease if it
-    /// was chosen.
+    /// Connects. A quorum member also starts its node, with timing that suits `ttl` if given; the
+    /// caller must keep the node.
     pub(crate) async fn connect(
         &self,
-        how: ElectorBuilder,
+        builder: ElectorBuilder,
         ttl: Option<Ttl>,
         drift: Drift,
         realtime: Option<ThreadHook>,
     ) -> Outcome<(Elector, Option<Node>)> {
         let elector = match self {
             Self::Url(url, Some(files)) => {
-                how.certificates(files.clone()).connect(url.expose()).await
+                builder.certificates(files.clone()).connect(url.expose()).await
             }
-            Self::Url(url, None) => how.connect(url.expose()).await,
-            Self::Files(url) => how.connect(url.expose()).await,
-            Self::Local(endpoints) => how.reach(endpoints.clone()).await,
+            Self::Url(url, None) => builder.connect(url.expose()).await,
+            Self::Files(url) => builder.connect(url.expose()).await,
+            Self::Local(endpoints) => builder.reach(endpoints.clone()).await,
             Self::Quorum(member) => {
                 let timing = Timing::choose(ttl, None, None)?;
                 let node = Node::start(member.config(timing, drift, realtime));
-                let node = node.await.map_err(|error| no_node(&error))?;
+                let node = node.await.map_err(|error| node_failure(&error))?;
                 let others = member.others().map(|(_, address)| Endpoint::Tcp(address.clone()));
-                let how = match &member.certificates {
-                    Some(files) => how.certificates(files.clone()),
-                    None => how,
+                let builder = match &member.certificates {
+                    Some(files) => builder.certificates(files.clone()),
+                    None => builder,
                 };
-                let elector = how.on_node_or(&node, others.collect()).await;
-                let elector = elector.map_err(|error| self.failed(&error))?;
-                // Last: it stays open, and what fails before it is tried again.
+                let elector = builder.on_node_or(&node, others.collect()).await;
+                let elector = elector.map_err(|error| self.to_failure(&error))?;
+                // Last: the port stays open, and a failure in an earlier step is retried.
                 member.etcd.clone().open(&node, &member.name)?;
                 return Ok((elector, Some(node)));
             }
         };
-        Ok((elector.map_err(|error| self.failed(&error))?, None))
+        Ok((elector.map_err(|error| self.to_failure(&error))?, None))
     }
 
-    /// How others are shown what is kept there; none while the node is missing that this process is
-    /// to run.
-    pub(crate) fn reach(&self, node: Option<&Node>) -> Option<Reach> {
+    /// How the HTTP server reaches the store. `None` until the embedded node has started.
+    pub(crate) fn reach(&self, node: Option<&Node>) -> Option<StoreAccess> {
         Some(match self {
             Self::Quorum(member) => {
                 let node = node?;
                 let socket = node.socket().map(|path| Endpoint::Unix(path.into()));
                 let endpoint = socket.unwrap_or_else(|| Endpoint::Tcp(member.listen.clone()));
-                let (certificates, cluster) = (member.certificates.clone(), node.cluster());
+                let certificates = member.certificates.clone();
+                let cluster = node.cluster();
                 let end = node.local_end();
-                Reach::Node { end, endpoint, certificates, cluster, is_kept: true }
+                StoreAccess::Node { end, endpoint, certificates, cluster, is_kept: true }
             }
             Self::Local(endpoints) => {
-                web::reach(Place::Cluster(Cluster::at(endpoints.clone(), None)))
+                web::backend(Target::Cluster(Cluster::new(endpoints.clone(), None)))
             }
-            Self::Url(url, usual) if url.expose().starts_with("tenure") => {
-                web::reach(Place::Cluster(Cluster::parse(url, usual.clone()).ok()?))
+            Self::Url(url, default_certificates) if url.expose().starts_with("tenure") => {
+                web::backend(Target::Cluster(
+                    Cluster::parse(url, default_certificates.clone()).ok()?,
+                ))
             }
-            Self::Url(url, _) | Self::Files(url) => web::reach(Place::Store(service::without(url))),
+            Self::Url(url, _) | Self::Files(url) => {
+                web::backend(Target::Store(service::strip_from(url)))
+            }
         })
     }
 
-    /// The failure for an error that keeps this process from contending at the store.
-    pub(crate) fn failed(&self, error: &Error) -> Failure {
+    /// Converts an error that prevents campaigning into a failure.
+    pub(crate) fn to_failure(&self, error: &Error) -> Failure {
         match error {
             Error::Refused(_) | Error::Client(_) | Error::OtherCluster { .. } => {
                 store::failed(error)
             }
             _ => Failure::new(
-                // An instance that waits tries again what may pass by itself.
+                // A waiting instance retries transient errors.
                 if error.is_retryable() { Exit::Unavailable } else { Exit::Tool },
                 format!("cannot contend through {}", self.describe()),
                 error,
@@ -223,7 +233,7 @@ impl Store {
 }
 
 impl Membership {
-    /// Where its node listens.
+    /// The addresses on which the node listens.
     pub(crate) fn ports(&self) -> impl Iterator<Item = &String> {
         [Some(&self.listen), self.etcd.etcd.as_ref()].into_iter().flatten()
     }
@@ -232,23 +242,26 @@ impl Membership {
         self.peers.iter().filter(|(peer, _)| *peer != self.name)
     }
 
-    /// What its node is started with.
+    /// The node's configuration.
     pub(super) fn config(
         &self,
         timing: Timing,
         drift: Drift,
         realtime: Option<ThreadHook>,
     ) -> NodeConfig {
-        let start = match self.joins {
-            true => Start::Join { contacts: self.others().map(|(_, at)| at.clone()).collect() },
-            false => Start::Found { peers: self.peers.clone(), cluster: None },
+        let start = if self.joins {
+            Start::Join { contacts: self.others().map(|(_, address)| address.clone()).collect() }
+        } else {
+            Start::Found { peers: self.peers.clone(), cluster: None }
         };
-        let (name, dir, listen) = (self.name.clone(), self.data_dir.clone(), self.listen.clone());
+        let name = self.name.clone();
+        let dir = self.data_dir.clone();
+        let listen = self.listen.clone();
         NodeConfig {
             advertise: Some(self.advertise.clone()),
             heartbeat: timing.heartbeat,
             election_timeout: timing.election_timeout,
-            election_timeout_least: timing.election_timeout_least,
+            election_timeout_least: timing.min_election_timeout,
             drift,
             on_thread_start: realtime,
             voters: self.peers.len().clamp(1, 7),
@@ -259,10 +272,10 @@ impl Membership {
     }
 }
 
-fn membership(member: &Member, certificates: Option<Files>) -> Outcome<Membership> {
+fn membership(member: &MemberArgs, certificates: Option<Files>) -> Outcome<Membership> {
     let name = match &member.node_id {
         Some(name) => name.clone(),
-        None => peer_here(&member.peers, "--node-id")?,
+        None => local_peer(&member.peers, "--node-id")?,
     };
     let Some((_, advertise)) = member.peers.iter().find(|(peer, _)| *peer == name) else {
         return Err(Failure::usage(
@@ -273,24 +286,29 @@ fn membership(member: &Member, certificates: Option<Files>) -> Outcome<Membershi
     };
     let listen = member.node_listen.clone().unwrap_or_else(|| advertise.clone());
     if !member.insecure_listen && certificates.is_none() {
-        [&listen, advertise].into_iter().try_for_each(|address| refuse_open(address, &name))?;
+        [&listen, advertise]
+            .into_iter()
+            .try_for_each(|address| require_loopback(address, &name))?;
     }
     let data_dir = member.data_dir.clone().unwrap_or_else(|| dirs::default_data_dir(&name));
-    let (advertise, peers) = (advertise.clone(), member.peers.clone());
-    let (zone, joins) = (member.zone.clone(), member.join);
-    let (open_to_all, is_kept) = (member.insecure_listen, true);
+    let advertise = advertise.clone();
+    let peers = member.peers.clone();
+    let zone = member.zone.clone();
+    let joins = member.join;
+    let open_to_all = member.insecure_listen;
+    let is_kept = true;
     let etcd = EtcdArgs { open_to_all, is_kept, ..member.etcd.clone() };
     Ok(Membership { name, data_dir, listen, advertise, peers, joins, zone, certificates, etcd })
 }
 
-fn no_node(error: &NodeError) -> Failure {
+fn node_failure(error: &NodeError) -> Failure {
     if let NodeError::Certificates { .. } | NodeError::Bearer { .. } = error {
-        return tenure_command::node::cannot_start(error);
+        return tenure_command::node::start_failure(error);
     }
     Failure::new(
         Exit::Tool,
         "the member of the quorum in this process cannot start",
-        own_node::advice(&error.to_string()),
+        embedded_node::adapt_advice(&error.to_string()),
         "check --peers, --node-id and --data-dir; tenure node --help says what they mean",
     )
 }
@@ -302,25 +320,28 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct Cli {
         #[command(flatten)]
-        member: Member,
+        member: MemberArgs,
     }
 
     #[test]
-    fn a_quorum_is_founded_by_all_and_goes_on_with_most() {
-        let awaited = |more: &str| {
-            let words = "run --node-id a --peers a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3";
-            let words = words.split(' ').chain(more.split_whitespace());
-            let Line { member } = Line::parse_from(words);
-            Store::Quorum(Box::new(membership(&member, None).unwrap())).awaited()
+    fn bootstrap_needs_all_peers_and_joining_a_majority() {
+        let describe_awaited = |extra: &str| {
+            let args = "run --node-id a --peers a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3";
+            let args = args.split(' ').chain(extra.split_whitespace());
+            let Cli { member } = Cli::parse_from(args);
+            StoreTarget::Quorum(Box::new(membership(&member, None).unwrap())).describe_awaited()
         };
         assert_eq!(
-            awaited(""),
+            describe_awaited(""),
             "a quorum: 2 of its 3 peers must run, and all 3 the first time; this is a, others are \
              b=127.0.0.1:2, c=127.0.0.1:3"
         );
         // The cluster was founded before.
-        assert!(awaited("--join").starts_with("a quorum: 2 of its 3 peers must run; this is a"));
+        assert!(
+            describe_awaited("--join")
+                .starts_with("a quorum: 2 of its 3 peers must run; this is a")
+        );
     }
 }

@@ -1,21 +1,21 @@
-//! The process that holds the lease and is the parent of the command: the shell around
-//! [`Machine`]. It turns what happens into inputs, and carries effects out.
+//! The supervisor process holds the lease and is the command's parent. It turns events into inputs
+//! for the [`StateMachine`], and executes its effects.
 //!
-//! What it must remember has three owners: [`Candidacy`], [`Tenure`] and [`Workplace`].
-//! None of them gives the machine an input; the order in which things happen stands in this file,
-//! and for events from the store in [`store_events`].
+//! Its state is split between [`Candidacy`], [`TenureState`] and [`Workload`]. None of them feeds
+//! the state machine: the order of inputs is defined in this file, and for store events in
+//! [`store_events`].
 //!
-//! Its main thread starts everything, because the kernel's parent-death signal follows the
-//! *thread* that forked, and it lives as long as the process.
+//! All children are spawned from the main thread, because the parent-death signal is tied to the
+//! *thread* that forked, and the main thread lives as long as the process.
 
 mod candidacy;
 mod front;
+mod messages;
 mod safeguards;
 mod status;
 mod store_events;
 mod tenure;
-mod words;
-mod workplace;
+mod workload;
 
 use std::time::Duration;
 
@@ -31,94 +31,112 @@ use tenure_core::Moment;
 use tenure_quorum::clock;
 
 use self::{
-    candidacy::Candidacy, front::Front, safeguards::Safeguards, tenure::Tenure,
-    workplace::Workplace,
+    candidacy::Candidacy, front::FrontHandle, safeguards::Safeguards, tenure::TenureState,
+    workload::Workload,
 };
 use crate::{
-    address::{Addresses, no_link},
-    children::{Children, Killed, Kind},
-    contest::{Lease, Order},
-    environment::{Occasion, candidate_id},
-    front::{is_terminal_stop, lost_before},
-    health::{Finding, Health, NOT_READY},
+    address::{Addresses, no_link_message},
+    children::{ChildKind, Children, KillOutcome},
+    environment::{HookContext, candidate_id},
+    front::{is_terminal_stop, previous_loss},
+    health::{CheckOutcome, Health, NOT_READY},
     http::SharedStatus,
+    ipc::{Message, RecvResult},
     lease_watch::LeaseWatch,
-    link::{Message, Receipt},
-    machine::{Cause, Effect, End, FAILED, Input, Machine, Phase},
-    report::{Event, Report},
+    machine::{Effect, End, FAILED, Input, Phase, StateMachine, StopCause},
+    process_tree::{self, WaitResult},
+    report::{Event, EventLog},
     settings::Settings,
-    signals::{INTERRUPT, Signals},
-    tree::{self, Change},
+    signals::{SIGINT, SignalReader},
+    store_thread::{SharedLease, StoreCommand},
 };
 
-/// While a network device has no link it is looked at again after this long.
-const LINK: Duration = Duration::from_millis(250);
-/// Longest wait for hooks that are still to run when everything else is over.
-const LAST_HOOKS: Duration = Duration::from_secs(10);
+/// How often to poll a network device whose link is down.
+const LINK_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum wait for background hooks at exit.
+const FINAL_HOOKS_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Supervisor {
     settings: Settings,
-    machine: Machine,
-    tenure: Tenure,
+    machine: StateMachine,
+    tenure: TenureState,
     watch: LeaseWatch,
     health: Health,
-    report: Report,
+    report: EventLog,
     status: SharedStatus,
-    signals: Signals,
+    signals: SignalReader,
     candidacy: Candidacy,
-    workplace: Workplace,
+    workload: Workload,
     exit: Option<u8>,
 }
 
-/// Supervises until the end; gives the exit code.
+/// Runs the supervisor, and returns the exit code.
 pub(crate) fn run(settings: Settings, output: Output) -> Outcome<u8> {
     let mut supervisor = Supervisor::start(settings, output)?;
-    supervisor.carry_out();
+    supervisor.run_effects();
     let code = loop {
         if let Some(code) = supervisor.exit {
             break code;
         }
         supervisor.wait();
-        supervisor.look();
+        supervisor.poll_all();
     };
-    supervisor.last_hooks();
+    supervisor.run_final_hooks();
     supervisor.report.finish();
-    let Supervisor { machine, candidacy, tenure, workplace, .. } = &supervisor;
-    let failure = workplace.failure.as_ref();
-    words::part(code, machine.why(), failure, candidacy, &tenure.election, output);
+    let Supervisor { machine, candidacy, tenure, workload, .. } = &supervisor;
+    let failure = workload.failure.as_ref();
+    messages::print_exit_messages(
+        code,
+        machine.cause(),
+        failure,
+        candidacy,
+        &tenure.election,
+        output,
+    );
     Ok(code)
 }
 
 impl Supervisor {
-    /// Everything that must be there before the first decision.
+    /// Sets up everything that the first effect needs.
     fn start(settings: Settings, output: Output) -> Outcome<Self> {
-        // Other threads inherit what is done here, so they come later.
-        let signals =
-            Signals::take().map_err(|error| Failure::lacking("cannot take signals", error))?;
+        // Must come before any thread starts, because threads inherit the signal mask.
+        let signals = SignalReader::install()
+            .map_err(|error| Failure::out_of_resources("cannot handle signals", error))?;
         set_child_subreaper(Some(getpid()))
-            .map_err(|error| Failure::lacking("cannot adopt orphans", error))?;
+            .map_err(|error| Failure::out_of_resources("cannot adopt orphans", error))?;
         let _ = rustix::thread::set_name(c"tenure-superv");
-        let (front, given, slate, backstop) = Front::greet()?;
+        let (front, inherited, shm, backstop) = FrontHandle::handshake()?;
         let id = candidate_id(&settings, front.pid)?;
-        let shared =
-            slate.share().map_err(|error| Failure::lacking("cannot share memory", error))?;
-        let (lease, election) = (Lease::default(), &settings.election);
-        let safeguards = Safeguards::start(&settings, &lease, slate, backstop)?;
-        let outside = &settings.options.outside;
-        let mut report = Report::start(election.clone(), id.clone(), front.pid, outside, output)?;
-        report.among = settings.store.among();
-        let tenure = Tenure::none(id.clone(), election.clone());
-        let mut children = Children::new(settings.clone(), id.clone(), given, safeguards.cgroup());
-        if let Some((token, reason)) = lost_before() {
-            report.tell(&Event::Lost { token, reason });
-            let occasion = tenure.occasion("loss", false, None);
-            children.queue_hook(Occasion { token: Some(token), reason: Some(reason), ..occasion });
+        let thread_shm = shm
+            .try_clone()
+            .map_err(|error| Failure::out_of_resources("cannot share memory", error))?;
+        let lease = SharedLease::default();
+        let election = &settings.election;
+        let safeguards = Safeguards::start(&settings, &lease, shm, backstop)?;
+        let monitoring = &settings.options.outside;
+        let mut report =
+            EventLog::start(election.clone(), id.clone(), front.pid, monitoring, output)?;
+        report.among = settings.store.local_scope();
+        let tenure = TenureState::new(id.clone(), election.clone());
+        let mut children =
+            Children::new(settings.clone(), id.clone(), inherited, safeguards.cgroup());
+        if let Some((token, reason)) = previous_loss() {
+            report.emit(&Event::Lost { token, reason });
+            let context = tenure.hook_context("loss", false, None);
+            children.queue_hook(HookContext {
+                token: Some(token),
+                reason: Some(reason),
+                ..context
+            });
         }
         let status = SharedStatus::new(election.clone(), id.clone(), lease.clone());
         let addresses = Addresses::new(settings.options.address.clone());
         Ok(Self {
-            candidacy: Candidacy::start(&settings, &id, &lease, shared, status.clone())?,
-            machine: Machine::new(settings.rules(children.is_on_terminal()), clock::moment()),
+            candidacy: Candidacy::start(&settings, &id, &lease, thread_shm, status.clone())?,
+            machine: StateMachine::new(
+                settings.machine_config(children.is_on_terminal()),
+                clock::moment(),
+            ),
             watch: LeaseWatch::new(settings.budget.ttl, settings.verbose),
             health: Health::new(&settings),
             settings,
@@ -126,7 +144,7 @@ impl Supervisor {
             report,
             status,
             signals,
-            workplace: Workplace { lease, children, addresses, front, safeguards, failure: None },
+            workload: Workload { lease, children, addresses, front, safeguards, failure: None },
             exit: None,
         })
     }
@@ -134,127 +152,130 @@ impl Supervisor {
     fn wait(&mut self) {
         let now = clock::moment();
         let mut due: Vec<_> = self.machine.next_deadline().into_iter().collect();
-        due.extend(self.workplace.children.next_deadline());
+        due.extend(self.workload.children.next_deadline());
         due.extend(self.health.next_deadline(self.machine.phase()));
-        due.extend(self.waits_for_link().then(|| now + LINK));
-        let deadline = self.workplace.lease.deadline();
-        if self.workplace.safeguards.is_armed() || deadline.is_some() {
-            // Renewals are not told; they are looked for.
+        due.extend(self.waits_for_link().then(|| now + LINK_POLL_INTERVAL));
+        let deadline = self.workload.lease.deadline();
+        if self.workload.safeguards.is_armed() || deadline.is_some() {
+            // Poll the lease deadline: renewals do not send an event.
             due.push(now + self.settings.budget.ttl.get() / 16);
-            due.extend(deadline.and_then(|at| self.workplace.addresses.next_deadline(at, now)));
+            due.extend(deadline.and_then(|at| self.workload.addresses.next_deadline(at, now)));
         }
         let wait = due.into_iter().min().and_then(|at| Timespec::try_from(at.since(now)).ok());
         let mut sources = vec![PollFd::new(&self.signals, PollFlags::IN), self.candidacy.source()];
-        sources.extend(self.workplace.front.sources());
-        // An interruption is as good as an event: everything is looked at anyway.
+        sources.extend(self.workload.front.sources());
+        // EINTR is harmless: every source is polled afterwards.
         let _ = poll(&mut sources, wait.as_ref());
     }
 
-    /// Takes in everything that has happened by now.
-    fn look(&mut self) {
-        self.candidacy.silence_bell();
-        // The lease comes first: whatever else is decided now depends on it.
-        if let Some(deadline) = self.workplace.lease.deadline() {
-            self.input(Input::Deadline(deadline));
+    /// Handles all pending events.
+    fn poll_all(&mut self) {
+        self.candidacy.reset_waker();
+        // Update the lease first: every other decision depends on it.
+        if let Some(deadline) = self.workload.lease.deadline() {
+            self.handle(Input::Deadline(deadline));
         }
-        // What people send is for the front; it passes on what is meant for the command.
+        // Discard signals: the front process forwards those meant for the command.
         while self.signals.next().is_some() {}
-        // Whatever woke this process: the end of the command must not hang on one signal.
-        self.look_at_children();
-        self.report.tell_each(self.watch.look(&self.workplace.lease, self.tenure.token));
-        self.look_at_front();
-        while let Some(news) = self.candidacy.next_news() {
-            self.on_news(news);
+        // Reap on every wakeup, so that noticing an exit does not depend on one SIGCHLD.
+        self.reap_children();
+        self.report.emit_all(self.watch.poll(&self.workload.lease, self.tenure.token));
+        self.poll_front();
+        while let Some(event) = self.candidacy.next_event() {
+            self.on_store_event(event);
         }
         let now = clock::moment();
-        self.workplace.children.kill_late(now);
+        self.workload.children.kill_overdue(now);
         self.start_check(now);
         if self.waits_for_link() {
-            self.prepared();
+            self.campaign_if_link_up();
         }
-        self.next_hook();
-        self.input(Input::Tick);
-        self.workplace.arm(&self.machine, self.tenure.token);
-        if let Err(input) = self.workplace.renew_addresses(&self.machine) {
-            self.input(input);
+        self.start_next_hook();
+        self.handle(Input::Tick);
+        self.workload.arm(&self.machine, self.tenure.token);
+        if let Err(input) = self.workload.renew_addresses(&self.machine) {
+            self.handle(input);
         }
     }
 
-    fn input(&mut self, input: Input) {
-        // A renewal may have come through since this process looked last, and it may have slept.
-        if let Some(deadline) = self.workplace.lease.deadline() {
-            self.machine.renewed(deadline);
+    fn handle(&mut self, handle: Input) {
+        // The lease may have been renewed since the last poll, or this process may have been
+        // paused.
+        if let Some(deadline) = self.workload.lease.deadline() {
+            self.machine.extend_deadline(deadline);
         }
-        self.machine.handle(input, clock::moment());
-        self.carry_out();
+        self.machine.handle(handle, clock::moment());
+        self.run_effects();
     }
 
-    fn carry_out(&mut self) {
+    fn run_effects(&mut self) {
         while let Some(effect) = self.machine.poll() {
-            self.act(effect);
+            self.execute(effect);
         }
         self.publish();
     }
 
-    fn act(&mut self, effect: Effect) {
-        let (token, why) = (self.tenure.token, self.machine.why());
+    fn execute(&mut self, effect: Effect) {
+        let token = self.tenure.token;
+        let cause = self.machine.cause();
         match effect {
             Effect::Prepare if self.health.next_deadline(Phase::Preparing).is_some() => {}
-            Effect::Prepare => self.prepared(),
-            Effect::Contend => {
-                self.report.tell(&Event::Campaigning);
-                if self.candidacy.begin() {
-                    self.order(Order::Contend);
+            Effect::Prepare => self.campaign_if_link_up(),
+            Effect::Campaign => {
+                self.report.emit(&Event::Campaigning);
+                if self.candidacy.begin_campaign() {
+                    self.send_command(StoreCommand::Campaign);
                 }
-                self.workplace.front.notify("READY=1\nSTATUS=waits to lead");
+                self.workload.front.notify("READY=1\nSTATUS=waits to lead");
             }
-            Effect::Promote => self.start_work(Kind::Promote),
-            Effect::Demote => self.start_work(Kind::Demote),
-            Effect::Start => self.start_work(Kind::Command),
+            Effect::Promote => self.start_work(ChildKind::Promote),
+            Effect::Demote => self.start_work(ChildKind::Demote),
+            Effect::Start => self.start_work(ChildKind::Command),
             Effect::Forward(signal) => {
-                self.workplace.children.forward(signal);
-                self.report_refusal(self.workplace.children.protected());
+                self.workload.children.forward(signal);
+                self.report_refusal(self.workload.children.unkillable());
             }
             Effect::SoftStop => {
-                if let (Some(Cause::AtRisk), Some(token)) = (why, token) {
-                    let left = self.workplace.lease.deadline().map(|at| at.since(clock::moment()));
-                    let remaining_ms = time::millis(left.unwrap_or_default());
-                    self.report.tell(&Event::AtRisk { token, remaining_ms });
+                if let (Some(StopCause::AtRisk), Some(token)) = (cause, token) {
+                    let remaining =
+                        self.workload.lease.deadline().map(|at| at.since(clock::moment()));
+                    let remaining_ms = time::millis(remaining.unwrap_or_default());
+                    self.report.emit(&Event::AtRisk { token, remaining_ms });
                 }
-                let reason = why.map_or("exited", Cause::as_str);
-                self.report.tell(&Event::Demoting { token, reason });
-                let processes = self.workplace.children.soft_stop();
-                if why == Some(Cause::Exited) && !processes.is_empty() {
-                    self.report.tell(&Event::LeftBehind { token, processes });
+                let reason = cause.map_or("exited", StopCause::as_str);
+                self.report.emit(&Event::Demoting { token, reason });
+                let processes = self.workload.children.soft_stop();
+                if cause == Some(StopCause::Exited) && !processes.is_empty() {
+                    self.report.emit(&Event::LeftBehind { token, processes });
                 }
-                self.report_refusal(self.workplace.children.protected());
+                self.report_refusal(self.workload.children.unkillable());
             }
-            Effect::StopRest => _ = self.workplace.children.soft_stop(),
+            Effect::StopLeftovers => _ = self.workload.children.soft_stop(),
             Effect::HardKill => {
-                self.workplace.safeguards.spare_the_supervisor();
-                let killed = self.workplace.children.hard_kill();
+                self.workload.safeguards.disarm_kill_timer();
+                let killed = self.workload.children.hard_kill();
                 // A kill is repeated until nothing is left, and reported once.
                 match killed {
-                    _ if self.machine.strikes() > 1 => {}
-                    Killed::Nothing => {}
-                    Killed::Processes => {
-                        let is_drain = why.is_some_and(Cause::is_orderly);
-                        self.report.tell(&Event::ChildKilled { token, is_drain });
+                    _ if self.machine.kill_count() > 1 => {}
+                    KillOutcome::Nothing => {}
+                    KillOutcome::Processes => {
+                        let is_drain = cause.is_some_and(StopCause::is_orderly);
+                        self.report.emit(&Event::ChildKilled { token, is_drain });
                     }
-                    Killed::Denied(processes) => self.report_refusal(Some(processes)),
+                    KillOutcome::Denied(processes) => self.report_refusal(Some(processes)),
                 }
             }
-            Effect::Alarm => self.report.tell(&Event::SafetyAlarm { token }),
+            Effect::Alarm => self.report.emit(&Event::SafetyAlarm { token }),
             Effect::Release { stay } => self.release(stay),
             Effect::Exit(code) => {
-                let timed_out = matches!(why, Some(Cause::TimedOut | Cause::Unknown));
-                let code =
-                    if timed_out && self.candidacy.fails_if_shut_out() { FAILED } else { code };
-                let reason = why.map_or("failed", Cause::as_str);
-                let early = self.machine.ends_for();
-                let early = early.and_then(|why| words::why_early(&self.settings, why, code));
-                self.report.tell(&Event::Exiting { code, reason, early });
-                self.workplace.front.notify("STOPPING=1");
+                let timed_out = matches!(cause, Some(StopCause::TimedOut | StopCause::Unknown));
+                let code = if timed_out && self.candidacy.fail_if_denied() { FAILED } else { code };
+                let reason = cause.map_or("failed", StopCause::as_str);
+                let early = self.machine.effective_cause();
+                let early = early
+                    .and_then(|cause| messages::early_exit_message(&self.settings, cause, code));
+                self.report.emit(&Event::Exiting { code, reason, early });
+                self.workload.front.notify("STOPPING=1");
                 self.exit = Some(code);
             }
         }
@@ -265,239 +286,252 @@ impl Supervisor {
         if let Some(processes) = processes
             && !std::mem::replace(&mut self.tenure.is_refusal_reported, true)
         {
-            self.report.tell(&Event::KillRefused { token: self.tenure.token, processes });
+            self.report.emit(&Event::KillRefused { token: self.tenure.token, processes });
         }
     }
 
     /// Starts the command, or one of the two hooks around it.
-    fn start_work(&mut self, kind: Kind) {
+    fn start_work(&mut self, kind: ChildKind) {
         // The command may ask for its own status as soon as it starts.
         self.publish();
-        let occasion = self.occasion(kind.event(), true);
-        let Self { workplace, machine, report, .. } = self;
+        let context = self.hook_context(kind.event(), true);
+        let Self { workload, machine, report, .. } = self;
         let started = match kind {
-            Kind::Command => workplace.start_command(machine, &occasion, report),
-            _ => workplace.start_hook(kind, machine, &occasion, report),
+            ChildKind::Command => workload.start_command(machine, &context, report),
+            _ => workload.start_hook(kind, machine, &context, report),
         };
         if let Err(input) = started {
-            self.input(input);
-            // Something else may run, which only the kernel knows.
-            self.look_at_children();
-        } else if kind == Kind::Command {
+            self.handle(input);
+            // Only the kernel knows whether other processes are running.
+            self.reap_children();
+        } else if kind == ChildKind::Command {
             self.tenure.is_idle = false;
             self.health.command_started(clock::moment());
         }
     }
 
     fn release(&mut self, stay: bool) {
-        self.workplace.clear(&self.machine, self.tenure.token);
+        self.workload.clear(&self.machine, self.tenure.token);
         // The last state of this tenure goes to the store before the release.
         self.publish();
-        let why = self.machine.why();
+        let cause = self.machine.cause();
         if let Some(token) = self.tenure.token {
-            self.report.tell(&Event::Demoted { token: Some(token) });
+            self.report.emit(&Event::Demoted { token: Some(token) });
             if self.machine.steps_aside() {
-                self.workplace.failure = None;
-                self.report.tell(&Event::SteppingAside {
+                self.workload.failure = None;
+                self.report.emit(&Event::SteppingAside {
                     token,
-                    reason: why.map_or("exited", Cause::as_str),
-                    code: self.machine.end().map(End::code),
+                    reason: cause.map_or("exited", StopCause::as_str),
+                    code: self.machine.exit_status().map(End::code),
                     pause_ms: time::millis(self.machine.step_aside_delay()),
                 });
             }
-            match why {
-                Some(Cause::Lost) => {}
-                Some(Cause::Handover) => self.report.tell(&Event::Handover { token }),
-                _ => self.report.tell(&Event::Resigned { token }),
+            match cause {
+                Some(StopCause::Lost) => {}
+                Some(StopCause::Handover) => self.report.emit(&Event::Handover { token }),
+                _ => self.report.emit(&Event::Resigned { token }),
             }
-            if why.is_some_and(Cause::is_loss) {
-                self.workplace.children.queue_hook(self.occasion("loss", false));
+            if cause.is_some_and(StopCause::is_loss) {
+                self.workload.children.queue_hook(self.hook_context("loss", false));
             }
         }
         let idle = self.tenure.end();
         if !self.candidacy.is_connected {
-            // Nothing is held, and the thread that connects may be at it for a while.
-            return self.input(Input::Released);
+            // Nothing is held, and the store thread may be busy connecting for a while.
+            return self.handle(Input::Released);
         }
-        self.order(Order::Release { stay, idle, result: self.machine.run_result() });
+        self.send_command(StoreCommand::Release { stay, idle, result: self.machine.run_result() });
     }
 
-    fn order(&mut self, order: Order) {
-        if !self.candidacy.order(order) {
-            // The store's side has ended, so nothing is held any more.
-            self.input(Input::Released);
+    fn send_command(&mut self, send_command: StoreCommand) {
+        if !self.candidacy.send(send_command) {
+            // The store thread has exited, so nothing is held.
+            self.handle(Input::Released);
         }
     }
 
-    fn occasion(&self, event: &'static str, leads: bool) -> Occasion {
-        let exit_code = self.machine.end().map(End::code);
-        Occasion { exit_code, ..self.tenure.occasion(event, leads, self.machine.why()) }
+    fn hook_context(&self, event: &'static str, is_leader: bool) -> HookContext {
+        let exit_code = self.machine.exit_status().map(End::code);
+        HookContext {
+            exit_code,
+            ..self.tenure.hook_context(event, is_leader, self.machine.cause())
+        }
     }
 
-    fn look_at_front(&mut self) {
+    fn poll_front(&mut self) {
         loop {
-            match self.workplace.front.hear() {
-                Receipt::Message(Message::Signal { number, terminal }, _) => {
-                    self.workplace.children.signal_is_of_terminal = terminal;
-                    self.input(Input::Signal(number));
-                    if is_terminal_stop(number) && self.workplace.children.command().is_none() {
-                        self.workplace.front.say(&Message::Stopped);
+            match self.workload.front.try_recv() {
+                RecvResult::Message(Message::Signal { number, terminal }, _) => {
+                    self.workload.children.signal_from_terminal = terminal;
+                    self.handle(Input::Signal(number));
+                    if is_terminal_stop(number) && self.workload.children.command().is_none() {
+                        self.workload.front.send(&Message::Stopped);
                     }
                 }
-                Receipt::Message(Message::Ask, _) => self.workplace.front.say(&Message::Alive),
-                Receipt::Message(Message::Interrupted, _) => self.input(Input::Interrupted),
-                Receipt::Message(Message::Hurry, _) => self.input(Input::Hurry(INTERRUPT)),
-                Receipt::Message(..) => {}
-                Receipt::Nothing => break,
-                Receipt::Closed => break self.input(Input::FrontGone),
+                RecvResult::Message(Message::Ping, _) => self.workload.front.send(&Message::Pong),
+                RecvResult::Message(Message::Interrupted, _) => self.handle(Input::Interrupted),
+                RecvResult::Message(Message::ForceStop, _) => self.handle(Input::ForceStop(SIGINT)),
+                RecvResult::Message(..) => {}
+                RecvResult::Empty => break,
+                RecvResult::Closed => break self.handle(Input::FrontGone),
             }
         }
     }
 
-    fn look_at_children(&mut self) {
+    fn reap_children(&mut self) {
         loop {
-            match tree::next_change() {
-                Change::Ended(pid, end) => self.on_ended(pid, end),
-                Change::Stopped(pid, signal) => {
-                    let ours = self.workplace.children.command() == Some(pid);
-                    if ours && is_terminal_stop(signal) && self.workplace.children.has_terminal() {
-                        self.workplace.front.say(&Message::Stopped);
+            match process_tree::try_wait() {
+                WaitResult::Exited(pid, status) => self.on_child_exit(pid, status),
+                WaitResult::Stopped(pid, signal) => {
+                    let is_command = self.workload.children.command() == Some(pid);
+                    if is_command
+                        && is_terminal_stop(signal)
+                        && self.workload.children.has_terminal()
+                    {
+                        self.workload.front.send(&Message::Stopped);
                     }
                 }
-                Change::Nothing if self.workplace.children.command().is_some() => break,
-                Change::Nothing => break self.workplace.safeguards.backstop.forgets_the_gone(),
-                Change::Empty => break self.on_none_left(),
+                WaitResult::NoChange if self.workload.children.command().is_some() => break,
+                WaitResult::NoChange => break self.workload.safeguards.backstop.clear_if_empty(),
+                WaitResult::NoChildren => break self.on_no_children(),
             }
         }
     }
 
-    fn on_ended(&mut self, pid: u32, end: End) {
-        let Some(kind) = self.workplace.children.ended(pid) else { return };
-        let (code, signal) = match end {
+    fn on_child_exit(&mut self, pid: u32, status: End) {
+        let Some(kind) = self.workload.children.on_exit(pid) else { return };
+        let (code, signal) = match status {
             End::Code(code) => (Some(code), None),
             End::Signal(signal) => (None, Some(signal)),
         };
         let ok = code == Some(0);
         match kind {
-            Kind::Command => {
-                self.workplace.children.take_terminal_back();
-                self.workplace.front.say(&Message::Running(false));
-                self.workplace.front.notify(&format!("STATUS=the command exited with {end}"));
+            ChildKind::Command => {
+                self.workload.children.reclaim_terminal();
+                self.workload.front.send(&Message::Running(false));
+                self.workload.front.notify(&format!("STATUS=the command exited with {status}"));
                 self.tenure.is_idle =
-                    self.settings.work.is_some() && self.workplace.children.never_began();
-                self.report.tell(&Event::ChildExited { token: self.tenure.token, code, signal });
-                self.input(Input::ChildExited(end));
+                    self.settings.work.is_some() && self.workload.children.exec_failed();
+                self.report.emit(&Event::ChildExited { token: self.tenure.token, code, signal });
+                self.handle(Input::ChildExited(status));
                 // Ctrl-C can come before the process that listens for it has started.
-                let by_ctrl_c = signal.map(i32::from) == Some(INTERRUPT)
-                    && self.workplace.children.has_terminal();
+                let by_ctrl_c =
+                    signal.map(i32::from) == Some(SIGINT) && self.workload.children.has_terminal();
                 if by_ctrl_c && self.settings.may_restart() && !self.machine.is_leaving() {
-                    self.input(Input::Interrupted);
+                    self.handle(Input::Interrupted);
                 }
             }
-            Kind::Promote | Kind::Demote => {
-                self.report.tell(&Event::HookEnded { hook: kind.event(), code, signal });
-                if !ok && kind == Kind::Promote {
-                    self.workplace.failure = Some(words::hook_failed(&self.settings, end));
+            ChildKind::Promote | ChildKind::Demote => {
+                self.report.emit(&Event::HookEnded { hook: kind.event(), code, signal });
+                if !ok && kind == ChildKind::Promote {
+                    self.workload.failure = Some(messages::hook_failed(&self.settings, status));
                 }
-                self.input(Input::HookDone { ok });
+                self.handle(Input::HookDone { ok });
             }
-            Kind::Aside(hook) => self.report.tell(&Event::HookEnded { hook, code, signal }),
-            Kind::Check | Kind::ReadyCheck => self.on_checked(kind, ok),
+            ChildKind::Background(hook) => {
+                self.report.emit(&Event::HookEnded { hook, code, signal });
+            }
+            ChildKind::Check | ChildKind::ReadyCheck => self.on_checked(kind, ok),
         }
     }
 
     /// The kernel says that no child, and so no descendant, is left.
-    fn on_none_left(&mut self) {
-        self.workplace.children.none_is_left();
-        // Also while this instance leads on without a command: the number of the group is free.
-        self.workplace.safeguards.backstop.names(None);
+    fn on_no_children(&mut self) {
+        self.workload.children.clear();
+        // Even if this instance keeps leading without a command, the group id may now be reused.
+        self.workload.safeguards.backstop.set_group(None);
         self.finish_run();
-        self.input(Input::TreeEmpty);
-        self.report.tell_each(self.tenure.restart(&self.machine));
+        self.handle(Input::TreeEmpty);
+        self.report.emit_all(self.tenure.restart_event(&self.machine));
     }
 
-    /// Contends, unless nobody would find the leader's address on this host: then it waits for the link.
-    fn prepared(&mut self) {
-        let missing = self.workplace.addresses.without_link().map(no_link);
-        let knew = std::mem::replace(&mut self.health.lacks_link, missing.is_some());
+    /// Starts campaigning, unless an `--address` device has no link; then it waits for the link.
+    fn campaign_if_link_up(&mut self) {
+        let missing = self.workload.addresses.device_without_link().map(no_link_message);
+        let was_reported = std::mem::replace(&mut self.health.link_down, missing.is_some());
         match missing {
-            None => self.input(Input::Prepared),
-            Some(reason) if !knew => self.report.tell(&self.candidacy.refuse(reason, false)),
+            None => self.handle(Input::Prepared),
+            Some(reason) if !was_reported => {
+                self.report.emit(&self.candidacy.on_refused(reason, false));
+            }
             Some(_) => {}
         }
     }
 
     fn waits_for_link(&self) -> bool {
-        self.health.lacks_link && self.machine.phase() == Phase::Preparing
+        self.health.link_down && self.machine.phase() == Phase::Preparing
     }
 
     fn start_check(&mut self, now: Moment) {
         let phase = self.machine.phase();
-        let Some(until) = self.health.due(phase, now) else { return };
+        let Some(deadline) = self.health.start_if_due(phase, now) else { return };
         let kind = self.health.kind(phase);
-        let occasion = self.occasion(kind.event(), phase != Phase::Preparing);
-        match self.workplace.children.start_hook(kind, &occasion, Some(until)) {
-            Some(Ok(_)) => self.input(Input::JobStarted),
-            // What cannot be checked is not well.
+        let context = self.hook_context(kind.event(), phase != Phase::Preparing);
+        match self.workload.children.start_hook(kind, &context, Some(deadline)) {
+            Some(Ok(_)) => self.handle(Input::HookStarted),
+            // A check that cannot start has failed.
             _ => self.on_checked(kind, false),
         }
     }
 
-    fn on_checked(&mut self, kind: Kind, ok: bool) {
-        match self.health.checked(kind, self.machine.phase(), ok, clock::moment()) {
+    fn on_checked(&mut self, kind: ChildKind, ok: bool) {
+        match self.health.on_result(kind, self.machine.phase(), ok, clock::moment()) {
             None => {}
-            Some(Finding::Ready) => self.prepared(),
-            Some(Finding::NotReady) => {
-                self.report.tell(&self.candidacy.refuse(NOT_READY.into(), false));
+            Some(CheckOutcome::Ready) => self.campaign_if_link_up(),
+            Some(CheckOutcome::NotReady) => {
+                self.report.emit(&self.candidacy.on_refused(NOT_READY.into(), false));
             }
-            Some(Finding::Failures(failures)) => {
-                self.report.tell(&Event::CheckFailed { failures });
+            Some(CheckOutcome::Failures(failures)) => {
+                self.report.emit(&Event::CheckFailed { failures });
                 if self.health.has_failed() {
-                    self.input(Input::CheckFailed);
+                    self.handle(Input::CheckFailed);
                 }
             }
         }
     }
 
-    /// Starts the next hook that nothing waits for, but neither while everything is being stopped
-    /// nor while too little is left of the lease to begin.
-    fn next_hook(&mut self) {
+    /// Starts the next background hook, except while stopping, during the promote and demote hooks,
+    /// or while waiting for a renewal.
+    fn start_next_hook(&mut self) {
         use Phase::{Demoting, Promoting, Renewing, Stopping};
         if let Renewing | Stopping { .. } | Demoting { .. } | Promoting { .. } =
             self.machine.phase()
         {
             return;
         }
-        match self.workplace.children.start_queued(clock::moment()) {
-            Some((_, Ok(_))) => self.input(Input::JobStarted),
+        match self.workload.children.start_queued(clock::moment()) {
+            Some((_, Ok(_))) => self.handle(Input::HookStarted),
             Some((hook, Err(error))) => {
                 tracing::warn!(%error, hook, "cannot start a hook");
-                self.report.tell(&Event::HookSkipped { hook, reason: "cannot be started" });
+                self.report.emit(&Event::HookSkipped { hook, reason: "cannot be started" });
             }
             None => {}
         }
     }
 
-    /// Hooks that nothing waited for are not forgotten when the end comes.
-    fn last_hooks(&mut self) {
-        let deadline = clock::moment() + self.settings.options.hooks.hook_timeout.min(LAST_HOOKS);
+    /// Runs the remaining background hooks before exiting.
+    fn run_final_hooks(&mut self) {
+        let deadline =
+            clock::moment() + self.settings.options.hooks.hook_timeout.min(FINAL_HOOKS_TIMEOUT);
         loop {
-            self.next_hook();
-            while let change @ (Change::Ended(..) | Change::Stopped(..)) = tree::next_change() {
-                if let Change::Ended(pid, end) = change {
-                    self.on_ended(pid, end);
+            self.start_next_hook();
+            while let change @ (WaitResult::Exited(..) | WaitResult::Stopped(..)) =
+                process_tree::try_wait()
+            {
+                if let WaitResult::Exited(pid, status) = change {
+                    self.on_child_exit(pid, status);
                 }
             }
             let now = clock::moment();
-            if !self.workplace.children.is_busy() || now >= deadline {
+            if !self.workload.children.is_busy() || now >= deadline {
                 break;
             }
             let wait = Timespec::try_from(deadline.since(now)).ok();
             let _ = poll(&mut [PollFd::new(&self.signals, PollFlags::IN)], wait.as_ref());
             while self.signals.next().is_some() {}
         }
-        // A hook that another user runs stays; it was no part of the work, which is over.
-        let _ = tree::kill_all(std::process::id(), &[]);
-        while !matches!(tree::next_change(), Change::Empty | Change::Nothing) {}
+        // A hook that runs as another user survives this, but it was not part of the work.
+        let _ = process_tree::kill_all(std::process::id(), &[]);
+        while !matches!(process_tree::try_wait(), WaitResult::NoChildren | WaitResult::NoChange) {}
     }
 }

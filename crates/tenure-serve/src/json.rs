@@ -1,5 +1,4 @@
-//! What programs are told alike over HTTP and by `tenure ... --json`. Each of the two adds keys of
-//! its own [`with`] these.
+//! The JSON shared by the HTTP API and `tenure ... --json`. Each adds its own keys using [`with`].
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,12 +10,12 @@ use tenure_core::{
 };
 use tenure_quorum::wire::{ClusterView, ElectionDetail, MemberView, Push};
 
-/// The keys of two objects.
-pub fn with(mut one: Value, other: Value) -> Value {
-    if let (Some(one), Value::Object(other)) = (one.as_object_mut(), other) {
-        one.extend(other);
+/// Merges two JSON objects.
+pub fn with(mut base: Value, other: Value) -> Value {
+    if let (Some(base), Value::Object(other)) = (base.as_object_mut(), other) {
+        base.extend(other);
     }
-    one
+    base
 }
 
 /// RFC 3339 in UTC with milliseconds.
@@ -31,7 +30,7 @@ pub fn millis(length: Duration) -> u64 {
     u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A leader in full.
+/// All fields of a leader.
 pub fn leader(leader: &Leader) -> Value {
     json!({
         "id": leader.id,
@@ -42,7 +41,7 @@ pub fn leader(leader: &Leader) -> Value {
     })
 }
 
-/// A view in one word.
+/// The name of a view.
 pub fn view(view: &View) -> &'static str {
     match view {
         View::Led(_) => "led",
@@ -75,12 +74,12 @@ pub fn view_after(push: &Push, nth: usize, before: Option<&View>) -> View {
     }
 }
 
-/// Milliseconds since this was the latest word of a quorum; none when a node never heard one.
+/// Milliseconds since a quorum last confirmed this view. `None` if the node has never reached one.
 pub fn age(sighting: &Sighting) -> Option<u64> {
     (sighting.age != Duration::MAX).then(|| millis(sighting.age))
 }
 
-/// What every store knows of an election.
+/// The fields of an election that every store provides.
 pub fn election(election: &ElectionName, sighting: &Sighting) -> Value {
     json!({
         "election": election,
@@ -91,7 +90,8 @@ pub fn election(election: &ElectionName, sighting: &Sighting) -> Value {
     })
 }
 
-/// What a quorum knows besides: who waits, who may not, and what is asked of the leader.
+/// The fields that only a quorum provides: waiting and banned candidates, and pending requests to
+/// the leader.
 pub fn succession(detail: &ElectionDetail) -> Value {
     let waiting = detail.waiting.iter().map(|candidate| {
         json!({
@@ -106,7 +106,8 @@ pub fn succession(detail: &ElectionDetail) -> Value {
         let since = ban.since.map(rfc3339);
         json!({ "id": ban.candidate, "length_ms": millis(ban.length), "since": since })
     });
-    let idle = detail.line.sighting.view.leader().and_then(|it| detail.idle_before(it.token));
+    let idle =
+        detail.line.sighting.view.leader().and_then(|leader| detail.idle_before(leader.token));
     json!({
         "handover": detail.handover.as_ref().map(|to| json!({ "to": to })),
         "revoked": detail.revoked,
@@ -144,7 +145,7 @@ pub fn witnessed(detail: &ElectionDetail) -> impl Iterator<Item = (WallTime, Opt
     })
 }
 
-/// The tenures that are over, the latest last.
+/// Past tenures, oldest first.
 pub fn history(detail: &ElectionDetail) -> impl Iterator<Item = Value> {
     detail.history.iter().zip(witnessed(detail)).map(|(past, (until, unknown))| {
         json!({
@@ -161,8 +162,8 @@ pub fn history(detail: &ElectionDetail) -> impl Iterator<Item = Value> {
     })
 }
 
-/// A cluster as one node knows it; `more` gives further keys of each member.
-pub fn cluster(view: &ClusterView, more: impl Fn(&MemberView) -> Value) -> Value {
+/// The cluster as one node sees it. `extra_fields` adds keys to each member.
+pub fn cluster(view: &ClusterView, extra_fields: impl Fn(&MemberView) -> Value) -> Value {
     let status = &view.status;
     let leader = view.members.iter().find(|member| Some(member.id) == status.leader);
     let members = view.members.iter().map(|member| {
@@ -177,7 +178,7 @@ pub fn cluster(view: &ClusterView, more: impl Fn(&MemberView) -> Value) -> Value
             "reachable": member.id == status.id || peer.is_some_and(|peer| peer.reachable),
             "matched": peer.and_then(|peer| peer.matched),
         });
-        with(common, more(member))
+        with(common, extra_fields(member))
     });
     json!({
         "cluster": view.cluster.to_string(),

@@ -1,17 +1,18 @@
-//! What other people's programs speak: etcd's protocol, HTTP and metrics.
+//! Servers for third-party programs: the etcd v3 API, HTTP and Prometheus metrics.
 //!
-//! Everything here asks a node as any client does; the node's loop knows nothing of it.
+//! Each server is an ordinary client of its node; the node's event loop is unaware of it.
 
+mod compat;
 pub mod etcd;
 pub mod http;
-#[doc(hidden)] // for the program `tenure`, and no promise to anybody else
+#[doc(hidden)] // internal to the `tenure` binary; not a stable API
 pub mod json;
+mod local_node;
 pub mod metrics;
-mod near;
 #[doc(hidden)] // like `json`
 pub mod work;
 
-/// Whether a secret from a file is wrapped in quotes, as a shell or YAML would have it.
+/// Whether a secret read from a file is wrapped in shell or YAML quotes.
 fn is_quoted(text: &str) -> bool {
     let pairs = [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{201d}')];
     pairs

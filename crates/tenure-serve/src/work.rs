@@ -5,7 +5,7 @@ use tenure_core::{
     ElectionName, View, WallTime,
     work::{ExitStatus, Job, JobHealth, Run, RunResult, ServiceState, ServiceStatus, Work},
 };
-use tenure_quorum::wire::ElectionLine;
+use tenure_quorum::wire::ElectionSummary;
 
 use crate::json::{millis, rfc3339, with};
 
@@ -45,8 +45,8 @@ impl<'a> WorkView<'a> {
     }
 
     /// The work of an election in a list.
-    pub fn of(line: &'a ElectionLine, now: WallTime) -> Option<Self> {
-        Self::new(line.work.as_deref(), &line.sighting.view, now)
+    pub fn of(summary: &'a ElectionSummary, now: WallTime) -> Option<Self> {
+        Self::new(summary.work.as_deref(), &summary.sighting.view, now)
     }
 
     /// The job, if it is one.
@@ -59,7 +59,7 @@ impl<'a> WorkView<'a> {
         matches!(self, Self::Job(_) | Self::Lock)
     }
 
-    /// Whether somebody should look at it.
+    /// Whether it needs an operator's attention.
     pub fn is_problem(self, now: WallTime) -> bool {
         match self {
             Self::Service(status) => status.is_restarting(now),

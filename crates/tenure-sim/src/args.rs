@@ -1,4 +1,4 @@
-//! What the simulator is asked to do.
+//! Command-line parsing.
 
 use std::str::FromStr;
 
@@ -18,7 +18,7 @@ pub(crate) struct Args {
     pub(crate) minutes: Option<u64>,
     pub(crate) threads: usize,
     pub(crate) mutants: bool,
-    /// All nodes but one are lost for good.
+    /// Permanently lose all nodes but one.
     pub(crate) outlive: bool,
     pub(crate) store: Option<Store>,
     pub(crate) mutant: Option<Mutant>,
@@ -28,32 +28,33 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    pub(crate) fn parse(mut words: impl Iterator<Item = String>) -> Result<Self, String> {
+    pub(crate) fn parse(mut argv: impl Iterator<Item = String>) -> Result<Self, String> {
         let mut args = Self { threads: 1, ..Self::default() };
-        let mut planted = None;
-        while let Some(word) = words.next() {
-            match word.as_str() {
-                "--seeds" => args.seeds = Some(value(&word, words.next())?),
-                "--from" => args.from = value(&word, words.next())?,
-                "--seed" => args.seed = Some(value(&word, words.next())?),
-                "--minutes" => args.minutes = Some(value(&word, words.next())?),
-                "--threads" => args.threads = value(&word, words.next())?,
+        let mut mutant_name = None;
+        while let Some(arg) = argv.next() {
+            match arg.as_str() {
+                "--seeds" => args.seeds = Some(parse_value(&arg, argv.next())?),
+                "--from" => args.from = parse_value(&arg, argv.next())?,
+                "--seed" => args.seed = Some(parse_value(&arg, argv.next())?),
+                "--minutes" => args.minutes = Some(parse_value(&arg, argv.next())?),
+                "--threads" => args.threads = parse_value(&arg, argv.next())?,
                 "--mutants" => args.mutants = true,
                 "--outlive" => args.outlive = true,
                 "--quiet" => args.quiet = true,
                 "--json" => args.json = true,
-                "--mutant" => planted = Some(words.next().unwrap_or_default()),
+                "--mutant" => mutant_name = Some(argv.next().unwrap_or_default()),
                 "--store" => {
-                    let name = words.next().unwrap_or_default();
+                    let name = argv.next().unwrap_or_default();
                     let names: Vec<_> = Store::ALL.iter().map(|store| store.as_str()).collect();
-                    let unknown = || format!("no store {name}: {}", names.join(", "));
-                    args.store = Some(Store::named(&name).ok_or_else(unknown)?);
+                    let unknown =
+                        || format!("unknown store {name}; expected one of: {}", names.join(", "));
+                    args.store = Some(Store::from_name(&name).ok_or_else(unknown)?);
                 }
-                _ => return Err(format!("{word}?")),
+                _ => return Err(format!("unknown argument {arg}")),
             }
         }
-        if let Some(name) = planted {
-            args.plant(&name)?;
+        if let Some(name) = mutant_name {
+            args.set_mutant(&name)?;
         }
         if args.seed.is_none() && args.seeds.is_none() && args.minutes.is_none() && !args.mutants {
             return Err(String::from("one of --seeds, --minutes, --seed and --mutants is needed"));
@@ -61,25 +62,25 @@ impl Args {
         Ok(args)
     }
 
-    fn plant(&mut self, name: &str) -> Result<(), String> {
+    fn set_mutant(&mut self, name: &str) -> Result<(), String> {
         match self.store {
             Some(_) => self.store_mutant = StoreMutant::named(name),
             None => self.mutant = Mutant::named(name),
         }
         if self.mutant.is_none() && self.store_mutant.is_none() {
-            let of_quorum = Mutant::ALL.iter().map(|mutant| mutant.as_str());
-            let of_stores = StoreMutant::ALL.iter().map(|mutant| mutant.as_str());
+            let quorum_mutants = Mutant::ALL.iter().map(|mutant| mutant.as_str());
+            let store_mutants = StoreMutant::ALL.iter().map(|mutant| mutant.as_str());
             let names: Vec<_> = match self.store {
-                Some(_) => of_stores.collect(),
-                None => of_quorum.collect(),
+                Some(_) => store_mutants.collect(),
+                None => quorum_mutants.collect(),
             };
-            return Err(format!("no mutant {name} here: {}", names.join(", ")));
+            return Err(format!("unknown mutant {name}; expected one of: {}", names.join(", ")));
         }
         Ok(())
     }
 }
 
-pub(crate) fn value<T: FromStr>(option: &str, word: Option<String>) -> Result<T, String> {
-    let word = word.ok_or_else(|| format!("{option} needs a number"))?;
-    word.parse().map_err(|_| format!("{option} needs a number, not {word}"))
+pub(crate) fn parse_value<T: FromStr>(option: &str, arg: Option<String>) -> Result<T, String> {
+    let arg = arg.ok_or_else(|| format!("{option} needs a number"))?;
+    arg.parse().map_err(|_| format!("{option} needs a number, not {arg}"))
 }

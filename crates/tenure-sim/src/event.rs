@@ -1,21 +1,21 @@
-//! What can happen.
+//! Simulation events.
 
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, NodeId, Token, timing::adaptive::TtlRange,
 };
 use tenure_protocol::wire::{ClientFrame, NodeFrame};
-use tenure_replica::{Opened, PeerFrame, Snapshot};
+use tenure_replica::{DecodedSnapshot, PeerFrame, Snapshot};
 
-/// A process in the world: a node with a log, or a candidate, observer, operator or relay.
+/// A simulated process: a node with a log, or a candidate, observer, operator or relay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Actor {
     Node(usize),
     Process(usize),
 }
 
-/// What travels on a connection.
+/// The unit of data on a connection.
 #[derive(Debug, Clone)]
-pub(crate) enum Item {
+pub(crate) enum Packet {
     Frame(Box<PeerFrame>),
     FromClient(Box<ClientFrame>),
     ToClient(Box<NodeFrame>),
@@ -23,50 +23,50 @@ pub(crate) enum Item {
     End,
 }
 
-/// Something at a node or a process; while it is paused these wait in the order they came.
+/// An input to an actor. Inputs queue in arrival order while the actor is paused.
 #[derive(Debug)]
-pub(crate) enum Happening {
-    /// A connection with the node or process at the other end exists.
+pub(crate) enum ActorInput {
+    /// A connection was established.
     Up { conn: u64 },
     /// The connection ended.
     Down { conn: u64 },
-    /// Something arrived on the connection.
-    Heard { conn: u64, item: Item },
-    /// The disk has finished.
+    /// Data arrived on the connection.
+    Received { conn: u64, packet: Packet },
+    /// A disk write completed.
     Persisted(u64),
     /// A snapshot is encoded.
     Encoded(Snapshot),
-    /// A snapshot that has come is decoded.
-    Opened(Box<Opened>),
-    /// This process was seen dead.
-    Died { process: Incarnation, node: Option<NodeId>, who: Actor },
-    /// Time to try to connect, for a node to this node.
+    /// A received snapshot was decoded.
+    Opened(Box<DecodedSnapshot>),
+    /// A process was observed to be dead.
+    Died { process: Incarnation, node: Option<NodeId>, actor: Actor },
+    /// A node's attempt to connect to this peer completes.
     Dial(NodeId),
-    /// The handshake of a client's attempt with this id would end now.
+    /// The handshake of the client's connection attempt with this id is due to complete.
     Connect(u64),
     /// That attempt times out.
     ConnectTimeout(u64),
-    /// The application does something.
-    Act(Act),
+    /// The application performs an action.
+    AppAction(AppAction),
 }
 
-/// What an application does.
+/// An action of the simulated application.
 #[derive(Debug, Clone)]
-pub(crate) enum Act {
+pub(crate) enum AppAction {
     Campaign(ElectionName),
     /// The work of this tenure has stopped.
     Finish(ElectionName, Token, Option<CandidateId>),
     Withdraw(ElectionName),
     Write(ElectionName, Token),
-    /// Everything is left, then the process ends.
+    /// Leave all elections, then exit.
     Close,
-    /// An observer asks for a word that is current.
+    /// An observer requests confirmation that its view is current.
     Confirm,
-    /// The process's lease is to have other bounds.
+    /// Change the bounds of the process's TTL.
     SetTtl(TtlRange),
 }
 
-/// A write on its way to a fenced resource.
+/// An in-flight write to a fenced resource.
 #[derive(Debug, Clone)]
 pub(crate) struct Write {
     pub(crate) election: ElectionName,
@@ -76,67 +76,67 @@ pub(crate) struct Write {
 
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// The first item in this direction of a connection is due.
+    /// The first packet in this direction of a connection is due.
     Arrive {
         conn: u64,
         side: usize,
     },
-    /// Something happens at a node or process, if it still lives the same life.
-    At {
-        who: Actor,
-        life: u32,
-        /// Boxed: the queue moves its events about.
-        what: Box<Happening>,
+    /// Delivers an input to an actor, unless it has restarted since.
+    Deliver {
+        actor: Actor,
+        generation: u32,
+        /// Boxed to keep events small, because the queue moves them.
+        input: Box<ActorInput>,
     },
-    /// A timer rings.
+    /// A timer fires.
     Wake {
-        who: Actor,
-        life: u32,
+        actor: Actor,
+        generation: u32,
     },
-    /// The disk of a node has finished what it was writing.
+    /// A node's disk completed its current write.
     Flushed {
         node: usize,
-        life: u32,
+        generation: u32,
     },
     /// A pause is over.
     Resume {
-        who: Actor,
-        life: u32,
+        actor: Actor,
+        generation: u32,
     },
     /// A write arrives at a resource.
     Write(Box<Write>),
-    /// A cut ends, and the connections of two nodes did not outlive it.
+    /// A cut ends, and the connections between two nodes are reset.
     Severed {
         cut: u64,
         nodes: (usize, usize),
     },
     /// A cut ends, or a flapping link changes.
-    Mend(u64),
+    HealCut(u64),
     Flap(u64),
     /// A node or process that is down starts again.
     Start(Actor),
     /// A disk is fast again.
     FastDisk(usize),
-    /// The old words of a connection that one end gave up are read.
+    /// Delivers the delayed packets of a connection that one end has closed.
     Release(u64),
-    /// Connections that are silent for too long are given up.
-    Audit,
-    /// Something goes wrong.
-    Trouble,
-    /// A candidate wants a lease of another length.
-    Retime,
-    /// A tenure goes on in another contender.
-    Move,
-    /// Clients of records do something.
+    /// Closes connections that have been idle for too long.
+    CheckTimeouts,
+    /// Injects a random fault.
+    InjectFault,
+    /// A candidate changes its TTL.
+    ChangeTtl,
+    /// A tenure moves to another contender.
+    MoveTenure,
+    /// The record clients take a step.
     Records,
-    /// A node is killed and starts again at once.
+    /// A node is killed and restarts immediately.
     Restart,
-    /// The log goes on beside a disk that is very slow.
+    /// Appends to the log while one disk is stalled.
     Stall,
 }
 
 impl Event {
-    pub(crate) fn at(who: Actor, life: u32, what: Happening) -> Self {
-        Self::At { who, life, what: Box::new(what) }
+    pub(crate) fn deliver(actor: Actor, generation: u32, input: ActorInput) -> Self {
+        Self::Deliver { actor, generation, input: Box::new(input) }
     }
 }

@@ -1,13 +1,13 @@
-//! What goes wrong, how often, and how often it really did.
+//! Fault kinds, their probabilities, and counts of how often each was injected.
 //!
-//! The options are drawn anew for every seed, and about half of the kinds are off in each
-//! ("swarm testing", A. Groce et al., ISSTA 2012): a fault that is always there hides others.
+//! The settings are drawn per seed, with about half of the kinds disabled ("swarm testing", A.
+//! Groce et al., ISSTA 2012), because a fault that is always present can mask others.
 
-use tenure_world::Chance;
+use tenure_world::Rng;
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = $name:literal,)*) => {
-        /// A kind of fault, or of trouble that people make.
+        /// A kind of fault or operator action.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Kind { $($(#[$doc])* $kind,)* }
 
@@ -15,13 +15,13 @@ macro_rules! kinds {
             /// All kinds.
             pub const ALL: &'static [Self] = &[$(Self::$kind,)*];
 
-            /// The kind in words.
+            /// A human-readable name.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$kind => $name,)* }
             }
 
-            /// Whether this is a fault of the modelled stores, not of the quorum.
+            /// Whether this fault applies to the modelled stores rather than the quorum.
             #[must_use]
             pub fn is_of_stores(self) -> bool {
                 self >= Self::AnswerLate
@@ -31,19 +31,19 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// A packet was lost, and came late by a retransmission.
+    /// A packet was lost and arrived late by retransmission.
     Loss = "packet lost and sent again",
     /// A packet took much longer than others.
     Jitter = "latency spike",
     /// Two hosts could not reach each other.
     Cut = "link cut",
-    /// One host could not reach another, but the other way round it went.
+    /// A link was cut in one direction only.
     OneWay = "one-way cut",
-    /// A host heard nobody, but was heard.
+    /// A host could send but not receive.
     Deaf = "host deaf",
     /// A host was cut off.
     Isolated = "host isolated",
-    /// The hosts fell into two halves.
+    /// The hosts were split into two groups.
     Halves = "partition in halves",
     /// The hosts formed a chain.
     Chained = "partition as a chain",
@@ -51,35 +51,35 @@ kinds! {
     Star = "partition as a star",
     /// A link went down and up quickly.
     Flapping = "flapping link",
-    /// One end of a connection gave it up, the other does not know.
+    /// One end closed a connection without the other noticing.
     HalfOpen = "half-open connection",
     /// A connection was reset for no reason.
     Reset = "connection reset",
-    /// Words of an old connection were read after those of a newer one.
+    /// Packets of an old connection were read after those of a newer one.
     Overtaken = "old connection read late",
-    /// A node was killed, or, one time in four, asked to end.
+    /// A node was killed or, one time in four, shut down gracefully.
     NodeKilled = "node killed",
     /// A host lost power.
     PowerLost = "host lost power",
-    /// A write under way was lost in a crash.
+    /// An in-flight write was lost in a crash.
     WriteLost = "unsynced write lost",
-    /// A write under way survived a crash without having been confirmed.
+    /// An in-flight write survived a crash without having been acknowledged.
     WriteKept = "unconfirmed write kept",
-    /// A write under way was torn: a part of it is on the disk.
+    /// An in-flight write was torn: only part of it reached the disk.
     TornTail = "torn write cut back",
     /// A disk was slow.
     SlowDisk = "slow disk",
-    /// A disk needed longer for each flush than an election timeout.
+    /// Each fsync of a disk took longer than an election timeout.
     StalledDisk = "disk slower than an election timeout",
     /// A disk failed a write: its node stopped.
     DiskError = "disk error",
-    /// A disk was full: its node stopped until there was room.
+    /// A disk was full: its node stopped until space was freed.
     DiskFull = "disk full",
     /// A disk was lost with everything on it.
     DiskLost = "disk lost",
     /// A node was stopped for a while (SIGSTOP).
     NodePaused = "node paused",
-    /// A host was suspended: everything on it stood still, its clock went on.
+    /// A host was suspended: its processes stopped while its clock kept running.
     Suspended = "host suspended",
     /// A clock changed its rate within the bound.
     Rate = "clock rate changed",
@@ -87,13 +87,13 @@ kinds! {
     BadRate = "clock rate outside the bound",
     /// A wall clock jumped.
     WallJump = "wall clock jumped",
-    /// A timer rang late.
+    /// A timer fired late.
     LateTimer = "timer late",
     /// A candidate's process was killed.
     ProcessKilled = "candidate killed",
     /// A candidate's process was stopped for a while.
     ProcessPaused = "candidate paused",
-    /// A candidate's process said farewell and came back later.
+    /// A candidate's process shut down gracefully and restarted later.
     ProcessClosed = "candidate closed",
     /// A relay acknowledged a renewal.
     Relayed = "renewed through a relay",
@@ -103,11 +103,11 @@ kinds! {
     RelayPaused = "relay paused",
     /// A relay reported a death.
     DeathRelayed = "death reported by a relay",
-    /// A client had much left to read, so that pushes waited.
+    /// A client had a read backlog, which delayed pushes.
     SlowReader = "client reads slowly",
-    /// A fresh connection had no room for subscriptions.
+    /// A new connection had no buffer space for subscriptions.
     FullLink = "subscriptions held up",
-    /// A client or relay left its node because an answer was late.
+    /// A client or relay left its node because a response was late.
     Detour = "node left for a late answer",
     /// A death was reported late.
     DeathLate = "death reported late",
@@ -125,19 +125,19 @@ kinds! {
     LateStop = "work stopped late",
     /// A write to the resource was late.
     LateWrite = "resource write late",
-    /// A write to the resource came twice.
+    /// A write to the resource was duplicated.
     TwiceWritten = "resource write twice",
-    /// An operator asked for a hand-over.
+    /// An operator requested a handover.
     Reserved = "hand-over asked for",
-    /// An operator took the wish back.
+    /// An operator cancelled a handover.
     Unreserved = "hand-over cancelled",
     /// An operator evicted a leader.
     Evicted = "leader evicted",
     /// An operator evicted a leader with a ban.
     Banned = "leader evicted with a ban",
-    /// An operator evicted a leader whose node missed that for a moment.
+    /// An operator evicted a leader while the leader's node was briefly cut off.
     EvictedUnseen = "leader evicted behind its node's back",
-    /// An operator evicted a leader that had not heard of its grant.
+    /// An operator evicted a leader that had not received its grant yet.
     EvictedUnanswered = "leader evicted before it knew",
     /// An operator paused an election.
     ElectionPaused = "election paused",
@@ -145,19 +145,19 @@ kinds! {
     ElectionResumed = "election resumed",
     /// An operator chose another quorum leader.
     QuorumMoved = "quorum leader replaced by an operator",
-    /// A candidate's lease was to have another length.
+    /// A candidate changed its TTL.
     Retimed = "lease to be changed",
-    /// A leader took its tenure to another contender.
+    /// A leader moved its tenure to another contender.
     Moved = "tenure moved to another port",
-    /// A client of records asked for something.
+    /// A record client sent a request.
     RecordsAsked = "records asked for",
-    /// A node was killed and started again at once, while links were slow.
+    /// A node was killed and restarted immediately while links were slow.
     Restarted = "node restarted under slow links",
-    /// A node was started again with a newer program.
+    /// A node was restarted with a newer version.
     Upgraded = "node upgraded",
-    /// A snapshot arrived in pieces.
+    /// A snapshot arrived in chunks.
     InPieces = "snapshot in pieces",
-    /// A node was cut off and came back while all else was well.
+    /// A node was cut off and rejoined with no other fault active.
     Rejoined = "node cut off in calm",
     /// A node was added.
     MemberAdded = "node added",
@@ -169,23 +169,23 @@ kinds! {
     DiskReverted = "disk reverted",
     /// All disks were wiped, and the cluster was founded again.
     Refounded = "cluster founded again",
-    /// A store's answer took longer than usual.
+    /// A store's response was delayed.
     AnswerLate = "store: answer late",
-    /// A store's answer came when nobody waited for it any more.
+    /// A store's response arrived after the request had timed out.
     AnswerTooLate = "store: answer given up on",
-    /// A question reached a store twice.
+    /// A request to a store was duplicated.
     AskedTwice = "store: asked twice",
-    /// A question to a store was lost.
+    /// A request to a store was lost.
     QuestionLost = "store: question lost",
-    /// A store's answer was lost.
+    /// A store's response was lost.
     AnswerLost = "store: answer lost",
     /// A store's hint was lost.
     HintLost = "store: hint lost",
-    /// Another machine took a store over.
+    /// A store failed over to another host.
     StoreFailedOver = "store: failed over",
-    /// And went back to an older state.
+    /// A store rolled back to an older state during a failover.
     StoreForgot = "store: forgot",
-    /// A clock around a store changed its rate.
+    /// The clocks of a store and of one of its clients changed their rate.
     StoreClockChanged = "store: clock changed",
     /// A candidate of a store was killed.
     StoreUserKilled = "store: candidate killed",
@@ -193,93 +193,93 @@ kinds! {
     StoreUserPaused = "store: candidate paused",
     /// A candidate was cut off from its store.
     StoreCutOff = "store: candidate cut off",
-    /// A leader over a store resigned.
+    /// A leader on a store resigned.
     ResignedToStore = "store: leader resigned",
-    /// A candidate of a store left one of its elections for good.
+    /// A candidate of a store permanently left one of its elections.
     QuitStore = "store: candidate left for good",
 }
 
 /// How often each kind was applied.
 #[derive(Debug, Clone)]
-pub struct Counts(Vec<u64>);
+pub struct FaultCounts(Vec<u64>);
 
-impl Default for Counts {
+impl Default for FaultCounts {
     fn default() -> Self {
         Self(vec![0; Kind::ALL.len()])
     }
 }
 
-impl Counts {
+impl FaultCounts {
     pub(crate) fn add(&mut self, kind: Kind) {
         self.0[kind as usize] += 1;
     }
 
     /// How often this kind was applied.
     #[must_use]
-    pub fn of(&self, kind: Kind) -> u64 {
+    pub fn get(&self, kind: Kind) -> u64 {
         self.0[kind as usize]
     }
 
-    /// All faults.
+    /// The total over all kinds.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.0.iter().sum()
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {
-        for (mine, theirs) in self.0.iter_mut().zip(&other.0) {
-            *mine += theirs;
+        for (count, other_count) in self.0.iter_mut().zip(&other.0) {
+            *count += other_count;
         }
     }
 }
 
-/// Probabilities and sizes, drawn from the seed. Shares are in one thousandth.
+/// Fault probabilities and magnitudes, drawn from the seed. Shares are per mille.
 #[derive(Debug, Clone)]
-pub(crate) struct Faults {
-    /// Weight of each kind of trouble that is made from time to time.
+pub(crate) struct FaultConfig {
+    /// Weight of each periodically injected fault kind.
     pub(crate) weights: Vec<(Kind, u32)>,
-    /// Mean time between two troubles, in milliseconds.
-    pub(crate) trouble_every_ms: u64,
-    /// Shortest one-way latency in microseconds.
+    /// Mean time between two injected faults, in milliseconds.
+    pub(crate) fault_interval_ms: u64,
+    /// Minimum one-way latency in microseconds.
     pub(crate) latency_us: u64,
     /// Spread of the latency in microseconds.
     pub(crate) jitter_us: u64,
-    /// Share of packets that are lost and sent again.
+    /// Share of packets that are lost and retransmitted.
     pub(crate) loss: u32,
     /// Share of packets that take very long.
     pub(crate) spikes: u32,
-    /// Time for a flush in microseconds.
+    /// Duration of an fsync in microseconds.
     pub(crate) flush_us: u64,
-    /// Share of flushes that are slow, while a disk is slow.
+    /// Share of timers that fire late.
     pub(crate) late_timers: u32,
-    /// How late an application stops, at most, in milliseconds.
+    /// Maximum delay before an application stops its work, in milliseconds.
     pub(crate) late_stop_ms: u64,
-    /// How late a write arrives at the resource, at most, in milliseconds.
+    /// Maximum delay of a write to the resource, in milliseconds.
     pub(crate) late_write_ms: u64,
-    /// Share of writes that come twice.
-    pub(crate) twice_written: u32,
-    /// Share of tenures that a leader ends by itself.
+    /// Share of writes that are duplicated.
+    pub(crate) duplicate_writes: u32,
+    /// Share of tenures that end with a voluntary resignation.
     pub(crate) resigns: u32,
-    /// Share of waits that a candidate ends by itself.
+    /// Share of waiting candidates that withdraw.
     pub(crate) withdraws: u32,
-    /// Share of writes after which a client has much left to read.
+    /// Share of writes after which a client has a read backlog.
     pub(crate) slow_readers: u32,
-    /// Share of fresh connections without room for subscriptions.
+    /// Share of new connections without buffer space for subscriptions.
     pub(crate) full_links: u32,
-    /// Share of late answers for which a client leaves its node.
-    pub(crate) detours: u32,
-    /// Share of grants that are revoked before their candidate has heard of them.
-    pub(crate) evicts_unanswered: u32,
+    /// Share of late responses after which a client leaves its node.
+    pub(crate) late_disconnects: u32,
+    /// Share of grants that are revoked before the candidate receives them.
+    pub(crate) early_evictions: u32,
     /// Share of deaths reported late.
     pub(crate) death_late: u32,
     /// Share of deaths reported again.
-    pub(crate) death_again: u32,
-    /// Clocks may run outside the bound: then only fencing is promised.
+    pub(crate) death_duplicated: u32,
+    /// Clocks may exceed the drift bound, in which case only fencing is guaranteed.
     pub(crate) bad_clocks: bool,
 }
 
-/// Kinds that are made from time to time, with their usual weight.
-const TROUBLES: [(Kind, u32); 35] = [
+/// Periodically injected fault kinds, with their default weights.
+const DEFAULT_WEIGHTS: [(Kind, u32); 35] = [
     (Kind::Cut, 6),
     (Kind::OneWay, 6),
     (Kind::Deaf, 3),
@@ -317,15 +317,15 @@ const TROUBLES: [(Kind, u32); 35] = [
     (Kind::MemberRemoved, 2),
 ];
 
-impl Faults {
-    pub(crate) fn draw(chance: &mut Chance) -> Self {
+impl FaultConfig {
+    pub(crate) fn random(rng: &mut Rng) -> Self {
         let mut weights = Vec::new();
-        for (kind, weight) in TROUBLES {
-            if chance.percent(50) {
-                weights.push((kind, weight * chance.pick(&[1, 1, 3])));
+        for (kind, weight) in DEFAULT_WEIGHTS {
+            if rng.percent(50) {
+                weights.push((kind, weight * rng.pick(&[1, 1, 3])));
             }
         }
-        let bad_clocks = chance.percent(4);
+        let bad_clocks = rng.percent(4);
         if bad_clocks {
             weights.push((Kind::BadRate, 10));
         }
@@ -334,33 +334,33 @@ impl Faults {
         }
         Self {
             weights,
-            trouble_every_ms: chance.pick(&[200, 500, 1000, 2000]),
-            latency_us: chance.pick(&[30, 200, 200, 1000, 10_000, 40_000]),
-            jitter_us: chance.pick(&[50, 500, 500, 5_000, 40_000]),
-            loss: chance.pick(&[0, 0, 5, 30, 100]),
-            spikes: chance.pick(&[0, 0, 2, 20]),
-            flush_us: chance.pick(&[50, 500, 500, 5_000, 20_000]),
-            late_timers: chance.pick(&[0, 0, 20, 100]),
-            late_stop_ms: chance.pick(&[1, 50, 500, 3_000]),
-            late_write_ms: chance.pick(&[1, 50, 500, 5_000]),
-            twice_written: chance.pick(&[0, 50]),
-            resigns: chance.pick(&[0, 200, 600]),
-            withdraws: chance.pick(&[0, 0, 200]),
-            slow_readers: chance.pick(&[0, 0, 100]),
-            full_links: chance.pick(&[0, 0, 500]),
-            detours: chance.pick(&[0, 0, 100, 500]),
-            evicts_unanswered: chance.pick(&[0, 0, 0, 200]),
-            death_late: chance.pick(&[0, 500]),
-            death_again: chance.pick(&[0, 500]),
+            fault_interval_ms: rng.pick(&[200, 500, 1000, 2000]),
+            latency_us: rng.pick(&[30, 200, 200, 1000, 10_000, 40_000]),
+            jitter_us: rng.pick(&[50, 500, 500, 5_000, 40_000]),
+            loss: rng.pick(&[0, 0, 5, 30, 100]),
+            spikes: rng.pick(&[0, 0, 2, 20]),
+            flush_us: rng.pick(&[50, 500, 500, 5_000, 20_000]),
+            late_timers: rng.pick(&[0, 0, 20, 100]),
+            late_stop_ms: rng.pick(&[1, 50, 500, 3_000]),
+            late_write_ms: rng.pick(&[1, 50, 500, 5_000]),
+            duplicate_writes: rng.pick(&[0, 50]),
+            resigns: rng.pick(&[0, 200, 600]),
+            withdraws: rng.pick(&[0, 0, 200]),
+            slow_readers: rng.pick(&[0, 0, 100]),
+            full_links: rng.pick(&[0, 0, 500]),
+            late_disconnects: rng.pick(&[0, 0, 100, 500]),
+            early_evictions: rng.pick(&[0, 0, 0, 200]),
+            death_late: rng.pick(&[0, 500]),
+            death_duplicated: rng.pick(&[0, 500]),
             bad_clocks,
         }
     }
 
-    /// Nothing goes wrong by itself: for scenarios, and for the end of a run.
+    /// No random faults: used for scenarios and for the final phase of a run.
     pub(crate) fn none() -> Self {
         Self {
             weights: Vec::new(),
-            trouble_every_ms: 1_000_000_000,
+            fault_interval_ms: 1_000_000_000,
             latency_us: 100,
             jitter_us: 200,
             loss: 0,
@@ -369,25 +369,25 @@ impl Faults {
             late_timers: 0,
             late_stop_ms: 5,
             late_write_ms: 2,
-            twice_written: 0,
+            duplicate_writes: 0,
             resigns: 0,
             withdraws: 0,
             slow_readers: 0,
             full_links: 0,
-            detours: 0,
-            evicts_unanswered: 0,
+            late_disconnects: 0,
+            early_evictions: 0,
             death_late: 0,
-            death_again: 0,
+            death_duplicated: 0,
             bad_clocks: false,
         }
     }
 
-    pub(crate) fn pick(&self, chance: &mut Chance) -> Option<Kind> {
+    pub(crate) fn pick(&self, rng: &mut Rng) -> Option<Kind> {
         let total: u32 = self.weights.iter().map(|(_, weight)| weight).sum();
-        let mut at = u32::try_from(chance.below(u64::from(total))).ok()?;
+        let mut remaining = u32::try_from(rng.below(u64::from(total))).ok()?;
         for (kind, weight) in &self.weights {
-            match at.checked_sub(*weight) {
-                Some(rest) => at = rest,
+            match remaining.checked_sub(*weight) {
+                Some(rest) => remaining = rest,
                 None => return Some(*kind),
             }
         }

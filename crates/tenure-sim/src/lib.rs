@@ -1,22 +1,23 @@
-//! A simulator that hunts for two leaders: whole clusters on one thread, from one seed, in
-//! virtual true time, running the real replica, ledger, contender and finder.
+//! A deterministic simulator that searches for split brain. It runs whole clusters of the real
+//! replica, ledger, contender and finder on one thread, from one seed, in virtual time. "True time"
+//! is the simulator's global clock, which no simulated host can read.
 //!
-//! - `world`: hosts with clocks of their own rate, connections, disks, processes, operators;
-//! - `faults`: what goes wrong, drawn from the seed, and counted;
-//! - `invariants`: one file per promise, checked by true time;
-//! - `mutant`: known bugs, each of which must be caught;
-//! - `stores`: the contender and the registrar over modelled stores of leases;
-//! - [`run`] and [`run_store`]: one seed; [`hunt`]: many of them; [`Report`]: what they gave;
-//! - [`scale`]: a healthy cluster with very many sessions, and what it costs the host.
+//! - `world`: hosts with drifting clocks, connections, disks, processes and operators;
+//! - `faults`: fault kinds, their seeded probabilities, and counters;
+//! - `invariants`: one file per invariant, checked against true time;
+//! - `mutant`: deliberately injected bugs, each of which must be caught;
+//! - `stores`: the contender and the store adapter on modelled lease stores;
+//! - [`run`] and [`run_store`] run one seed, [`hunt`] runs many, and [`Report`] sums them up;
+//! - [`scale`]: measures the cost of a healthy cluster with very many sessions.
 //!
-//! **Invariant:** everything follows from the seed: no clock of the machine, no thread's order
-//! and no hash map's order reaches a run. Two runs of one seed have the same hash of all events.
+//! **Invariant:** a run depends only on its seed, never on the host's clock, thread scheduling or
+//! hash map order. Two runs of one seed have the same event hash.
 
 mod event;
 mod faults;
-mod hunt;
 mod invariants;
 mod mutant;
+mod parallel;
 mod partition;
 mod recovery;
 mod report;
@@ -26,14 +27,14 @@ mod stores;
 mod trace;
 mod world;
 
-pub use faults::{Counts, Kind};
-pub use hunt::hunt;
+pub use faults::{FaultCounts, Kind};
 pub use invariants::Violation;
 pub use mutant::Mutant;
-pub use partition::{ELECTION_TIMEOUT_MS, Partition, Recovery, partition};
-pub use recovery::{Survival, outlive};
+pub use parallel::run_seeds;
+pub use partition::{ELECTION_TIMEOUT_MS, Partition, PartitionRecovery, run_partition};
+pub use recovery::{SurvivorRecovery, run_survivor};
 pub use report::Report;
-pub use run::{Outcome, run};
-pub use scale::{Grown, Meter, Part, Size, scale};
+pub use run::{RunOutcome, run};
+pub use scale::{PhaseStats, ResourceMeter, ScaleConfig, ScaleResult, run_scale};
 pub use stores::{Store, StoreMutant, run_store};
 pub use world::Scenario;

@@ -1,8 +1,8 @@
-//! `cargo xtask sim` runs this: a hunt over many seeds, or one seed with its trace.
+//! The binary behind `cargo xtask sim`: runs many seeds, or one seed with its trace.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod args;
-mod growth;
+mod scale_command;
 mod sweep;
 
 use std::{
@@ -11,65 +11,65 @@ use std::{
 };
 
 use args::{Args, USAGE};
-use tenure_sim::{Outcome, outlive, run, run_store};
+use tenure_sim::{RunOutcome, run, run_store, run_survivor};
 
 fn main() -> ExitCode {
     if std::env::args().nth(1).as_deref() == Some("scale") {
-        return growth::run(std::env::args().skip(2));
+        return scale_command::run(std::env::args().skip(2));
     }
     let args = match Args::parse(std::env::args().skip(1)) {
         Ok(args) => args,
-        Err(why) => {
-            eprintln!("error: {why}\n{USAGE}");
+        Err(error) => {
+            eprintln!("error: {error}\n{USAGE}");
             return ExitCode::from(2);
         }
     };
-    let good = match args.seed {
-        Some(seed) if args.outlive => last(seed, !args.quiet),
-        Some(seed) => one(seed, &args),
-        None if args.mutants => sweep::mutants(&args),
-        None => sweep::many(&args),
+    let passed = match args.seed {
+        Some(seed) if args.outlive => run_survivor_seed(seed, !args.quiet),
+        Some(seed) => run_single_seed(seed, &args),
+        None if args.mutants => sweep::check_mutants(&args),
+        None => sweep::run_sweep(&args),
     };
-    if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs one seed and shows what happened.
-fn one(seed: u64, args: &Args) -> bool {
-    let readable = !args.quiet && !args.json;
+/// Runs one seed and prints the outcome.
+fn run_single_seed(seed: u64, args: &Args) -> bool {
+    let keep_trace = !args.quiet && !args.json;
     let outcome = match args.store {
-        Some(store) => run_store(store, seed, args.store_mutant, readable),
-        None => run(seed, args.mutant, readable),
+        Some(store) => run_store(store, seed, args.store_mutant, keep_trace),
+        None => run(seed, args.mutant, keep_trace),
     };
     if args.json {
         println!("{}", outcome.to_json());
     } else {
-        show(&outcome);
+        print_outcome(&outcome);
     }
     outcome.violation.is_none()
 }
 
-/// Runs one seed in which all nodes but one are lost, and shows what happened.
-fn last(seed: u64, readable: bool) -> bool {
-    let (outlived, trace) = outlive(seed, readable);
-    let verdict = match &outlived {
+/// Runs one seed in which all nodes but one are lost, and prints the outcome.
+fn run_survivor_seed(seed: u64, keep_trace: bool) -> bool {
+    let (result, trace) = run_survivor(seed, keep_trace);
+    let summary = match &result {
         Ok(_) => String::from("all invariants held"),
         Err(violation) => format!("BROKEN: {violation}"),
     };
-    // The reader of the trace may have seen enough of it.
-    let _ = writeln!(io::stdout(), "{trace}seed {seed}: {verdict}");
-    outlived.is_ok()
+    // Ignore a closed stdout, e.g. when piped into `head`.
+    let _ = writeln!(io::stdout(), "{trace}seed {seed}: {summary}");
+    result.is_ok()
 }
 
-fn show(outcome: &Outcome) {
-    let Outcome { seed, events, hash, trace, .. } = outcome;
-    let verdict = match &outcome.violation {
+fn print_outcome(outcome: &RunOutcome) {
+    let RunOutcome { seed, events, hash, trace, .. } = outcome;
+    let summary = match &outcome.violation {
         Some(violation) => format!("BROKEN: {violation}"),
         None => String::from("all invariants held"),
     };
-    let replay = outcome.replay();
-    // The reader of the trace may have seen enough of it.
+    let replay = outcome.replay_command();
+    // Ignore a closed stdout, e.g. when piped into `head`.
     let _ = write!(
         io::stdout(),
-        "{trace}seed {seed}: {events} events, hash {hash:016x}\n{verdict}\nreplay: {replay}\n"
+        "{trace}seed {seed}: {events} events, hash {hash:016x}\n{summary}\nreplay: {replay}\n"
     );
 }

@@ -1,16 +1,16 @@
-//! Partial partitions by name, over whole replicas with sessions and leases.
+//! Named partial partitions, run against full replicas with sessions and leases.
 
-use tenure_world::Chance;
+use tenure_world::Rng;
 
 use crate::{
-    faults::Faults,
+    faults::FaultConfig,
     invariants::Violation,
     world::{Setup, World},
 };
 
-/// A shape of links that are dark. Source: H. Ng, S. Haridi, P. Carbone, "Omni-Paxos: Breaking
-/// the Barriers of Partial Connectivity", EuroSys 2023; Cloudflare, "A Byzantine failure in the
-/// real world", 2020.
+/// A pattern of cut links. Source: H. Ng, S. Haridi, P. Carbone, "Omni-Paxos: Breaking the Barriers
+/// of Partial Connectivity", EuroSys 2023; Cloudflare, "A Byzantine failure in the real world",
+/// 2020.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Partition {
     /// Five nodes; every link but those of one hub is cut, and the hub does not lead.
@@ -19,38 +19,39 @@ pub enum Partition {
     Chained3,
     /// Five nodes; the leader is cut off, the others form a star, and its hub lags behind.
     Constrained5,
-    /// Three nodes; the leader hears nobody, and everybody hears it.
+    /// Three nodes; the leader can send but not receive.
     DeafLeader3,
     /// Three nodes; the leader does not reach one follower, which reaches it.
     Cloudflare3,
 }
 
-/// How a cluster came out of a partition that lasts.
+/// How a cluster recovered from a lasting partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Recovery {
+pub struct PartitionRecovery {
     /// Time from the cut to the next commit, in milliseconds.
     pub commit_ms: u64,
     /// Whether another node leads the quorum now.
     pub moved: bool,
     /// Whether the holder of the election kept it.
     pub kept: bool,
-    /// Time from the mending of all links until everybody was served, in milliseconds.
+    /// Time from restoring all links until all clients were served, in milliseconds.
     pub healed_ms: u64,
 }
 
-/// Election time-out in these clusters, in milliseconds.
+/// Election timeout of these clusters, in milliseconds.
 pub const ELECTION_TIMEOUT_MS: u64 = 500;
 
-/// Cuts the links once everybody is served, waits for the next commit, and mends them again.
+/// Waits until all clients are served, cuts the links, waits for the next commit, and restores
+/// them.
 ///
 /// # Errors
-/// The invariant that did not hold, or that nothing was committed within twenty seconds.
-pub fn partition(shape: Partition, seed: u64) -> Result<Recovery, Violation> {
+/// If an invariant is violated, or nothing is committed within twenty seconds.
+pub fn run_partition(shape: Partition, seed: u64) -> Result<PartitionRecovery, Violation> {
     let voters = match shape {
         Partition::QuorumLoss5 | Partition::Constrained5 => 5,
         Partition::Chained3 | Partition::DeafLeader3 | Partition::Cloudflare3 => 3,
     };
-    let chance = Chance::new(seed);
-    let mut world = World::build(chance, Setup::plain(voters, 3), Faults::none(), None, false);
-    world.go_through(shape)
+    let rng = Rng::new(seed);
+    let mut world = World::build(rng, Setup::basic(voters, 3), FaultConfig::none(), None, false);
+    world.run_partition(shape)
 }

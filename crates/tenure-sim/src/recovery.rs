@@ -1,38 +1,40 @@
-//! Clusters of which one node is left.
+//! Disaster recovery from a single surviving node.
 
-use tenure_world::Chance;
+use tenure_world::Rng;
 
 use crate::{
-    faults::Faults,
+    faults::FaultConfig,
     invariants::Violation,
     world::{Setup, World},
 };
 
-/// How a cluster went on after all but one of its nodes were lost.
+/// How a cluster recovered after losing all nodes but one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Survival {
-    /// Tenures before and after.
+pub struct SurvivorRecovery {
+    /// Number of grants before and after the loss.
     pub grants: u64,
-    /// Time from the new beginning until everybody was served, in milliseconds.
+    /// Time from the recovery until all clients were served, in milliseconds.
     pub served_ms: u64,
 }
 
-/// Lets a random cluster have a random past, takes all its nodes but one away, and lets that one
-/// begin anew. Gives the trace as well, when it is to be read.
+/// Runs a random cluster under random faults, destroys all nodes but one, and recovers from the
+/// survivor. Also returns the trace if `keep_trace` is set.
 ///
 /// # Errors
-/// The invariant that did not hold: tokens rise and one holds an election also across the loss.
-pub fn outlive(seed: u64, readable: bool) -> (Result<Survival, Violation>, String) {
-    let mut chance = Chance::new(seed);
-    let (setup, faults) = (Setup::draw(&mut chance), Faults::draw(&mut chance));
-    let mut world = World::build(chance, setup, faults, None, readable);
-    world.plan_trouble();
-    let outlived = world.outlive().map(|ending| Survival {
-        grants: world.law.tokens.grants(),
-        served_ms: ending.recovered_in / 1_000_000,
+/// If an invariant is violated. Tokens must increase and leaders must be unique across the loss
+/// too.
+pub fn run_survivor(seed: u64, keep_trace: bool) -> (Result<SurvivorRecovery, Violation>, String) {
+    let mut rng = Rng::new(seed);
+    let setup = Setup::random(&mut rng);
+    let faults = FaultConfig::random(&mut rng);
+    let mut world = World::build(rng, setup, faults, None, keep_trace);
+    world.schedule_first_fault();
+    let result = world.run_survivor().map(|stats| SurvivorRecovery {
+        grants: world.invariants.tokens.grants(),
+        served_ms: stats.recovered_in / 1_000_000,
     });
-    if outlived.is_err() {
-        world.show_all();
+    if result.is_err() {
+        world.trace_final_state();
     }
-    (outlived, world.trace.take_lines())
+    (result, world.trace.take_lines())
 }

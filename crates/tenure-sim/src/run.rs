@@ -1,4 +1,4 @@
-//! One seed: one run.
+//! Runs a single seed.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -6,18 +6,18 @@ use std::{
 };
 
 use crate::{
-    faults::Counts,
+    faults::FaultCounts,
     invariants::Violation,
     mutant::Mutant,
     world::{Scenario, World},
 };
 
-/// What one seed gave.
+/// The result of one seed.
 #[derive(Debug, Clone)]
-pub struct Outcome {
+pub struct RunOutcome {
     /// The seed.
     pub seed: u64,
-    /// What was broken, if anything.
+    /// The violated invariant, if any.
     pub violation: Option<Violation>,
     /// Hash of every event and of the final state.
     pub hash: u64,
@@ -26,34 +26,35 @@ pub struct Outcome {
     /// Simulated time in nanoseconds.
     pub simulated: u64,
     /// Faults by kind.
-    pub faults: Counts,
+    pub faults: FaultCounts,
     /// Grants.
     pub grants: u64,
-    /// Stale writes that resources turned away.
+    /// Stale writes that resources rejected.
     pub fenced_off: u64,
-    /// Longest time from the death of a leader to its successor's belief, in nanoseconds.
+    /// Longest time from a leader's death until its successor acts as leader, in nanoseconds.
     pub failover: u64,
-    /// Time from the end of the faults until everybody was served, in nanoseconds.
+    /// Time from the end of the faults until all clients were served, in nanoseconds.
     pub recovery: u64,
     /// The bound on that time.
     pub bound: u64,
-    /// One line per event, when asked for.
+    /// One line per event, if requested.
     pub trace: String,
-    /// The bug that was planted, by its name.
-    pub planted: Option<&'static str>,
-    /// The store it ran against, by its name; the quorum has none.
+    /// Name of the injected mutant.
+    pub mutant: Option<&'static str>,
+    /// Name of the modelled store, or `None` for the quorum.
     pub store: Option<&'static str>,
 }
 
-impl Outcome {
-    /// A planted bug shows in more than one way; only what is there for it counts.
+impl RunOutcome {
+    /// Discards the violation unless it is of an expected invariant. A mutant can violate others as
+    /// a side effect.
     #[must_use]
-    pub fn counting(mut self, meant: &[&str]) -> Self {
-        self.violation.take_if(|violation| !meant.contains(&violation.invariant));
+    pub fn filter_violation(mut self, expected: &[&str]) -> Self {
+        self.violation.take_if(|violation| !expected.contains(&violation.invariant));
         self
     }
 
-    /// The outcome for programs.
+    /// The outcome as JSON.
     #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
         let violation = self.violation.as_ref();
@@ -63,16 +64,16 @@ impl Outcome {
             "events": self.events,
             "elections_held": self.grants,
             "invariant": violation.map(|violation| violation.invariant),
-            "why": violation.map(|violation| violation.why.as_str()),
-            "replay": self.replay(),
+            "why": violation.map(|violation| violation.message.as_str()),
+            "replay": self.replay_command(),
         })
     }
 
-    /// One line that runs the same once more, event for event, and shows it.
+    /// The command that replays this run event for event and prints its trace.
     #[must_use]
-    pub fn replay(&self) -> String {
+    pub fn replay_command(&self) -> String {
         let mut line = format!("cargo xtask sim --seed {}", self.seed);
-        for (option, value) in [("--store", self.store), ("--mutant", self.planted)] {
+        for (option, value) in [("--store", self.store), ("--mutant", self.mutant)] {
             if let Some(value) = value {
                 line = format!("{line} {option} {value}");
             }
@@ -81,55 +82,55 @@ impl Outcome {
     }
 }
 
-/// What was broken, and what a run that ended well gave. A panic of a machine under test is a
-/// finding like any other.
-pub(crate) fn judged<T>(
-    ended: thread::Result<Result<T, Violation>>,
-    at: u64,
+/// Splits a run's result into a violation and a success value. A panic in the code under test
+/// counts as a violation.
+pub(crate) fn split_result<T>(
+    result: thread::Result<Result<T, Violation>>,
+    at_ns: u64,
 ) -> (Option<Violation>, Option<T>) {
-    match ended {
-        Ok(Ok(ending)) => (None, Some(ending)),
+    match result {
+        Ok(Ok(stats)) => (None, Some(stats)),
         Ok(Err(violation)) => (Some(violation), None),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-            let why = format!("panic: {}", text.unwrap_or("without words"));
-            (Some(Violation { invariant: "machine_runs", at, why }), None)
+            let message = format!("panic: {}", text.unwrap_or("no message"));
+            (Some(Violation { invariant: "machine_runs", at_ns, message }), None)
         }
     }
 }
 
-/// Runs one seed; with `readable`, the trace is kept.
+/// Runs one seed; with `keep_trace`, the trace is kept.
 #[must_use]
-pub fn run(seed: u64, mutant: Option<Mutant>, readable: bool) -> Outcome {
-    let scenario = Scenario::of(seed, mutant);
+pub fn run(seed: u64, mutant: Option<Mutant>, keep_trace: bool) -> RunOutcome {
+    let scenario = Scenario::for_run(seed, mutant);
     let mut world = match scenario {
-        Some(scenario) => scenario.world(seed, mutant, readable),
-        None => World::new(seed, mutant, readable),
+        Some(scenario) => scenario.world(seed, mutant, keep_trace),
+        None => World::new(seed, mutant, keep_trace),
     };
     let start = world.now;
-    let ended = catch_unwind(AssertUnwindSafe(|| match scenario {
-        Some(scenario) => world.play(scenario),
+    let result = catch_unwind(AssertUnwindSafe(|| match scenario {
+        Some(scenario) => world.run_scenario(scenario),
         None => world.run(),
     }));
-    let (violation, ending) = judged(ended, world.now);
+    let (violation, stats) = split_result(result, world.now);
     if violation.is_some() {
-        world.show_all();
+        world.trace_final_state();
     }
-    Outcome {
+    RunOutcome {
         seed,
         violation,
         hash: world.trace.hash(),
         events: world.trace.events(),
         simulated: world.now - start,
         faults: world.counts.clone(),
-        grants: world.law.tokens.grants(),
-        fenced_off: world.law.fence.refused,
+        grants: world.invariants.tokens.grants(),
+        fenced_off: world.invariants.fence.refused,
         failover: world.longest_failover,
-        recovery: ending.map_or(0, |ending| ending.recovered_in),
-        bound: ending.map_or(0, |ending| ending.bound),
+        recovery: stats.map_or(0, |stats| stats.recovered_in),
+        bound: stats.map_or(0, |stats| stats.bound),
         trace: world.trace.take_lines(),
-        planted: mutant.map(Mutant::as_str),
+        mutant: mutant.map(Mutant::as_str),
         store: None,
     }
 }

@@ -1,8 +1,8 @@
-//! What happened, as a hash of all of it and, on demand, as one line per event.
+//! The event trace: a hash of all events and, on request, one line per event.
 
 use std::fmt::Write;
 
-/// Hashes every event; prints lines only when somebody reads them.
+/// Hashes every event, and formats lines only if they were requested.
 #[derive(Debug, Clone)]
 pub(crate) struct Trace {
     hash: u64,
@@ -11,25 +11,26 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
-    pub(crate) fn new(readable: bool) -> Self {
-        Self { hash: 0xcbf2_9ce4_8422_2325, events: 0, lines: readable.then(String::new) }
+    pub(crate) fn new(keep_lines: bool) -> Self {
+        Self { hash: 0xcbf2_9ce4_8422_2325, events: 0, lines: keep_lines.then(String::new) }
     }
 
-    /// Takes numbers that stand for an event into the hash.
-    pub(crate) fn note(&mut self, numbers: &[u64]) {
+    /// Mixes the numbers that identify an event into the hash.
+    pub(crate) fn mix(&mut self, numbers: &[u64]) {
         for number in numbers {
             self.hash = (self.hash ^ number).wrapping_mul(0x0100_0000_01b3).rotate_left(23);
         }
     }
 
-    pub(crate) fn count(&mut self) {
+    pub(crate) fn count_event(&mut self) {
         self.events += 1;
     }
 
-    /// Adds a line at a true time. The line is made only when the trace is read.
+    /// Adds a line stamped with true time. `line` is called only if lines are kept.
     pub(crate) fn line(&mut self, now: u64, line: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines {
-            let (ms, us) = (now / 1_000_000, now / 1000 % 1000);
+            let ms = now / 1_000_000;
+            let us = now / 1000 % 1000;
             // Writing to a string cannot fail.
             let _ = writeln!(lines, "{ms:>7}.{us:03} {}", line());
         }

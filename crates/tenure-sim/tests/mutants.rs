@@ -1,12 +1,12 @@
-//! The test of the test: each planted bug is caught, and by an invariant that is there for it.
-//! (D. Ongaro's and openraft's practice: a net that has never caught anything proves nothing.)
+//! Mutation tests for the simulator: each mutant must be caught by one of its expected invariants.
+//! (The practice of D. Ongaro and openraft: a check that has never failed proves nothing.)
 #![allow(clippy::print_stdout)] // which invariant catches what is the point
 
-use tenure_sim::{Mutant, Outcome, Report, StoreMutant, hunt, run, run_store};
+use tenure_sim::{Mutant, Report, RunOutcome, StoreMutant, run, run_seeds, run_store};
 
-/// Where each was seen first. A change of the simulator moves them; then they are looked for
-/// again, which only takes longer, as for those that are not listed.
-const SEEN_FIRST: &[(Mutant, u64)] = &[
+/// The first seed known to catch each mutant. If a simulator change invalidates one, or a mutant is
+/// not listed, the test searches for a seed, which only takes longer.
+const KNOWN_SEEDS: &[(Mutant, u64)] = &[
     (Mutant::RenewedWithoutRound, 11),
     (Mutant::AnswersFormerStart, 15),
     (Mutant::CountsFromReceipt, 2),
@@ -47,48 +47,49 @@ const SEEN_FIRST: &[(Mutant, u64)] = &[
     (Mutant::RecordsNotShared, 2),
 ];
 
-/// Seeds that are tried when the recorded one shows nothing.
-const BUDGET: u64 = 1600;
+/// Number of seeds to try if the recorded one does not catch the mutant.
+const MAX_SEEDS: u64 = 1600;
 
-type Run<'a> = &'a (dyn Fn(u64) -> Outcome + Sync);
+type Run<'a> = &'a (dyn Fn(u64) -> RunOutcome + Sync);
 
-fn caught(first: u64, meant: &[&str], run: Run<'_>) -> Option<(u64, &'static str)> {
-    let counted = |seed: u64| run(seed).counting(meant);
-    if let Some(violation) = counted(first).violation {
+fn find_catching_seed(first: u64, expected: &[&str], run: Run<'_>) -> Option<(u64, &'static str)> {
+    let filtered = |seed: u64| run(seed).filter_violation(expected);
+    if let Some(violation) = filtered(first).violation {
         return Some((first, violation.invariant));
     }
-    let stop = |seed: u64, report: &Report| seed >= BUDGET || report.failures > 0;
-    let report = hunt(0, 2, &counted, &stop);
+    let stop = |seed: u64, report: &Report| seed >= MAX_SEEDS || report.failures > 0;
+    let report = run_seeds(0, 2, &filtered, &stop);
     let outcome = report.failed.into_iter().next()?;
     outcome.violation.map(|violation| (outcome.seed, violation.invariant))
 }
 
-/// Gives what is wrong, if anything.
-fn judge(name: &str, first: u64, meant: &[&str], run: Run<'_>) -> Option<String> {
-    let Some((seed, invariant)) = caught(first, meant, run) else {
-        return Some(format!("{name}: not caught by any of {meant:?}"));
+/// Returns an error message if the mutant is not caught.
+fn check_mutant(name: &str, first: u64, expected: &[&str], run: Run<'_>) -> Option<String> {
+    let Some((seed, invariant)) = find_catching_seed(first, expected, run) else {
+        return Some(format!("{name}: not caught by any of {expected:?}"));
     };
     println!("{name}: caught by {invariant} with seed {seed}");
     None
 }
 
 #[test]
-fn every_bug_planted_around_the_quorum_is_caught() {
-    let holes = Mutant::ALL.iter().filter_map(|mutant| {
-        let first = SEEN_FIRST.iter().find(|(known, _)| known == mutant).map_or(0, |it| it.1);
-        let planted = |seed: u64| run(seed, Some(*mutant), false);
-        judge(mutant.as_str(), first, mutant.caught_by(), &planted)
+fn every_quorum_mutant_is_caught() {
+    let survivors = Mutant::ALL.iter().filter_map(|mutant| {
+        let first =
+            KNOWN_SEEDS.iter().find(|(known, _)| known == mutant).map_or(0, |entry| entry.1);
+        let run_mutant = |seed: u64| run(seed, Some(*mutant), false);
+        check_mutant(mutant.as_str(), first, mutant.caught_by(), &run_mutant)
     });
-    let holes: Vec<String> = holes.collect();
-    assert!(holes.is_empty(), "holes in the net:\n{}", holes.join("\n"));
+    let survivors: Vec<String> = survivors.collect();
+    assert!(survivors.is_empty(), "surviving mutants:\n{}", survivors.join("\n"));
 }
 
 #[test]
-fn every_bug_planted_around_a_store_is_caught() {
-    let holes = StoreMutant::ALL.iter().filter_map(|mutant| {
-        let planted = |seed: u64| run_store(mutant.store(), seed, Some(*mutant), false);
-        judge(mutant.as_str(), 0, mutant.caught_by(), &planted)
+fn every_store_mutant_is_caught() {
+    let survivors = StoreMutant::ALL.iter().filter_map(|mutant| {
+        let run_mutant = |seed: u64| run_store(mutant.store(), seed, Some(*mutant), false);
+        check_mutant(mutant.as_str(), 0, mutant.caught_by(), &run_mutant)
     });
-    let holes: Vec<String> = holes.collect();
-    assert!(holes.is_empty(), "holes in the net:\n{}", holes.join("\n"));
+    let survivors: Vec<String> = survivors.collect();
+    assert!(survivors.is_empty(), "surviving mutants:\n{}", survivors.join("\n"));
 }

@@ -1,15 +1,15 @@
-//! All nodes but one are lost for good.
+//! Recovery after permanently losing all nodes but one.
 
-use tenure_sim::outlive;
+use tenure_sim::run_survivor;
 
 const SEEDS: u64 = 24;
 
 #[test]
-fn whatever_is_left_goes_on_and_no_token_comes_twice() {
+fn any_survivor_recovers_without_reusing_tokens() {
     let mut grants = 0;
     for seed in 0..SEEDS {
-        match outlive(seed, false).0 {
-            Ok(outlived) => grants += outlived.grants,
+        match run_survivor(seed, false).0 {
+            Ok(recovery) => grants += recovery.grants,
             Err(violation) => panic!("seed {seed}: {violation}"),
         }
     }

@@ -1,4 +1,4 @@
-//! Candidates that are processes of their own.
+//! Candidates that run as child processes.
 
 use std::{
     io::{self, BufRead, BufReader},
@@ -14,31 +14,31 @@ use rustix::{
 };
 use serde::Deserialize;
 
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
-/// One line of a candidate.
+/// An event that a candidate printed as a JSON line.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct Line {
-    /// What happened: `campaigning`, `elected`, `lost:WHY`, `left`.
+pub struct CandidateEvent {
+    /// The event name: `campaigning`, `elected`, `lost:REASON` or `left`.
     pub event: String,
-    /// The token it is about.
+    /// The token that the event refers to.
     pub token: u64,
-    /// When, in nanoseconds of this machine's monotonic clock.
+    /// Timestamp on the host's monotonic clock, in nanoseconds.
     pub mono_ns: u64,
-    /// With `lost`: when it last made sure that it may act.
+    /// For `lost`: the time of the last successful leadership check.
     #[serde(default)]
     pub acted_ns: u64,
 }
 
-/// A candidate process; killed when it is dropped.
+/// A candidate process, killed on drop.
 #[derive(Debug)]
 pub struct Candidate {
     child: Child,
-    lines: Receiver<Line>,
+    events: Receiver<CandidateEvent>,
     id: String,
 }
 
-/// This machine's monotonic clock, in nanoseconds.
+/// Reads the host's monotonic clock, in nanoseconds.
 #[must_use]
 pub fn monotonic_nanos() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
@@ -47,7 +47,7 @@ pub fn monotonic_nanos() -> u64 {
 }
 
 impl Candidate {
-    /// Starts one. `program` is `env!("CARGO_BIN_EXE_testkit-candidate")` of the test.
+    /// Starts a candidate. `program` is the test's `env!("CARGO_BIN_EXE_testkit-candidate")`.
     ///
     /// # Errors
     /// When the program cannot be started.
@@ -61,7 +61,7 @@ impl Candidate {
         Self::start_with(program, url, election, id, ttl, &[])
     }
 
-    /// Like [`Candidate::start`], with more arguments.
+    /// Like [`Candidate::start`], with extra arguments.
     ///
     /// # Errors
     /// As [`Candidate::start`].
@@ -71,65 +71,68 @@ impl Candidate {
         election: &str,
         id: &str,
         ttl: Duration,
-        more: &[&str],
+        extra_args: &[&str],
     ) -> io::Result<Self> {
         let mut child = Command::new(program)
             .args([url, election, id, &ttl.as_millis().to_string()])
-            .args(more)
+            .args(extra_args)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .spawn()?;
-        let (tell, lines) = channel();
-        let out = child.stdout.take().ok_or_else(|| io::Error::other("no output"))?;
+        let (sender, events) = channel();
+        let stdout = child.stdout.take().ok_or_else(|| io::Error::other("no output"))?;
         std::thread::spawn(move || {
-            for line in BufReader::new(out).lines().map_while(Result::ok) {
-                // What a library writes there by mistake fails the test by its absence.
+            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
+                // Skip non-JSON output. If it corrupted an event, the test fails on the missing
+                // event.
                 if let Ok(line) = serde_json::from_str(&line)
-                    && tell.send(line).is_err()
+                    && sender.send(line).is_err()
                 {
                     return;
                 }
             }
         });
-        Ok(Self { child, lines, id: id.to_owned() })
+        Ok(Self { child, events, id: id.to_owned() })
     }
 
-    /// The id under which the candidate contends.
+    /// The candidate's id.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// The candidate's next line.
+    /// Waits for the next event.
     ///
     /// # Panics
-    /// When none comes in time, or it has ended.
-    pub fn next(&self) -> Line {
-        match self.lines.recv_timeout(PATIENCE) {
+    /// On timeout, or if the candidate has exited.
+    pub fn next(&self) -> CandidateEvent {
+        match self.events.recv_timeout(TEST_TIMEOUT) {
             Ok(line) => line,
-            Err(RecvTimeoutError::Timeout) => panic!("candidate {} says nothing", self.id),
-            Err(RecvTimeoutError::Disconnected) => panic!("candidate {} has ended", self.id),
+            Err(RecvTimeoutError::Timeout) => {
+                panic!("candidate {} reported no event in time", self.id)
+            }
+            Err(RecvTimeoutError::Disconnected) => panic!("candidate {} has exited", self.id),
         }
     }
 
-    /// The next line of that kind, if it comes within a time.
+    /// Waits up to `timeout` for an event with this name, skipping others.
     #[must_use]
-    pub fn says_within(&self, event: &str, limit: Duration) -> Option<Line> {
-        let deadline = std::time::Instant::now() + limit;
+    pub fn wait_for_within(&self, event: &str, timeout: Duration) -> Option<CandidateEvent> {
+        let deadline = std::time::Instant::now() + timeout;
         loop {
-            let left = deadline.saturating_duration_since(std::time::Instant::now());
-            let line = self.lines.recv_timeout(left).ok()?;
+            let remaining = deadline.saturating_duration_since(std::time::Instant::now());
+            let line = self.events.recv_timeout(remaining).ok()?;
             if line.event == event {
                 return Some(line);
             }
         }
     }
 
-    /// The next line of that kind; others are passed over.
+    /// Waits for an event with this name, skipping others.
     ///
     /// # Panics
     /// As [`Candidate::next`].
-    pub fn says(&self, event: &str) -> Line {
+    pub fn wait_for(&self, event: &str) -> CandidateEvent {
         loop {
             let line = self.next();
             if line.event == event || line.event.starts_with(&format!("{event}:")) {
@@ -138,23 +141,23 @@ impl Candidate {
         }
     }
 
-    /// The next line that the candidate has said and that was not read yet, if any. Does not wait.
+    /// Returns the next unread event, if any, without blocking.
     #[must_use]
-    pub fn has_said(&self) -> Option<Line> {
-        self.lines.try_recv().ok()
+    pub fn try_next(&self) -> Option<CandidateEvent> {
+        self.events.try_recv().ok()
     }
 
-    /// Sends the candidate a signal; gives the moment before, by the monotonic clock.
+    /// Sends a signal. Returns the monotonic time just before sending.
     pub fn signal(&self, signal: Signal) -> u64 {
         let now = monotonic_nanos();
         if let Some(pid) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) {
-            // A process that has ended needs no signal.
+            // The process may have exited already.
             let _ = kill_process(pid, signal);
         }
         now
     }
 
-    /// Kills it as a crash would; gives the moment before.
+    /// Sends SIGKILL and reaps the process. Returns the time just before the signal.
     pub fn kill(&mut self) -> u64 {
         let now = self.signal(Signal::KILL);
         let _ = self.child.wait();

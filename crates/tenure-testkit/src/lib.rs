@@ -1,11 +1,11 @@
-//! One conformance suite for every store that can hold elections.
+//! A conformance suite shared by all election stores.
 //!
-//! A store is given as a URL; the [`suite`] contends for elections on it through the public face
-//! of the library, with electors in this process and with candidates that are processes of
-//! their own and can be killed, paused and woken. [`servers`] starts the real servers from
-//! Debian's packages, isolated in a directory and on ports of their own.
+//! A store is identified by its URL. The [`suite`] runs elections on it through the library's
+//! public API, using both in-process electors and candidate processes that can be killed, paused
+//! and resumed. [`servers`] starts real servers from Debian's packages, each with its own directory
+//! and ports.
 //!
-//! A test of the suite fails loudly when a server is not installed: nothing is skipped.
+//! If a server is not installed, the test fails. Nothing is skipped.
 
 pub mod candidate;
 pub mod proxy;
@@ -14,5 +14,5 @@ pub mod servers;
 pub mod stall;
 pub mod suite;
 
-/// Longest wait for anything: a test that gets there has failed.
-pub const PATIENCE: core::time::Duration = core::time::Duration::from_secs(30);
+/// Upper bound on any wait. A test that reaches it has failed.
+pub const TEST_TIMEOUT: core::time::Duration = core::time::Duration::from_secs(30);

@@ -1,5 +1,4 @@
-//! A line between a client and a real server that can go bad in the ways that lines do, and
-//! that counts what passes.
+//! A TCP proxy between a client and a real server that injects network faults and counts traffic.
 
 use std::{
     io::{self, Read, Write},
@@ -11,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-/// What went over the line.
+/// Bytes forwarded by a proxy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Traffic {
     /// Bytes from clients to the server.
@@ -21,7 +20,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// What came since an earlier count.
+    /// The traffic since an earlier reading.
     #[must_use]
     pub fn since(self, earlier: Self) -> Self {
         Self { up: self.up - earlier.up, down: self.down - earlier.down }
@@ -29,27 +28,27 @@ impl Traffic {
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct LinkState {
     up: AtomicU64,
     down: AtomicU64,
     delay_us: AtomicU64,
-    /// Requests that are still to be cut in the middle.
-    cuts: AtomicU32,
-    /// Requests whose answers are still to be lost.
-    losses: AtomicU32,
-    /// Faults that have happened.
-    happened: AtomicU32,
-    /// What comes is lost, and the connections stay.
-    silent: AtomicBool,
+    /// Number of upcoming requests to truncate.
+    pending_truncations: AtomicU32,
+    /// Number of upcoming requests whose responses will be dropped.
+    pending_drops: AtomicU32,
+    /// Number of truncations and drops injected so far.
+    faults_injected: AtomicU32,
+    /// Discard all data, but keep the connections open.
+    blackhole: AtomicBool,
     open: Mutex<Vec<TcpStream>>,
-    /// Connections so far.
-    count: AtomicU32,
-    /// What clients say over so many of the first connections waits.
+    /// Number of connections accepted so far.
+    connection_count: AtomicU32,
+    /// Client data is held on connections with a number below this.
     held: Mutex<u32>,
-    let_go: Condvar,
+    released: Condvar,
 }
 
-impl Line {
+impl LinkState {
     fn open(&self) -> MutexGuard<'_, Vec<TcpStream>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -58,27 +57,28 @@ impl Line {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for as long as the connection of this number is held back.
-    fn wait(&self, number: u32) {
-        drop(self.let_go.wait_while(self.held(), |held| number < *held));
+    /// Blocks while the connection with this number is held.
+    fn wait_while_held(&self, number: u32) {
+        drop(self.released.wait_while(self.held(), |held| number < *held));
     }
 
-    fn take(&self, of: &AtomicU32) -> bool {
-        let took = of.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
-        if took {
-            self.happened.fetch_add(1, SeqCst);
+    fn take_fault(&self, pending: &AtomicU32) -> bool {
+        let taken =
+            pending.fetch_update(SeqCst, SeqCst, |remaining| remaining.checked_sub(1)).is_ok();
+        if taken {
+            self.faults_injected.fetch_add(1, SeqCst);
         }
-        took
+        taken
     }
 
-    /// Ends a connection at both ends, unless nobody may hear of it.
-    fn end(&self, one: &TcpStream, other: &TcpStream) {
-        if !self.silent.load(SeqCst) {
-            end(one, other);
+    /// Closes both sides of a connection, except in blackhole mode, where the peer must not notice.
+    fn close_both(&self, first: &TcpStream, second: &TcpStream) {
+        if !self.blackhole.load(SeqCst) {
+            close_both(first, second);
         }
     }
 
-    fn pause(&self) {
+    fn apply_delay(&self) {
         let delay = self.delay_us.load(SeqCst);
         if delay > 0 {
             std::thread::sleep(Duration::from_micros(delay));
@@ -86,191 +86,193 @@ impl Line {
     }
 }
 
-/// A proxy for a server, on a port of its own, and for the other servers of the same store
-/// ([`Proxy::also_before`]): what goes wrong goes wrong on the way to all of them. Its threads end
-/// with their connections.
+/// A fault-injecting proxy for one server, and optionally for the other servers of the same store
+/// ([`Proxy::add_upstream`]). Faults apply to all of them. Its threads exit when their connections
+/// close.
 #[derive(Debug)]
 pub struct Proxy {
     port: u16,
-    line: Arc<Line>,
+    link: Arc<LinkState>,
 }
 
 impl Proxy {
-    /// A proxy before the server on that port of this machine.
+    /// Starts a proxy in front of the server on this local port.
     ///
     /// # Errors
-    /// When no port can be had.
-    pub fn before(server: u16) -> io::Result<Self> {
-        let line = Arc::new(Line::default());
-        Ok(Self { port: listen(&line, server)?, line })
+    /// When no port can be bound.
+    pub fn start(server: u16) -> io::Result<Self> {
+        let link = Arc::new(LinkState::default());
+        Ok(Self { port: listen(&link, server)?, link })
     }
 
-    /// One more port, before another server. Faults that are counted hit whichever request comes
-    /// first.
+    /// Proxies another server and returns the new port. Counted faults are shared: they hit
+    /// whichever request comes first.
     ///
     /// # Errors
-    /// When no port can be had.
-    pub fn also_before(&self, server: u16) -> io::Result<u16> {
-        listen(&self.line, server)
+    /// When no port can be bound.
+    pub fn add_upstream(&self, server: u16) -> io::Result<u16> {
+        listen(&self.link, server)
     }
 
-    /// Where it listens, on this machine.
+    /// The local port that the proxy listens on.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// A URL with this proxy's port in the place of the server's.
+    /// Rewrites `url` to use the proxy's port instead of the server's.
     #[must_use]
     pub fn url(&self, url: &str, server: u16) -> String {
         url.replace(&format!(":{server}"), &format!(":{}", self.port))
     }
 
-    /// Ends all connections now.
-    pub fn cut(&self) {
-        for stream in self.line.open().drain(..) {
-            // A connection that has ended needs no end.
+    /// Closes all open connections.
+    pub fn disconnect_all(&self) {
+        for stream in self.link.open().drain(..) {
+            // The connection may be closed already.
             let _ = stream.shutdown(Shutdown::Both);
         }
     }
 
-    /// From now on nothing gets through in either direction, and nothing is said about it: a cable
-    /// that was pulled.
-    pub fn silence(&self) {
-        self.line.silent.store(true, SeqCst);
+    /// Silently discards all further data in both directions, like a pulled cable.
+    pub fn blackhole(&self) {
+        self.link.blackhole.store(true, SeqCst);
     }
 
-    /// Of each of the next `count` requests only a half reaches the server; then the connection
-    /// ends.
-    pub fn cut_in_the_middle(&self, count: u32) {
-        self.line.cuts.store(count, SeqCst);
+    /// Forwards only the first half of each of the next `count` requests, then closes the
+    /// connection.
+    pub fn truncate_requests(&self, count: u32) {
+        self.link.pending_truncations.store(count, SeqCst);
     }
 
-    /// Each of the next `count` requests reaches the server, its answer reaches nobody, and the
-    /// connection ends.
-    pub fn lose_answers(&self, count: u32) {
-        self.line.losses.store(count, SeqCst);
+    /// Forwards each of the next `count` requests, but drops its response and closes the
+    /// connection.
+    pub fn drop_responses(&self, count: u32) {
+        self.link.pending_drops.store(count, SeqCst);
     }
 
-    /// What clients say from now on over the connections that there are waits on its way, also when
-    /// they have given up. New connections are good.
-    pub fn hold_back(&self) {
-        *self.line.held() = self.line.count.load(SeqCst);
+    /// Holds all further client data on the existing connections, even after the client has
+    /// disconnected. New connections are not affected.
+    pub fn hold_requests(&self) {
+        *self.link.held() = self.link.connection_count.load(SeqCst);
     }
 
-    /// What was held back arrives.
-    pub fn let_go(&self) {
-        *self.line.held() = 0;
-        self.line.let_go.notify_all();
+    /// Delivers the held data.
+    pub fn release_held(&self) {
+        *self.link.held() = 0;
+        self.link.released.notify_all();
     }
 
-    /// From now on every piece takes so long, in both directions.
-    pub fn slow(&self, delay: Duration) {
+    /// Delays every further chunk by `delay`, in both directions.
+    pub fn set_delay(&self, delay: Duration) {
         let delay = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
-        self.line.delay_us.store(delay, SeqCst);
+        self.link.delay_us.store(delay, SeqCst);
     }
 
-    /// How many requests were cut, or lost their answers.
+    /// Number of requests truncated and responses dropped so far.
     #[must_use]
-    pub fn happened(&self) -> u32 {
-        self.line.happened.load(SeqCst)
+    pub fn faults_injected(&self) -> u32 {
+        self.link.faults_injected.load(SeqCst)
     }
 
-    /// What has passed so far.
+    /// Bytes forwarded so far.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
-        Traffic { up: self.line.up.load(SeqCst), down: self.line.down.load(SeqCst) }
+        Traffic { up: self.link.up.load(SeqCst), down: self.link.down.load(SeqCst) }
     }
 }
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.cut();
-        self.let_go();
+        self.disconnect_all();
+        self.release_held();
     }
 }
 
-/// Carries what comes to a port of its own over the line to a server; gives the port.
-fn listen(line: &Arc<Line>, server: u16) -> io::Result<u16> {
+/// Listens on a free port and forwards its connections to `server`. Returns the port.
+fn listen(link: &Arc<LinkState>, server: u16) -> io::Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = listener.local_addr()?.port();
-    let line = Arc::clone(line);
+    let link = Arc::clone(link);
     let server = SocketAddr::from((Ipv4Addr::LOCALHOST, server));
     std::thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
-            // A server that is away is, for the client, a connection that ends at once.
+            // If the server is down, the client sees its connection close immediately.
             let Ok(server) = TcpStream::connect(server) else { continue };
-            if connect(&line, &client, &server).is_err() {
-                end(&client, &server);
+            if connect(&link, &client, &server).is_err() {
+                close_both(&client, &server);
             }
         }
     });
     Ok(port)
 }
 
-fn end(one: &TcpStream, other: &TcpStream) {
-    for stream in [one, other] {
-        // A connection that has ended needs no end.
+fn close_both(first: &TcpStream, second: &TcpStream) {
+    for stream in [first, second] {
+        // The connection may be closed already.
         let _ = stream.shutdown(Shutdown::Both);
     }
 }
 
-fn connect(line: &Arc<Line>, client: &TcpStream, server: &TcpStream) -> io::Result<()> {
+fn connect(link: &Arc<LinkState>, client: &TcpStream, server: &TcpStream) -> io::Result<()> {
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let mut ends = vec![client.try_clone()?, server.try_clone()?];
-    line.open().append(&mut ends);
-    // The answer to a request that is to lose it.
-    let deaf = Arc::new(AtomicBool::new(false));
-    let (up, down) = (Arc::clone(line), Arc::clone(line));
-    let (client_up, server_up) = (client.try_clone()?, server.try_clone()?);
-    let (client_down, server_down) = (client.try_clone()?, server.try_clone()?);
-    let deaf_up = Arc::clone(&deaf);
-    let number = line.count.fetch_add(1, SeqCst);
+    let mut sockets = vec![client.try_clone()?, server.try_clone()?];
+    link.open().append(&mut sockets);
+    // Set when the next response on this connection must be dropped.
+    let drop_response = Arc::new(AtomicBool::new(false));
+    let up = Arc::clone(link);
+    let down = Arc::clone(link);
+    let client_up = client.try_clone()?;
+    let server_up = server.try_clone()?;
+    let client_down = client.try_clone()?;
+    let server_down = server.try_clone()?;
+    let drop_response_up = Arc::clone(&drop_response);
+    let number = link.connection_count.fetch_add(1, SeqCst);
     std::thread::spawn(move || {
-        let carried = carry(&client_up, |piece| {
-            up.wait(number);
-            if up.silent.load(SeqCst) {
+        let result = forward(&client_up, |chunk| {
+            up.wait_while_held(number);
+            if up.blackhole.load(SeqCst) {
                 return Ok(());
             }
-            up.pause();
-            up.up.fetch_add(piece.len() as u64, SeqCst);
-            if up.take(&up.cuts) {
-                (&server_up).write_all(&piece[..piece.len() / 2])?;
+            up.apply_delay();
+            up.up.fetch_add(chunk.len() as u64, SeqCst);
+            if up.take_fault(&up.pending_truncations) {
+                (&server_up).write_all(&chunk[..chunk.len() / 2])?;
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
-            if up.take(&up.losses) {
-                deaf_up.store(true, SeqCst);
+            if up.take_fault(&up.pending_drops) {
+                drop_response_up.store(true, SeqCst);
             }
-            (&server_up).write_all(piece)
+            (&server_up).write_all(chunk)
         });
-        drop(carried);
-        up.end(&client_up, &server_up);
+        drop(result);
+        up.close_both(&client_up, &server_up);
     });
     std::thread::spawn(move || {
-        let carried = carry(&server_down, |piece| {
-            if down.silent.load(SeqCst) {
+        let result = forward(&server_down, |chunk| {
+            if down.blackhole.load(SeqCst) {
                 return Ok(());
             }
-            down.pause();
-            down.down.fetch_add(piece.len() as u64, SeqCst);
-            if deaf.load(SeqCst) {
+            down.apply_delay();
+            down.down.fetch_add(chunk.len() as u64, SeqCst);
+            if drop_response.load(SeqCst) {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
-            (&client_down).write_all(piece)
+            (&client_down).write_all(chunk)
         });
-        drop(carried);
-        down.end(&client_down, &server_down);
+        drop(result);
+        down.close_both(&client_down, &server_down);
     });
     Ok(())
 }
 
-fn carry(mut from: &TcpStream, mut to: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
-    let mut piece = vec![0; 64 * 1024];
+fn forward(mut from: &TcpStream, mut to: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+    let mut chunk = vec![0; 64 * 1024];
     loop {
-        match from.read(&mut piece)? {
+        match from.read(&mut chunk)? {
             0 => return Ok(()),
-            length => to(&piece[..length])?,
+            length => to(&chunk[..length])?,
         }
     }
 }

@@ -1,11 +1,10 @@
-//! Scenarios that hold real leases, on a machine that may stand still.
+//! Retries scenarios with real leases if the host stalled.
 //!
-//! A machine that stands still for longer than a lease loses it, as it must; such a run says
-//! nothing about the store. So the kit measures how long it was held up itself, by the clock and
-//! at the disk, and repeats a scenario that failed while the machine stood still for longer than
-//! a quarter of the lease. It says so. A scenario that fails on a machine that did not stand
-//! still fails at once, and one that never succeeds fails in the end. A safety violation is never
-//! retried.
+//! A host that stalls for longer than a lease rightly loses it, so such a run proves nothing about
+//! the store. A monitor thread measures scheduling and disk stalls. If a scenario fails and the
+//! host stalled for more than a quarter of the lease, the scenario is retried and the retry is
+//! logged. A failure without a stall is reported immediately, and the number of attempts is
+//! bounded. A safety violation is never retried.
 
 use std::{
     any::Any,
@@ -22,122 +21,123 @@ use std::{
 
 use crate::safety::VIOLATION;
 
-/// Attempts of one scenario.
-const ATTEMPTS: u32 = 5;
-/// How often the clock is looked at.
-const STEP: Duration = Duration::from_millis(5);
-/// Looks between two writes to the disk: a flush takes part in many a grant.
-const FLUSH_EVERY: u32 = 20;
+/// Maximum number of attempts per scenario.
+const MAX_ATTEMPTS: u32 = 5;
+/// How often the clock is sampled.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
+/// Number of samples between two fsyncs. Many grants wait for an fsync, so disk stalls count too.
+const SAMPLES_PER_FSYNC: u32 = 20;
 
-/// Measures how long this machine stood still.
+/// Measures the host's longest stall.
 #[derive(Debug)]
-struct Watch {
-    longest_ns: Arc<AtomicU64>,
-    over: Arc<AtomicBool>,
+struct StallMonitor {
+    max_stall_ns: Arc<AtomicU64>,
+    stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Watch {
+impl StallMonitor {
     fn start() -> Self {
-        let (longest_ns, over) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-        let (longest, ends) = (Arc::clone(&longest_ns), Arc::clone(&over));
+        let max_stall_ns = Arc::new(AtomicU64::new(0));
+        let stop = Arc::new(AtomicBool::new(false));
+        let max_stall = Arc::clone(&max_stall_ns);
+        let stop_flag = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
-            // Without a file only the clock is watched.
+            // Without a file, only scheduling stalls are measured.
             let mut file = tempfile::tempfile().ok();
-            let mut looks = 0;
-            while !ends.load(SeqCst) {
-                let begun = Instant::now();
-                std::thread::sleep(STEP);
-                looks += 1;
-                if looks % FLUSH_EVERY == 0 {
-                    flush(&mut file);
+            let mut samples = 0;
+            while !stop_flag.load(SeqCst) {
+                let started = Instant::now();
+                std::thread::sleep(SAMPLE_INTERVAL);
+                samples += 1;
+                if samples % SAMPLES_PER_FSYNC == 0 {
+                    write_and_fsync(&mut file);
                 }
-                let late = begun.elapsed().saturating_sub(STEP);
-                longest.fetch_max(u64::try_from(late.as_nanos()).unwrap_or(u64::MAX), SeqCst);
+                let stall = started.elapsed().saturating_sub(SAMPLE_INTERVAL);
+                max_stall.fetch_max(u64::try_from(stall.as_nanos()).unwrap_or(u64::MAX), SeqCst);
             }
         });
-        Self { longest_ns, over, thread: Some(thread) }
+        Self { max_stall_ns, stop, thread: Some(thread) }
     }
 
-    fn longest(&self) -> Duration {
-        Duration::from_nanos(self.longest_ns.load(SeqCst))
+    fn max_stall(&self) -> Duration {
+        Duration::from_nanos(self.max_stall_ns.load(SeqCst))
     }
 }
 
-fn flush(file: &mut Option<File>) {
+fn write_and_fsync(file: &mut Option<File>) {
     let written = file.as_mut().map(|file| file.write_all(b".").and_then(|()| file.sync_data()));
-    // A full disk is not what is measured here.
+    // Stop probing the disk after an error: a full disk is not a stall.
     if written.is_some_and(|written| written.is_err()) {
         *file = None;
     }
 }
 
-impl Drop for Watch {
+impl Drop for StallMonitor {
     fn drop(&mut self) {
-        self.over.store(true, SeqCst);
+        self.stop.store(true, SeqCst);
         if let Some(thread) = self.thread.take() {
-            // The thread has no result to give.
             let _ = thread.join();
         }
     }
 }
 
-/// What is to be done about a failed attempt.
-enum Verdict {
-    Again,
+/// What to do after a failed attempt.
+enum RetryDecision {
+    Retry,
     Fail(Box<dyn Any + Send>),
 }
 
-fn judge(
+fn decide_retry(
     attempt: u32,
     ttl: Duration,
-    stood_still: Duration,
+    stall: Duration,
     panic: Box<dyn Any + Send>,
-) -> Verdict {
+) -> RetryDecision {
     let message = panic.downcast_ref::<String>().map(String::as_str);
     let message = message.or_else(|| panic.downcast_ref::<&str>().copied());
     let is_violation = message.is_some_and(|message| message.contains(VIOLATION));
-    if is_violation || stood_still <= ttl / 4 || attempt >= ATTEMPTS {
-        return Verdict::Fail(panic);
+    if is_violation || stall <= ttl / 4 || attempt >= MAX_ATTEMPTS {
+        return RetryDecision::Fail(panic);
     }
-    // The reader of a log must be able to count these.
+    // Log every retry, so that they can be counted.
     let mut err = std::io::stderr();
     let _ = writeln!(
         err,
-        "STALL: this machine stood still for {stood_still:.0?} while leases of {ttl:?} were held; \
-         attempt {attempt} of {ATTEMPTS} says nothing and is repeated"
+        "STALL: the host stalled for {stall:.0?} while leases of {ttl:?} were held; \
+         attempt {attempt} of {MAX_ATTEMPTS} is inconclusive, retrying"
     );
-    Verdict::Again
+    RetryDecision::Retry
 }
 
-/// Runs a scenario that holds leases of `ttl`. It is told which attempt this is.
+/// Runs a scenario that holds leases of `ttl`, passing it the attempt number.
 ///
 /// # Panics
-/// As the scenario, on a machine that did not stand still, or after the last attempt.
-pub fn steadily(ttl: Duration, scenario: impl Fn(u32)) {
+/// If the scenario panics without a stall, with a safety violation, or on the last attempt.
+pub fn retry_on_stall(ttl: Duration, scenario: impl Fn(u32)) {
     for attempt in 1.. {
-        let watch = Watch::start();
+        let monitor = StallMonitor::start();
         let Err(panic) = catch_unwind(AssertUnwindSafe(|| scenario(attempt))) else { return };
-        if let Verdict::Fail(panic) = judge(attempt, ttl, watch.longest(), panic) {
+        if let RetryDecision::Fail(panic) = decide_retry(attempt, ttl, monitor.max_stall(), panic) {
             resume_unwind(panic);
         }
     }
 }
 
-/// Like [`steadily`], for a scenario that is async.
+/// Like [`retry_on_stall`], for an async scenario.
 ///
 /// # Panics
-/// As [`steadily`].
-pub async fn steadily_async<W>(ttl: Duration, scenario: impl Fn(u32) -> W)
+/// As [`retry_on_stall`].
+pub async fn retry_on_stall_async<W>(ttl: Duration, scenario: impl Fn(u32) -> W)
 where
     W: Future<Output = ()> + Send + 'static,
 {
     for attempt in 1.. {
-        let watch = Watch::start();
-        // A task of its own: its panic is an answer.
+        let monitor = StallMonitor::start();
+        // Spawn a task, so that a panic can be caught as a `JoinError`.
         let Err(error) = tokio::spawn(scenario(attempt)).await else { return };
         let Ok(panic) = error.try_into_panic() else { return };
-        if let Verdict::Fail(panic) = judge(attempt, ttl, watch.longest(), panic) {
+        if let RetryDecision::Fail(panic) = decide_retry(attempt, ttl, monitor.max_stall(), panic) {
             resume_unwind(panic);
         }
     }
@@ -148,11 +148,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fails_on_a_machine_that_runs_fails_at_once() {
+    fn failure_without_stall_is_not_retried() {
         let attempts = AtomicU64::new(0);
         let failed = catch_unwind(AssertUnwindSafe(|| {
-            // No machine stands still for a quarter of that.
-            steadily(Duration::from_secs(3600), |_| {
+            // No stall reaches a quarter of this ttl.
+            retry_on_stall(Duration::from_secs(3600), |_| {
                 attempts.fetch_add(1, SeqCst);
                 panic!("as expected");
             });
@@ -162,15 +162,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_fails_while_the_machine_stands_still_is_repeated() {
+    async fn failure_during_stall_is_retried() {
         let attempts = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&attempts);
-        // Every machine stands still for longer than a quarter of nothing.
-        steadily_async(Duration::ZERO, move |attempt| {
+        // With a zero ttl, any delay counts as a stall.
+        retry_on_stall_async(Duration::ZERO, move |attempt| {
             let attempts = Arc::clone(&counted);
             async move {
                 attempts.fetch_add(1, SeqCst);
-                tokio::time::sleep(STEP * 4).await;
+                tokio::time::sleep(SAMPLE_INTERVAL * 4).await;
                 assert!(attempt >= 3, "as expected");
             }
         })
@@ -181,8 +181,8 @@ mod tests {
     #[test]
     fn a_safety_violation_is_not_retried_after_a_stall() {
         let failed = catch_unwind(|| {
-            steadily(Duration::ZERO, |attempt| {
-                std::thread::sleep(STEP * 4);
+            retry_on_stall(Duration::ZERO, |attempt| {
+                std::thread::sleep(SAMPLE_INTERVAL * 4);
                 crate::assert_safe!(attempt > 1, "planted");
             });
         });
@@ -190,10 +190,10 @@ mod tests {
     }
 
     #[test]
-    fn what_never_succeeds_fails_in_the_end() {
+    fn persistent_failure_exhausts_attempts() {
         let failed = catch_unwind(|| {
-            steadily(Duration::ZERO, |_| {
-                std::thread::sleep(STEP * 4);
+            retry_on_stall(Duration::ZERO, |_| {
+                std::thread::sleep(SAMPLE_INTERVAL * 4);
                 panic!("as expected");
             });
         });

@@ -1,5 +1,5 @@
-//! Encrypted connections, with certificates made here: a server that the client is told to
-//! trust, one that nobody vouches for, and a client that forgot to encrypt.
+//! TLS connections with generated certificates: a trusted server, an untrusted one, and a plaintext
+//! client.
 
 use std::{
     io,
@@ -11,7 +11,7 @@ use std::{
 
 use tenure::{Elector, Error};
 use tenure_testkit::{
-    PATIENCE,
+    TEST_TIMEOUT,
     proxy::Proxy,
     servers::{Certificate, Postgres, Server, free_port},
 };
@@ -19,24 +19,24 @@ use tenure_testkit::{
 const TTL: Duration = Duration::from_secs(3);
 
 async fn connect(url: &str) -> Result<Elector, Error> {
-    connect_within(url, PATIENCE).await
+    connect_within(url, TEST_TIMEOUT).await
 }
 
 async fn connect_within(url: &str, timeout: Duration) -> Result<Elector, Error> {
     Elector::builder().ttl(TTL).timeout(timeout).connect(url).await
 }
 
-/// Leads over this connection.
-async fn leads(url: &str) {
+/// Asserts that an election can be won through this URL.
+async fn assert_can_lead(url: &str) {
     let elector = connect(url).await.unwrap_or_else(|error| panic!("{url}: {error}"));
     let mut campaign = elector.campaign("encrypted", "c").start().expect("a campaign");
-    let leadership = tokio::time::timeout(PATIENCE, campaign.elected()).await;
+    let leadership = tokio::time::timeout(TEST_TIMEOUT, campaign.elected()).await;
     let leadership = leadership.expect("in time").expect("a grant");
     assert!(leadership.check().is_ok());
 }
 
-async fn refused(url: &str) -> String {
-    // What is tried again until then is told then.
+async fn connect_error(url: &str) -> String {
+    // Retryable errors are only reported once the timeout expires.
     match connect_within(url, TTL).await {
         Ok(_) => panic!("{url}: connected"),
         Err(error) => error.to_string(),
@@ -44,7 +44,8 @@ async fn refused(url: &str) -> String {
 }
 
 fn etcd(dir: &Path, port: u16, certificate: &Certificate) -> io::Result<Server> {
-    let (client, peer) = (format!("https://127.0.0.1:{port}"), free_port()?);
+    let client = format!("https://127.0.0.1:{port}");
+    let peer = free_port()?;
     let peer = format!("http://127.0.0.1:{peer}");
     let mut command = Command::new("etcd");
     command
@@ -65,93 +66,92 @@ fn etcd(dir: &Path, port: u16, certificate: &Certificate) -> io::Result<Server> 
 #[tokio::test]
 async fn etcd_over_tls() {
     let dir = tempfile::tempdir().expect("a directory");
-    let certificate = Certificate::make(dir.path(), "IP:127.0.0.1").expect("a certificate");
+    let certificate = Certificate::generate(dir.path(), "IP:127.0.0.1").expect("a certificate");
     let port = free_port().expect("a port");
     let _etcd = etcd(dir.path(), port, &certificate).expect("etcd");
     let trusted = format!("etcds://127.0.0.1:{port}?ca={}", certificate.certificate.display());
     // etcd listens before it has elected itself.
-    let begun = Instant::now();
+    let started = Instant::now();
     while let Err(error) = connect(&trusted).await {
-        assert!(begun.elapsed() < PATIENCE, "{error}");
+        assert!(started.elapsed() < TEST_TIMEOUT, "{error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    leads(&trusted).await;
-    // Told at once: asking again would change nothing.
+    assert_can_lead(&trusted).await;
+    // Reported immediately, since a retry would not help.
     let url = format!("etcds://127.0.0.1:{port}");
-    let stranger = connect_within(&url, 100 * PATIENCE);
-    let stranger = tokio::time::timeout(PATIENCE, stranger).await.expect("an answer at once");
-    let stranger = stranger.map(drop).expect_err("a stranger").to_string();
-    assert!(stranger.to_lowercase().contains("certificate"), "{stranger}");
-    let plain = refused(&format!("etcd://127.0.0.1:{port}")).await;
+    let untrusted = connect_within(&url, 100 * TEST_TIMEOUT);
+    let untrusted = tokio::time::timeout(TEST_TIMEOUT, untrusted).await.expect("an answer at once");
+    let untrusted = untrusted.map(drop).expect_err("a stranger").to_string();
+    assert!(untrusted.to_lowercase().contains("certificate"), "{untrusted}");
+    let plain = connect_error(&format!("etcd://127.0.0.1:{port}")).await;
     assert!(plain.contains(&port.to_string()), "{plain}");
-    let missing = refused(&format!("etcds://127.0.0.1:{port}?ca=/nowhere.pem")).await;
+    let missing = connect_error(&format!("etcds://127.0.0.1:{port}?ca=/nowhere.pem")).await;
     assert!(missing.contains("/nowhere.pem"), "{missing}");
 }
 
 #[tokio::test]
 async fn postgres_over_tls() {
     let dir = tempfile::tempdir().expect("a directory");
-    let certificate = Certificate::make(dir.path(), "DNS:localhost").expect("a certificate");
-    let server = encrypting(&certificate);
-    let url = |host: &str, more: &str| {
+    let certificate = Certificate::generate(dir.path(), "DNS:localhost").expect("a certificate");
+    let server = start_tls_postgres(&certificate);
+    let url = |host: &str, query: &str| {
         let port = server.port();
-        format!("postgres://postgres@{host}:{port}/postgres?{more}")
+        format!("postgres://postgres@{host}:{port}/postgres?{query}")
     };
     let root = format!("sslrootcert={}", certificate.certificate.display());
-    leads(&url("localhost", &format!("sslmode=verify-full&{root}"))).await;
-    // The certificate is for a name, not this address: only `verify-full` minds, not `verify-ca`.
-    leads(&url("127.0.0.1", &format!("sslmode=verify-ca&{root}"))).await;
-    let other_name = refused(&url("127.0.0.1", &format!("sslmode=verify-full&{root}"))).await;
+    assert_can_lead(&url("localhost", &format!("sslmode=verify-full&{root}"))).await;
+    // The certificate does not cover this address. `verify-full` checks that; `verify-ca` does not.
+    assert_can_lead(&url("127.0.0.1", &format!("sslmode=verify-ca&{root}"))).await;
+    let other_name = connect_error(&url("127.0.0.1", &format!("sslmode=verify-full&{root}"))).await;
     assert!(other_name.to_lowercase().contains("certificate"), "{other_name}");
-    leads(&url("127.0.0.1", "sslmode=require")).await;
-    let stranger = refused(&url("localhost", "sslmode=verify-full")).await;
-    assert!(stranger.to_lowercase().contains("certificate"), "{stranger}");
-    let system = refused(&url("localhost", "sslrootcert=system")).await;
+    assert_can_lead(&url("127.0.0.1", "sslmode=require")).await;
+    let untrusted = connect_error(&url("localhost", "sslmode=verify-full")).await;
+    assert!(untrusted.to_lowercase().contains("certificate"), "{untrusted}");
+    let system = connect_error(&url("localhost", "sslrootcert=system")).await;
     assert!(system.to_lowercase().contains("certificate"), "{system}");
-    leads(&url("localhost", "ssl=true&ssl_max_protocol_version=TLSv1.2&sslsni=0")).await;
+    assert_can_lead(&url("localhost", "ssl=true&ssl_max_protocol_version=TLSv1.2&sslsni=0")).await;
     let _elector = connect(&url("127.0.0.1", "sslmode=require")).await.expect("an elector");
     let used = "SELECT count(*) > 0 FROM pg_stat_ssl WHERE ssl";
     assert_eq!(server.sql(used).expect("an answer"), "t", "nothing is encrypted");
-    // A server that encrypts nothing, and a client that insists.
+    // A server without TLS, and a client that requires it.
     let plain = Postgres::start(&[]).expect("PostgreSQL");
-    let insists = plain.url().replace("sslmode=disable", "sslmode=require");
-    let insists = refused(&insists).await;
-    assert!(insists.contains("TLS") || insists.contains("SSL"), "{insists}");
+    let tls_required = plain.url().replace("sslmode=disable", "sslmode=require");
+    let tls_required = connect_error(&tls_required).await;
+    assert!(tls_required.contains("TLS") || tls_required.contains("SSL"), "{tls_required}");
 }
 
-/// Certificates as PostgreSQL's manual makes them: for a host that only CN names, and signed by
-/// nobody.
+/// A certificate as in PostgreSQL's manual: self-signed, with the host name only in the CN.
 #[tokio::test]
-async fn postgres_with_a_certificate_of_its_own_kind() {
+async fn postgres_with_self_signed_v1_certificate() {
     let dir = tempfile::tempdir().expect("a directory");
-    let old = Certificate::make_old(dir.path(), "localhost").expect("a certificate");
-    let server = encrypting(&old);
+    let old = Certificate::generate_v1(dir.path(), "localhost").expect("a certificate");
+    let server = start_tls_postgres(&old);
     let url =
-        |more: &str| format!("postgres://postgres@localhost:{}/postgres{more}", server.port());
-    for more in ["", "?sslmode=prefer", "?sslmode=require", "?sslmode=allow"] {
-        connect(&url(more)).await.unwrap_or_else(|error| panic!("{more}: {error}"));
+        |query: &str| format!("postgres://postgres@localhost:{}/postgres{query}", server.port());
+    for query in ["", "?sslmode=prefer", "?sslmode=require", "?sslmode=allow"] {
+        connect(&url(query)).await.unwrap_or_else(|error| panic!("{query}: {error}"));
     }
     let root = format!("?sslmode=verify-full&sslrootcert={}", old.certificate.display());
-    let refused = refused(&url(&root)).await;
+    let refused = connect_error(&url(&root)).await;
     assert!(refused.contains("subjectAltName") || refused.contains("no certificate"), "{refused}");
-    // Only clients that do not encrypt are let in, and the other way round.
-    for (rule, more) in [("hostnossl", "?sslmode=prefer"), ("hostssl", "?sslmode=allow")] {
+    // The server accepts only plaintext clients, then only TLS clients.
+    for (rule, query) in [("hostnossl", "?sslmode=prefer"), ("hostssl", "?sslmode=allow")] {
         let file = server.sql("SHOW hba_file").expect("a file");
         let rules = format!("{rule} all all 127.0.0.1/32 trust\nhost all postgres ::1/128 trust\n");
         std::fs::write(&file, rules).expect("rules");
         let reload = server.sql("SELECT pg_reload_conf()");
         reload.expect("a reload");
-        let url = url(more).replace("localhost", "127.0.0.1");
-        connect(&url).await.unwrap_or_else(|error| panic!("{rule} {more}: {error}"));
+        let url = url(query).replace("localhost", "127.0.0.1");
+        connect(&url).await.unwrap_or_else(|error| panic!("{rule} {query}: {error}"));
     }
 }
 
-/// No PostgreSQL at hand has both TLS and version 17. So HAProxy ends the TLS, and insists on ALPN as
-/// such a server does.
+/// No available PostgreSQL build has both TLS and version 17, so HAProxy terminates TLS and
+/// requires ALPN as such a server does.
 #[tokio::test]
-async fn postgres_with_direct_tls_and_a_handshake_that_is_cut() {
+async fn postgres_with_direct_tls_and_truncated_handshake() {
     let dir = tempfile::tempdir().expect("a directory");
-    let certificate = Certificate::make(dir.path(), "DNS:localhost").expect("a certificate");
+    let certificate = Certificate::generate(dir.path(), "DNS:localhost").expect("a certificate");
     std::fs::copy(&certificate.key, dir.path().join("cert.pem.key")).expect("a copy");
     let server = Postgres::start(&[]).expect("PostgreSQL");
     let port = free_port().expect("a port");
@@ -169,17 +169,17 @@ async fn postgres_with_direct_tls_and_a_handshake_that_is_cut() {
     haproxy.wait_for_port(port).expect("HAProxy");
     let url =
         format!("postgres://postgres@127.0.0.1:{port}/postgres?ssl=true&sslnegotiation=direct");
-    leads(&url).await;
+    assert_can_lead(&url).await;
 
-    // As when the server stops at that moment: no reason to give up.
-    let proxy = Proxy::before(port).expect("a proxy");
-    proxy.cut_in_the_middle(100);
+    // The server could have stopped mid-handshake, so the error must be retryable.
+    let proxy = Proxy::start(port).expect("a proxy");
+    proxy.truncate_requests(100);
     let error = connect(&proxy.url(&url, port)).await.map(drop).expect_err("no handshake");
     assert!(error.is_retryable(), "{error}");
 }
 
-/// A server that encrypts. It reads a key that is its user's alone.
-fn encrypting(certificate: &Certificate) -> Postgres {
+/// Starts a server with TLS. It only accepts a key file that is private to its user.
+fn start_tls_postgres(certificate: &Certificate) -> Postgres {
     let mut server = Postgres::start(&[]).expect("PostgreSQL");
     let data = server.sql("SHOW data_directory").expect("an answer");
     let owner = std::fs::metadata(&data).expect("a directory");

@@ -1,4 +1,4 @@
-//! etcd: the suite on one member, and what happens when members, keys and logins fail.
+//! etcd: the conformance suite, and failures of members, keys and authentication.
 
 use std::{
     cell::RefCell,
@@ -16,12 +16,12 @@ use tenure_core::{
     timing::Ttl,
 };
 use tenure_testkit::{
-    PATIENCE, assert_safe,
+    TEST_TIMEOUT, assert_safe,
     candidate::Candidate,
     servers::{Etcd, Server, free_port, others},
     suite::{
-        Store, a_silent_store_has_no_known_leader, conforms, never_two_leaders_through,
-        silent_store_costs_the_lease,
+        StoreConfig, check_conformance, never_two_leaders_during, unresponsive_store_expires_lease,
+        unresponsive_store_has_no_known_leader,
     },
 };
 
@@ -35,8 +35,8 @@ fn start(dir: &Path, members: usize) -> Etcd {
     Etcd::start(dir, members).unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn store(etcd: &Etcd, ttl: Duration) -> Store {
-    Store { url: etcd.url(), ttl, expires: true, shared: true }
+fn store(etcd: &Etcd, ttl: Duration) -> StoreConfig {
+    StoreConfig { url: etcd.url(), ttl, expires: true, shared: true }
 }
 
 async fn backend(url: &str) -> Arc<dyn Backend> {
@@ -60,13 +60,19 @@ fn bid(number: u32, election: &str) -> Bid {
     }
 }
 
-/// The next hint that is wanted.
-async fn hint(backend: &dyn Backend, what: &str, wanted: impl Fn(&Change) -> bool) {
-    let heard = async { while !wanted(&backend.changed().await) {} };
-    tokio::time::timeout(PATIENCE, heard).await.unwrap_or_else(|_| panic!("no hint of {what}"));
+/// Waits for a matching change notification.
+async fn wait_for_change(
+    backend: &dyn Backend,
+    description: &str,
+    predicate: impl Fn(&Change) -> bool,
+) {
+    let received = async { while !predicate(&backend.changed().await) {} };
+    tokio::time::timeout(TEST_TIMEOUT, received)
+        .await
+        .unwrap_or_else(|_| panic!("no hint of {description}"));
 }
 
-async fn refused(url: &str) -> String {
+async fn connect_error(url: &str) -> String {
     match Elector::builder().ttl(TTL).timeout(TTL).connect(url).await {
         Err(Error::Store(error)) => error.to_string(),
         other => panic!("{url}: {other:?}"),
@@ -74,7 +80,7 @@ async fn refused(url: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_applications_channel_leads_to_the_same_election_also_after_a_restart() {
+async fn custom_channel_reaches_same_election_across_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut etcd = start(dir.path(), 1);
     let channel = tenure_etcd::Channel::from_shared(format!("http://127.0.0.1:{}", etcd.port()));
@@ -83,7 +89,8 @@ async fn the_applications_channel_leads_to_the_same_election_also_after_a_restar
     let own = own.await.unwrap();
     for election in ["before", "after"] {
         let mut campaign = own.campaign(election, "c").start().unwrap();
-        let leadership = tokio::time::timeout(PATIENCE, campaign.elected()).await.unwrap().unwrap();
+        let leadership =
+            tokio::time::timeout(TEST_TIMEOUT, campaign.elected()).await.unwrap().unwrap();
         let other = Elector::connect(&format!("{}?prefix=p/", etcd.url())).await.unwrap();
         let seen = other.leader(election).await.unwrap();
         assert_eq!(seen.view.leader().map(|leader| leader.token), Some(leadership.token()));
@@ -96,35 +103,35 @@ async fn the_applications_channel_leads_to_the_same_election_also_after_a_restar
 async fn one_member_conforms() {
     let dir = tempfile::tempdir().unwrap();
     let etcd = start(dir.path(), 1);
-    conforms(&store(&etcd, TTL), program()).await;
+    check_conformance(&store(&etcd, TTL), program()).await;
 }
 
 #[tokio::test]
 async fn three_members_conform() {
     let dir = tempfile::tempdir().unwrap();
     let etcd = start(dir.path(), 3);
-    conforms(&store(&etcd, TTL), program()).await;
+    check_conformance(&store(&etcd, TTL), program()).await;
 }
 
 #[test]
-fn a_member_that_is_killed_and_restarted_makes_no_second_leader() {
+fn member_restart_causes_no_second_leader() {
     let dir = tempfile::tempdir().unwrap();
     let mut etcd = start(dir.path(), 1);
     let store = store(&etcd, TTL * 2);
-    never_two_leaders_through(&store, program(), "restarted", || {
+    never_two_leaders_during(&store, program(), "restarted", || {
         etcd.kill(0);
         etcd.restart(0).unwrap();
     });
 }
 
 #[test]
-fn a_leader_of_etcd_that_is_killed_makes_no_second_leader() {
+fn killing_raft_leader_causes_no_second_leader() {
     let dir = tempfile::tempdir().unwrap();
     let etcd = RefCell::new(start(dir.path(), 3));
     let store = store(&etcd.borrow(), TTL * 2);
     for round in 0..2 {
         let killed = RefCell::new(None);
-        never_two_leaders_through(&store, program(), &format!("leader-{round}"), || {
+        never_two_leaders_during(&store, program(), &format!("leader-{round}"), || {
             let leader = etcd.borrow().leader().expect("etcd has a leader");
             etcd.borrow_mut().kill(leader);
             *killed.borrow_mut() = Some(leader);
@@ -135,37 +142,37 @@ fn a_leader_of_etcd_that_is_killed_makes_no_second_leader() {
 }
 
 #[test]
-fn a_silent_etcd_costs_the_lease() {
+fn unresponsive_etcd_expires_lease() {
     let dir = tempfile::tempdir().unwrap();
     let etcd = start(dir.path(), 1);
     let signal = |signal| etcd.signal(signal);
-    silent_store_costs_the_lease(&store(&etcd, TTL), program(), "silent", signal);
-    a_silent_store_has_no_known_leader(&store(&etcd, TTL), signal);
+    unresponsive_store_expires_lease(&store(&etcd, TTL), program(), "silent", signal);
+    unresponsive_store_has_no_known_leader(&store(&etcd, TTL), signal);
 }
 
 #[test]
-fn a_key_that_somebody_deletes_ends_the_tenure() {
+fn deleting_key_ends_tenure() {
     let dir = tempfile::tempdir().unwrap();
     let etcd = start(dir.path(), 1);
     let store = store(&etcd, TTL * 10);
     let holder = Candidate::start(program(), &store.url, "deleted", "c", store.ttl).unwrap();
-    let elected = holder.says("elected");
+    let elected = holder.wait_for("elected");
     Etcd::ctl(etcd.port(), &["del", "--prefix", "tenure/deleted#"]).unwrap();
-    let lost = holder.says("lost");
+    let lost = holder.wait_for("lost");
     assert_eq!((lost.event.as_str(), lost.token), ("lost:ended", elected.token));
-    let again = holder.says("elected");
-    assert_safe!(again.token > elected.token);
-    let took = Duration::from_nanos(lost.mono_ns - elected.mono_ns);
-    assert!(took < store.ttl / 2, "it was noticed after {took:?} of {:?}", store.ttl);
+    let reelected = holder.wait_for("elected");
+    assert_safe!(reelected.token > elected.token);
+    let elapsed = Duration::from_nanos(lost.mono_ns - elected.mono_ns);
+    assert!(elapsed < store.ttl / 2, "it was noticed after {elapsed:?} of {:?}", store.ttl);
 }
 
-/// Writes the key of a candidacy once more, as a request would that was still on its way.
+/// Rewrites a candidate's key, as a delayed request would.
 fn write_late(port: u16, key: &str) {
     let lease = key.split(['#', '.']).nth(1).expect("a lease in the key");
     Etcd::ctl(port, &["put", &format!("--lease={lease}"), key, "late"]).expect("a late key");
 }
 
-/// What has happened so far can be had no more.
+/// Compacts all history so far.
 fn compact(port: u16) {
     let put = Etcd::ctl(port, &["put", "other", "x", "--write-out=json"]).expect("a write");
     let put: serde_json::Value = serde_json::from_str(&put).expect("its answer");
@@ -173,11 +180,12 @@ fn compact(port: u16) {
 }
 
 #[tokio::test]
-async fn a_key_that_appears_after_its_candidacy_is_over_holds_nobody_up() {
+async fn late_key_of_withdrawn_candidate_does_not_block_election() {
     let dir = tempfile::tempdir().unwrap();
     let etcd = start(dir.path(), 1);
     let backend = backend(&etcd.url()).await;
-    let (one, two) = (bid(1, "stray"), bid(2, "stray"));
+    let one = bid(1, "stray");
+    let two = bid(2, "stray");
     for bid in [&one, &two] {
         backend.open(bid.session, bid.ttl).await.unwrap();
     }
@@ -197,61 +205,67 @@ async fn a_key_that_appears_after_its_candidacy_is_over_holds_nobody_up() {
             assert_eq!(never, None, "a candidacy that is over leads");
         }
     };
-    tokio::time::timeout(PATIENCE, acquired).await.expect("the late key holds the election");
+    tokio::time::timeout(TEST_TIMEOUT, acquired).await.expect("the late key holds the election");
 }
 
 #[tokio::test]
-async fn events_that_were_compacted_are_made_good_by_a_look_at_everything() {
+async fn compacted_watch_triggers_full_resync() {
     let dir = tempfile::tempdir().unwrap();
     let mut etcd = start(dir.path(), 1);
     let backend = backend(&etcd.url()).await;
     let followed = ElectionName::new("compacted").unwrap();
     backend.follow(followed.clone());
-    hint(&*backend, "the beginning", |change| *change == Change::Everything).await;
+    wait_for_change(&*backend, "the beginning", |change| *change == Change::Everything).await;
     Etcd::ctl(etcd.port(), &["put", "tenure/compacted#1.1", "x"]).unwrap();
-    hint(&*backend, "a key", |change| *change == Change::Elections(vec![followed.clone()])).await;
-    // Out of this client's sight, so that its watch is behind.
-    let elsewhere = free_port().unwrap();
-    etcd.restart_elsewhere(0, elsewhere).unwrap();
-    Etcd::ctl(elsewhere, &["del", "tenure/compacted#1.1"]).unwrap();
-    compact(elsewhere);
+    wait_for_change(&*backend, "a key", |change| {
+        *change == Change::Elections(vec![followed.clone()])
+    })
+    .await;
+    // Restart on a port that the client does not know, so that its watch falls behind.
+    let hidden_port = free_port().unwrap();
+    etcd.restart_on_port(0, hidden_port).unwrap();
+    Etcd::ctl(hidden_port, &["del", "tenure/compacted#1.1"]).unwrap();
+    compact(hidden_port);
     etcd.restart(0).unwrap();
-    hint(&*backend, "the gap", |change| *change == Change::Everything).await;
+    wait_for_change(&*backend, "the gap", |change| *change == Change::Everything).await;
     Etcd::ctl(etcd.port(), &["put", "tenure/compacted#2.2", "x"]).unwrap();
-    hint(&*backend, "a key", |change| *change == Change::Elections(vec![followed.clone()])).await;
+    wait_for_change(&*backend, "a key", |change| {
+        *change == Change::Elections(vec![followed.clone()])
+    })
+    .await;
 }
 
-/// Only who followed its election came upon it. Without one, the election had no leader until the
-/// session ended.
+/// Regression: only a client that followed the election noticed the late key. Without one, the
+/// election had no leader until the session ended.
 #[tokio::test]
-async fn a_late_key_that_the_watch_has_missed_is_deleted_as_well() {
+async fn late_key_missed_by_watch_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let mut etcd = start(dir.path(), 1);
     let backend = backend(&etcd.url()).await;
-    hint(&*backend, "the beginning", |change| *change == Change::Everything).await;
-    let left = bid(1, "missed");
-    // The end of the session comes too late to delete the key.
-    backend.open(left.session, Ttl::new(PATIENCE * 20).expect("a ttl")).await.unwrap();
-    backend.acquire(left.clone()).await.unwrap();
+    wait_for_change(&*backend, "the beginning", |change| *change == Change::Everything).await;
+    let withdrawn = bid(1, "missed");
+    // Use a long ttl, so that session expiry cannot be what deletes the key.
+    backend.open(withdrawn.session, Ttl::new(TEST_TIMEOUT * 20).expect("a ttl")).await.unwrap();
+    backend.acquire(withdrawn.clone()).await.unwrap();
     let get = ["get", "--prefix", "--keys-only", "tenure/missed#"];
     let key = Etcd::ctl(etcd.port(), &get).unwrap().trim().to_owned();
-    backend.withdraw(left.session, left.election.clone()).await.unwrap();
-    // Out of this client's sight, so that its watch is behind.
-    let elsewhere = free_port().unwrap();
-    etcd.restart_elsewhere(0, elsewhere).unwrap();
-    write_late(elsewhere, &key);
-    compact(elsewhere);
+    backend.withdraw(withdrawn.session, withdrawn.election.clone()).await.unwrap();
+    // Restart on a port that the client does not know, so that its watch falls behind.
+    let hidden_port = free_port().unwrap();
+    etcd.restart_on_port(0, hidden_port).unwrap();
+    write_late(hidden_port, &key);
+    compact(hidden_port);
     etcd.restart(0).unwrap();
     let deleted = async {
         while !Etcd::ctl(etcd.port(), &get).unwrap().trim().is_empty() {
             tokio::time::sleep(TTL / 20).await;
         }
     };
-    tokio::time::timeout(PATIENCE, deleted).await.expect("the late key holds the election");
+    tokio::time::timeout(TEST_TIMEOUT, deleted).await.expect("the late key holds the election");
 }
 
-/// From now on it wants a login; `worker:word@1` may hold elections.
-fn demand_logins(etcd: &Etcd) {
+/// Enables authentication. The user `worker:word@1` may run elections.
+fn enable_auth(etcd: &Etcd) {
     for arguments in [
         &["user", "add", "root:pass"][..],
         &["role", "add", "jobs"],
@@ -262,29 +276,29 @@ fn demand_logins(etcd: &Etcd) {
         &["user", "grant-role", "root", "root"],
         &["auth", "enable"],
     ] {
-        // The role root exists by itself in later versions only.
+        // Only newer versions create the root role automatically.
         let _ = Etcd::ctl(etcd.port(), &["role", "add", "root"]);
         Etcd::ctl(etcd.port(), arguments).unwrap_or_else(|error| panic!("{arguments:?} {error}"));
     }
 }
 
-/// 3.6.0 to 3.6.11 tell their version to root alone.
+/// etcd 3.6.0 to 3.6.11 report their version only to root.
 #[tokio::test]
-async fn newer_versions_hold_elections_for_users_as_well() {
+async fn newer_versions_work_for_non_root_users() {
     for (version, other) in others::etcd().unwrap_or_else(|error| panic!("{error}")) {
         eprintln!("etcd {version}");
         let dir = tempfile::tempdir().unwrap();
-        let mut etcd = Etcd::start_other(&other, dir.path()).unwrap();
-        never_two_leaders_through(&store(&etcd, TTL * 2), program(), "restarted", || {
+        let mut etcd = Etcd::start_program(&other, dir.path()).unwrap();
+        never_two_leaders_during(&store(&etcd, TTL * 2), program(), "restarted", || {
             etcd.kill(0);
             etcd.restart(0).unwrap();
         });
-        demand_logins(&etcd);
+        enable_auth(&etcd);
         let url = etcd.url().replace("etcd://", "etcd://worker:word@1@");
         let elector = Elector::builder().ttl(TTL * 5).connect(&url).await;
         let elector = elector.unwrap_or_else(|error| panic!("{version}: {error}"));
         let mut campaign = elector.campaign("e", "c").start().unwrap();
-        let elected = tokio::time::timeout(PATIENCE, campaign.elected()).await;
+        let elected = tokio::time::timeout(TEST_TIMEOUT, campaign.elected()).await;
         elected.expect("in time").unwrap().resign();
     }
 }
@@ -294,14 +308,14 @@ async fn logins_are_checked_and_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut etcd = start(dir.path(), 1);
     let hosts = etcd.url().trim_start_matches("etcd://").to_owned();
-    let unneeded = refused(&format!("etcd://root:pass@{hosts}")).await;
-    assert!(unneeded.contains("it has no logins"), "{unneeded}");
-    demand_logins(&etcd);
-    let anonymous = refused(&etcd.url()).await;
-    assert!(anonymous.contains("it asks for a login"), "{anonymous}");
-    let wrong = refused(&format!("etcd://worker:wrong@{hosts}")).await;
+    let unneeded = connect_error(&format!("etcd://root:pass@{hosts}")).await;
+    assert!(unneeded.contains("enable authentication in etcd"), "{unneeded}");
+    enable_auth(&etcd);
+    let anonymous = connect_error(&etcd.url()).await;
+    assert!(anonymous.contains("it requires authentication"), "{anonymous}");
+    let wrong = connect_error(&format!("etcd://worker:wrong@{hosts}")).await;
     assert!(wrong.contains("check the user and the password"), "{wrong}");
-    let guest = refused(&format!("etcd://guest:pass@{hosts}")).await;
+    let guest = connect_error(&format!("etcd://guest:pass@{hosts}")).await;
     assert!(guest.contains("readwrite permission"), "{guest}");
 
     let url = format!("etcd://worker:word%401@{hosts}");
@@ -309,23 +323,24 @@ async fn logins_are_checked_and_survive_a_restart() {
     let elector = elector.unwrap_or_else(|error| panic!("{error}"));
     let mut first = elector.campaign("first", "c").start().unwrap();
     let leadership = first.elected().await.unwrap();
-    // The restarted member does not know the token of the login any more.
+    // The restarted member no longer knows the auth token.
     etcd.kill(0);
     etcd.restart(0).unwrap();
     let mut second = elector.campaign("second", "c").start().unwrap();
-    let elected = tokio::time::timeout(PATIENCE, second.elected()).await;
+    let elected = tokio::time::timeout(TEST_TIMEOUT, second.elected()).await;
     drop(elected.expect("no new login").unwrap());
     assert!(leadership.check().is_ok(), "{:?}", leadership.check());
 }
 
-/// A member that has no vote yet answers some questions, and serves no elections.
+/// A learner responds to some requests, but cannot serve elections.
 #[tokio::test]
-async fn a_learner_that_is_named_first_is_passed_by() {
+async fn learner_listed_first_is_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let etcd = start(dir.path(), 1);
-    let (client, peer) = (free_port().unwrap(), free_port().unwrap());
-    let (client_url, peer_url) =
-        (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
+    let client = free_port().unwrap();
+    let peer = free_port().unwrap();
+    let client_url = format!("http://127.0.0.1:{client}");
+    let peer_url = format!("http://127.0.0.1:{peer}");
     let peers = format!("--peer-urls={peer_url}");
     let added = Etcd::ctl(etcd.port(), &["member", "add", "late", &peers, "--learner"]).unwrap();
     let cluster = added.lines().find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER="));
@@ -340,25 +355,25 @@ async fn a_learner_that_is_named_first_is_passed_by() {
     let mut learner = Server::start(&mut command, "etcd-server", &log).unwrap();
     learner.wait_for_port(client).unwrap();
     let hosts = etcd.url().trim_start_matches("etcd://").to_owned();
-    // As etcdctl has its endpoints.
+    // The second form is etcdctl's endpoint syntax.
     for url in
         [format!("etcd://127.0.0.1:{client},{hosts}"), format!("{client_url},http://{hosts}")]
     {
         let elector = Elector::builder().ttl(TTL * 5).connect(&url).await;
         let elector = elector.unwrap_or_else(|error| panic!("{url}: {error}"));
         let mut campaign = elector.campaign("e", "c").start().unwrap();
-        let elected = tokio::time::timeout(PATIENCE, campaign.elected()).await;
+        let elected = tokio::time::timeout(TEST_TIMEOUT, campaign.elected()).await;
         elected.expect("in time").unwrap().resign();
     }
-    let alone = refused(&format!("etcd://127.0.0.1:{client}")).await;
-    assert!(alone.contains("members that vote"), "{alone}");
+    let alone = connect_error(&format!("etcd://127.0.0.1:{client}")).await;
+    assert!(alone.contains("voting members"), "{alone}");
 }
 
 #[tokio::test]
-async fn what_is_not_there_or_not_etcd_is_named() {
+async fn unreachable_or_non_etcd_endpoint_is_diagnosed() {
     let port = free_port().unwrap();
-    let away = refused(&format!("etcd://127.0.0.1:{port}")).await;
-    assert!(away.contains("refused") && away.contains("is it running"), "{away}");
+    let down = connect_error(&format!("etcd://127.0.0.1:{port}")).await;
+    assert!(down.contains("refused") && down.contains("is it running"), "{down}");
 
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -369,17 +384,17 @@ async fn what_is_not_there_or_not_etcd_is_named() {
             let _ = stream.write_all(b"-ERR unknown command 'PRI'\r\n");
         }
     });
-    let other = refused(&format!("etcd://127.0.0.1:{port}")).await;
+    let other = connect_error(&format!("etcd://127.0.0.1:{port}")).await;
     assert!(other.contains("another service"), "{other}");
 
-    // Nobody takes its connections.
+    // A listener that never accepts connections.
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let silent = refused(&format!("etcd://{}", silent.local_addr().unwrap())).await;
-    assert!(silent.contains("nothing came within 450 ms"), "{silent}");
+    let silent = connect_error(&format!("etcd://{}", silent.local_addr().unwrap())).await;
+    assert!(silent.contains("no response within 450 ms"), "{silent}");
 }
 
 #[tokio::test]
-async fn a_lease_that_etcd_cannot_keep_is_refused() {
+async fn too_short_ttl_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let etcd = start(dir.path(), 1);
     match Elector::builder().ttl(TTL / 2).timeout(TTL * 5).connect(&etcd.url()).await {

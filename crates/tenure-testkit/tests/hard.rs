@@ -1,5 +1,4 @@
-//! Hard times on every store that is reached over a line: the line goes bad, answers are lost, and
-//! many come at once.
+//! Stress tests for the stores: network faults, lost responses, and many concurrent candidates.
 
 #[path = "hard/withdrawals.rs"]
 mod withdrawals;
@@ -9,28 +8,31 @@ use std::{path::Path, time::Duration};
 use tenure_testkit::{
     proxy::Proxy,
     servers::{Etcd, Postgres, Redis, ZooKeeper},
-    stall::steadily,
-    suite::{Store, a_bad_line_makes_no_second_leader, holds_a_crowd, holds_a_thousand},
+    stall::retry_on_stall,
+    suite::{
+        StoreConfig, check_many_candidates, check_thousand_elections,
+        network_faults_cause_no_second_leader,
+    },
 };
 
-/// Of one election, at once.
+/// Number of concurrent candidates in one election.
 const CANDIDATES: usize = 200;
-/// Long enough for what a proxy and a busy disk add.
+/// Long enough for the latency that a proxy and a busy disk add.
 const TTL: Duration = Duration::from_secs(2);
-/// Two hundred sessions begin within it, on two processors.
-const CROWDED: Duration = Duration::from_secs(4);
+/// Long enough for two hundred sessions to start on two cores.
+const CROWD_TTL: Duration = Duration::from_secs(4);
 
-fn store(url: String, ttl: Duration) -> Store {
-    Store { url, ttl, expires: true, shared: true }
+fn store(url: String, ttl: Duration) -> StoreConfig {
+    StoreConfig { url, ttl, expires: true, shared: true }
 }
 
-fn bad_line(url: &str, port: u16) {
+fn check_network_faults(url: &str, port: u16) {
     let program = Path::new(env!("CARGO_BIN_EXE_testkit-candidate"));
-    steadily(TTL, |attempt| {
-        let proxy = Proxy::before(port).expect("a proxy");
+    retry_on_stall(TTL, |attempt| {
+        let proxy = Proxy::start(port).expect("a proxy");
         let store = store(proxy.url(url, port), TTL);
         let election = format!("bad-line-{attempt}");
-        a_bad_line_makes_no_second_leader(&store, program, &election, &proxy);
+        network_faults_cause_no_second_leader(&store, program, &election, &proxy);
     });
 }
 
@@ -38,83 +40,84 @@ fn redis(dir: &Path) -> Redis {
     Redis::start(dir, &["save", "", "appendonly", "no"]).expect("Redis")
 }
 
-/// With room for two connections of each of two hundred candidates.
+/// Allows two connections for each of two hundred candidates.
 fn postgres() -> Postgres {
     Postgres::start(&["max_connections=600"]).expect("PostgreSQL")
 }
 
 #[test]
-fn a_bad_line_to_redis() {
+fn network_faults_with_redis() {
     let dir = tempfile::tempdir().expect("a directory");
     let redis = redis(dir.path());
-    bad_line(&redis.url_for(TTL), redis.port());
+    check_network_faults(&redis.url_for(TTL), redis.port());
 }
 
 #[test]
-fn a_bad_line_to_etcd() {
+fn network_faults_with_etcd() {
     let dir = tempfile::tempdir().expect("a directory");
     let etcd = Etcd::start(dir.path(), 1).expect("etcd");
-    bad_line(&etcd.url(), etcd.port());
+    check_network_faults(&etcd.url(), etcd.port());
 }
 
 #[test]
-fn a_bad_line_to_zookeeper() {
+fn network_faults_with_zookeeper() {
     let dir = tempfile::tempdir().expect("a directory");
     let zookeeper = ZooKeeper::start(dir.path(), 1).expect("ZooKeeper");
-    bad_line(&zookeeper.url(), zookeeper.port());
+    check_network_faults(&zookeeper.url(), zookeeper.port());
 }
 
 #[test]
-fn a_bad_line_to_postgres() {
+fn network_faults_with_postgres() {
     let postgres = postgres();
-    bad_line(&postgres.url(), postgres.port());
+    check_network_faults(&postgres.url(), postgres.port());
 }
 
 #[tokio::test]
 async fn a_crowd_at_redis() {
     let dir = tempfile::tempdir().expect("a directory");
     let redis = redis(dir.path());
-    let url = redis.url_for(CROWDED);
-    holds_a_crowd(&store(url.clone(), CROWDED), CANDIDATES).await;
-    holds_a_thousand(&store(url, CROWDED)).await;
+    let url = redis.url_for(CROWD_TTL);
+    check_many_candidates(&store(url.clone(), CROWD_TTL), CANDIDATES).await;
+    check_thousand_elections(&store(url, CROWD_TTL)).await;
 }
 
 #[tokio::test]
 async fn a_crowd_at_etcd() {
     let dir = tempfile::tempdir().expect("a directory");
     let etcd = Etcd::start(dir.path(), 1).expect("etcd");
-    holds_a_crowd(&store(etcd.url(), CROWDED), CANDIDATES).await;
-    holds_a_thousand(&store(etcd.url(), CROWDED)).await;
+    check_many_candidates(&store(etcd.url(), CROWD_TTL), CANDIDATES).await;
+    check_thousand_elections(&store(etcd.url(), CROWD_TTL)).await;
 }
 
 #[tokio::test]
 async fn a_crowd_at_zookeeper() {
     let dir = tempfile::tempdir().expect("a directory");
     let zookeeper = ZooKeeper::start(dir.path(), 1).expect("ZooKeeper");
-    holds_a_crowd(&store(zookeeper.url(), CROWDED), CANDIDATES).await;
-    holds_a_thousand(&store(zookeeper.url(), CROWDED)).await;
+    check_many_candidates(&store(zookeeper.url(), CROWD_TTL), CANDIDATES).await;
+    check_thousand_elections(&store(zookeeper.url(), CROWD_TTL)).await;
 }
 
 #[tokio::test]
 async fn a_crowd_at_postgres() {
     let postgres = postgres();
-    holds_a_crowd(&store(postgres.url(), CROWDED), CANDIDATES).await;
-    holds_a_thousand(&store(postgres.url(), CROWDED)).await;
+    check_many_candidates(&store(postgres.url(), CROWD_TTL), CANDIDATES).await;
+    check_thousand_elections(&store(postgres.url(), CROWD_TTL)).await;
 }
 
 #[tokio::test]
 async fn a_crowd_in_a_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     let url = format!("file://{}", dir.path().display());
-    // Linux gives a user 128 places to wait at (fs.inotify.max_user_instances); each takes one.
-    let store = Store { expires: false, ..store(url, CROWDED) };
-    holds_a_crowd(&store, CANDIDATES / 4).await;
-    holds_a_thousand(&store).await;
+    // Each candidate needs an inotify instance, and Linux allows 128 per user
+    // (fs.inotify.max_user_instances).
+    let store = StoreConfig { expires: false, ..store(url, CROWD_TTL) };
+    check_many_candidates(&store, CANDIDATES / 4).await;
+    check_thousand_elections(&store).await;
 }
 
 #[tokio::test]
 async fn a_crowd_in_this_process() {
-    let store = store(String::from("mem://crowd"), CROWDED);
-    holds_a_crowd(&store, CANDIDATES).await;
-    holds_a_thousand(&store).await;
+    let store = store(String::from("mem://crowd"), CROWD_TTL);
+    check_many_candidates(&store, CANDIDATES).await;
+    check_thousand_elections(&store).await;
 }

@@ -1,4 +1,4 @@
-//! Elections on PostgreSQL: a server from Debian's packages, and what can happen to it.
+//! Elections on PostgreSQL from Debian's packages, including server failures.
 
 #[path = "postgres/clock.rs"]
 mod clock;
@@ -19,10 +19,10 @@ use tenure::Elector;
 use tenure_testkit::{
     candidate::Candidate,
     servers::Postgres,
-    suite::{Store, conforms},
+    suite::{StoreConfig, check_conformance},
 };
 
-/// A flush of a busy machine's disk can take half a second.
+/// An fsync can take half a second on a busy host.
 const TTL: Duration = Duration::from_millis(1500);
 
 fn server() -> Postgres {
@@ -44,20 +44,20 @@ async fn connected(url: &str) -> Elector {
 async fn a_database_conforms() {
     let server = server();
     let url = server.url();
-    let store = Store { url, ttl: TTL, expires: true, shared: true };
-    conforms(&store, Path::new(env!("CARGO_BIN_EXE_testkit-candidate"))).await;
+    let store = StoreConfig { url, ttl: TTL, expires: true, shared: true };
+    check_conformance(&store, Path::new(env!("CARGO_BIN_EXE_testkit-candidate"))).await;
     let rows = server.sql("SELECT count(*) FROM tenure_lease").expect("rows");
     assert_ne!(rows, "0", "rows are never deleted");
 }
 
 #[tokio::test]
-async fn starters_that_come_at_once_make_the_tables_once() {
+async fn concurrent_connects_create_tables_once() {
     let server = server();
     for table in ["first", "second", "third"] {
         let url = format!("{}&table={table}", server.url());
-        let starters: Vec<_> = (0..16).map(|_| tokio::spawn(later(url.clone()))).collect();
-        for starter in starters {
-            let elector = starter.await.expect("a starter");
+        let tasks: Vec<_> = (0..16).map(|_| tokio::spawn(connect_owned(url.clone()))).collect();
+        for task in tasks {
+            let elector = task.await.expect("a starter");
             assert!(elector.capabilities().pushed.is_certain(), "{:?}", elector.capabilities());
         }
     }
@@ -65,18 +65,18 @@ async fn starters_that_come_at_once_make_the_tables_once() {
     assert_eq!(server.sql(tables).expect("a count"), "9");
 }
 
-async fn later(url: String) -> Elector {
+async fn connect_owned(url: String) -> Elector {
     connected(&url).await
 }
 
 #[tokio::test]
-async fn a_lease_is_kept_although_commits_do_not_wait_for_the_disk_by_default() {
+async fn lease_is_durable_with_synchronous_commit_off() {
     let server = server();
     server.sql("ALTER SYSTEM SET synchronous_commit = off").expect("a setting");
     server.sql("SELECT pg_reload_conf()").expect("a reload");
     let holder = candidate(&server.url(), "durable", "a", TTL * 4);
-    let token = holder.says("elected").token;
-    // What is not on the disk yet is lost with a server that crashes at once.
+    let token = holder.wait_for("elected").token;
+    // An immediate crash loses anything that is not on disk yet.
     let mut server = server;
     server.crash();
     server.restart().expect("a server");
@@ -85,34 +85,35 @@ async fn a_lease_is_kept_although_commits_do_not_wait_for_the_disk_by_default() 
 }
 
 #[tokio::test]
-async fn renewals_tell_nobody() {
+async fn renewals_send_no_notifications() {
     let server = server();
     let elector = connected(&server.url()).await;
     let mut campaign = elector.campaign("quiet", "a").start().expect("a campaign");
     let expires = "SELECT expires_at FROM tenure_lease WHERE election = 'quiet'";
     let leadership = campaign.elected().await.expect("leadership");
-    let (mut renewed, mut last) = (0, server.sql(expires).expect("a row"));
-    let heard = listen(&server, || {
+    let mut renewed = 0;
+    let mut last = server.sql(expires).expect("a row");
+    let notifications = count_notifications(&server, || {
         while renewed < 8 {
             let now = server.sql(expires).expect("a row");
             renewed += usize::from(now != last);
             last = now;
         }
     });
-    assert!(heard <= 1, "{heard} notifications in {renewed} renewals");
+    assert!(notifications <= 1, "{notifications} notifications in {renewed} renewals");
     assert!(leadership.check().is_ok());
-    // A listener of this kind does hear what there is to hear.
-    let heard = listen(&server, || {
+    // Control: this listener does receive real notifications.
+    let notifications = count_notifications(&server, || {
         drop(leadership);
         while !server.sql(&format!("{expires} AND expires_at > 'epoch'")).expect("a row").is_empty()
         {
         }
     });
-    assert_eq!(heard, 1, "a resignation is told once");
+    assert_eq!(notifications, 1, "a resignation sends one notification");
 }
 
-/// How many notifications psql hears while something goes on.
-fn listen(server: &Postgres, work: impl FnOnce()) -> usize {
+/// Counts the notifications that psql receives while `work` runs.
+fn count_notifications(server: &Postgres, work: impl FnOnce()) -> usize {
     use std::io::Write;
     use std::process::{Command, Stdio};
     let mut psql = Command::new("psql")
@@ -129,11 +130,11 @@ fn listen(server: &Postgres, work: impl FnOnce()) -> usize {
                    AND state = 'idle' AND query LIKE 'LISTEN%'";
     while server.sql(listens).expect("a count") != "1" {}
     work();
-    // psql looks for notifications whenever it has run something; a hint comes right behind
-    // what it is about.
+    // psql only checks for notifications after a statement. A notification follows shortly after
+    // its change.
     input.write_all(b"SELECT pg_sleep(0.3);\n").expect("a listener");
     drop(input);
-    let said = psql.wait_with_output().expect("an end");
-    let said = String::from_utf8_lossy(&said.stdout).into_owned();
-    said.lines().filter(|line| line.contains("Asynchronous notification")).count()
+    let output = psql.wait_with_output().expect("an end");
+    let output = String::from_utf8_lossy(&output.stdout).into_owned();
+    output.lines().filter(|line| line.contains("Asynchronous notification")).count()
 }

@@ -7,53 +7,60 @@ use tenure_quorum::node::{Node, NodeConfig, Start};
 use tenure_testkit::{
     proxy::Proxy,
     servers::free_port,
-    stall::steadily,
-    suite::{Store, a_bad_line_makes_no_second_leader, conforms, holds_a_crowd, holds_a_thousand},
+    stall::retry_on_stall,
+    suite::{
+        StoreConfig, check_conformance, check_many_candidates, check_thousand_elections,
+        network_faults_cause_no_second_leader,
+    },
 };
 
-/// Where the nodes listen, and where they say that they do.
+/// The nodes' listen and advertised addresses.
 #[derive(Clone)]
-struct Places {
+struct NodeAddresses {
     listen: BTreeMap<NodeName, String>,
     advertise: BTreeMap<NodeName, String>,
-    /// Between the two, when they differ.
-    line: Option<Arc<Proxy>>,
+    /// The proxy between the two, if they differ.
+    proxy: Option<Arc<Proxy>>,
 }
 
 fn ports() -> BTreeMap<NodeName, u16> {
-    let name = |at| NodeName::new(format!("n{at}")).expect("a name");
-    (1..=3).map(|at| (name(at), free_port().expect("a port"))).collect()
+    let name = |index| NodeName::new(format!("n{index}")).expect("a name");
+    (1..=3).map(|index| (name(index), free_port().expect("a port"))).collect()
 }
 
 fn addresses(ports: &BTreeMap<NodeName, u16>) -> BTreeMap<NodeName, String> {
     ports.iter().map(|(name, port)| (name.clone(), format!("127.0.0.1:{port}"))).collect()
 }
 
-fn plain() -> Places {
+fn plain() -> NodeAddresses {
     let listen = addresses(&ports());
-    Places { advertise: listen.clone(), listen, line: None }
+    NodeAddresses { advertise: listen.clone(), listen, proxy: None }
 }
 
-/// Clients reach every node over one line that can go bad, and learn of no other way from any of
-/// them; the nodes reach each other without it.
-fn behind_a_line() -> Places {
+/// Clients reach all nodes through one fault-injecting proxy, and the nodes advertise only its
+/// ports. The nodes connect to each other directly.
+fn behind_proxy() -> NodeAddresses {
     let ports = ports();
     let first = ports.values().next().expect("a node");
-    let line = Proxy::before(*first).expect("a proxy");
-    let also = |port| line.also_before(port).expect("a port");
-    let before = |port: u16| if port == *first { line.port() } else { also(port) };
-    let fronts = ports.iter().map(|(name, port)| (name.clone(), before(*port))).collect();
-    Places { listen: addresses(&ports), advertise: addresses(&fronts), line: Some(Arc::new(line)) }
+    let proxy = Proxy::start(*first).expect("a proxy");
+    let add_port = |port| proxy.add_upstream(port).expect("a port");
+    let proxy_port = |port: u16| if port == *first { proxy.port() } else { add_port(port) };
+    let proxy_ports = ports.iter().map(|(name, port)| (name.clone(), proxy_port(*port))).collect();
+    NodeAddresses {
+        listen: addresses(&ports),
+        advertise: addresses(&proxy_ports),
+        proxy: Some(Arc::new(proxy)),
+    }
 }
 
-async fn start(root: &Path, places: &Places) -> Vec<Node> {
-    let peers: Vec<_> = places.advertise.clone().into_iter().collect();
+async fn start(root: &Path, addrs: &NodeAddresses) -> Vec<Node> {
+    let peers: Vec<_> = addrs.advertise.clone().into_iter().collect();
     let mut nodes = Vec::new();
-    for (name, listen) in &places.listen {
+    for (name, listen) in &addrs.listen {
         let start = Start::Found { peers: peers.clone(), cluster: None };
         let config = NodeConfig {
-            advertise: places.advertise.get(name).cloned(),
-            dial: places.listen.clone(),
+            advertise: addrs.advertise.get(name).cloned(),
+            dial: addrs.listen.clone(),
             ..NodeConfig::new(name.clone(), root.join(name.as_str()), listen.clone(), start)
         };
         nodes.push(Node::start(config).await.expect("a node"));
@@ -61,21 +68,22 @@ async fn start(root: &Path, places: &Places) -> Vec<Node> {
     nodes
 }
 
-/// Runs the nodes on a thread of their own for as long as the test lasts: the suite blocks its
-/// own. Gives the URL of the quorum.
-fn run(root: &Path, places: &Places) -> String {
-    let (tell, told) = std::sync::mpsc::channel();
-    let (root, places) = (root.to_owned(), places.clone());
+/// Runs the nodes on a background thread until the test ends, because the suite blocks its own
+/// thread. Returns the quorum's URL.
+fn run(root: &Path, addrs: &NodeAddresses) -> String {
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let root = root.to_owned();
+    let addrs = addrs.clone();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("a runtime").block_on(async {
-            let nodes = start(&root, &places).await;
+            let nodes = start(&root, &addrs).await;
             let addresses: Vec<_> = nodes.iter().map(|node| node.address().to_owned()).collect();
-            tell.send(format!("tenure://{}", addresses.join(","))).expect("a test that waits");
+            sender.send(format!("tenure://{}", addresses.join(","))).expect("a test that waits");
             core::future::pending::<()>().await;
         });
     });
-    told.recv().expect("nodes that start")
+    receiver.recv().expect("nodes that start")
 }
 
 #[tokio::test]
@@ -83,30 +91,30 @@ async fn a_quorum_conforms() {
     let root = tempfile::tempdir().expect("a directory");
     let url = run(root.path(), &plain());
     let ttl = Duration::from_millis(800);
-    let store = Store { url, ttl, expires: true, shared: true };
-    conforms(&store, Path::new(env!("CARGO_BIN_EXE_testkit-candidate"))).await;
+    let store = StoreConfig { url, ttl, expires: true, shared: true };
+    check_conformance(&store, Path::new(env!("CARGO_BIN_EXE_testkit-candidate"))).await;
 }
 
 #[tokio::test]
 async fn a_crowd_at_a_quorum() {
     let root = tempfile::tempdir().expect("a directory");
     let url = run(root.path(), &plain());
-    let store = Store { url, ttl: Duration::from_secs(4), expires: true, shared: true };
-    holds_a_crowd(&store, 200).await;
-    holds_a_thousand(&store).await;
+    let store = StoreConfig { url, ttl: Duration::from_secs(4), expires: true, shared: true };
+    check_many_candidates(&store, 200).await;
+    check_thousand_elections(&store).await;
 }
 
 #[test]
-fn a_bad_line_to_a_quorum() {
+fn network_faults_with_quorum() {
     let program = Path::new(env!("CARGO_BIN_EXE_testkit-candidate"));
-    // Long enough for what a proxy and a busy disk add.
+    // Long enough for the latency that a proxy and a busy disk add.
     let ttl = Duration::from_secs(2);
-    steadily(ttl, |_| {
+    retry_on_stall(ttl, |_| {
         let root = tempfile::tempdir().expect("a directory");
-        let places = behind_a_line();
-        let url = run(root.path(), &places);
-        let store = Store { url, ttl, expires: true, shared: true };
-        let line = places.line.as_ref().expect("a line");
-        a_bad_line_makes_no_second_leader(&store, program, "bad-line", line);
+        let addrs = behind_proxy();
+        let url = run(root.path(), &addrs);
+        let store = StoreConfig { url, ttl, expires: true, shared: true };
+        let proxy = addrs.proxy.as_ref().expect("a line");
+        network_faults_cause_no_second_leader(&store, program, "bad-line", proxy);
     });
 }

@@ -1,4 +1,4 @@
-//! Clocks of hosts: each with its own rate, offset and idea of the date.
+//! Simulated host clocks, each with its own rate, offset and wall-clock error.
 
 use tenure_core::{Moment, WallTime};
 
@@ -14,7 +14,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that gains so many parts per million, shows `offset` at true time zero, and whose
+    /// Creates a clock that gains `ppm` parts per million and reads `offset` at true time zero. Its
     /// wall clock is ahead by `wall_micros`.
     #[must_use]
     pub fn new(ppm: i64, offset: u64, wall_micros: i64) -> Self {
@@ -25,43 +25,43 @@ impl Clock {
         MILLION + i128::from(self.ppm)
     }
 
-    /// What the clock shows at a true time.
+    /// The clock's reading at a true time.
     #[must_use]
     pub fn at(self, now: u64) -> Moment {
-        let passed = i128::from(now) - i128::from(self.true_base);
-        let local = i128::from(self.local_base) + passed * self.rate() / MILLION;
+        let elapsed = i128::from(now) - i128::from(self.true_base);
+        let local = i128::from(self.local_base) + elapsed * self.rate() / MILLION;
         Moment::from_nanos(u64::try_from(local).unwrap_or(0))
     }
 
-    /// The true time at which the clock shows `moment`, or a little later.
+    /// The true time at which the clock reads `moment`, rounded up.
     #[must_use]
     pub fn when(self, moment: Moment) -> u64 {
         let local = i128::from(moment.as_nanos()) - i128::from(self.local_base);
-        let passed = local.max(0) * MILLION / self.rate() + 1;
-        self.true_base.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
+        let elapsed = local.max(0) * MILLION / self.rate() + 1;
+        self.true_base.saturating_add(u64::try_from(elapsed).unwrap_or(u64::MAX))
     }
 
-    /// From this true time on the clock gains so many parts per million.
+    /// Changes the clock's drift to `ppm` from the true time `now` on.
     pub fn set_rate(&mut self, now: u64, ppm: i64) {
         self.local_base = self.at(now).as_nanos();
         self.true_base = now;
         self.ppm = ppm;
     }
 
-    /// This clock, set to show `moment` at the true time `now`.
+    /// Returns a copy of this clock that reads `moment` at the true time `now`.
     #[must_use]
     pub fn showing(self, now: u64, moment: Moment) -> Self {
         Self { true_base: now, local_base: moment.as_nanos(), ..self }
     }
 
-    /// What the wall clock shows at a true time.
+    /// The wall clock's reading at a true time.
     #[must_use]
     pub fn wall(self, now: u64) -> WallTime {
         let micros = i64::try_from(now / 1000).unwrap_or(i64::MAX).saturating_add(self.wall_micros);
         WallTime::from_micros(u64::try_from(micros).unwrap_or(0))
     }
 
-    /// Somebody sets the wall clock forward or back.
+    /// Steps the wall clock forward or back.
     pub fn jump_wall(&mut self, micros: i64) {
         self.wall_micros = self.wall_micros.saturating_add(micros);
     }

@@ -1,14 +1,18 @@
-//! What every virtual world is made of: true time, clocks that differ from it, and chance.
+//! Building blocks for deterministic simulation: an event queue, drifting clocks and a seeded RNG.
 //!
-//! True time is a number of nanoseconds. Each world brings its own network, since what may go wrong
-//! there is its subject.
+//! True time is a number of nanoseconds. Each simulator brings its own network model, because they
+//! test different faults.
 //!
-//! **Invariant:** all of it follows from a seed.
+//! **Invariant:** everything is determined by the seed.
 
-mod chance;
 mod clock;
+mod compat;
+mod rng;
 mod schedule;
 
-pub use chance::{Chance, mixed};
 pub use clock::Clock;
+pub use rng::{Rng, mixed};
 pub use schedule::Schedule;
+
+#[doc(hidden)]
+pub use crate::compat::root::*;

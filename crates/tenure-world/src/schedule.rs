@@ -1,10 +1,10 @@
-//! What is still to happen.
+//! The event queue of a simulation.
 
 use std::{cmp::Ordering, collections::BinaryHeap};
 
 struct Entry<E> {
     at: u64,
-    number: u64,
+    seq: u64,
     event: E,
 }
 
@@ -20,32 +20,33 @@ impl<E> PartialOrd for Entry<E> {
     }
 }
 impl<E> Ord for Entry<E> {
-    /// The earliest is the greatest; of two at the same time the one that was planned first.
+    /// Reversed for the max-heap: the earliest event is the greatest, and ties go to the first one
+    /// scheduled.
     fn cmp(&self, other: &Self) -> Ordering {
-        (other.at, other.number).cmp(&(self.at, self.number))
+        (other.at, other.seq).cmp(&(self.at, self.seq))
     }
 }
 
-/// Events by true time.
+/// A queue of events, ordered by true time.
 pub struct Schedule<E> {
     heap: BinaryHeap<Entry<E>>,
-    planned: u64,
+    last_seq: u64,
 }
 
 impl<E> Default for Schedule<E> {
     fn default() -> Self {
-        Self { heap: BinaryHeap::new(), planned: 0 }
+        Self { heap: BinaryHeap::new(), last_seq: 0 }
     }
 }
 
 impl<E> Schedule<E> {
-    /// Events of the same time happen in the order in which they were planned.
+    /// Schedules an event. Events with the same time run in the order in which they were scheduled.
     pub fn plan(&mut self, at: u64, event: E) {
-        self.planned += 1;
-        self.heap.push(Entry { at, number: self.planned, event });
+        self.last_seq += 1;
+        self.heap.push(Entry { at, seq: self.last_seq, event });
     }
 
-    /// The next event with its time, unless that is later than `until`.
+    /// Pops the next event and its time, unless it is later than `until`.
     pub fn next(&mut self, until: u64) -> Option<(u64, E)> {
         if self.heap.peek()?.at > until {
             return None;

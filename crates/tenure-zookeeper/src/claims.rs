@@ -1,4 +1,4 @@
-//! This process's own candidacies.
+//! Tracks this process's candidacies.
 
 use std::collections::BTreeMap;
 
@@ -12,28 +12,28 @@ use tenure_core::{
 pub(crate) struct CandidateNode {
     /// Last part of its path.
     pub(crate) name: String,
-    /// The change that created it.
+    /// The zxid that created the node.
     pub(crate) czxid: i64,
-    /// When, in milliseconds since 1970 by the clock of ZooKeeper's leader.
+    /// Creation time in milliseconds since the Unix epoch, by the clock of ZooKeeper's leader.
     pub(crate) ctime: i64,
 }
 
 /// What is known of a candidacy's node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Node {
-    /// None was asked for yet.
+pub(crate) enum NodeState {
+    /// No create request has been sent.
     None,
-    /// One was asked for, and the answer did not come.
-    Unsure,
-    /// There it is.
-    There(CandidateNode),
+    /// A create request was sent, but no response has arrived.
+    Unknown,
+    /// The node exists.
+    Created(CandidateNode),
 }
 
 /// One candidacy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) record: Record,
-    pub(crate) node: Node,
+    pub(crate) node: NodeState,
 }
 
 /// All candidacies of this process.
@@ -41,19 +41,20 @@ pub(crate) struct Claim {
 pub(crate) struct Claims(BTreeMap<(ElectionName, SessionId), Claim>);
 
 impl Claims {
-    pub(crate) fn closes(&mut self, session: SessionId) {
+    pub(crate) fn remove_session(&mut self, session: SessionId) {
         self.0.retain(|(_, claimant), _| *claimant != session);
     }
 
-    /// Forgets what sessions wanted that are over. Not each of them is closed: while the work of a
-    /// lost tenure goes on, its session just runs out.
-    pub(crate) fn keep(&mut self, is_open: impl Fn(SessionId) -> bool) {
+    /// Drops the candidacies of ended sessions. Not every session is closed explicitly: while the
+    /// work of a lost tenure is still running, its session simply expires.
+    pub(crate) fn retain_sessions(&mut self, is_open: impl Fn(SessionId) -> bool) {
         self.0.retain(|(_, claimant), _| is_open(*claimant));
     }
 
-    /// The candidacy of a bid. What its node says may be older than the bid.
-    pub(crate) fn of(&mut self, bid: &Bid) -> Claim {
-        let new = || Claim { record: Record::of(bid, None), node: Node::None };
+    /// Returns the candidacy for a bid, creating it if needed. Its record may be older than the
+    /// bid.
+    pub(crate) fn get_or_create(&mut self, bid: &Bid) -> Claim {
+        let new = || Claim { record: Record::of(bid, None), node: NodeState::None };
         self.0.entry((bid.election.clone(), bid.session)).or_insert_with(new).clone()
     }
 
@@ -61,25 +62,30 @@ impl Claims {
         self.0.get(&(election.clone(), session))
     }
 
-    pub(crate) fn set(&mut self, session: SessionId, election: &ElectionName, node: Node) {
+    pub(crate) fn set_node(
+        &mut self,
+        session: SessionId,
+        election: &ElectionName,
+        node: NodeState,
+    ) {
         if let Some(claim) = self.0.get_mut(&(election.clone(), session)) {
             claim.node = node;
         }
     }
 
-    /// The node says what the bid says.
-    pub(crate) fn says(&mut self, bid: &Bid) {
+    /// Records that the node's data now matches the bid.
+    pub(crate) fn update_record(&mut self, bid: &Bid) {
         if let Some(claim) = self.0.get_mut(&(bid.election.clone(), bid.session)) {
             claim.record = Record::of(bid, None);
         }
     }
 
-    pub(crate) fn end(&mut self, session: SessionId, election: &ElectionName) {
+    pub(crate) fn remove(&mut self, session: SessionId, election: &ElectionName) {
         self.0.remove(&(election.clone(), session));
     }
 
     /// Whether this process contends for an election.
-    pub(crate) fn has(&self, election: &ElectionName) -> bool {
+    pub(crate) fn contains(&self, election: &ElectionName) -> bool {
         self.0.keys().any(|(name, _)| name == election)
     }
 }

@@ -1,4 +1,4 @@
-//! Connections to ZooKeeper: one for each of our sessions, and one that only reads.
+//! Connections to ZooKeeper: one per Tenure session, and a shared one for everything else.
 
 use core::{fmt, future::Future, pin::Pin, time::Duration};
 use std::{
@@ -15,116 +15,121 @@ use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, SessionIn
 
 use crate::handshake::is_standalone;
 
-/// Pause before an operation is repeated whose connection broke: the client library connects
-/// anew by itself meanwhile.
-const PAUSE: Duration = Duration::from_millis(20);
+/// Delay before retrying an operation whose connection broke. The client library reconnects by
+/// itself in the meantime.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// How to reach the servers.
 #[derive(Clone)]
-pub(crate) struct Contact {
+pub(crate) struct Connector {
     /// In the order in which this process tries them.
     pub(crate) servers: String,
     pub(crate) login: Option<String>,
-    /// There was only one server when this process came.
-    pub(crate) began_alone: bool,
+    /// The server was standalone when this process first connected.
+    pub(crate) was_standalone: bool,
 }
 
-impl fmt::Debug for Contact {
-    /// Without the password: whoever shows an elector shows this.
+impl fmt::Debug for Connector {
+    /// Omits the password, because this is part of an elector's `Debug` output.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Way").field("servers", &self.servers).finish_non_exhaustive()
+        f.debug_struct("Connector").field("servers", &self.servers).finish_non_exhaustive()
     }
 }
 
 type Sessions = BTreeMap<SessionId, OpenSession>;
 
-/// A session of ours.
+/// The ZooKeeper session that backs a Tenure session.
 #[derive(Debug)]
 struct OpenSession {
     client: Client,
-    /// When its renewal was last asked for.
-    renewed: Instant,
-    /// The session's server is the only one.
-    alone: bool,
+    /// When a renewal was last requested.
+    last_renewal: Instant,
+    /// The session's server is standalone.
+    standalone: bool,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The servers, and what is open there.
+/// The ZooKeeper ensemble and this process's sessions on it.
 #[derive(Debug)]
 pub(crate) struct Ensemble {
-    way: Contact,
-    /// Longest time for one operation.
-    limit: Duration,
-    /// After so long whatever a follower was told about a session has reached the leader.
-    report: Duration,
+    connector: Connector,
+    /// Timeout for one operation, including retries.
+    operation_timeout: Duration,
+    /// Maximum time for a follower to report a session's activity to the leader.
+    report_delay: Duration,
     sessions: Arc<Mutex<Sessions>>,
-    /// The connection that only reads, and the length of its session.
+    /// The shared connection, and its session timeout.
     reader: tokio::sync::Mutex<Option<Client>>,
     reader_timeout: Duration,
     pub(crate) hints: Arc<Mutex<Hints>>,
 }
 
-impl Contact {
-    /// Opens a session of that length, or takes over one that exists.
-    async fn connect(&self, length: Duration, of: Option<SessionInfo>) -> Result<Client, Error> {
+impl Connector {
+    /// Opens a session with this timeout, or resumes an existing one.
+    async fn connect(
+        &self,
+        session_timeout: Duration,
+        existing: Option<SessionInfo>,
+    ) -> Result<Client, Error> {
         let mut connector = Client::connector()
-            .with_session_timeout(length)
+            .with_session_timeout(session_timeout)
             // A quarter leaves time for two more servers before the session is lost.
-            .with_connection_timeout(length / 4);
+            .with_connection_timeout(session_timeout / 4);
         if let Some(login) = &self.login {
             connector = connector.with_auth("digest", login.as_bytes());
         }
-        if let Some(session) = of {
+        if let Some(session) = existing {
             connector = connector.with_session(session);
         }
         let servers = self.servers.clone();
-        // Named as what it is: the compiler cannot tell by itself that it may be sent.
+        // The explicit type is needed because the compiler cannot infer that the future is `Send`.
         let connecting: Connecting = Box::pin(async move { connector.connect(&servers).await });
         connecting.await
     }
 
-    /// Whether the server is still the only one. With another configuration it comes back as one of
-    /// several, and is taken for that unless it says otherwise.
-    async fn is_alone(&self, patience: Duration) -> bool {
-        let asked = async {
-            let mut alone = false;
+    /// Whether the server is still standalone. It may have been restarted as part of an ensemble,
+    /// which is assumed unless it reports otherwise.
+    async fn is_still_standalone(&self, probe_timeout: Duration) -> bool {
+        let probe = async {
+            let mut standalone = false;
             for server in self.servers.split(',') {
                 match is_standalone(server).await {
-                    Some(true) => alone = true,
+                    Some(true) => standalone = true,
                     Some(false) => return false,
                     None => {}
                 }
             }
-            alone
+            standalone
         };
-        self.began_alone && timeout(patience, asked).await.unwrap_or(false)
+        self.was_standalone && timeout(probe_timeout, probe).await.unwrap_or(false)
     }
 }
 
-/// Closes a session, however long that takes.
+/// Closes a session, retrying without a deadline.
 ///
-/// The library closes it when the last handle is dropped. If its connection breaks meanwhile it
-/// connects anew, does not say so again, and keeps the session alive for ever. So a session
-/// that is not closed in time is taken over by a new connection, and closed by that one.
-async fn close(way: Contact, mut client: Client) {
-    let (session, length) = (client.session().clone(), client.session_timeout());
+/// The library closes a session when its last handle is dropped. If the connection breaks at that
+/// point, it reconnects without resending the close and keeps the session alive forever. So a
+/// session that does not close in time is resumed on a new connection and closed there.
+async fn close(connector: Connector, mut client: Client) {
+    let session = client.session().clone();
+    let session_timeout = client.session_timeout();
     loop {
         let mut states = client.state_watcher();
         drop(client);
         let closed = async { while !states.changed().await.is_terminated() {} };
-        if timeout(length / 4, closed).await.is_ok() {
+        if timeout(session_timeout / 4, closed).await.is_ok() {
             return;
         }
         client = loop {
-            match way.connect(length, Some(session.clone())).await {
+            match connector.connect(session_timeout, Some(session.clone())).await {
                 Ok(client) => break client,
                 Err(Error::SessionExpired) => return,
                 Err(error) => tracing::debug!(%error, "a session cannot be closed yet"),
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         };
     }
 }
@@ -136,9 +141,9 @@ fn is_session_over(error: &Error) -> bool {
     matches!(error, Error::SessionExpired | Error::SessionMoved | Error::ClientClosed)
 }
 
-/// Converts an error of a request. `session` is none for the connection that only reads, which is
+/// Converts the error of a request. `session` is `None` for the shared connection, which is
 /// replaced when its session ends.
-pub(crate) fn told(error: &Error, session: Option<SessionId>) -> StoreError {
+pub(crate) fn to_store_error(error: &Error, session: Option<SessionId>) -> StoreError {
     match (error, session) {
         (_, Some(session)) if is_session_over(error) => StoreError::NoSession { session },
         (Error::NoAuth | Error::AuthFailed, _) => StoreError::Refused {
@@ -159,15 +164,15 @@ pub(crate) fn told(error: &Error, session: Option<SessionId>) -> StoreError {
 
 impl Ensemble {
     pub(crate) fn new(
-        way: Contact,
-        limit: Duration,
-        report: Duration,
+        connector: Connector,
+        operation_timeout: Duration,
+        report_delay: Duration,
         reader_timeout: Duration,
     ) -> Self {
         Self {
-            way,
-            limit,
-            report,
+            connector,
+            operation_timeout,
+            report_delay,
             sessions: Arc::default(),
             reader: tokio::sync::Mutex::new(None),
             reader_timeout,
@@ -175,9 +180,9 @@ impl Ensemble {
         }
     }
 
-    /// The user's nodes are the user's; without a login they are everybody's.
+    /// With a login, new nodes are accessible only to their creator; otherwise to everyone.
     pub(crate) fn options(&self, mode: CreateMode) -> CreateOptions<'static> {
-        match self.way.login {
+        match self.connector.login {
             Some(_) => mode.with_acls(Acls::creator_all()),
             None => mode.with_acls(Acls::anyone_all()),
         }
@@ -192,51 +197,57 @@ impl Ensemble {
         if let Ok(client) = self.client(session) {
             return Ok(client);
         }
-        let client = self.way.connect(ttl, None).await.map_err(|error| told(&error, None))?;
+        let client = self
+            .connector
+            .connect(ttl, None)
+            .await
+            .map_err(|error| to_store_error(&error, None))?;
         if client.session_timeout() < ttl {
             let granted = client.session_timeout();
-            let why = format!("it grants {granted:?} when asked for a session of {ttl:?}");
+            let why = format!("requested a session of {ttl:?}, but got {granted:?}");
             return Err(StoreError::Refused { why });
         }
-        let open = OpenSession { client: client.clone(), renewed: Instant::now(), alone: false };
+        let open =
+            OpenSession { client: client.clone(), last_renewal: Instant::now(), standalone: false };
         lock(&self.sessions).insert(session, open);
-        tokio::spawn(self.mind(session, client.state_watcher(), ttl));
+        tokio::spawn(self.monitor_session(session, client.state_watcher(), ttl));
         Ok(client)
     }
 
-    /// Tells when the session is gone, and lets it run out when it is not renewed any more: the
-    /// library would keep it alive for as long as this process lives, and a process that has lost
-    /// an election would hold it for ever. Finds out with each connection whether its server is
-    /// alone.
-    fn mind(
+    /// Emits a hint when the session ends, and closes the session once renewals stop. The library
+    /// would otherwise keep it alive for the life of the process, which would hold a lost election
+    /// forever. Also rechecks on each reconnect whether the server is standalone.
+    fn monitor_session(
         &self,
         session: SessionId,
         mut states: StateWatcher,
         ttl: Duration,
     ) -> impl Future<Output = ()> + use<> {
-        let (sessions, hints) = (Arc::clone(&self.sessions), Arc::clone(&self.hints));
-        let way = self.way.clone();
+        let sessions = Arc::clone(&self.sessions);
+        let hints = Arc::clone(&self.hints);
+        let connector = self.connector.clone();
         async move {
-            let note = |alone| {
+            let set_standalone = |standalone| {
                 if let Some(open) = lock(&sessions).get_mut(&session) {
-                    open.alone = alone;
+                    open.standalone = standalone;
                 }
             };
-            note(way.is_alone(ttl / 4).await);
+            set_standalone(connector.is_still_standalone(ttl / 4).await);
             loop {
-                let renewed = lock(&sessions).get(&session).map(|open| open.renewed);
-                // Closed by us: nobody wants to know.
-                let Some(renewed) = renewed else { return };
-                match timeout_at(renewed + ttl, states.changed()).await {
+                let last_renewal = lock(&sessions).get(&session).map(|open| open.last_renewal);
+                // We closed the session ourselves, so no hint is needed.
+                let Some(last_renewal) = last_renewal else { return };
+                match timeout_at(last_renewal + ttl, states.changed()).await {
                     Ok(state) if state.is_terminated() => break,
-                    // A connection has broken, or there is a new one.
+                    // The connection broke or was re-established.
                     Ok(_) => {
-                        note(false);
-                        note(way.is_alone(ttl / 4).await);
+                        set_standalone(false);
+                        set_standalone(connector.is_still_standalone(ttl / 4).await);
                     }
                     Err(_) => {
-                        let over = |open: &OpenSession| open.renewed + ttl <= Instant::now();
-                        if lock(&sessions).get(&session).is_some_and(over) {
+                        let is_expired =
+                            |open: &OpenSession| open.last_renewal + ttl <= Instant::now();
+                        if lock(&sessions).get(&session).is_some_and(is_expired) {
                             break;
                         }
                     }
@@ -245,7 +256,7 @@ impl Ensemble {
             let open = lock(&sessions).remove(&session);
             lock(&hints).gone(session);
             if let Some(OpenSession { client, .. }) = open {
-                close(way, client).await;
+                close(connector, client).await;
             }
         }
     }
@@ -257,121 +268,124 @@ impl Ensemble {
         open.map(|open| open.client.clone()).ok_or(StoreError::NoSession { session })
     }
 
-    /// Like [`Self::client`], and notes that a renewal was asked for.
-    pub(crate) fn renewed(&self, session: SessionId) -> Result<Client, StoreError> {
+    /// Like [`Self::client`], but also records that a renewal was requested.
+    pub(crate) fn client_for_renewal(&self, session: SessionId) -> Result<Client, StoreError> {
         if let Some(open) = lock(&self.sessions).get_mut(&session) {
-            open.renewed = Instant::now();
+            open.last_renewal = Instant::now();
         }
         self.client(session)
     }
 
-    /// After so long whatever its server was told about this session has reached the leader.
-    pub(crate) fn report(&self, session: SessionId) -> Duration {
-        let alone = lock(&self.sessions).get(&session).is_some_and(|open| open.alone);
-        if alone { Duration::ZERO } else { self.report }
+    /// Maximum time for this session's server to report its activity to the leader.
+    pub(crate) fn report_delay(&self, session: SessionId) -> Duration {
+        let standalone = lock(&self.sessions).get(&session).is_some_and(|open| open.standalone);
+        if standalone { Duration::ZERO } else { self.report_delay }
     }
 
-    /// Ends the session, and waits until ZooKeeper has heard it; goes on trying when the caller
-    /// has stopped waiting. As long as a session lives that nobody uses, its nodes hold up
-    /// everybody else.
+    /// Closes the session and waits for ZooKeeper to confirm. Keeps trying in the background after
+    /// a timeout, because the nodes of an abandoned session block all other candidates.
     pub(crate) async fn close(&self, session: SessionId) -> Result<(), StoreError> {
         let Some(open) = lock(&self.sessions).remove(&session) else { return Ok(()) };
-        let closed = tokio::spawn(close(self.way.clone(), open.client));
-        match timeout(self.limit, closed).await {
+        let closed = tokio::spawn(close(self.connector.clone(), open.client));
+        match timeout(self.operation_timeout, closed).await {
             Ok(Ok(())) => Ok(()),
             _ => Err(StoreError::Unavailable {
-                why: String::from("it does not confirm the end of the session"),
+                why: String::from("it did not confirm that the session was closed"),
             }),
         }
     }
 
-    /// A session that is over for us need not be over for ZooKeeper: when a frozen server wakes,
-    /// it may take an older connection for the session's owner and refuse what comes on the
-    /// present one ("session moved"), while that one keeps the session alive. Nobody would close
-    /// it, and its nodes would hold up everybody.
-    pub(crate) fn given_up(&self, error: StoreError) -> StoreError {
+    /// Closes the session if `error` says that it has ended, because it may still be alive in
+    /// ZooKeeper. A frozen server that resumes may treat an older connection as the session's owner
+    /// and reject requests on the current one ("session moved"), which still keeps the session
+    /// alive. Its nodes would then block all other candidates.
+    pub(crate) fn close_if_expired(&self, error: StoreError) -> StoreError {
         if let StoreError::NoSession { session } = error
             && let Some(open) = lock(&self.sessions).remove(&session)
         {
-            tokio::spawn(close(self.way.clone(), open.client));
+            tokio::spawn(close(self.connector.clone(), open.client));
         }
         error
     }
 
-    /// The connection for reading; a new one when the former was lost.
+    /// Returns the shared connection, reconnecting if its session has ended.
     pub(crate) async fn reader(&self) -> Result<Client, StoreError> {
         let mut reader = self.reader.lock().await;
         if let Some(client) = reader.as_ref().filter(|client| is_alive(client)) {
             return Ok(client.clone());
         }
         let client = self
-            .way
+            .connector
             .connect(self.reader_timeout, None)
             .await
-            .map_err(|error| told(&error, None))?;
+            .map_err(|error| to_store_error(&error, None))?;
         *reader = Some(client.clone());
         Ok(client)
     }
 
-    /// How long an operation may be repeated.
-    pub(crate) fn patience(&self, session: Option<SessionId>) -> Patience {
-        Patience { session, limit: self.limit, until: Instant::now() + self.limit }
+    /// Starts the retry budget for one operation.
+    pub(crate) fn retry_budget(&self, session: Option<SessionId>) -> RetryBudget {
+        RetryBudget {
+            session,
+            operation_timeout: self.operation_timeout,
+            deadline: Instant::now() + self.operation_timeout,
+        }
     }
 }
 
-/// Repeats something whose connection broke, until its time is up. Everything that is done here
-/// may be repeated. A macro, because a future made by an async closure cannot be sent between
-/// threads as soon as it borrows anything.
-macro_rules! persist {
+/// Retries an operation after connection errors until its deadline. Every operation in this crate
+/// is safe to retry. This is a macro because the future of an async closure that borrows anything
+/// is not `Send`.
+macro_rules! with_retries {
     ($ensemble:expr, $session:expr, $work:expr) => {{
-        let mut patience = $ensemble.patience($session);
+        let mut budget = $ensemble.retry_budget($session);
         loop {
-            match patience.bound($work).await {
+            match budget.run_attempt($work).await {
                 Ok(done) => break Ok(done),
                 Err(error) => {
-                    if let Err(error) = patience.again(error).await {
-                        break Err($ensemble.given_up(error));
+                    if let Err(error) = budget.wait_before_retry(error).await {
+                        break Err($ensemble.close_if_expired(error));
                     }
                 }
             }
         }
     }};
 }
-pub(crate) use persist;
+pub(crate) use with_retries;
 
-/// The time of one operation.
-pub(crate) struct Patience {
+/// The deadline of one operation, including retries.
+pub(crate) struct RetryBudget {
     session: Option<SessionId>,
-    limit: Duration,
-    until: Instant,
+    operation_timeout: Duration,
+    deadline: Instant,
 }
 
-impl Patience {
-    /// One attempt.
-    pub(crate) async fn bound<T>(
+impl RetryBudget {
+    /// Runs one attempt within the deadline.
+    pub(crate) async fn run_attempt<T>(
         &mut self,
         attempt: impl Future<Output = Result<T, Error>> + Send,
     ) -> Result<T, StoreError> {
-        match timeout_at(self.until, attempt).await {
+        match timeout_at(self.deadline, attempt).await {
             Ok(result) => result.map_err(|error| {
                 if is_session_over(&error) {
                     // No retry on this client can succeed.
-                    self.until = Instant::now();
+                    self.deadline = Instant::now();
                 }
-                told(&error, self.session)
+                to_store_error(&error, self.session)
             }),
             Err(_) => {
-                let why = format!("nothing came within {}", Span(self.limit));
+                let why = format!("no response within {}", Span(self.operation_timeout));
                 Err(StoreError::Unavailable { why })
             }
         }
     }
 
-    /// Pauses before the next attempt, when there is to be one.
-    pub(crate) async fn again(&self, error: StoreError) -> Result<(), StoreError> {
+    /// Sleeps before the next attempt, or returns the error if there will be none.
+    pub(crate) async fn wait_before_retry(&self, error: StoreError) -> Result<(), StoreError> {
         match error {
-            StoreError::Unavailable { .. } if Instant::now() + PAUSE < self.until => {
-                sleep(PAUSE).await;
+            StoreError::Unavailable { .. } if Instant::now() + RETRY_DELAY < self.deadline => {
+                sleep(RETRY_DELAY).await;
                 Ok(())
             }
             error => Err(error),

@@ -1,5 +1,5 @@
-//! Elections on ZooKeeper. `docs/stores/zookeeper.md` says what holds, and
-//! `internals/stores.md` what the store keeps.
+//! The ZooKeeper backend. See `docs/stores/zookeeper.md` for its guarantees and
+//! `internals/stores.md` for the data layout.
 
 mod claims;
 mod ensemble;
@@ -21,132 +21,136 @@ use tenure_core::{
 };
 use zookeeper_client::{Client, CreateMode, Error};
 
-use ensemble::{Contact, Ensemble, persist};
-use handshake::{SessionLimits, Trouble};
+use ensemble::{Connector, Ensemble, with_retries};
+use handshake::{HandshakeError, SessionLimits};
 use nodes::Paths;
 use store::ZooKeeper;
-use url::Target;
+use url::ZooKeeperConfig;
 
-/// Connects to ZooKeeper, and finds out which sessions it grants.
+/// Connects to ZooKeeper and probes its session timeout limits.
 ///
 /// # Errors
-/// [`ConnectError`], with what to do about it: a URL that cannot be used, nobody there, no
-/// quorum, a missing permission, something else than ZooKeeper, a ttl or a timeout that does not
-/// go with its sessions.
+/// [`ConnectError`], with a suggested fix, if the URL is invalid, no server responds, there is no
+/// quorum, a permission is missing, the server is not ZooKeeper, or the TTL or timeout does not fit
+/// its session limits.
 pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
-    let target = Target::parse(&connect.url)?;
-    let unusable = |why: String| ConnectError::Unusable { store: target.shown(), why };
-    let granted = first_answer(&target, connect.timeout).await?;
-    let tick = target.tick.unwrap_or_else(|| granted.tick());
+    let target = ZooKeeperConfig::parse(&connect.url)?;
+    let unusable = |why: String| ConnectError::Unusable { store: target.label(), why };
+    let limits = probe_limits(&target, connect.timeout).await?;
+    let tick = target.tick.unwrap_or_else(|| limits.tick());
     let ttl = connect.ttl.get();
-    if ttl > granted.longest {
-        let longest = granted.longest;
+    if ttl > limits.max_timeout {
+        let max_timeout = limits.max_timeout;
         return Err(unusable(format!(
-            "its sessions last at most {longest:?}; ask for a shorter ttl than {ttl:?}, or raise \
+            "its sessions last at most {max_timeout:?}; ask for a shorter ttl than {ttl:?}, or raise \
              its maxSessionTimeout"
         )));
     }
-    // A little less than what the caller waits, so that the reason is heard and not only that
-    // there was no answer.
-    let limit = connect.timeout.min(ttl.max(granted.shortest)) * 9 / 10;
-    let report = tick * 3 / 4;
-    if !granted.standalone && limit <= report * 4 / 3 {
+    // Slightly below the caller's timeout, so that the caller sees the cause instead of a bare
+    // timeout.
+    let operation_timeout = connect.timeout.min(ttl.max(limits.min_timeout)) * 9 / 10;
+    let report_delay = tick * 3 / 4;
+    if !limits.standalone && operation_timeout <= report_delay * 4 / 3 {
         return Err(unusable(format!(
-            "a renewal takes {} with its ticks of {}; wait longer for answers than {}, or lower \
+            "a renewal takes {} with its ticks of {}; use a timeout above {}, or lower \
              its tickTime",
-            Span(report),
+            Span(report_delay),
             Span(tick),
             Span(connect.timeout)
         )));
     }
-    let turn = usize::try_from(connect.process.get() % 1024).unwrap_or(0);
+    let rotation = usize::try_from(connect.process.get() % 1024).unwrap_or(0);
     let mut servers = target.servers.clone();
-    servers.rotate_left(turn % target.servers.len().max(1));
-    let reader = ttl.max(granted.shortest);
-    let way = Contact {
+    servers.rotate_left(rotation % target.servers.len().max(1));
+    let reader_timeout = ttl.max(limits.min_timeout);
+    let connector = Connector {
         servers: servers.join(","),
         login: target.login.clone(),
-        began_alone: granted.standalone,
+        was_standalone: limits.standalone,
     };
-    let ensemble = Ensemble::new(way, limit, report, reader);
+    let ensemble = Ensemble::new(connector, operation_timeout, report_delay, reader_timeout);
     let store =
-        ZooKeeper::new(ensemble, Paths::below(target.base.clone()), capabilities(&granted, tick));
+        ZooKeeper::new(ensemble, Paths::new(target.base.clone()), capabilities(&limits, tick));
     let prepared = tokio::time::timeout(connect.timeout, prepare(&store)).await;
     match prepared {
         Ok(Ok(())) => {
-            warn_of_lost_server(&target);
+            warn_of_ignored_server(&target);
             Ok(Arc::new(store))
         }
         Ok(Err(StoreError::Refused { why })) => Err(unusable(why)),
         Ok(Err(error)) => {
             let why = error.to_string();
-            Err(ConnectError::Unavailable { store: target.shown(), why })
+            Err(ConnectError::Unavailable { store: target.label(), why })
         }
         Err(_) => Err(ConnectError::Unavailable {
-            store: target.shown(),
-            why: format!("nothing came within {}; has it a quorum?", Span(connect.timeout)),
+            store: target.label(),
+            why: format!("no response within {}; does it have a quorum?", Span(connect.timeout)),
         }),
     }
 }
 
-/// Such URLs have always worked, on the first server alone.
-fn warn_of_lost_server(target: &Target) {
-    if let Some(server) = target.lost_server() {
+/// Only a warning, because such URLs have always worked, using just the first server.
+fn warn_of_ignored_server(target: &ZooKeeperConfig) {
+    if let Some(server) = target.ignored_server() {
         tracing::warn!(
             server,
             node = %target.base,
-            "the path stands once, behind the last server: this one is never asked, and who names the \
-             place in another way elects a leader of its own"
+            "the path must appear once, after the last server: this server is ignored, and \
+             candidates that write the URL differently elect a separate leader"
         );
     }
 }
 
-/// What the first server grants that answers.
-async fn first_answer(target: &Target, patience: Duration) -> Result<SessionLimits, ConnectError> {
-    let share = patience / u32::try_from(target.servers.len()).unwrap_or(1).max(1);
-    let mut away = Vec::new();
+/// Returns the session limits of the first server that responds.
+async fn probe_limits(
+    target: &ZooKeeperConfig,
+    timeout: Duration,
+) -> Result<SessionLimits, ConnectError> {
+    let per_server_timeout = timeout / u32::try_from(target.servers.len()).unwrap_or(1).max(1);
+    let mut errors = Vec::new();
     for server in &target.servers {
-        match handshake::ask(server, share).await {
-            Ok(granted) => return Ok(granted),
-            Err(Trouble::NotZooKeeper(why)) => {
+        match handshake::probe(server, per_server_timeout).await {
+            Ok(limits) => return Ok(limits),
+            Err(HandshakeError::NotZooKeeper(why)) => {
                 let why = format!("{why}; is the port right?");
-                return Err(ConnectError::Unusable { store: target.shown(), why });
+                return Err(ConnectError::Unusable { store: target.label(), why });
             }
-            Err(Trouble::Away(why)) => away.push(why),
+            Err(HandshakeError::Unavailable(why)) => errors.push(why),
         }
     }
-    let why = format!("{}; is it running, and is the port right?", away.join("; "));
-    Err(ConnectError::Unavailable { store: target.shown(), why })
+    let why = format!("{}; is it running, and is the port right?", errors.join("; "));
+    Err(ConnectError::Unavailable { store: target.label(), why })
 }
 
-/// Makes the nodes that everything lies below, and tries whether this user may write there.
+/// Creates the parent nodes, and checks that this user may write under them.
 async fn prepare(store: &ZooKeeper) -> Result<(), StoreError> {
     let client = store.ensemble.reader().await?;
     let options = store.ensemble.options(CreateMode::Persistent);
     for path in [store.paths.elections(), store.paths.sessions()] {
-        make(store, &client, &path, &options).await?;
-        let probe = format!("{path}/{}", store::PROBE);
+        create_with_parents(store, &client, &path, &options).await?;
+        let probe = format!("{path}/{}", store::PROBE_PREFIX);
         let ephemeral = store.ensemble.options(CreateMode::EphemeralSequential);
-        persist!(store.ensemble, None, async {
+        with_retries!(store.ensemble, None, async {
             let (_, sequence) = client.create(&probe, &[], &ephemeral).await?;
-            store::or_gone(client.delete(&format!("{probe}{sequence}"), None).await)
+            store::ignore_missing(client.delete(&format!("{probe}{sequence}"), None).await)
         })?;
     }
     Ok(())
 }
 
-/// Makes a node and all above it.
-async fn make(
+/// Creates a node and all its ancestors.
+async fn create_with_parents(
     store: &ZooKeeper,
     client: &Client,
     path: &str,
     options: &zookeeper_client::CreateOptions<'_>,
 ) -> Result<(), StoreError> {
-    let ends = path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]);
+    let ends = path.match_indices('/').map(|(index, _)| index).skip(1).chain([path.len()]);
     for end in ends {
         let node = &path[..end];
-        persist!(store.ensemble, None, async {
-            // Asked first: a user that may not write above may still use what is there.
+        with_retries!(store.ensemble, None, async {
+            // Check first: a user without write access to the parent may still use an existing
+            // node.
             if client.check_stat(node).await?.is_some() {
                 return Ok(());
             }
@@ -159,32 +163,33 @@ async fn make(
     Ok(())
 }
 
-fn capabilities(granted: &SessionLimits, tick: Duration) -> Capabilities {
-    let leader = "the clock of the ensemble's leader";
-    let alone = "the clock of the only server";
+fn capabilities(limits: &SessionLimits, tick: Duration) -> Capabilities {
+    let leader_clock = "the clock of the ensemble's leader";
+    let standalone_clock = "the clock of the only server";
     Capabilities {
         store: String::from("zookeeper"),
-        shortest_ttl: granted.shortest,
+        shortest_ttl: limits.min_timeout,
         ttl_step: Duration::from_millis(1),
-        expired_by: String::from(if granted.standalone { alone } else { leader }),
-        one_holder: match granted.standalone {
-            true => Guarantee::If(String::from("nobody deletes nodes by hand")),
-            false => Guarantee::If(String::from(
+        expired_by: String::from(if limits.standalone { standalone_clock } else { leader_clock }),
+        one_holder: if limits.standalone {
+            Guarantee::If(String::from("nobody deletes nodes by hand"))
+        } else {
+            Guarantee::If(String::from(
                 "followers report to their leader every half tick, as they are built to, and \
                  nobody deletes nodes by hand",
-            )),
+            ))
         },
         monotonic_token: Guarantee::If(String::from(
             "ZooKeeper is not restored from a backup, and no majority loses its disks",
         )),
         pushed: Guarantee::If(String::from(
-            "the process that asks does not contend itself: a candidate hears of the one before it, \
-             and sees other changes when it looks, twice in a ttl",
+            "the observing process is not itself a candidate: a candidate watches only its \
+             predecessor, and polls for other changes twice per ttl",
         )),
         queue: true,
         transfer: false,
         pads_leases: false,
-        // Sessions end at the next multiple of a tick; followers report half a tick late.
+        // Sessions expire at the next tick boundary, and followers report up to half a tick late.
         expiry_delay: tick * 2,
     }
 }

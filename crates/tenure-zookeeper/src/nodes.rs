@@ -1,22 +1,22 @@
-//! What is kept in ZooKeeper, and under which paths.
+//! The node layout in ZooKeeper.
 //!
 //! ```text
 //! BASE/elections/NAME/SESSION-0000000042    a candidacy: ephemeral, sequential
-//! BASE/slots/NAME                           the last slot of its work that was taken
+//! BASE/slots/NAME                           the election's last claimed slot
 //! BASE/sessions/SESSION                     a session: ephemeral, written to by each renewal
 //! ```
 //!
-//! `SESSION` is our session's id, so the creator of a node is known from its name, also when
-//! the answer to the creation was lost.
+//! `SESSION` is Tenure's session ID, so a node's name identifies its creator even if the response
+//! to the create request was lost.
 
 use tenure_core::{ElectionName, SessionId};
 
-/// The paths below one node.
+/// Builds the paths under one base node.
 #[derive(Debug, Clone)]
 pub(crate) struct Paths(String);
 
 impl Paths {
-    pub(crate) fn below(base: String) -> Self {
+    pub(crate) fn new(base: String) -> Self {
         Self(base)
     }
 
@@ -45,11 +45,11 @@ impl Paths {
     }
 
     pub(crate) fn session(&self, session: SessionId) -> String {
-        format!("{}/{}", self.sessions(), tag(session))
+        format!("{}/{}", self.sessions(), session_tag(session))
     }
 
-    /// A slash becomes `!` and a dot at the beginning `%`, which occur in no name: nodes cannot
-    /// be called `.` or `..`.
+    /// Encodes `/` as `!` and a leading dot as `%`, since nodes cannot be named `.` or `..`.
+    /// Election names contain neither `!` nor `%`.
     pub(crate) fn election(&self, election: &ElectionName) -> String {
         let mut name = election.as_str().replace('/', "!");
         if name.starts_with('.') {
@@ -58,44 +58,44 @@ impl Paths {
         format!("{}/{name}", self.elections())
     }
 
-    /// The election of such a node.
-    pub(crate) fn named(node: &str) -> Option<ElectionName> {
+    /// Decodes a node name into its election.
+    pub(crate) fn election_of(node: &str) -> Option<ElectionName> {
         ElectionName::new(node.replace('!', "/").replacen('%', ".", 1)).ok()
     }
 
-    /// How the path of a session's candidacies begins; ZooKeeper adds the number.
+    /// The path prefix of a session's candidacies. ZooKeeper appends the sequence number.
     pub(crate) fn candidacy(&self, election: &ElectionName, session: SessionId) -> String {
-        format!("{}/{}-", self.election(election), tag(session))
+        format!("{}/{}-", self.election(election), session_tag(session))
     }
 }
 
-fn tag(session: SessionId) -> String {
+fn session_tag(session: SessionId) -> String {
     format!("{:016x}-{}", session.process.get(), session.number)
 }
 
-/// Children of an election in the order of their creation; whatever is none is left out.
+/// Sorts an election's children by creation order, dropping those that are not candidacies.
 ///
-/// ZooKeeper numbers them with 32 bits that wrap around, so it is their distance that counts:
-/// those that are there at the same time are never half of all numbers apart.
+/// Sequence numbers are 32 bits and wrap around, so they are compared by their difference. Nodes
+/// that exist at the same time are never half the range apart.
 pub(crate) fn queue(children: Vec<String>) -> Vec<String> {
     let mut queue: Vec<(i32, String)> =
-        children.into_iter().filter_map(|child| Some((number(&child)?, child))).collect();
-    let Some(&(some, _)) = queue.first() else { return Vec::new() };
-    queue.sort_by_key(|(number, _)| number.wrapping_sub(some));
+        children.into_iter().filter_map(|child| Some((sequence_number(&child)?, child))).collect();
+    let Some(&(reference, _)) = queue.first() else { return Vec::new() };
+    queue.sort_by_key(|(number, _)| number.wrapping_sub(reference));
     queue.into_iter().map(|(_, child)| child).collect()
 }
 
-/// The number at the end, which is negative once it has wrapped around.
-fn number(child: &str) -> Option<i32> {
+/// Parses the trailing sequence number, which is negative after wraparound.
+fn sequence_number(child: &str) -> Option<i32> {
     let digits = child.char_indices().rev().take_while(|(_, c)| c.is_ascii_digit()).last()?.0;
     let rest = child.get(..digits)?;
-    let begin = if rest.ends_with("--") { digits - 1 } else { digits };
-    rest.contains('-').then(|| child.get(begin..)?.parse().ok()).flatten()
+    let start = if rest.ends_with("--") { digits - 1 } else { digits };
+    rest.contains('-').then(|| child.get(start..)?.parse().ok()).flatten()
 }
 
 /// Whether a node is a candidacy of a session.
-pub(crate) fn is_of(child: &str, session: SessionId) -> bool {
-    child.strip_prefix(&tag(session)).is_some_and(|rest| rest.starts_with('-'))
+pub(crate) fn belongs_to(child: &str, session: SessionId) -> bool {
+    child.strip_prefix(&session_tag(session)).is_some_and(|rest| rest.starts_with('-'))
 }
 
 #[cfg(test)]
@@ -109,8 +109,8 @@ mod tests {
     }
 
     #[test]
-    fn names_become_nodes_that_nobody_else_has() {
-        let paths = Paths::below(String::from("/t"));
+    fn election_names_map_to_unique_nodes() {
+        let paths = Paths::new(String::from("/t"));
         let path = |name| paths.election(&ElectionName::new(name).unwrap());
         assert_eq!(path("a/b"), "/t/elections/a!b");
         assert_eq!(path(".."), "/t/elections/%.");
@@ -119,7 +119,7 @@ mod tests {
         for name in ["a/b", "..", ".a/.b"] {
             let election = ElectionName::new(name).unwrap();
             let path = paths.election(&election);
-            assert_eq!(Paths::named(path.rsplit('/').next().unwrap()), Some(election));
+            assert_eq!(Paths::election_of(path.rsplit('/').next().unwrap()), Some(election));
         }
         let election = ElectionName::new("a").unwrap();
         let own = paths.candidacy(&election, session(255, 3));
@@ -127,19 +127,19 @@ mod tests {
     }
 
     #[test]
-    fn own_nodes_are_told_from_those_of_sessions_with_longer_numbers() {
-        assert!(is_of("00000000000000ff-3-0000000001", session(255, 3)));
-        assert!(!is_of("00000000000000ff-30-0000000001", session(255, 3)));
-        assert!(!is_of("00000000000000fe-3-0000000001", session(255, 3)));
+    fn session_tag_does_not_match_longer_session_numbers() {
+        assert!(belongs_to("00000000000000ff-3-0000000001", session(255, 3)));
+        assert!(!belongs_to("00000000000000ff-30-0000000001", session(255, 3)));
+        assert!(!belongs_to("00000000000000fe-3-0000000001", session(255, 3)));
     }
 
     #[test]
-    fn the_first_created_is_the_first_also_when_numbers_wrap_around() {
+    fn queue_order_survives_sequence_wraparound() {
         let names = |numbers: &[&str]| -> Vec<String> {
             numbers.iter().map(|number| format!("ab-1-{number}")).collect()
         };
-        let mixed = names(&["0000000012", "0000000003", "0000000100"]);
-        assert_eq!(queue(mixed), names(&["0000000003", "0000000012", "0000000100"]));
+        let shuffled = names(&["0000000012", "0000000003", "0000000100"]);
+        assert_eq!(queue(shuffled), names(&["0000000003", "0000000012", "0000000100"]));
         let wrapped = names(&["-2147483647", "2147483646", "-2147483648"]);
         assert_eq!(queue(wrapped), names(&["2147483646", "-2147483648", "-2147483647"]));
         assert_eq!(queue(vec![String::from("lock"), String::from("7")]), Vec::<String>::new());
@@ -147,15 +147,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_order_is_that_of_creation(start: i32, mut count in 1usize..40, seed in 0usize..40) {
+        fn queue_is_in_creation_order(start: i32, mut count in 1usize..40, seed in 0usize..40) {
             count = count.min(40);
             let created: Vec<String> = (0..count)
-                .map(|at| start.wrapping_add(i32::try_from(at).unwrap()))
+                .map(|index| start.wrapping_add(i32::try_from(index).unwrap()))
                 .map(|number| format!("ab-1-{number:010}"))
                 .collect();
-            let mut mixed = created.clone();
-            mixed.rotate_left(seed % count);
-            prop_assert_eq!(queue(mixed), created);
+            let mut shuffled = created.clone();
+            shuffled.rotate_left(seed % count);
+            prop_assert_eq!(queue(shuffled), created);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Which candidate is first, and whose departure each of the others waits for.
+//! The candidate queue: who is first, and which node each of the others watches.
 //!
-//! **No herd.** A candidate watches only the node before its own. An observer watches the
-//! leader's node, or the list of candidates while there is none.
+//! To avoid a thundering herd, a candidate watches only its predecessor. An observer watches the
+//! leader's node, or the list of children while there is no leader.
 
 use futures_util::future::try_join_all;
 use tenure_core::{
@@ -11,65 +11,65 @@ use tenure_core::{
 use zookeeper_client::{Client, CreateMode, Error, Stat};
 
 use crate::{
-    claims::{CandidateNode, Node},
-    ensemble::persist,
+    claims::{CandidateNode, NodeState},
+    ensemble::with_retries,
     nodes::queue,
-    store::{ZooKeeper, number},
+    store::{ZooKeeper, to_unsigned},
 };
 
-/// How often a queue that changes while it is read is read again.
-const ATTEMPTS: usize = 16;
+/// Maximum attempts to read a queue that keeps changing.
+const MAX_READ_ATTEMPTS: usize = 16;
 
-fn wall(millis: i64) -> WallTime {
-    WallTime::from_micros(number(millis).saturating_mul(1000))
+fn wall_time(millis: i64) -> WallTime {
+    WallTime::from_micros(to_unsigned(millis).saturating_mul(1000))
 }
 
 impl ZooKeeper {
     /// [`tenure_core::backend::Backend::acquire`].
     pub(crate) async fn contend(&self, bid: &Bid) -> Result<Holding, StoreError> {
         let client = self.ensemble.client(bid.session)?;
-        persist!(self.ensemble, Some(bid.session), async {
-            for _ in 0..ATTEMPTS {
+        with_retries!(self.ensemble, Some(bid.session), async {
+            for _ in 0..MAX_READ_ATTEMPTS {
                 let own = self.join(&client, bid).await?;
-                if let Some(holding) = self.stand(&client, bid, &own).await? {
+                if let Some(holding) = self.check_position(&client, bid, &own).await? {
                     return Ok(holding);
                 }
             }
-            // The caller comes again, and so do the candidates that change the queue.
+            // The queue keeps changing. Report a transient error so that the caller retries.
             Err(Error::ConnectionLoss)
         })
     }
 
-    /// The own node: the one that is there, or a new one.
+    /// Returns this candidacy's node, creating it if necessary.
     async fn join(&self, client: &Client, bid: &Bid) -> Result<CandidateNode, Error> {
-        let claim = self.claims().of(bid);
+        let claim = self.claims().get_or_create(bid);
         let own = match claim.node {
-            Node::There(own) => Some(own),
-            Node::Unsure => self.find(client, bid).await?,
-            Node::None => None,
+            NodeState::Created(own) => Some(own),
+            NodeState::Unknown => self.find(client, bid).await?,
+            NodeState::None => None,
         };
         let own = match own {
             Some(own) => own,
             None => self.create(client, bid).await?,
         };
-        self.claims().set(bid.session, &bid.election, Node::There(own.clone()));
+        self.claims().set_node(bid.session, &bid.election, NodeState::Created(own.clone()));
         if !claim.record.is_of(bid) {
             let path = format!("{}/{}", self.paths.election(&bid.election), own.name);
-            client.set_data(&path, &json(bid), None).await?;
-            self.claims().says(bid);
+            client.set_data(&path, &record_json(bid), None).await?;
+            self.claims().update_record(bid);
         }
         Ok(own)
     }
 
-    /// The node of an attempt whose answer was lost; it counts only if it is this session's.
+    /// Finds the node of an attempt whose response was lost. It must be owned by this session.
     async fn find(&self, client: &Client, bid: &Bid) -> Result<Option<CandidateNode>, Error> {
         let parent = self.paths.election(&bid.election);
-        for name in queue(self.own_nodes(client, bid.session, &bid.election).await?) {
+        for name in queue(self.session_nodes(client, bid.session, &bid.election).await?) {
             let path = format!("{parent}/{name}");
             if let Some(stat) = client.check_stat(&path).await?
                 && stat.ephemeral_owner == client.session_id().0
             {
-                return Ok(Some(own(name, &stat)));
+                return Ok(Some(candidate_node(name, &stat)));
             }
         }
         Ok(None)
@@ -78,14 +78,14 @@ impl ZooKeeper {
     async fn create(&self, client: &Client, bid: &Bid) -> Result<CandidateNode, Error> {
         let prefix = self.paths.candidacy(&bid.election, bid.session);
         let options = self.ensemble.options(CreateMode::EphemeralSequential);
-        // Whatever happens from here on, there may be a node.
-        self.claims().set(bid.session, &bid.election, Node::Unsure);
+        // From here on the node may exist, even if the request fails.
+        self.claims().set_node(bid.session, &bid.election, NodeState::Unknown);
         loop {
-            match client.create(&prefix, &json(bid), &options).await {
+            match client.create(&prefix, &record_json(bid), &options).await {
                 Ok((stat, sequence)) => {
                     let tag = prefix.rsplit('/').next().unwrap_or_default();
-                    self.claims().says(bid);
-                    return Ok(own(format!("{tag}{sequence}"), &stat));
+                    self.claims().update_record(bid);
+                    return Ok(candidate_node(format!("{tag}{sequence}"), &stat));
                 }
                 // ZooKeeper removes a container that has been empty for a while.
                 Err(Error::NoNode) => {
@@ -101,46 +101,47 @@ impl ZooKeeper {
         }
     }
 
-    /// Where the own node stands in the queue. None when that changed meanwhile.
+    /// Finds our node's position in the queue. Returns `None` if the queue changed in the meantime.
     ///
-    /// The list is read after the own node was created, by the same session: no candidate that came
-    /// before can be missing from it, however far behind the server is. So the first in
-    /// it is first, and stays so until its own node is deleted.
-    async fn stand(
+    /// The same session lists the children after creating its node, so no earlier candidate can be
+    /// missing, however far the server lags. The first node in the list is therefore the true head,
+    /// and remains so until it is deleted.
+    async fn check_position(
         &self,
         client: &Client,
         bid: &Bid,
         own: &CandidateNode,
     ) -> Result<Option<Holding>, Error> {
-        let (election, parent) = (&bid.election, self.paths.election(&bid.election));
+        let election = &bid.election;
+        let parent = self.paths.election(&bid.election);
         let names = match client.list_children(&parent).await {
             Ok(children) => queue(children),
             Err(Error::NoNode) => Vec::new(),
             Err(error) => return Err(error),
         };
-        let Some(place) = names.iter().position(|name| *name == own.name) else {
-            // Somebody has deleted it.
-            self.claims().set(bid.session, election, Node::None);
+        let Some(index) = names.iter().position(|name| *name == own.name) else {
+            // Another client deleted our node.
+            self.claims().set_node(bid.session, election, NodeState::None);
             return Ok(None);
         };
-        if place == 0 {
-            let leader =
-                Record::of(bid, None).leader(Token::new(number(own.czxid)), wall(own.ctime));
-            return Ok(Some(self.led(election, bid.session, leader, 1)));
+        if index == 0 {
+            let leader = Record::of(bid, None)
+                .leader(Token::new(to_unsigned(own.czxid)), wall_time(own.ctime));
+            return Ok(Some(self.held_by(election, bid.session, leader, 1)));
         }
-        let before = format!("{parent}/{}", names[place - 1]);
-        if !self.watches().has(election, &before) {
-            let (stat, watcher) = client.check_and_watch_stat(&before).await?;
+        let predecessor = format!("{parent}/{}", names[index - 1]);
+        if !self.watches().is_watching(election, &predecessor) {
+            let (stat, watcher) = client.check_and_watch_stat(&predecessor).await?;
             if stat.is_none() {
                 return Ok(None);
             }
-            self.watches().set(election, before, watcher, &self.ensemble.hints);
+            self.watches().set(election, predecessor, watcher, &self.ensemble.hints);
         }
         let first = format!("{parent}/{}", names[0]);
         match client.get_data(&first).await {
             Ok((data, stat)) => {
-                let position = u32::try_from(place).unwrap_or(u32::MAX);
-                Ok(Some(self.first(election, &first, &data, &stat, position)))
+                let position = u32::try_from(index).unwrap_or(u32::MAX);
+                Ok(Some(self.holding_from_head(election, &first, &data, &stat, position)))
             }
             Err(Error::NoNode) => Ok(None),
             Err(error) => Err(error),
@@ -148,23 +149,24 @@ impl ZooKeeper {
     }
 
     /// [`tenure_core::backend::Backend::look`].
-    pub(crate) async fn survey(
+    pub(crate) async fn read_elections(
         &self,
         elections: &[ElectionName],
     ) -> Result<Vec<Holding>, StoreError> {
         let client = self.ensemble.reader().await?;
-        self.claims().keep(|session| self.ensemble.client(session).is_ok());
-        persist!(self.ensemble, None, async {
+        self.claims().retain_sessions(|session| self.ensemble.client(session).is_ok());
+        with_retries!(self.ensemble, None, async {
             // The server catches up with the leader first.
             let sync = client.sync(&self.paths.elections());
             let parents: Vec<_> =
                 elections.iter().map(|election| self.paths.election(election)).collect();
-            // All are asked before the first is answered.
-            let asked: Vec<_> = parents.iter().map(|parent| client.get_children(parent)).collect();
+            // Pipeline the requests.
+            let pending: Vec<_> =
+                parents.iter().map(|parent| client.get_children(parent)).collect();
             sync.await?;
-            // So are the leaders' nodes: one round trip for each would not fit into the timeout.
+            // Read the leaders' nodes concurrently: one round trip each would exceed the timeout.
             let client = &client;
-            let reads = elections.iter().zip(asked).map(|(election, children)| async move {
+            let reads = elections.iter().zip(pending).map(|(election, children)| async move {
                 self.read(client, election, children.await).await
             });
             try_join_all(reads.collect::<Vec<_>>()).await
@@ -179,22 +181,23 @@ impl ZooKeeper {
     ) -> Result<Holding, Error> {
         let parent = self.paths.election(election);
         let mut children = children;
-        for _ in 0..ATTEMPTS {
-            // A candidate watches the node before its own.
-            let watches = self.follows(election) && !self.claims().has(election);
+        for _ in 0..MAX_READ_ATTEMPTS {
+            // A candidate already watches its predecessor.
+            let should_watch = self.follows(election) && !self.claims().contains(election);
             let first = match &children {
                 Ok((names, _)) => queue(names.clone()).into_iter().next(),
                 Err(_) => None,
             };
             let done = match (&children, first) {
                 (_, Some(first)) => {
-                    self.read_first(client, election, &format!("{parent}/{first}"), watches).await?
+                    self.read_first(client, election, &format!("{parent}/{first}"), should_watch)
+                        .await?
                 }
                 (Ok((_, stat)), None) => {
-                    self.watch_vacant(client, election, &parent, stat, watches).await?
+                    self.watch_vacant(client, election, &parent, stat, should_watch).await?
                 }
                 (Err(Error::NoNode), None) => {
-                    self.watch_missing(client, election, &parent, watches).await?
+                    self.watch_missing(client, election, &parent, should_watch).await?
                 }
                 (Err(error), None) => return Err(error.clone()),
             };
@@ -211,34 +214,35 @@ impl ZooKeeper {
         client: &Client,
         election: &ElectionName,
         path: &str,
-        watches: bool,
+        should_watch: bool,
     ) -> Result<Option<Holding>, Error> {
-        let read = match watches && !self.watches().has(election, path) {
-            true => client.get_and_watch_data(path).await.map(|(data, stat, watcher)| {
+        let read = if should_watch && !self.watches().is_watching(election, path) {
+            client.get_and_watch_data(path).await.map(|(data, stat, watcher)| {
                 let hints = &self.ensemble.hints;
                 self.watches().set(election, path.to_owned(), watcher, hints);
                 (data, stat)
-            }),
-            false => client.get_data(path).await,
+            })
+        } else {
+            client.get_data(path).await
         };
         match read {
-            Ok((data, stat)) => Ok(Some(self.first(election, path, &data, &stat, 1))),
+            Ok((data, stat)) => Ok(Some(self.holding_from_head(election, path, &data, &stat, 1))),
             Err(Error::NoNode) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Nobody contends: the next candidate changes the list.
+    /// There are no candidates: watch the list of children for the next one.
     async fn watch_vacant(
         &self,
         client: &Client,
         election: &ElectionName,
         parent: &str,
         stat: &Stat,
-        watches: bool,
+        should_watch: bool,
     ) -> Result<Option<Holding>, Error> {
         let list = format!("{parent}/");
-        if watches && !self.watches().has(election, &list) {
+        if should_watch && !self.watches().is_watching(election, &list) {
             match client.get_and_watch_children(parent).await {
                 Ok((children, _, watcher)) if queue(children.clone()).is_empty() => {
                     self.watches().set(election, list, watcher, &self.ensemble.hints);
@@ -250,15 +254,16 @@ impl ZooKeeper {
         Ok(Some(self.vacant(election, stat.pzxid)))
     }
 
-    /// Nobody has contended for a while, or ever.
+    /// The election's node does not exist, because it has had no recent candidates: watch for its
+    /// creation.
     async fn watch_missing(
         &self,
         client: &Client,
         election: &ElectionName,
         parent: &str,
-        watches: bool,
+        should_watch: bool,
     ) -> Result<Option<Holding>, Error> {
-        if watches && !self.watches().has(election, parent) {
+        if should_watch && !self.watches().is_watching(election, parent) {
             let (stat, watcher) = client.check_and_watch_stat(parent).await?;
             if stat.is_some() {
                 return Ok(None);
@@ -268,16 +273,16 @@ impl ZooKeeper {
         Ok(Some(self.vacant(election, 0)))
     }
 
-    /// The last change of the list ended the last tenure.
+    /// A vacant election. The last change to its children ended the last tenure.
     fn vacant(&self, election: &ElectionName, zxid: i64) -> Holding {
-        let newest = self.watches().newest(election, zxid);
-        // Without a list, the newest change that is known has to do: it ended that tenure.
+        let newest = self.watches().observe_zxid(election, zxid);
+        // Without a parent node, fall back to the newest known zxid as the end of that tenure.
         let zxid = if zxid == 0 { newest } else { zxid };
-        let revision = Revision::new(number(zxid));
+        let revision = Revision::new(to_unsigned(zxid));
         Holding { holder: None, revision, position: 1, again: None }
     }
 
-    fn first(
+    fn holding_from_head(
         &self,
         election: &ElectionName,
         path: &str,
@@ -286,16 +291,16 @@ impl ZooKeeper {
         position: u32,
     ) -> Holding {
         let Ok(record) = serde_json::from_slice::<Record>(data) else {
-            tracing::warn!(path, "no candidate wrote this node, and it is first in the queue");
-            let revision = Revision::new(number(stat.czxid));
+            tracing::warn!(path, "the first node in the queue was not written by a candidate");
+            let revision = Revision::new(to_unsigned(stat.czxid));
             return Holding { holder: None, revision, position, again: None };
         };
         let session = record.session();
-        let leader = record.leader(Token::new(number(stat.czxid)), wall(stat.ctime));
-        self.led(election, session, leader, position)
+        let leader = record.leader(Token::new(to_unsigned(stat.czxid)), wall_time(stat.ctime));
+        self.held_by(election, session, leader, position)
     }
 
-    fn led(
+    fn held_by(
         &self,
         election: &ElectionName,
         session: SessionId,
@@ -303,17 +308,17 @@ impl ZooKeeper {
         position: u32,
     ) -> Holding {
         let token = leader.token.get();
-        self.watches().newest(election, i64::try_from(token).unwrap_or(i64::MAX));
+        self.watches().observe_zxid(election, i64::try_from(token).unwrap_or(i64::MAX));
         let revision = Revision::new(token);
         Holding { holder: Some((session, leader)), revision, position, again: None }
     }
 }
 
-fn own(name: String, stat: &Stat) -> CandidateNode {
+fn candidate_node(name: String, stat: &Stat) -> CandidateNode {
     CandidateNode { name, czxid: stat.czxid, ctime: stat.ctime }
 }
 
-fn json(bid: &Bid) -> Vec<u8> {
-    // A record of names and numbers is always JSON.
+fn record_json(bid: &Bid) -> Vec<u8> {
+    // Serializing strings and numbers cannot fail.
     serde_json::to_vec(&Record::of(bid, None)).unwrap_or_default()
 }

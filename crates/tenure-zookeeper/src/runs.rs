@@ -3,7 +3,7 @@
 use tenure_core::{ElectionName, backend::StoreError};
 use zookeeper_client::{Client, CreateMode, Error};
 
-use crate::{ensemble::persist, store::ZooKeeper};
+use crate::{ensemble::with_retries, store::ZooKeeper};
 
 impl ZooKeeper {
     pub(crate) async fn read_runs(
@@ -12,7 +12,7 @@ impl ZooKeeper {
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let client = self.ensemble.reader().await?;
         let path = self.paths.run_record(&election);
-        let stored = persist!(self.ensemble, None, get(&client, &path))?;
+        let stored = with_retries!(self.ensemble, None, get(&client, &path))?;
         Ok(stored.map(|(bytes, _)| bytes))
     }
 
@@ -24,10 +24,14 @@ impl ZooKeeper {
     ) -> Result<bool, StoreError> {
         let client = self.ensemble.reader().await?;
         let path = self.paths.run_record(&election);
-        persist!(self.ensemble, None, self.swap(&client, &path, expected.as_ref(), &record))
+        with_retries!(
+            self.ensemble,
+            None,
+            self.compare_and_swap(&client, &path, expected.as_ref(), &record)
+        )
     }
 
-    async fn swap(
+    async fn compare_and_swap(
         &self,
         client: &Client,
         path: &str,

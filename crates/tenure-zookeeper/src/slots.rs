@@ -1,30 +1,30 @@
-//! Slots of an election's work: one node for each election, which stays.
+//! Slots, stored as one persistent node per election.
 
 use tenure_core::backend::{Slot, StoreError};
 use zookeeper_client::{Client, CreateMode, Error};
 
-use crate::{ensemble::persist, store::ZooKeeper};
+use crate::{ensemble::with_retries, store::ZooKeeper};
 
-/// How often a node that changes while it is looked at is looked at again.
-const ATTEMPTS: usize = 16;
+/// Maximum attempts to update a node that is being modified concurrently.
+const MAX_CAS_ATTEMPTS: usize = 16;
 
 impl ZooKeeper {
     /// [`tenure_core::backend::Backend::take`].
     pub(crate) async fn take_slot(&self, slot: Slot) -> Result<Slot, StoreError> {
         let client = self.ensemble.reader().await?;
-        let taken = persist!(self.ensemble, None, self.attempt(&client, &slot))?;
+        let taken = with_retries!(self.ensemble, None, self.try_take_slot(&client, &slot))?;
         taken.ok_or_else(|| StoreError::Refused {
             why: format!(
-                "{} is no slot of ours, or keeps changing",
+                "{} does not contain a valid slot, or keeps changing",
                 self.paths.slot(&slot.election)
             ),
         })
     }
 
-    async fn attempt(&self, client: &Client, slot: &Slot) -> Result<Option<Slot>, Error> {
+    async fn try_take_slot(&self, client: &Client, slot: &Slot) -> Result<Option<Slot>, Error> {
         let path = self.paths.slot(&slot.election);
         let options = self.ensemble.options(CreateMode::Persistent);
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_CAS_ATTEMPTS {
             client.sync(&path).await?;
             let written = match client.get_data(&path).await {
                 Ok((bytes, stat)) => {
@@ -50,7 +50,7 @@ impl ZooKeeper {
             };
             match written {
                 Ok(()) => return Ok(Some(slot.clone())),
-                // Somebody else was faster: perhaps an attempt of our own.
+                // Lost a race, possibly against our own earlier attempt.
                 Err(Error::BadVersion | Error::NodeExists | Error::NoNode) => {}
                 Err(error) => return Err(error),
             }

@@ -1,4 +1,4 @@
-//! The port, on ZooKeeper.
+//! The `Backend` implementation for ZooKeeper.
 
 use core::{
     future::{Future, poll_fn},
@@ -19,16 +19,16 @@ use tokio::time::sleep;
 use zookeeper_client::{Client, CreateMode, Error};
 
 use crate::{
-    claims::{Claims, Node},
-    ensemble::{Ensemble, lock, persist, told},
-    nodes::{Paths, is_of},
+    claims::{Claims, NodeState},
+    ensemble::{Ensemble, lock, to_store_error, with_retries},
+    nodes::{Paths, belongs_to},
     watches::Watches,
 };
 
-/// By nodes that begin so, a connection tries its rights; those of elections never do.
-pub(crate) const PROBE: &str = "!probe-";
-/// Holds whose nodes are looked at with each renewal.
-const CHECKED: usize = 64;
+/// Name prefix of the nodes that test write access. No election's node starts with it.
+pub(crate) const PROBE_PREFIX: &str = "!probe-";
+/// Maximum number of holds whose nodes are verified per renewal.
+const MAX_HOLDS_CHECKED: usize = 64;
 
 /// Elections on ZooKeeper.
 #[derive(Debug)]
@@ -39,17 +39,17 @@ pub(crate) struct ZooKeeper {
     watches: Mutex<Watches>,
     followed: Mutex<BTreeSet<ElectionName>>,
     capabilities: Capabilities,
-    /// Where the next renewal begins to look at nodes.
-    check_from: AtomicUsize,
+    /// Index of the first hold that the next renewal verifies.
+    check_cursor: AtomicUsize,
 }
 
-/// Changes are never numbered below zero.
-pub(crate) fn number(zxid: i64) -> u64 {
+/// A zxid is never negative.
+pub(crate) fn to_unsigned(zxid: i64) -> u64 {
     u64::try_from(zxid).unwrap_or(0)
 }
 
-/// A node that is gone is as good as deleted.
-pub(crate) fn or_gone(result: Result<(), Error>) -> Result<(), Error> {
+/// Treats deleting a missing node as success.
+pub(crate) fn ignore_missing(result: Result<(), Error>) -> Result<(), Error> {
     match result {
         Err(Error::NoNode) => Ok(()),
         result => result,
@@ -65,7 +65,7 @@ impl ZooKeeper {
             watches: Mutex::default(),
             followed: Mutex::default(),
             capabilities,
-            check_from: AtomicUsize::new(0),
+            check_cursor: AtomicUsize::new(0),
         }
     }
 
@@ -81,20 +81,20 @@ impl ZooKeeper {
         lock(&self.followed).contains(election)
     }
 
-    /// Elections that somebody contends for, or did lately, and those of which a slot was taken.
+    /// Lists the elections that have current or recent candidates, a claimed slot or a run record.
     async fn list(&self, prefix: &str) -> Result<Vec<ElectionName>, StoreError> {
         let client = self.ensemble.reader().await?;
         let mut elections = BTreeSet::new();
         for parent in [self.paths.elections(), self.paths.slots(), self.paths.runs()] {
-            let nodes = persist!(self.ensemble, None, async {
+            let nodes = with_retries!(self.ensemble, None, async {
                 client.sync(&parent).await?;
                 match client.list_children(&parent).await {
                     Err(Error::NoNode) => Ok(Vec::new()),
                     nodes => nodes,
                 }
             })?;
-            let nodes = nodes.iter().filter(|node| !node.starts_with(PROBE));
-            let named = nodes.filter_map(|node| Paths::named(node));
+            let nodes = nodes.iter().filter(|node| !node.starts_with(PROBE_PREFIX));
+            let named = nodes.filter_map(|node| Paths::election_of(node));
             elections.extend(named.filter(|election| election.as_str().starts_with(prefix)));
         }
         Ok(elections.into_iter().collect())
@@ -102,9 +102,9 @@ impl ZooKeeper {
 
     async fn open_session(&self, session: SessionId, ttl: Ttl) -> Result<(), StoreError> {
         let client = self.ensemble.open(session, ttl.get()).await?;
-        let (path, options) =
-            (self.paths.session(session), self.ensemble.options(CreateMode::Ephemeral));
-        persist!(self.ensemble, Some(session), async {
+        let path = self.paths.session(session);
+        let options = self.ensemble.options(CreateMode::Ephemeral);
+        with_retries!(self.ensemble, Some(session), async {
             match client.create(&path, &[], &options).await {
                 Ok(_) | Err(Error::NodeExists) => Ok(()),
                 Err(error) => Err(error),
@@ -113,25 +113,26 @@ impl ZooKeeper {
     }
 
     async fn close_session(&self, session: SessionId) -> Result<(), StoreError> {
-        self.claims().closes(session);
+        self.claims().remove_session(session);
         self.ensemble.close(session).await
     }
 
-    /// Renews in the way that holds whatever happens to the servers.
+    /// Renews the session in a way that survives any server failure.
     ///
-    /// A read reaches the server that this process is connected to. If that is a follower, it
-    /// tells the leader, whose clock counts, with its next report. After that, a write goes the
-    /// same way, in order, and is confirmed by a quorum: then the report has arrived, and
-    /// any later leader of the ensemble begins to count after the read. An answer to a ping
-    /// proves neither: a follower that is cut off from its leader answers pings for many ticks.
+    /// A read reaches the server that this process is connected to. If that is a follower, its next
+    /// report passes the activity on to the leader, whose clock decides expiry. A later write takes
+    /// the same path, in order, and is committed by a quorum. That proves that the report has
+    /// arrived, and that any later leader of the ensemble starts its timer after the read. A ping
+    /// response proves neither: a follower that is cut off from its leader keeps answering pings
+    /// for many ticks.
     async fn confirm(&self, session: SessionId, client: &Client) -> Result<(), StoreError> {
         let path = self.paths.session(session);
         let gone = || StoreError::NoSession { session };
-        persist!(self.ensemble, Some(session), async {
-            let report = self.ensemble.report(session);
-            if !report.is_zero() {
+        with_retries!(self.ensemble, Some(session), async {
+            let report_delay = self.ensemble.report_delay(session);
+            if !report_delay.is_zero() {
                 client.check_stat(&path).await?;
-                sleep(report).await;
+                sleep(report_delay).await;
             }
             match client.set_data(&path, &[], None).await {
                 Ok(_) => Ok(true),
@@ -143,49 +144,50 @@ impl ZooKeeper {
         .ok_or_else(gone)
     }
 
-    /// The holds that this renewal looks at: all of them, or each in its turn.
-    fn to_check(&self, holds: &[Hold]) -> Vec<Hold> {
-        let count = holds.len().min(CHECKED);
-        let from = self.check_from.fetch_add(count, Ordering::Relaxed);
-        let turn = holds.iter().cycle().skip(from % holds.len().max(1));
-        turn.take(count).cloned().collect()
+    /// Picks the holds that this renewal verifies, round-robin if there are too many.
+    fn holds_to_check(&self, holds: &[Hold]) -> Vec<Hold> {
+        let count = holds.len().min(MAX_HOLDS_CHECKED);
+        let from = self.check_cursor.fetch_add(count, Ordering::Relaxed);
+        let rotation = holds.iter().cycle().skip(from % holds.len().max(1));
+        rotation.take(count).cloned().collect()
     }
 
     /// The path of a tenure that this session won.
     fn path_of(&self, hold: &Hold) -> Option<String> {
         let claims = self.claims();
         match &claims.get(hold.session, &hold.election)?.node {
-            Node::There(own) if number(own.czxid) == hold.token.get() => {
+            NodeState::Created(own) if to_unsigned(own.czxid) == hold.token.get() => {
                 Some(format!("{}/{}", self.paths.election(&hold.election), own.name))
             }
             _ => None,
         }
     }
 
-    /// The elections of the holds whose nodes are gone, or somebody else's.
+    /// Returns the elections of the holds whose nodes are gone or belong to another session.
     async fn lapsed(
         &self,
         client: &Client,
         holds: &[Hold],
     ) -> Result<Vec<ElectionName>, StoreError> {
-        let (mut lapsed, owner) = (Vec::new(), client.session_id().0);
-        // All are asked before the first is answered.
-        let mut asked = Vec::new();
+        let mut lapsed = Vec::new();
+        let owner = client.session_id().0;
+        // Pipeline the requests.
+        let mut pending = Vec::new();
         for hold in holds {
             match self.path_of(hold) {
-                Some(path) => asked.push((hold, client.check_stat(&path))),
+                Some(path) => pending.push((hold, client.check_stat(&path))),
                 None => lapsed.push(hold.election.clone()),
             }
         }
-        for (hold, stat) in asked {
-            let stat = stat
-                .await
-                .map_err(|error| self.ensemble.given_up(told(&error, Some(hold.session))))?;
-            let kept = stat.is_some_and(|stat| {
-                stat.ephemeral_owner == owner && number(stat.czxid) == hold.token.get()
+        for (hold, stat) in pending {
+            let stat = stat.await.map_err(|error| {
+                self.ensemble.close_if_expired(to_store_error(&error, Some(hold.session)))
+            })?;
+            let still_held = stat.is_some_and(|stat| {
+                stat.ephemeral_owner == owner && to_unsigned(stat.czxid) == hold.token.get()
             });
-            if !kept {
-                self.claims().end(hold.session, &hold.election);
+            if !still_held {
+                self.claims().remove(hold.session, &hold.election);
                 lapsed.push(hold.election.clone());
             }
         }
@@ -197,9 +199,9 @@ impl ZooKeeper {
         session: SessionId,
         holds: &[Hold],
     ) -> Result<Vec<ElectionName>, StoreError> {
-        let client = self.ensemble.renewed(session)?;
+        let client = self.ensemble.client_for_renewal(session)?;
         self.confirm(session, &client).await?;
-        // This server has confirmed a later write: what was deleted before is not there.
+        // This server has applied our write, so its reads reflect all earlier deletions.
         self.lapsed(&client, holds).await
     }
 
@@ -208,41 +210,41 @@ impl ZooKeeper {
         let Some(node) = node else { return Ok(()) };
         let client = self.ensemble.client(session)?;
         let parent = self.paths.election(election);
-        persist!(self.ensemble, Some(session), async {
+        with_retries!(self.ensemble, Some(session), async {
             let names = match &node {
-                Node::None => Vec::new(),
-                Node::There(own) => vec![own.name.clone()],
-                Node::Unsure => self.own_nodes(&client, session, election).await?,
+                NodeState::None => Vec::new(),
+                NodeState::Created(own) => vec![own.name.clone()],
+                NodeState::Unknown => self.session_nodes(&client, session, election).await?,
             };
             for name in names {
-                or_gone(client.delete(&format!("{parent}/{name}"), None).await)?;
+                ignore_missing(client.delete(&format!("{parent}/{name}"), None).await)?;
             }
             Ok(())
         })?;
-        self.claims().end(session, election);
+        self.claims().remove(session, election);
         Ok(())
     }
 
-    /// Deletes the node of somebody else's tenure. Its number is in its path, so a later
-    /// candidacy is another node.
+    /// Deletes the node of another process's tenure. The path includes the sequence number, so a
+    /// later candidacy is not affected.
     async fn remove(&self, hold: &Hold) -> Result<(), StoreError> {
         let client = self.ensemble.reader().await?;
         let parent = self.paths.election(&hold.election);
-        persist!(self.ensemble, None, async {
-            for name in self.own_nodes(&client, hold.session, &hold.election).await? {
+        with_retries!(self.ensemble, None, async {
+            for name in self.session_nodes(&client, hold.session, &hold.election).await? {
                 let path = format!("{parent}/{name}");
                 let stat = client.check_stat(&path).await?;
-                if stat.is_some_and(|stat| number(stat.czxid) == hold.token.get()) {
-                    or_gone(client.delete(&path, None).await)?;
+                if stat.is_some_and(|stat| to_unsigned(stat.czxid) == hold.token.get()) {
+                    ignore_missing(client.delete(&path, None).await)?;
                 }
             }
             Ok(())
         })
     }
 
-    /// What an earlier attempt has created. Read after everything that this session has asked
-    /// for before: the leader answers `sync` in order.
-    pub(crate) async fn own_nodes(
+    /// Lists the nodes that earlier attempts of the session created. The leader handles `sync` in
+    /// order, so the read reflects all earlier requests on this connection.
+    pub(crate) async fn session_nodes(
         &self,
         client: &Client,
         session: SessionId,
@@ -254,7 +256,7 @@ impl ZooKeeper {
         sync.await?;
         match children.await {
             Ok(children) => {
-                Ok(children.into_iter().filter(|child| is_of(child, session)).collect())
+                Ok(children.into_iter().filter(|child| belongs_to(child, session)).collect())
             }
             Err(Error::NoNode) => Ok(Vec::new()),
             Err(error) => Err(error),
@@ -284,7 +286,7 @@ impl Backend for ZooKeeper {
     }
 
     fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
-        let checked = self.to_check(&holds);
+        let checked = self.holds_to_check(&holds);
         Box::pin(async move { self.renew_session(session, &checked).await })
     }
 
@@ -303,7 +305,7 @@ impl Backend for ZooKeeper {
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
-        Box::pin(async move { self.survey(&elections).await })
+        Box::pin(async move { self.read_elections(&elections).await })
     }
 
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {

@@ -4,67 +4,66 @@ use core::time::Duration;
 
 use tenure_core::backend::{ConnectError, StoreUrl};
 
-/// Where ZooKeeper listens unless told otherwise.
-const PORT: u16 = 2181;
-/// Below which node elections lie unless told otherwise.
-const BASE: &str = "/tenure";
+const DEFAULT_PORT: u16 = 2181;
+const DEFAULT_BASE: &str = "/tenure";
 
-/// What a URL says.
+/// A parsed ZooKeeper URL.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct ZooKeeperConfig {
     /// `host:port` of each server.
     pub(crate) servers: Vec<String>,
-    /// `user:password` of the scheme `digest`.
+    /// `user:password` for the `digest` auth scheme.
     pub(crate) login: Option<String>,
-    /// The node below which everything lies.
+    /// The root of all of Tenure's nodes.
     pub(crate) base: String,
-    /// The servers' `tickTime`, when it cannot be told from the sessions they grant.
+    /// The servers' `tickTime`, for when it cannot be inferred from their session limits.
     pub(crate) tick: Option<Duration>,
 }
 
-impl core::fmt::Debug for Target {
+impl core::fmt::Debug for ZooKeeperConfig {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("Target").field("servers", &self.servers).finish_non_exhaustive()
     }
 }
 
-impl Target {
+impl ZooKeeperConfig {
     /// # Errors
     /// [`ConnectError::Url`], without the password.
     pub(crate) fn parse(url: &StoreUrl) -> Result<Self, ConnectError> {
-        let bad = |why: &str| {
+        let invalid = |why: &str| {
             url.refused(format!("{why}, for example zk://10.0.0.1:2181,10.0.0.2:2181/jobs"))
         };
         let parts = url.parts()?;
         let path = parts.path.trim_end_matches('/');
-        let base = if path.is_empty() { BASE.to_owned() } else { format!("/{path}") };
+        let base = if path.is_empty() { DEFAULT_BASE.to_owned() } else { format!("/{path}") };
         if base.split('/').skip(1).any(|part| matches!(part, "" | "." | "..")) {
-            return Err(bad("no node has that path"));
+            return Err(invalid("no node has that path"));
         }
         let login = parts.login.map(|login| match login.password {
             Some(password) if !login.user.is_empty() && !password.expose().is_empty() => {
                 Ok(format!("{}:{}", login.user, password.expose()))
             }
-            _ => Err(bad("before the @ it needs user:password")),
+            _ => Err(invalid("expected user:password before the @")),
         });
         let mut tick = None;
         for (name, value) in parts.settings {
             if name != "tick" {
-                return Err(bad("the only setting is tick=, the servers' tickTime"));
+                return Err(invalid("the only setting is tick=, the servers' tickTime"));
             }
             match value.strip_suffix("ms").map(str::parse::<u32>) {
                 Some(Ok(millis)) if millis > 0 => {
                     tick = Some(Duration::from_millis(u64::from(millis)));
                 }
-                _ => return Err(bad("tick= needs the servers' tickTime as 2000ms")),
+                _ => return Err(invalid("tick= needs the servers' tickTime as 2000ms")),
             }
         }
-        let servers = parts.hosts.iter().map(|host| host.at(PORT)).collect();
+        let servers = parts.hosts.iter().map(|host| host.at(DEFAULT_PORT)).collect();
         Ok(Self { servers, login: login.transpose()?, base, tick })
     }
 
-    /// A server behind a path, which is taken for a part of that path: `zk://a:1/jobs,b:1/jobs`.
-    pub(crate) fn lost_server(&self) -> Option<&str> {
+    /// Finds a server that is listed after the path, and so was parsed as part of it:
+    /// `zk://a:1/jobs,b:1/jobs`.
+    pub(crate) fn ignored_server(&self) -> Option<&str> {
         let mut pieces = self.base.trim_start_matches('/').split(',');
         let first = pieces.next()?;
         pieces.find(|&piece| {
@@ -73,8 +72,8 @@ impl Target {
         })
     }
 
-    /// The servers, for people.
-    pub(crate) fn shown(&self) -> String {
+    /// Names the ensemble in messages.
+    pub(crate) fn label(&self) -> String {
         format!("ZooKeeper at {}", self.servers.join(", "))
     }
 }
@@ -83,12 +82,13 @@ impl Target {
 mod tests {
     use super::*;
 
-    fn parsed(url: &str) -> Target {
-        Target::parse(&StoreUrl::from(url)).unwrap_or_else(|error| panic!("{url}: {error}"))
+    fn parsed(url: &str) -> ZooKeeperConfig {
+        ZooKeeperConfig::parse(&StoreUrl::from(url))
+            .unwrap_or_else(|error| panic!("{url}: {error}"))
     }
 
     #[test]
-    fn a_full_url_is_understood() {
+    fn parses_full_url() {
         let target = parsed("zk://u:p%40w@h1:1,[::1],h3/a/b/?tick=200ms");
         assert_eq!(target.servers, ["h1:1", "[::1]:2181", "h3:2181"]);
         assert_eq!(target.login.as_deref(), Some("u:p@w"));
@@ -99,18 +99,18 @@ mod tests {
     }
 
     #[test]
-    fn a_server_behind_the_path_is_noticed() {
-        let lost = |url: &str| parsed(url).lost_server().map(str::to_owned);
+    fn detects_server_listed_after_the_path() {
+        let ignored = |url: &str| parsed(url).ignored_server().map(str::to_owned);
         for url in ["zk://a/jobs,b/jobs", "zk://a:1/jobs,b:1", "zk://a/,b/", "zk://a/x/y,b/x/y"] {
-            assert!(lost(url).is_some_and(|server| server.starts_with('b')), "{url}");
+            assert!(ignored(url).is_some_and(|server| server.starts_with('b')), "{url}");
         }
         for url in ["zk://a,b/jobs", "zk://a", "zk://a/x,y", "zk://a/x,y/z"] {
-            assert_eq!(lost(url), None, "{url}");
+            assert_eq!(ignored(url), None, "{url}");
         }
     }
 
     #[test]
-    fn what_is_wrong_is_said_without_the_password() {
+    fn url_errors_omit_the_password() {
         for (url, why) in [
             ("zk://u:secret@", "where its password ends"),
             ("zk://u:secret@h:0", "where its password ends"),
@@ -120,7 +120,7 @@ mod tests {
             ("zk://u:secret@h?tick=2", "tickTime as 2000ms"),
             ("zk://u:secret@h?ttl=2", "only setting"),
         ] {
-            let error = Target::parse(&StoreUrl::from(url)).unwrap_err().to_string();
+            let error = ZooKeeperConfig::parse(&StoreUrl::from(url)).unwrap_err().to_string();
             assert!(error.contains(why), "{url}: {error}");
             assert!(!error.contains("secret"), "{error}");
         }

@@ -9,33 +9,35 @@ use zookeeper_client::OneshotWatcher;
 
 use crate::ensemble::lock;
 
-/// What is waited for.
+/// A pending watch on one path.
 #[derive(Debug)]
 struct Watch {
     path: String,
-    waits: JoinHandle<()>,
+    task: JoinHandle<()>,
 }
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.waits.abort();
+        self.task.abort();
     }
 }
 
-/// The watches of this process, and the newest change it knows of each election.
+/// This process's watches, and the highest zxid seen for each election.
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
-    of: BTreeMap<ElectionName, Watch>,
-    newest: BTreeMap<ElectionName, i64>,
+    by_election: BTreeMap<ElectionName, Watch>,
+    max_zxid: BTreeMap<ElectionName, i64>,
 }
 
 impl Watches {
-    /// Whether a change of this path would be heard.
-    pub(crate) fn has(&self, election: &ElectionName, path: &str) -> bool {
-        self.of.get(election).is_some_and(|watch| watch.path == path && !watch.waits.is_finished())
+    /// Whether the election has an active watch on this path.
+    pub(crate) fn is_watching(&self, election: &ElectionName, path: &str) -> bool {
+        self.by_election
+            .get(election)
+            .is_some_and(|watch| watch.path == path && !watch.task.is_finished())
     }
 
-    /// Turns the next change into a hint; the former watch of that election is given up.
+    /// Emits a hint when the watcher fires. Replaces the election's previous watch.
     pub(crate) fn set(
         &mut self,
         election: &ElectionName,
@@ -43,23 +45,24 @@ impl Watches {
         watcher: OneshotWatcher,
         hints: &Arc<Mutex<Hints>>,
     ) {
-        let (hints, name) = (Arc::clone(hints), election.clone());
-        let waits = tokio::spawn(async move {
-            // Also when the session is lost, and the watch with it.
+        let hints = Arc::clone(hints);
+        let name = election.clone();
+        let task = tokio::spawn(async move {
+            // Also fires when the session, and with it the watch, is lost.
             watcher.changed().await;
             lock(&hints).changed(name);
         });
-        self.of.insert(election.clone(), Watch { path, waits });
+        self.by_election.insert(election.clone(), Watch { path, task });
     }
 
     pub(crate) fn forget(&mut self, election: &ElectionName) {
-        self.of.remove(election);
-        self.newest.remove(election);
+        self.by_election.remove(election);
+        self.max_zxid.remove(election);
     }
 
-    /// Notes the change that an answer tells of, and gives the newest.
-    pub(crate) fn newest(&mut self, election: &ElectionName, zxid: i64) -> i64 {
-        let newest = self.newest.entry(election.clone()).or_default();
+    /// Records a zxid from a response, and returns the highest one seen.
+    pub(crate) fn observe_zxid(&mut self, election: &ElectionName, zxid: i64) -> i64 {
+        let newest = self.max_zxid.entry(election.clone()).or_default();
         *newest = zxid.max(*newest);
         *newest
     }

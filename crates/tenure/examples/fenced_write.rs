@@ -1,9 +1,9 @@
 //! A resource that refuses a former leader: `cargo run -p tenure --example fenced_write`.
 //!
-//! The first leader sleeps between its check and its write, as a paused machine would; the
-//! second is elected meanwhile. The lease alone cannot help any more; the token at the resource
-//! does.
-#![allow(clippy::print_stdout)] // what it says is what it is for
+//! The first leader stalls between its check and its write, as a paused host would, and the second
+//! is elected in the meantime. The lease cannot prevent the stale write, but the resource's token
+//! check does.
+#![allow(clippy::print_stdout)] // examples print their results
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tenure::{
     fence::{Fenced, Gate},
 };
 
-/// What leaders write to. It keeps the newest token beside its data.
+/// The resource that leaders write to. It stores the highest token with its data.
 #[derive(Default)]
 struct Resource {
     gate: Gate,
@@ -21,7 +21,7 @@ struct Resource {
 
 impl Resource {
     fn write(&self, token: Token, line: &str) -> Result<(), Fenced> {
-        // The pass keeps newer leaders out until this write is done.
+        // The pass blocks newer leaders until this write completes.
         let _pass = self.gate.enter(token)?;
         let mut data = self.data.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         data.push(line.to_owned());
@@ -38,21 +38,21 @@ async fn main() -> Result<(), Error> {
     let mut first = one.campaign("examples/fenced", "first").start()?;
     let leadership = first.elected().await?;
     let stale = leadership.check()?;
-    say(resource.write(stale, "by the first"));
+    print_result(resource.write(stale, "by the first"));
 
-    // Stands for the pause: the lease is gone, the first has not looked again.
+    // Simulate the pause: the lease is gone, but the first leader has not checked again.
     leadership.resign();
     let mut second = two.campaign("examples/fenced", "second").start()?;
     let leadership = second.elected().await?;
-    say(resource.write(leadership.check()?, "by the second"));
+    print_result(resource.write(leadership.check()?, "by the second"));
 
     tokio::time::sleep(Duration::from_millis(10)).await;
-    say(resource.write(stale, "too late"));
+    print_result(resource.write(stale, "too late"));
     Ok(())
 }
 
-fn say(written: Result<(), Fenced>) {
-    match written {
+fn print_result(result: Result<(), Fenced>) {
+    match result {
         Ok(()) => println!("written"),
         Err(fenced) => println!("refused: {fenced}"),
     }

@@ -1,9 +1,10 @@
-//! A store of one's own: elections in one table of PostgreSQL, through a client that the application
-//! has already. With a pool of another library the statements stay the same.
+//! A custom store: elections in one PostgreSQL table, using the application's existing client. The
+//! same statements work with another library's connection pool.
 //!
 //! `cargo run -p tenure --example own_store postgres://user@localhost/database [NAME] [TICKS]`.
-//! The feature `postgres` does more: it pushes changes, connects again, and watches the server's clock.
-#![allow(clippy::print_stdout)] // what it says is what it is for
+//! The `postgres` feature does more: it pushes changes, reconnects, and monitors the server's
+//! clock.
+#![allow(clippy::print_stdout)] // examples print their results
 
 use std::{error, future, pin::Pin, sync::Arc, time::Duration};
 
@@ -15,11 +16,11 @@ use tenure::{
 };
 use tokio_postgres::{Client, NoTls};
 
-const TABLE: &str = "SELECT pg_advisory_xact_lock(1); CREATE TABLE IF NOT EXISTS leases (
+const CREATE_TABLE: &str = "SELECT pg_advisory_xact_lock(1); CREATE TABLE IF NOT EXISTS leases (
     election text PRIMARY KEY, token bigint NOT NULL, session text NOT NULL, record text NOT NULL,
     until timestamptz NOT NULL)";
-/// Takes a row whose lease is over, with the next token; its holder keeps the token. Tokens are even:
-/// the odd number after one is the revision of its end.
+/// Takes over an expired row with the next token; the current holder keeps its token. Tokens are
+/// even, and the following odd number is the revision at which that tenure ends.
 const ACQUIRE: &str = "INSERT INTO leases AS old
     VALUES ($1, 2, $2, $3, clock_timestamp() + make_interval(secs => $4))
     ON CONFLICT (election) DO UPDATE SET session = $2, record = $3, until = EXCLUDED.until,
@@ -29,7 +30,7 @@ const RENEW: &str = "UPDATE leases SET until = clock_timestamp() + make_interval
     WHERE election = $1 AND token = $2 AND until > clock_timestamp()";
 const RELEASE: &str = "UPDATE leases SET until = '-infinity' WHERE election = $1 AND token = $2";
 const CLOSE: &str = "UPDATE leases SET until = '-infinity' WHERE session = $1";
-const LOOK: &str =
+const SELECT_LEASE: &str =
     "SELECT token, record, until > clock_timestamp() FROM leases WHERE election = $1";
 
 #[derive(Debug)]
@@ -59,12 +60,13 @@ impl Table {
     }
 
     async fn holding(&self, election: &ElectionName) -> Result<Holding, StoreError> {
-        let (mut holder, mut revision) = (None, Revision::default());
+        let mut holder = None;
+        let mut revision = Revision::default();
         if let Some(row) =
-            self.client.query_opt(LOOK, &[&election.as_str()]).await.map_err(failed)?
+            self.client.query_opt(SELECT_LEASE, &[&election.as_str()]).await.map_err(unavailable)?
         {
             let token = Token::new(row.get::<_, i64>(0).unsigned_abs());
-            let record: Record = serde_json::from_str(row.get(1)).map_err(failed)?;
+            let record: Record = serde_json::from_str(row.get(1)).map_err(unavailable)?;
             let is_held: bool = row.get(2);
             revision = Revision::new(token.get() + u64::from(!is_held));
             holder = is_held.then(|| (record.session(), record.leader(token, WallTime::default())));
@@ -89,21 +91,26 @@ impl Backend for Table {
 
     fn close(&self, session: SessionId) -> Answer<'_, ()> {
         Box::pin(async move {
-            self.client.execute(CLOSE, &[&name(session)]).await.map(drop).map_err(failed)
+            self.client
+                .execute(CLOSE, &[&session_key(session)])
+                .await
+                .map(drop)
+                .map_err(unavailable)
         })
     }
 
     fn acquire(&self, bid: Bid) -> Answer<'_, Holding> {
         Box::pin(async move {
-            let record = serde_json::to_string(&Record::of(&bid, None)).map_err(failed)?;
-            let (election, ttl) = (bid.election.as_str(), bid.ttl.get().as_secs_f64());
-            let session = name(bid.session);
+            let record = serde_json::to_string(&Record::of(&bid, None)).map_err(unavailable)?;
+            let election = bid.election.as_str();
+            let ttl = bid.ttl.get().as_secs_f64();
+            let session = session_key(bid.session);
             let written = self.client.execute(ACQUIRE, &[&election, &session, &record, &ttl]).await;
-            let is_granted = written.map_err(failed)? == 1;
+            let is_granted = written.map_err(unavailable)? == 1;
             let holding = self.holding(&bid.election).await?;
-            // Only this statement's own grant is known to last for a whole ttl.
+            // Only a grant made by this statement is known to last for a full TTL.
             match holding.token_of(bid.session) {
-                Some(_) if !is_granted => Err(failed("an earlier request came late")),
+                Some(_) if !is_granted => Err(unavailable("an earlier request came late")),
                 _ => Ok(holding),
             }
         })
@@ -111,23 +118,24 @@ impl Backend for Table {
 
     fn renew(&self, _session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
         Box::pin(async move {
-            let mut lapsed = Vec::new();
+            let mut expired = Vec::new();
             for Hold { election, token, ttl, .. } in holds {
-                let (token, ttl) = (i64::try_from(token).map_err(failed)?, ttl.get().as_secs_f64());
+                let token = i64::try_from(token).map_err(unavailable)?;
+                let ttl = ttl.get().as_secs_f64();
                 let renewed = self.client.execute(RENEW, &[&election.as_str(), &token, &ttl]).await;
-                if renewed.map_err(failed)? == 0 {
-                    lapsed.push(election);
+                if renewed.map_err(unavailable)? == 0 {
+                    expired.push(election);
                 }
             }
-            Ok(lapsed)
+            Ok(expired)
         })
     }
 
     fn release(&self, hold: Hold, _successor: Option<CandidateId>) -> Answer<'_, bool> {
         Box::pin(async move {
-            let token = i64::try_from(hold.token).map_err(failed)?;
+            let token = i64::try_from(hold.token).map_err(unavailable)?;
             let ended = self.client.execute(RELEASE, &[&hold.election.as_str(), &token]).await;
-            Ok(ended.map_err(failed)? == 1)
+            Ok(ended.map_err(unavailable)? == 1)
         })
     }
 
@@ -141,7 +149,7 @@ impl Backend for Table {
         })
     }
 
-    // Nothing is pushed: `Holding::again` says when to ask.
+    // There are no change notifications: `Holding::again` sets the polling interval.
     fn follow(&self, _election: ElectionName) {}
 
     fn unfollow(&self, _election: &ElectionName) {}
@@ -151,25 +159,25 @@ impl Backend for Table {
     }
 }
 
-fn name(session: SessionId) -> String {
+fn session_key(session: SessionId) -> String {
     format!("{:x}/{}", session.process.get(), session.number)
 }
 
-/// Whether the statement took effect is unknown; the elector asks again.
-fn failed(error: impl std::fmt::Display) -> StoreError {
+/// The statement may or may not have taken effect; the elector retries.
+fn unavailable(error: impl std::fmt::Display) -> StoreError {
     StoreError::Unavailable { why: error.to_string() }
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn error::Error>> {
-    let mut arguments = std::env::args().skip(1);
-    let url = arguments.next().ok_or("give the URL of a database: postgres://user@localhost/db")?;
-    let name = arguments.next().unwrap_or_else(|| format!("pid-{}", std::process::id()));
-    let ticks: u32 = arguments.next().and_then(|ticks| ticks.parse().ok()).unwrap_or(3);
+    let mut args = std::env::args().skip(1);
+    let url = args.next().ok_or("give the URL of a database: postgres://user@localhost/db")?;
+    let name = args.next().unwrap_or_else(|| format!("pid-{}", std::process::id()));
+    let ticks: u32 = args.next().and_then(|ticks| ticks.parse().ok()).unwrap_or(3);
 
     let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
     tokio::spawn(connection);
-    client.batch_execute(TABLE).await?;
+    client.batch_execute(CREATE_TABLE).await?;
     let client = Arc::new(client);
 
     let table = Table::new(Arc::clone(&client));

@@ -1,10 +1,9 @@
-//! A scheduler of which exactly one runs, however many are started.
+//! A scheduler that is active in exactly one instance, however many are started.
 //!
-//! `cargo run -p tenure --example scheduler [URL] [NAME] [TICKS]`, in two terminals with
-//! `file:///tmp/scheduler`: the second waits. End the first in any way, and the second goes on.
-//! Told to end, by Ctrl-C or by systemd, it leaves in good order: the next one need not wait for the
-//! end of its lease.
-#![allow(clippy::print_stdout)] // what it says is what it is for
+//! Run `cargo run -p tenure --example scheduler [URL] [NAME] [TICKS]` in two terminals with
+//! `file:///tmp/scheduler`. The second waits, and takes over however the first one exits. On Ctrl-C
+//! or `SIGTERM` it shuts down gracefully, so the successor need not wait for its lease to expire.
+#![allow(clippy::print_stdout)] // examples print their results
 
 use std::time::Duration;
 
@@ -12,20 +11,20 @@ use tenure::{Elector, Error, Lead, Token};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
-    let mut arguments = std::env::args().skip(1);
-    let url = arguments.next().unwrap_or_else(|| String::from("mem://scheduler"));
-    let name = arguments.next().unwrap_or_else(|| format!("pid-{}", std::process::id()));
-    let ticks: u32 = arguments.next().and_then(|ticks| ticks.parse().ok()).unwrap_or(3);
+    let mut args = std::env::args().skip(1);
+    let url = args.next().unwrap_or_else(|| String::from("mem://scheduler"));
+    let name = args.next().unwrap_or_else(|| format!("pid-{}", std::process::id()));
+    let ticks: u32 = args.next().and_then(|ticks| ticks.parse().ok()).unwrap_or(3);
 
-    // Each step of the election, on standard error.
+    // Log election events to stderr.
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     let elector = Elector::builder().ttl(Duration::from_secs(2)).connect(&url).await?;
     println!("{name} contends; the longest time without a leader is {:?} after the ttl", {
         elector.capabilities().expiry_delay
     });
-    // The grace is the longest wait: the hand-over comes as soon as `schedule` has returned.
+    // The grace period is an upper bound: the handover happens as soon as `schedule` returns.
     let scheduler = elector.candidate("examples/scheduler", &name).grace(Duration::from_secs(600));
-    // Called again for each tenure: `schedule` begins anew where the former leader has stopped.
+    // `schedule` is called once for each tenure, and resumes where the previous leader stopped.
     match scheduler.run_until(tenure::shutdown_signal(), |lead| schedule(lead, ticks)).await? {
         Some(done) if done == ticks => println!("{name} has done {done} ticks and hands over"),
         _ => println!("{name} was told to end and hands over"),
@@ -36,7 +35,7 @@ async fn main() -> Result<(), Error> {
 async fn schedule(lead: Lead, ticks: u32) -> Result<u32, Error> {
     println!("leading with token {}", lead.token());
     for tick in 1..=ticks {
-        // Right before each effect; an error here makes `run` contend again.
+        // Check right before each side effect. An error here makes `run` contend again.
         let token = lead.check()?;
         start_job(tick, token);
         tokio::select! {

@@ -1,8 +1,8 @@
-//! A service of which every instance says who leads, and only the leader writes.
+//! A service in which every instance reports the leader, and only the leader writes.
 //!
 //! `cargo run -p tenure --example service [URL] [NAME] [ADDRESS]`, several times with
-//! `file:///tmp/service`. Then `curl ADDRESS` says who leads, and `curl -X POST ADDRESS` writes.
-#![allow(clippy::print_stdout)] // what it says is what it is for
+//! `file:///tmp/service`. Then `curl ADDRESS` shows the leader, and `curl -X POST ADDRESS` writes.
+#![allow(clippy::print_stdout)] // examples print their results
 
 use std::{error, future, io, sync::Arc};
 
@@ -14,22 +14,22 @@ use tokio::{
 
 const ELECTION: &str = "examples/service";
 
-/// What each request asks.
+/// State shared by the request handlers.
 #[derive(Clone)]
-struct Role {
+struct AppState {
     elector: Elector,
     observer: Arc<Observer>,
 }
 
-impl Role {
+impl AppState {
     async fn write(&self) -> (&'static str, String) {
         let Some(lead) = self.elector.lead_of(ELECTION) else {
             return ("503 Service Unavailable", self.leader());
         };
-        // Dropped where it waits when leadership is lost.
+        // The write is cancelled if leadership is lost.
         match lead.protect(write(lead.token())).await {
             Ok(written) => ("200 OK", written),
-            // The write had begun, so it may have taken effect: the answer is not a no.
+            // The write had started, so it may have taken effect: report an unknown outcome.
             Err(lost) => ("500 Internal Server Error", format!("it may be written or not: {lost}")),
         }
     }
@@ -43,7 +43,7 @@ impl Role {
     }
 }
 
-/// Stands for the database, which is given the token and refuses a lower one.
+/// Stands in for a database that checks the token and rejects stale ones.
 async fn write(token: Token) -> String {
     tokio::task::yield_now().await;
     format!("written under token {token}")
@@ -51,10 +51,10 @@ async fn write(token: Token) -> String {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn error::Error>> {
-    let mut arguments = std::env::args().skip(1);
-    let url = arguments.next().unwrap_or_else(|| String::from("mem://service"));
-    let name = arguments.next().unwrap_or_else(|| format!("pid-{}", std::process::id()));
-    let address = arguments.next().unwrap_or_else(|| String::from("127.0.0.1:0"));
+    let mut args = std::env::args().skip(1);
+    let url = args.next().unwrap_or_else(|| String::from("mem://service"));
+    let name = args.next().unwrap_or_else(|| format!("pid-{}", std::process::id()));
+    let address = args.next().unwrap_or_else(|| String::from("127.0.0.1:0"));
     let listener = TcpListener::bind(address).await?;
     let address = listener.local_addr()?.to_string();
     println!("{address}");
@@ -63,32 +63,30 @@ async fn main() -> Result<(), Box<dyn error::Error>> {
     let observer = Arc::new(elector.observe(ELECTION).await?);
     let candidate = elector.candidate(ELECTION, &name).value(&address);
     // The process leads for as long as this work lasts.
-    let contend =
+    let campaign =
         candidate.run_until(tenure::shutdown_signal(), |_| future::pending::<Result<(), Error>>());
     tokio::select! {
-        stopped = contend => stopped.map(drop)?,
-        served = serve(listener, Role { elector, observer }) => served?,
+        stopped = campaign => stopped.map(drop)?,
+        served = serve(listener, AppState { elector, observer }) => served?,
     }
     Ok(())
 }
 
-async fn serve(listener: TcpListener, role: Role) -> io::Result<()> {
+async fn serve(listener: TcpListener, state: AppState) -> io::Result<()> {
     loop {
         let (stream, _) = listener.accept().await?;
-        tokio::spawn(answer(stream, role.clone()));
+        tokio::spawn(handle_connection(stream, state.clone()));
     }
 }
 
-/// As much of HTTP as this takes.
-async fn answer(stream: TcpStream, role: Role) -> io::Result<()> {
+/// A minimal HTTP handler.
+async fn handle_connection(stream: TcpStream, state: AppState) -> io::Result<()> {
     let mut lines = BufReader::new(stream).lines();
     let request = lines.next_line().await?.unwrap_or_default();
     while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
-    let (status, text) = match request.starts_with("POST ") {
-        true => role.write().await,
-        false => ("200 OK", role.leader()),
-    };
+    let (status, text) =
+        if request.starts_with("POST ") { state.write().await } else { ("200 OK", state.leader()) };
     let length = text.len() + 1;
-    let answer = format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\n\r\n{text}\n");
-    lines.into_inner().write_all(answer.as_bytes()).await
+    let response = format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\n\r\n{text}\n");
+    lines.into_inner().write_all(response.as_bytes()).await
 }

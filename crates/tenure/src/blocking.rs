@@ -1,5 +1,4 @@
-//! The library for threads: every call waits where the asynchronous face has an `.await`, and has
-//! the same name.
+//! The blocking API. Each method has the same name as its asynchronous counterpart.
 //!
 //! ```
 //! # let url = "mem://blocking";
@@ -14,11 +13,11 @@
 //! # Ok::<_, tenure::Error>(())
 //! ```
 //!
-//! Leases are renewed by the elector's own thread here too. Nothing can stop a thread from
-//! outside: the work has to ask [`Lead::check`] before each effect.
+//! The elector's own thread still renews the leases. A thread cannot be cancelled, so the work must
+//! call [`Lead::check`] before each side effect.
 //!
-//! [`wait`] gives a thread everything else, for example `wait(lead.take("2026-11-21"))`. Do not call
-//! any of this from an asynchronous task, whose thread must not block.
+//! Use [`wait`] for any other future of this crate, for example `wait(lead.take("2026-11-21"))`. Do
+//! not call this module from an asynchronous task: it blocks the thread.
 
 use std::{
     sync::Arc,
@@ -33,7 +32,7 @@ use tokio::task::coop::unconstrained;
 
 use crate::{ElectorBuilder, Error, Events, Lead, Leadership, Lost};
 
-/// [`crate::Elector`], for threads. Cheap to clone, and all clones share one session.
+/// Blocking version of [`crate::Elector`]. Cheap to clone; all clones share one session.
 #[derive(Debug, Clone)]
 pub struct Elector(crate::Elector);
 
@@ -58,7 +57,7 @@ impl Elector {
         Self::with(crate::Elector::builder(), url)
     }
 
-    /// Connects with other settings.
+    /// Connects with custom settings.
     ///
     /// # Errors
     /// As [`ElectorBuilder::connect`].
@@ -66,28 +65,28 @@ impl Elector {
         wait(builder.connect(url)).map(Self)
     }
 
-    /// What the store, as it is configured, can promise.
+    /// The guarantees of the store, as configured.
     #[must_use]
     pub fn capabilities(&self) -> Capabilities {
         self.0.capabilities()
     }
 
-    /// One election, by its name.
+    /// Returns a handle for the named election.
     pub fn election(&self, name: impl Into<String>) -> Election {
         Election(self.0.election(name))
     }
 
-    /// Prepares to contend for an election under an id.
+    /// Creates a candidate with the given id.
     pub fn candidate(&self, election: &str, id: &str) -> Candidate {
         self.election(election).candidate(id)
     }
 
-    /// Another name for [`Elector::candidate`].
+    /// Alias for [`Elector::candidate`].
     pub fn campaign(&self, election: &str, candidate: &str) -> Candidate {
         self.candidate(election, candidate)
     }
 
-    /// How an election stands now.
+    /// Returns the current state of an election.
     ///
     /// # Errors
     /// As [`crate::Election::leader`].
@@ -109,36 +108,36 @@ impl Elector {
         self.0.lead_of(election)
     }
 
-    /// [`crate::Elector::events`]. A thread reads them with `wait(events.next())`.
+    /// [`crate::Elector::events`]. Read them with `wait(events.next())`.
     #[must_use]
     pub fn events(&self) -> Events {
         self.0.events()
     }
 
-    /// Leaves everything at once. The work of every tenure must have stopped.
+    /// Leaves all elections immediately. The work of every tenure must have stopped.
     pub fn close(&self) {
         self.0.close();
     }
 }
 
-/// [`crate::Election`], for threads.
+/// Blocking version of [`crate::Election`].
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing by itself"]
 pub struct Election(crate::Election);
 
 impl Election {
-    /// The election's name, as it was given.
+    /// The election's name.
     #[must_use]
     pub fn name(&self) -> &str {
         self.0.name()
     }
 
-    /// Prepares to contend under an id.
+    /// Creates a candidate with the given id.
     pub fn candidate(&self, id: impl Into<String>) -> Candidate {
         Candidate(self.0.candidate(id))
     }
 
-    /// How it stands now.
+    /// Returns the current state of the election.
     ///
     /// # Errors
     /// As [`crate::Election::leader`].
@@ -146,7 +145,7 @@ impl Election {
         wait(self.0.leader())
     }
 
-    /// Follows it without contending.
+    /// Follows the election without contending.
     ///
     /// # Errors
     /// As [`crate::Election::observe`].
@@ -162,7 +161,7 @@ impl Election {
         wait(self.0.ask_handover(to))
     }
 
-    /// Takes leadership from the leader.
+    /// Evicts the leader.
     ///
     /// # Errors
     /// As [`crate::Election::evict`].
@@ -171,13 +170,13 @@ impl Election {
     }
 }
 
-/// [`crate::Candidate`], for threads.
+/// Blocking version of [`crate::Candidate`].
 #[derive(Debug, Clone)]
 #[must_use = "a campaign begins with `start` or `run`"]
 pub struct Candidate(crate::Candidate);
 
 impl Candidate {
-    /// What observers are told. Default empty.
+    /// Sets the value that observers see. Empty by default.
     pub fn value(self, value: impl Into<String>) -> Self {
         Self(self.0.value(value))
     }
@@ -197,8 +196,8 @@ impl Candidate {
         Self(self.0.stall_after(limit))
     }
 
-    /// [`crate::Candidate::on_lost`]. The hook also gets the error with which the work answered a
-    /// request to hand over, with [`Loss::Resigned`](crate::Loss::Resigned).
+    /// [`crate::Candidate::on_lost`]. If the work returns an error after a handover request, the
+    /// hook receives that error too, with [`Loss::Resigned`](crate::Loss::Resigned).
     pub fn on_lost<E, H>(self, hook: H) -> Runner<H>
     where
         H: FnMut(Lost, Option<E>) -> Result<(), E>,
@@ -206,7 +205,7 @@ impl Candidate {
         Runner(self.0.on_lost(hook))
     }
 
-    /// Begins to contend.
+    /// Starts the campaign.
     ///
     /// # Errors
     /// As [`crate::Candidate::start`].
@@ -214,17 +213,17 @@ impl Candidate {
         self.0.start().map(Campaign)
     }
 
-    /// Contends, and runs the work on this thread while it leads. Leadership lasts until the
-    /// work returns, which it must do soon after [`Lead::check`] fails or
-    /// [`Lead::is_stop_asked`] says so: nothing else can stop it.
+    /// Contends, and runs the work on this thread while leading. Leadership lasts until the work
+    /// returns. Nothing can cancel the work, so it must return promptly once [`Lead::check`] fails
+    /// or [`Lead::is_stop_asked`] is true.
     ///
-    /// The candidate contends again, and the next tenure calls the work again, when the work returns
-    /// `Ok` because [`Lead::is_stop_asked`] said so, or an error after a loss or a request to hand
-    /// over. Such an error goes to [`Candidate::on_lost`], or is dropped with a warning in the log.
-    /// Any other outcome is given back.
+    /// The candidate contends again, and calls the work again in its next tenure, if the work
+    /// returns `Ok` after [`Lead::is_stop_asked`] was true, or an error after a loss or a handover
+    /// request. Such an error is passed to [`Candidate::on_lost`], or dropped with a logged
+    /// warning. Any other result is returned.
     ///
     /// # Errors
-    /// Of the work, and as [`crate::Candidate::run`].
+    /// The work's error, and as for [`crate::Candidate::run`].
     pub fn run<T, E, F>(self, work: F) -> Result<T, E>
     where
         F: FnMut(&Lead) -> Result<T, E>,
@@ -234,7 +233,7 @@ impl Candidate {
     }
 }
 
-/// [`crate::Runner`], for threads.
+/// Blocking version of [`crate::Runner`].
 #[derive(Debug, Clone)]
 #[must_use = "a campaign begins with `run`"]
 pub struct Runner<H>(crate::Runner<H>);
@@ -243,7 +242,7 @@ impl<H> Runner<H> {
     /// [`Candidate::run`].
     ///
     /// # Errors
-    /// Of the hook, and as [`Candidate::run`].
+    /// The hook's error, and as for [`Candidate::run`].
     pub fn run<T, E, F>(self, work: F) -> Result<T, E>
     where
         H: FnMut(Lost, Option<E>) -> Result<(), E>,
@@ -254,7 +253,7 @@ impl<H> Runner<H> {
     }
 }
 
-/// [`crate::Campaign`], for threads. Dropping it withdraws.
+/// Blocking version of [`crate::Campaign`]. Dropping it withdraws.
 #[derive(Debug)]
 #[must_use = "dropping it withdraws: wait for `elected`"]
 pub struct Campaign(crate::Campaign);
@@ -268,7 +267,7 @@ impl Campaign {
         wait(self.0.elected())
     }
 
-    /// Like [`Self::elected`], but waits at most `limit`; none when somebody else led all the time.
+    /// Like [`Self::elected`], but returns `None` if not elected within `limit`.
     ///
     /// # Errors
     /// As [`crate::Campaign::elected`].
@@ -276,19 +275,19 @@ impl Campaign {
         wait_within(limit, self.0.elected()).transpose()
     }
 
-    /// Stops contending and waits until the store knows, or `patience` has passed.
-    pub fn withdraw(self, patience: Duration) {
-        wait(self.0.withdraw(patience));
+    /// Stops contending, and waits up to `timeout` for the store to confirm.
+    pub fn withdraw(self, timeout: Duration) {
+        wait(self.0.withdraw(timeout));
     }
 }
 
-/// [`crate::Observer`], for threads.
+/// Blocking version of [`crate::Observer`].
 #[derive(Debug)]
 pub struct Observer(crate::Observer);
 
 impl Observer {
-    /// Waits for the next change; the first call gives how it stands now. None when the elector
-    /// was closed.
+    /// Waits for the next change; the first call returns the current state. Returns `None` once the
+    /// elector is closed.
     pub fn changed(&mut self) -> Option<Sighting> {
         wait(self.0.changed())
     }
@@ -300,7 +299,7 @@ impl Observer {
     }
 }
 
-/// Every sighting, one after another, until the elector is closed.
+/// Yields each change until the elector is closed.
 impl Iterator for Observer {
     type Item = Sighting;
 
@@ -309,14 +308,14 @@ impl Iterator for Observer {
     }
 }
 
-/// Waits until leadership is lost, for at most that long; none while it is kept.
+/// Waits up to `limit` for leadership to be lost. Returns `None` if it is still held.
 #[must_use]
 pub fn lost_within(lead: &Lead, limit: Duration) -> Option<Lost> {
     wait_within(limit, lead.lost())
 }
 
-/// Blocks this thread until a future of this crate is ready. It starts no runtime, so it will not do
-/// for partitions, for a node, or for [`shutdown_signal`](crate::shutdown_signal).
+/// Blocks this thread on a future of this crate. It starts no runtime, so it does not work for
+/// partitions, embedded nodes, or [`shutdown_signal`](crate::shutdown_signal).
 pub fn wait<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     loop {
@@ -327,25 +326,28 @@ pub fn wait<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn wait_within<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
-    let waker = Waker::from(Arc::new(Sleeper(thread::current())));
-    // Inside a task of Tokio, its channels would ask for a turn of other tasks that never comes.
+    let waker = Waker::from(Arc::new(ThreadWaker(thread::current())));
+    // Inside a Tokio task, cooperative scheduling would make channels yield to a scheduler that
+    // this call blocks.
     let mut future = pin!(unconstrained(future));
-    let until = Instant::now().checked_add(limit);
+    let deadline = Instant::now().checked_add(limit);
     loop {
         if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
             return Some(value);
         }
-        match until {
-            Some(until) => thread::park_timeout(until.checked_duration_since(Instant::now())?),
+        match deadline {
+            Some(deadline) => {
+                thread::park_timeout(deadline.checked_duration_since(Instant::now())?);
+            }
             None => thread::park(),
         }
     }
 }
 
-/// A thread that waits for a future.
-struct Sleeper(Thread);
+/// Unparks the thread that is blocked on a future.
+struct ThreadWaker(Thread);
 
-impl Wake for Sleeper {
+impl Wake for ThreadWaker {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
     }

@@ -1,4 +1,4 @@
-//! One contest of this process, from its start to its end.
+//! This process's campaign for one election.
 
 mod run;
 
@@ -8,41 +8,42 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::{
     Elector, Error, Leadership, Lost,
-    keeper::{CampaignNews, Order},
+    lease_worker::{CampaignUpdate, WorkerCommand},
     shared::ElectorState,
     testing,
 };
 pub use run::Runner;
 
-/// Longest wait for the store to confirm that the contest is left.
-pub(crate) const FAREWELL: Duration = Duration::from_secs(5);
-/// Longest wait for the log, whose last lines a process that ends next would lose.
-const LAST_LINES: Duration = Duration::from_millis(100);
+/// How long to wait for the store to confirm a withdrawal.
+pub(crate) const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for pending log lines, which would be lost if the process exits next.
+const LOG_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// One contest of this process. Dropping it withdraws.
+/// This process's campaign for one election. Dropping it withdraws.
 #[derive(Debug)]
 #[must_use = "dropping it withdraws: wait for `elected`"]
 pub struct Campaign {
     elector: Elector,
-    number: u64,
+    id: u64,
     election: ElectionName,
-    told: UnboundedReceiver<Box<CampaignNews>>,
+    updates: UnboundedReceiver<Box<CampaignUpdate>>,
     position: Option<u32>,
 }
 
 impl Campaign {
     pub(crate) fn new(
         elector: Elector,
-        number: u64,
+        id: u64,
         election: ElectionName,
-        told: UnboundedReceiver<Box<CampaignNews>>,
+        updates: UnboundedReceiver<Box<CampaignUpdate>>,
     ) -> Self {
-        Self { elector, number, election, told, position: None }
+        Self { elector, id, election, updates, position: None }
     }
 
-    fn order_withdrawal(&self) {
-        let (number, election) = (self.number, self.election.clone());
-        let _ = self.elector.order(Order::Withdraw { number, election });
+    fn request_withdrawal(&self) {
+        let id = self.id;
+        let election = self.election.clone();
+        let _ = self.elector.send_command(WorkerCommand::Withdraw { id, election });
     }
 
     /// The election.
@@ -51,7 +52,7 @@ impl Campaign {
         &self.election
     }
 
-    /// Place in the order of succession when it joined the queue; the first has 1.
+    /// The candidate's position in the order of succession when it joined the queue, starting at 1.
     #[must_use]
     pub fn position(&self) -> Option<u32> {
         self.position
@@ -60,67 +61,66 @@ impl Campaign {
     /// Waits until this process leads.
     ///
     /// # Errors
-    /// [`Error::Refused`] when the store does not let it contend; the campaign is over then.
-    /// [`Error::Left`] after it resigned, once the store has confirmed that, and when a later
-    /// campaign of the same elector has taken its place. [`Error::Closed`] when the elector was
-    /// closed.
+    /// [`Error::Refused`] if the store rejects the candidate, which ends the campaign.
+    /// [`Error::Left`] once the store has confirmed a resignation, or if a later campaign of the
+    /// same elector has replaced this one. [`Error::Closed`] if the elector is closed.
     ///
     /// # Cancel safety
-    /// Safe: a grant that arrives meanwhile is given by the next call. Until then nobody else
-    /// leads: who waits no more drops the campaign.
+    /// Safe: the next call returns a grant that arrived in the meantime. An unclaimed grant blocks
+    /// all other candidates, so drop the campaign if you stop waiting.
     pub async fn elected(&mut self) -> Result<Leadership, Error> {
         loop {
-            let told = self.told.recv().await;
-            match *told.ok_or_else(|| self.end())? {
-                CampaignNews::Elected(leadership) => {
-                    self.elector.shared().show(leadership.lead());
+            let update = self.updates.recv().await;
+            match *update.ok_or_else(|| self.closed_error())? {
+                CampaignUpdate::Elected(leadership) => {
+                    self.elector.shared().register_lead(leadership.lead());
                     return Ok(leadership);
                 }
-                CampaignNews::Notice(Notice::Waiting { position, .. }) => {
+                CampaignUpdate::Notice(Notice::Waiting { position, .. }) => {
                     self.position = Some(position);
                 }
-                CampaignNews::Notice(Notice::Refused { refusal, .. }) => {
+                CampaignUpdate::Notice(Notice::Refused { refusal, .. }) => {
                     return Err(Error::Refused(refusal));
                 }
-                CampaignNews::Notice(Notice::Left { .. }) => return Err(Error::Left),
-                CampaignNews::Notice(Notice::Lost { election, token, loss })
-                    if self.elector.shared().has_ticket_out() =>
+                CampaignUpdate::Notice(Notice::Left { .. }) => return Err(Error::Left),
+                CampaignUpdate::Notice(Notice::Lost { election, token, loss })
+                    if self.elector.shared().ticket_issued() =>
                 {
                     return Err(Lost { election, token, loss }.into());
                 }
-                CampaignNews::Notice(_) => {}
+                CampaignUpdate::Notice(_) => {}
             }
         }
     }
 
-    /// Why nothing more is told.
-    fn end(&self) -> Error {
+    /// The error to return once the update channel is closed.
+    fn closed_error(&self) -> Error {
         if self.elector.is_closed() { Error::Closed } else { Error::Left }
     }
 
-    /// Stops contending and waits until the store knows, or `patience` has passed. Every
-    /// [`Leadership`] of it must have been dropped before.
+    /// Stops contending, and waits up to `timeout` for the store to confirm. Every [`Leadership`]
+    /// of this campaign must have been dropped first.
     ///
     /// # Cancel safety
-    /// Dropped, it withdraws all the same.
-    pub async fn withdraw(mut self, patience: Duration) {
-        self.order_withdrawal();
+    /// The campaign is withdrawn even if the future is dropped.
+    pub async fn withdraw(mut self, timeout: Duration) {
+        self.request_withdrawal();
         let left = async {
-            while let Some(told) = self.told.recv().await {
-                if matches!(*told, CampaignNews::Notice(Notice::Left { .. })) {
+            while let Some(update) = self.updates.recv().await {
+                if matches!(*update, CampaignUpdate::Notice(Notice::Left { .. })) {
                     break;
                 }
             }
         };
-        let ElectorState { timers, journal, .. } = self.elector.shared();
-        timers.within(patience, left).await;
-        let written = timers.within(LAST_LINES.min(patience), journal.written());
-        testing::real(written).await;
+        let ElectorState { timers, events: journal, .. } = self.elector.shared();
+        timers.timeout(timeout, left).await;
+        let flushed = timers.timeout(LOG_FLUSH_TIMEOUT.min(timeout), journal.flushed());
+        testing::real(flushed).await;
     }
 }
 
 impl Drop for Campaign {
     fn drop(&mut self) {
-        self.order_withdrawal();
+        self.request_withdrawal();
     }
 }

@@ -9,10 +9,10 @@ use tokio::sync::mpsc;
 
 use crate::{
     Campaign, Elector, Error, Observer,
-    keeper::{Destination, Entrant, Order},
+    lease_worker::{CampaignRequest, StoreHandle, WorkerCommand},
 };
 
-/// One election, by its name. Cheap to clone.
+/// A handle for one election. Cheap to clone.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing by itself"]
 pub struct Election {
@@ -25,15 +25,15 @@ impl Election {
         Self { elector, name }
     }
 
-    /// The election's name, as it was given.
+    /// The election's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Prepares to contend under an id. Two processes with one id are told apart: at a quorum of
-    /// Tenure nodes the later one is refused, elsewhere it waits. A process that was killed has its
-    /// id until its lease is over; [`Candidate::run`] waits for that.
+    /// Creates a candidate with the given id. If two processes use the same id, a Tenure quorum
+    /// rejects the later one, and other stores make it wait. A killed process keeps its id until
+    /// its lease expires; [`Candidate::run`] waits for that.
     pub fn candidate(&self, id: impl Into<String>) -> Candidate {
         Candidate {
             elector: self.elector.clone(),
@@ -46,8 +46,8 @@ impl Election {
         }
     }
 
-    /// How it stands now: who leads, that nobody does, or that it is not known and why. Asks
-    /// the store; to ask often, [`Election::observe`] is cheaper.
+    /// Returns the current state: the leader, vacant, or unknown with a reason. Queries the store;
+    /// for frequent reads, [`Election::observe`] is cheaper.
     ///
     /// # Errors
     /// As [`Election::observe`].
@@ -58,78 +58,91 @@ impl Election {
         self.observe().await?.changed().await.ok_or(Error::Closed)
     }
 
-    /// Follows it without contending.
+    /// Follows the election without contending.
     ///
     /// # Errors
-    /// [`Error::Name`] for an impossible name; [`Error::Client`] when no node of a quorum
-    /// answers in time; [`Error::Closed`] when the elector was closed.
+    /// [`Error::Name`] for an invalid name; [`Error::Client`] if no quorum node responds in time;
+    /// [`Error::Closed`] if the elector is closed.
     ///
     /// # Cancel safety
     /// Safe.
     pub async fn observe(&self) -> Result<Observer, Error> {
-        self.elector.follow(ElectionName::new(self.name.as_str())?).await
+        self.elector.start_observer(ElectionName::new(self.name.as_str())?).await
     }
 
-    /// Asks the leader to hand over, to this candidate or else to the next in line, as
-    /// `tenure transfer` does. The leader goes on until its work has stopped. Gives its token.
+    /// Asks the leader to hand over to the given candidate, or to the next in line, like `tenure
+    /// transfer`. The leader keeps leading until its work has stopped. Returns the leader's token.
     ///
     /// # Errors
-    /// [`Error::Refused`] when nobody leads, when there is no such successor, and at stores other
-    /// than a quorum and `mem://`. [`Error::Name`] for an impossible name. After any other error the
-    /// leader may have been asked.
+    /// [`Error::Refused`] if there is no leader or no such successor, or if the store is neither a
+    /// quorum nor `mem://`. [`Error::Name`] for an invalid name. After any other error, the request
+    /// may have been delivered.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves it unknown whether the leader is asked.
+    /// If the future is dropped, the request may or may not be delivered.
     pub async fn ask_handover(&self, to: Option<&str>) -> Result<Token, Error> {
-        let (election, to) = (self.name.parse()?, to.map(str::parse).transpose()?);
-        self.operate("a hand-over by request", Command::Reserve { election, to, if_token: None })
-            .await
+        let election = self.name.parse()?;
+        let to = to.map(str::parse).transpose()?;
+        self.run_admin_command(
+            "a hand-over by request",
+            Command::Reserve { election, to, if_token: None },
+        )
+        .await
     }
 
-    /// Takes leadership from the leader, as `tenure evict` does: it loses with
-    /// [`Loss::Evicted`](crate::Loss::Evicted), and may contend again. The next one leads when the
-    /// work has stopped, or when the lease is over. Gives the token that was revoked.
+    /// Evicts the leader, like `tenure evict`. It loses leadership with
+    /// [`Loss::Evicted`](crate::Loss::Evicted), and may contend again. The successor starts once
+    /// the work has stopped or the lease has expired. Returns the revoked token.
     ///
     /// # Errors
     /// As [`Election::ask_handover`]; it needs no successor.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves it unknown whether the leader is evicted.
+    /// If the future is dropped, the leader may or may not be evicted.
     pub async fn evict(&self) -> Result<Token, Error> {
         let election = self.name.parse()?;
-        self.operate("an eviction", Command::Evict { election, if_token: None, ban: None }).await
+        self.run_admin_command(
+            "an eviction",
+            Command::Evict { election, if_token: None, ban: None },
+        )
+        .await
     }
 
-    async fn operate(&self, what: &str, command: Command) -> Result<Token, Error> {
-        let outcome = match (self.elector.reached(), self.elector.shared().memory.get().cloned()) {
+    async fn run_admin_command(&self, operation: &str, command: Command) -> Result<Token, Error> {
+        let outcome = match (self.elector.store(), self.elector.shared().mem_store.get().cloned()) {
             #[cfg(has = "client")]
-            (Destination::Quorum(client), _) => {
+            (StoreHandle::Quorum(client), _) => {
                 let client = client.clone();
-                self.elector.aside(async move { Ok(client.command(command).await?) }).await?
+                self.elector
+                    .run_on_worker(async move { Ok(client.command(command).await?) })
+                    .await?
             }
-            (Destination::Store(..), Some(memory)) => {
-                // A test has just started the successor, and looks at the leader next.
-                let played = async move {
+            (StoreHandle::Store(..), Some(memory)) => {
+                // Settle before and after: a test typically has just started the successor, and
+                // checks the leader next.
+                let apply = async move {
                     memory.settled().await;
-                    let outcome = memory.command(command);
+                    let outcome = memory.apply(command);
                     memory.settled().await;
                     Ok(outcome)
                 };
-                self.elector.aside(played).await?
+                self.elector.run_on_worker(apply).await?
             }
-            (Destination::Store(..), None) => {
-                Outcome::Refused(Refusal::Unsupported { what: what.to_owned() })
+            (StoreHandle::Store(..), None) => {
+                Outcome::Refused(Refusal::Unsupported { what: operation.to_owned() })
             }
         };
         match outcome {
             Outcome::Asked { token } => Ok(token),
             Outcome::Refused(refusal) => Err(Error::Refused(refusal)),
-            other => Err(Error::Refused(Refusal::Later { why: format!("it answered {other:?}") })),
+            other => Err(Error::Refused(Refusal::Later {
+                why: format!("unexpected response: {other:?}"),
+            })),
         }
     }
 }
 
-/// A candidate for an election, with its settings. Nothing has begun yet.
+/// A configured candidate that has not started its campaign yet.
 #[derive(Debug, Clone)]
 #[must_use = "a campaign begins with `start` or `run`"]
 pub struct Candidate {
@@ -143,68 +156,69 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// What observers are told, for example an address; at most 4096 bytes
-    /// without control characters. Default empty.
+    /// Sets the value that observers see, such as an address. At most 4096 bytes, without control
+    /// characters. Empty by default.
     pub fn value(mut self, value: impl Into<String>) -> Self {
         self.value = value.into();
         self
     }
 
-    /// Higher is preferred as successor. Default 0. Stores without a queue of their own give
-    /// the election to the first that asks.
+    /// Higher is preferred as successor. Default 0. Stores without a queue ignore this and elect
+    /// the first candidate that asks.
     pub fn priority(mut self, priority: i32) -> Self {
         self.standing.priority = priority;
         self
     }
 
-    /// Higher is preferred among equal priorities, for example a replication position. It counts as it
-    /// was when the campaign began.
+    /// Higher is preferred among equal priorities, for example a replication position. The rank is
+    /// fixed when the campaign starts.
     pub fn rank(mut self, rank: u64) -> Self {
         self.standing.rank = rank;
         self
     }
 
-    /// The longest that the work of [`Candidate::run`] may take to end by itself once
-    /// [`Lead::stop_asked`](crate::Lead::stop_asked) is ready; then it is dropped. Default zero: it is
-    /// dropped at once. The lease is renewed meanwhile. A loss gives no such time.
+    /// Sets how long the work of [`Candidate::run`] has to finish after
+    /// [`Lead::stop_asked`](crate::Lead::stop_asked) completes, before it is dropped. Default zero.
+    /// The lease is renewed during the grace period. There is no grace period after a loss.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// Gives leadership up when the work has not called [`Lead::check`](crate::Lead::check) for so
-    /// long. By default, work that hangs leads for ever, since another thread renews the lease.
+    /// Gives up leadership if the work has not called [`Lead::check`](crate::Lead::check) within
+    /// `limit`. By default, hung work leads forever, because another thread renews the lease.
     ///
-    /// The tenure is then lost with [`Loss::Expired`](crate::Loss::Expired). The next one leads when
-    /// the work has stopped, and after one more lease at the latest. [`Candidate::run`] contends
-    /// again when the work is back; a [`Campaign`] ends with [`Error::Left`].
+    /// The tenure is then lost with [`Loss::Expired`](crate::Loss::Expired). The successor starts
+    /// once the work has stopped, or after one more lease TTL at the latest. [`Candidate::run`]
+    /// contends again when the work returns; a [`Campaign`] ends with [`Error::Left`].
     pub fn stall_after(mut self, limit: Duration) -> Self {
         self.stall_after = Some(limit);
         self
     }
 
-    /// Begins to contend. Refusals of the store come out of [`Campaign::elected`].
+    /// Starts the campaign. If the store rejects it, [`Campaign::elected`] returns the error.
     ///
-    /// One elector has one campaign for an election: a later one takes the place of the former, as
-    /// soon as whatever that one leads has ended.
+    /// An elector has one campaign per election. A later campaign replaces the earlier one, once
+    /// the earlier one's tenure, if any, has ended.
     ///
     /// # Errors
-    /// [`Error::Name`] for impossible names, [`Error::Closed`] when the elector was closed.
+    /// [`Error::Name`] for an invalid name, id or value; [`Error::Closed`] if the elector is
+    /// closed.
     pub fn start(self) -> Result<Campaign, Error> {
         let election = ElectionName::new(self.election)?;
         let candidate = CandidateId::new(self.id)?;
         let value = Value::new(self.value)?;
-        let (tell, told) = mpsc::unbounded_channel();
-        let number = self.elector.next_campaign();
-        self.elector.order(Order::Campaign(Entrant {
-            number,
+        let (updates_tx, updates_rx) = mpsc::unbounded_channel();
+        let campaign_id = self.elector.next_campaign_id();
+        self.elector.send_command(WorkerCommand::Campaign(CampaignRequest {
+            id: campaign_id,
             election: election.clone(),
             candidate,
             value,
             standing: self.standing,
             stall_after: self.stall_after,
-            tell,
+            updates: updates_tx,
         }))?;
-        Ok(Campaign::new(self.elector, number, election, told))
+        Ok(Campaign::new(self.elector, campaign_id, election, updates_rx))
     }
 }

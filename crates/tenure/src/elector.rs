@@ -1,14 +1,14 @@
-//! Where a process begins: one elector, one session, any number of campaigns.
+//! The entry point: one elector, one session, any number of campaigns.
 
 mod builder;
-#[cfg(has = "etcd")]
-mod by_etcd;
-#[cfg(has = "redis")]
-mod by_redis;
 #[cfg(has = "client")]
 mod clusters;
 #[cfg(has = "quorum")]
 mod on_node;
+#[cfg(has = "etcd")]
+mod with_etcd;
+#[cfg(has = "redis")]
+mod with_redis;
 
 use std::sync::{
     Arc,
@@ -27,29 +27,30 @@ use tokio::{
 
 use crate::{
     Candidate, Election, Error, Events, Lead, Observer,
-    keeper::{Destination, Order},
+    lease_worker::{StoreHandle, WorkerCommand},
     shared::ElectorState,
     testing,
 };
 pub use builder::ElectorBuilder;
 
-/// One process's way to elections. Cheap to clone; all clones share one session, which is
-/// renewed by a thread of its own, so that a blocked application cannot cost the lease. A process
-/// that forks (to become a daemon, say) connects afterwards: the child does not get that thread.
+/// A process's connection to a store. Cheap to clone; all clones share one session. A dedicated
+/// thread renews the session, so a blocked application does not lose its lease. A process that
+/// forks (to daemonize, for example) must connect afterwards, because the child does not inherit
+/// that thread.
 ///
-/// An elector has one campaign for each election: a second one ends the first. Candidates that
-/// contend with each other in one process, as in a test, need an elector each.
+/// An elector has one campaign per election: a second one ends the first. Candidates that compete
+/// within one process, as in a test, each need their own elector.
 #[derive(Debug, Clone)]
 pub struct Elector {
-    reached: Destination,
-    orders: UnboundedSender<Order>,
+    store: StoreHandle,
+    commands: UnboundedSender<WorkerCommand>,
     shared: Arc<ElectorState>,
-    /// Of the thread that keeps the leases.
+    /// The lease worker's runtime.
     runtime: Handle,
-    /// As it was set up with.
-    longest_ttl: Duration,
-    /// Campaigns so far: each has a number of its own.
-    campaigns: Arc<AtomicU64>,
+    /// The upper bound of the TTL, as originally configured.
+    max_ttl: Duration,
+    /// Source of unique campaign ids.
+    campaign_counter: Arc<AtomicU64>,
 }
 
 impl Elector {
@@ -61,86 +62,87 @@ impl Elector {
         Self::builder().connect(url).await
     }
 
-    /// Settings other than the defaults.
+    /// Returns a builder for custom settings.
     #[must_use]
     pub fn builder() -> ElectorBuilder {
         ElectorBuilder::default()
     }
 
-    /// The connection underneath, when the store is a quorum.
+    /// The underlying client, if the store is a quorum.
     #[cfg(has = "client")]
     #[must_use]
     pub fn client(&self) -> Option<&Client> {
-        match &self.reached {
-            Destination::Quorum(client) => Some(client),
-            Destination::Store(..) => None,
+        match &self.store {
+            StoreHandle::Quorum(client) => Some(client),
+            StoreHandle::Store(..) => None,
         }
     }
 
-    /// What the store, as it is configured, can promise.
+    /// The guarantees of the store, as configured.
     #[must_use]
     pub fn capabilities(&self) -> Capabilities {
-        self.reached.capabilities()
+        self.store.capabilities()
     }
 
-    /// Length of the lease that is in force: the one that was asked for, or what it has adapted
-    /// to by now.
+    /// The current lease TTL: the configured value, or the one it has adapted to.
     #[must_use]
     pub fn ttl(&self) -> Duration {
         self.shared.validity.ttl()
     }
 
-    /// Other bounds for the lease from now on, while everything that is held stays held. A
-    /// longer lease is in force as soon as the quorum has agreed, a shorter one after about the
-    /// time of the longer one.
+    /// Changes the bounds of the lease TTL without giving up any election. A longer TTL takes
+    /// effect as soon as the quorum has agreed, a shorter one after about one old TTL.
     ///
     /// # Errors
-    /// [`Error::Ttl`] and [`Error::TtlRange`] for impossible bounds, [`Error::FixedTtl`] when the
-    /// store is no quorum, [`Error::Closed`]. The lease stays as it is.
+    /// [`Error::Ttl`] and [`Error::TtlRange`] for invalid bounds, [`Error::FixedTtl`] if the store
+    /// is not a quorum, [`Error::Closed`]. The lease is unchanged.
     #[cfg_attr(not(has = "client"), allow(unused_variables))]
     pub fn set_ttl(&self, bounds: RangeInclusive<Duration>) -> Result<(), Error> {
-        match &self.reached {
+        match &self.store {
             #[cfg(has = "client")]
-            Destination::Quorum(_) => self.order(Order::SetTtl(builder::range(&bounds)?)),
-            Destination::Store(backend, ..) => {
+            StoreHandle::Quorum(_) => {
+                self.send_command(WorkerCommand::SetTtl(builder::parse_ttl_range(&bounds)?))
+            }
+            StoreHandle::Store(backend, ..) => {
                 Err(Error::FixedTtl { store: backend.capabilities().store.clone() })
             }
         }
     }
 
-    /// A copy of the kernel's lock by which this process holds an election: with `file://` the
-    /// hold lives as long as any copy is open, so a process that runs the work and inherits one
-    /// keeps the next leader away for as long as it lives. None for other stores, and when this
-    /// process does not hold it. The copy is closed by `exec`. Giving leadership up ends the
-    /// hold, copies or not.
+    /// Duplicates the descriptor of the file lock with which this process holds an election. With
+    /// `file://` the lock lives as long as any copy is open, so a child process that inherits one
+    /// blocks the next leader until it exits. Returns `None` for other stores, or if this process
+    /// does not hold the election. The copy is close-on-exec. Giving up leadership releases the
+    /// lock, even if copies remain open.
     ///
     /// # Errors
-    /// When this process has no descriptor left.
+    /// If the process is out of file descriptors.
     #[cfg(has = "linux")]
     pub fn lock_of(
         &self,
         election: &ElectionName,
     ) -> std::io::Result<Option<std::os::fd::OwnedFd>> {
-        match &self.reached {
-            Destination::Store(_, Some(locks), _) => locks.copy(election),
+        match &self.store {
+            StoreHandle::Store(_, Some(locks), _) => locks.copy(election),
             _ => Ok(None),
         }
     }
 
-    /// The tenure by which this elector leads an election now. None when it does not lead, and
-    /// before [`Candidate::run`] or [`Campaign::elected`](crate::Campaign::elected) has taken the
-    /// grant. Asks no store, so a handler can call it for each request.
+    /// Returns this elector's current tenure of an election. Returns `None` if it does not lead, or
+    /// until [`Candidate::run`] or [`Campaign::elected`](crate::Campaign::elected) has received the
+    /// grant. Does not contact the store, so a handler can call it for each request.
     ///
-    /// The answer may be out of date a moment later: use [`Lead::protect`] or [`Lead::check`] for
-    /// the effect itself.
+    /// The result can become stale immediately: guard the side effect itself with [`Lead::protect`]
+    /// or [`Lead::check`].
     #[must_use]
     #[doc(alias = "is_leader")]
     pub fn lead_of(&self, election: &str) -> Option<Lead> {
-        self.shared.lead_of(&election.parse().ok()?).filter(|lead| lead.holds().is_ok())
+        self.shared.lead_of(&election.parse().ok()?).filter(|lead| lead.validate().is_ok())
     }
 
-    /// What happens to this elector's campaigns from now on: the same as the log says under the
-    /// target `tenure::elections`, for metrics. Each call gives a reader of its own.
+    /// Subscribes to this elector's campaign events, for example for metrics. They are the events
+    /// that are logged under the target `tenure::elections`. Each call returns an independent
+    /// stream.
     ///
     /// ```
     /// # use tenure::{Elector, Error, EventKind};
@@ -164,22 +166,22 @@ impl Elector {
     /// ```
     #[must_use]
     pub fn events(&self) -> Events {
-        self.shared.journal.subscribe()
+        self.shared.events.subscribe()
     }
 
-    /// How long renewals of the lease take from now on.
+    /// Subscribes to the latencies of lease renewals.
     #[must_use]
     pub fn renewals(&self) -> Renewals {
         Renewals(self.shared.validity.renewals())
     }
 
-    /// What the store refuses from now on.
+    /// Subscribes to the reasons for which the store rejects requests.
     #[must_use]
     pub fn refusals(&self) -> Refusals {
-        Refusals(match &self.reached {
+        Refusals(match &self.store {
             #[cfg(has = "client")]
-            Destination::Quorum(_) => None,
-            Destination::Store(_, _, refusals) => {
+            StoreHandle::Quorum(_) => None,
+            StoreHandle::Store(_, _, refusals) => {
                 let mut refusals = refusals.clone();
                 refusals.mark_changed();
                 Some(refusals)
@@ -187,8 +189,8 @@ impl Elector {
         })
     }
 
-    /// One election. The name, 1 to 255 of `A-Z a-z 0-9 . _ : / @ -`, is checked when something
-    /// is asked of it.
+    /// Returns a handle for the named election. The name, 1 to 255 characters of `A-Z a-z 0-9 . _ :
+    /// / @ -`, is validated on use.
     pub fn election(&self, name: impl Into<String>) -> Election {
         Election::new(self.clone(), name.into())
     }
@@ -200,12 +202,13 @@ impl Elector {
         self.election(election).candidate(id)
     }
 
-    /// Another name for [`Elector::candidate`].
+    /// Alias for [`Elector::candidate`].
     pub fn campaign(&self, election: &str, candidate: &str) -> Candidate {
         self.candidate(election, candidate)
     }
 
-    /// How an election stands now: short for [`Elector::election`] and [`Election::leader`].
+    /// Returns the current state of an election: short for [`Elector::election`] and
+    /// [`Election::leader`].
     ///
     /// # Errors
     /// As [`Election::leader`].
@@ -228,90 +231,92 @@ impl Elector {
         self.election(election).observe().await
     }
 
-    pub(crate) async fn follow(&self, election: ElectionName) -> Result<Observer, Error> {
-        Observer::start(&self.reached, &self.shared, election).await
+    pub(crate) async fn start_observer(&self, election: ElectionName) -> Result<Observer, Error> {
+        Observer::start(&self.store, &self.shared, election).await
     }
 
-    pub(crate) fn reached(&self) -> &Destination {
-        &self.reached
+    pub(crate) fn store(&self) -> &StoreHandle {
+        &self.store
     }
 
-    pub(crate) fn longest_ttl(&self) -> Duration {
-        self.longest_ttl
+    pub(crate) fn max_ttl(&self) -> Duration {
+        self.max_ttl
     }
 
-    pub(crate) fn next_campaign(&self) -> u64 {
-        self.campaigns.fetch_add(1, Ordering::Relaxed)
+    pub(crate) fn next_campaign_id(&self) -> u64 {
+        self.campaign_counter.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub(crate) fn order(&self, order: Order) -> Result<(), Error> {
-        self.shared.order(order)
+    pub(crate) fn send_command(&self, command: WorkerCommand) -> Result<(), Error> {
+        self.shared.send_command(command)
     }
 
     pub(crate) fn shared(&self) -> &ElectorState {
         &self.shared
     }
 
-    /// Asks the store from the keeper's thread, whose runtime has all that a store needs.
-    pub(crate) async fn aside<T: Send + 'static>(
+    /// Runs a future on the lease worker's runtime, which has the I/O and time drivers that stores
+    /// need.
+    pub(crate) async fn run_on_worker<T: Send + 'static>(
         &self,
-        question: impl Future<Output = Result<T, Error>> + Send + 'static,
+        future: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
         let mut task = JoinSet::new();
-        task.spawn_on(question, &self.runtime);
+        task.spawn_on(future, &self.runtime);
         match testing::real(task.join_next()).await {
-            Some(Ok(answer)) => answer,
+            Some(Ok(result)) => result,
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             _ => Err(Error::Closed),
         }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.orders.is_closed()
+        self.commands.is_closed()
     }
 
-    /// Leaves everything at once. The work of every tenure must have stopped.
+    /// Leaves all elections immediately. The work of every tenure must have stopped.
     pub fn close(&self) {
-        let _ = self.order(Order::Close);
+        let _ = self.send_command(WorkerCommand::Close);
     }
 }
 
-/// How long renewals of a lease take. When that grows, the store, the network or this machine is
-/// slow, and the lease may be lost next.
+/// The latencies of lease renewals. Rising latency means that the store, the network or this host
+/// is slow, and that the lease is at risk.
 #[derive(Debug)]
 pub struct Renewals(watch::Receiver<Duration>);
 
 impl Renewals {
-    /// Waits for the next renewal that is acknowledged, and gives the time since it was sent; the
-    /// latest one, when there were several since the last call. None when the elector was closed.
+    /// Waits for the next acknowledged renewal and returns its round-trip time. If there were
+    /// several since the last call, returns the latest. Returns `None` once the elector is closed.
     ///
     /// # Cancel safety
-    /// Safe: one that is acknowledged meanwhile is given by the next call.
+    /// Safe: the next call returns a renewal that was acknowledged in the meantime.
     pub async fn next(&mut self) -> Option<Duration> {
         self.0.changed().await.ok()?;
         Some(*self.0.borrow_and_update())
     }
 }
 
-/// Why a store of leases keeps refusing: this user may not write to the directory, its disk is
-/// full. A campaign goes on meanwhile, since that can be mended; but its user should know that it
-/// does not wait for another leader.
+/// The reasons for which an external store keeps rejecting requests, such as an unwritable
+/// directory or a full disk. The campaign keeps retrying, because these can be fixed, but the user
+/// should know that it is not simply waiting behind another leader.
 #[derive(Debug)]
 pub struct Refusals(Option<watch::Receiver<Option<String>>>);
 
 impl Refusals {
-    /// Waits for the next reason, each told once: what happened, why, and what to do about it. None
-    /// when the elector was closed, and at a quorum, which answers a campaign itself. A store
-    /// that says nothing is an [`EventKind::Unanswered`](crate::EventKind::Unanswered).
+    /// Waits for the next reason. Each is reported once, and says what failed, why, and how to fix
+    /// it. Returns `None` once the elector is closed, and for a quorum, which rejects the campaign
+    /// itself. An unresponsive store is reported as
+    /// [`EventKind::Unanswered`](crate::EventKind::Unanswered).
     ///
     /// # Cancel safety
-    /// Safe: a reason that arrives meanwhile is given by the next call.
+    /// Safe: the next call returns a reason that arrived in the meantime.
     pub async fn next(&mut self) -> Option<String> {
         let refusals = self.0.as_mut()?;
         loop {
             refusals.changed().await.ok()?;
-            if let Some(why) = refusals.borrow_and_update().clone() {
-                return Some(why);
+            if let Some(reason) = refusals.borrow_and_update().clone() {
+                return Some(reason);
             }
         }
     }

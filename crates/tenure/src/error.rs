@@ -1,4 +1,4 @@
-//! What can go wrong, and what became of the lease.
+//! The error type of this crate.
 
 use core::time::Duration;
 use tenure_core::{
@@ -12,23 +12,23 @@ use tenure_quorum::client::{ClientError, Fate};
 
 use crate::Lost;
 
-/// What can go wrong. Each variant says what became of the lease; [`Error::kind`] sorts them in the
-/// same way for every store.
+/// An error of this crate. Each variant documents its effect on the lease; [`Error::kind`]
+/// classifies errors independently of the store.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A name or value that cannot be used. Nothing was sent.
+    /// An invalid name or value. Nothing was sent.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// A lease length that cannot be used. Nothing was sent.
+    /// An invalid lease TTL. Nothing was sent.
     #[error(transparent)]
     Ttl(#[from] TtlError),
-    /// Bounds of a lease that are the wrong way round. Nothing was sent.
+    /// The minimum TTL exceeds the maximum. Nothing was sent.
     #[error(transparent)]
     TtlRange(#[from] TtlRangeError),
-    /// A lease that adapts, at a store that keeps leases of one length. Nothing was changed.
+    /// The store does not support adaptive TTLs. Nothing was changed.
     #[error(
-        "{store} keeps leases of one length: give one ttl; a lease that adapts takes a quorum of \
+        "{store} supports only a fixed ttl: give a single value; an adaptive ttl needs a quorum of \
          Tenure nodes (tenure://...)"
     )]
     FixedTtl {
@@ -38,33 +38,33 @@ pub enum Error {
     /// The store refused. No lease is held.
     #[error("refused: {0}")]
     Refused(Refusal),
-    /// A lease that this store cannot keep. Nothing was sent.
+    /// The TTL is below the store's minimum. Nothing was sent.
     #[error("{store} cannot keep a lease of {given:?}: the shortest is {shortest:?}")]
     TtlTooShort {
         /// The store.
         store: String,
-        /// What was asked for.
+        /// The requested TTL.
         given: Duration,
-        /// What would work.
+        /// The store's minimum TTL.
         shortest: Duration,
     },
-    /// A number of partitions that cannot be shared. Nothing was sent.
-    #[error("{given} partitions cannot be shared: 1 to {most} can")]
+    /// The partition count is out of range. Nothing was sent.
+    #[error("invalid partition count {given}: expected 1 to {most}")]
     Partitions {
-        /// What was asked for.
+        /// The requested count.
         given: u32,
-        /// The most.
+        /// The maximum count.
         most: u32,
     },
     /// The store cannot be used or reached. No lease is held.
     #[error(transparent)]
     Store(#[from] ConnectError),
-    /// The quorum could not be asked. Leases that were held last until their own deadline.
+    /// A request to the quorum failed. Held leases last until their deadline.
     #[cfg(has = "client")]
     #[error(transparent)]
     Client(ClientError),
-    /// Another cluster answers where one was before, and has not taken its place by `tenure cluster recover` or
-    /// `restore`. Both would elect leaders. No lease is held.
+    /// A different cluster responds at these addresses, and it did not replace the known one
+    /// through `tenure cluster recover` or `restore`. Both would elect leaders. No lease is held.
     #[error(
         "{at} was cluster {known} before and is cluster {found} now; if the first one goes on elsewhere, both \
          elect leaders. If the new one is meant, name it once in the URL: ?cluster={found}"
@@ -80,34 +80,34 @@ pub enum Error {
     /// Leadership was lost while its work ran.
     #[error(transparent)]
     Lost(#[from] Lost),
-    /// Whether the slot is recorded is not known. Leases last until their own deadline.
+    /// The slot may or may not have been recorded. Held leases last until their deadline.
     #[error("the store did not confirm the slot's record: {0}")]
     Slot(StoreError),
-    /// The store does not say which elections there are. Nothing was changed.
+    /// The store could not list its elections. Nothing was changed.
     #[error(transparent)]
     List(StoreError),
-    /// A setting was not published, or it is not known whether it was. Leases last until their own
+    /// Publishing a setting failed, or its outcome is unknown. Held leases last until their
     /// deadline.
     #[error("the setting is not published: {0}")]
     Published(StoreError),
     /// A run record or work report could not be read or written. Leases are not affected.
     #[error(transparent)]
     Work(StoreError),
-    /// A setting was asked for at a store that keeps none. Nothing was sent.
-    #[error("{store} keeps no settings: a quorum of Tenure nodes does (tenure://...)")]
+    /// The store does not support settings. Nothing was sent.
+    #[error("{store} does not support settings: use a quorum of Tenure nodes (tenure://...)")]
     NoSettings {
         /// The store.
         store: String,
     },
-    /// The campaign is over: it was withdrawn or resigned, or the same elector has begun another one
-    /// for that election. No lease is held.
+    /// The campaign has ended: it was withdrawn or resigned, or the same elector started another
+    /// one for that election. No lease is held.
     #[error(
-        "the campaign is over: it was left, or this elector began another one; start a new one to \
+        "the campaign is over: it was withdrawn, or this elector started another one; start a new one to \
          contend again"
     )]
     Left,
-    /// The system gave no thread or no random number. Nothing was sent.
-    #[error("the system refuses what the elector needs to keep leases: {0}")]
+    /// The operating system could not provide a thread or a random number. Nothing was sent.
+    #[error("cannot start the elector's lease renewal: {0}")]
     Thread(std::io::Error),
     /// The elector was closed. No lease is held.
     #[error("the elector is closed: connect a new one")]
@@ -125,26 +125,26 @@ impl From<ClientError> for Error {
     }
 }
 
-/// What kind of error it is, whichever store it comes from.
+/// The category of an error, independent of the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
     /// A URL, name, value, lease or certificate file cannot be used. Nothing was sent.
     Input,
-    /// The store gives no answer. What was sent may have been carried out.
+    /// The store did not respond. The request may have taken effect.
     Unavailable,
-    /// The store says no, or cannot do that at all. Nothing was changed.
+    /// The store rejected the request, or does not support it. Nothing was changed.
     Refused,
     /// Leadership is lost.
     Lost,
     /// The campaign or the elector has ended.
     Over,
-    /// The operating system refuses a thread or a random number.
+    /// The operating system could not provide a thread or a random number.
     System,
 }
 
 impl Error {
-    /// What kind of error it is, for code that does not know the store.
+    /// Returns the error's category, for store-independent handling.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {

@@ -1,6 +1,6 @@
-//! What happens to the campaigns of one elector, for metrics and for the log.
+//! An elector's campaign events, for metrics and logs.
 
-mod journal;
+mod dispatcher;
 
 use core::{
     pin::Pin,
@@ -13,9 +13,9 @@ use futures_core::Stream;
 use tenure_core::{CandidateId, ElectionName, Token, candidate::Loss, ledger::Refusal};
 use tokio::sync::mpsc::Receiver;
 
-pub(crate) use journal::Journal;
+pub(crate) use dispatcher::EventDispatcher;
 
-/// One step of a campaign of this process.
+/// An event in one of this process's campaigns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Event {
@@ -25,11 +25,11 @@ pub struct Event {
     pub election: ElectionName,
     /// The id under which this process contends.
     pub candidate: CandidateId,
-    /// The tenure, when the event is about one.
+    /// The tenure's token, if the event concerns a tenure.
     pub token: Option<Token>,
 }
 
-/// What happened to a campaign. Each variant names the level of its line in the log.
+/// The kind of an event. Each variant documents its log level.
 ///
 /// Every `Elected` is followed by exactly one of `Resigned`, `HandedOver`, `Lost` and `Stalled`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,9 +37,9 @@ pub struct Event {
 pub enum EventKind {
     /// The candidate has joined the queue. `INFO`.
     Waiting,
-    /// The candidate leads. `INFO`.
+    /// The candidate was elected. `INFO`.
     Elected,
-    /// The leader is asked to hand over. `INFO`.
+    /// A handover was requested. `INFO`.
     HandoverAsked,
     /// The leader has stopped its work and handed over. `INFO`.
     HandedOver {
@@ -53,33 +53,33 @@ pub enum EventKind {
     /// Leadership is lost, because the work did not check it within
     /// [`Candidate::stall_after`](crate::Candidate::stall_after). `WARN`.
     Stalled,
-    /// The work ended with an error after leadership had ended, and no
-    /// [`Candidate::on_lost`](crate::Candidate::on_lost) was there to take it. `WARN`.
+    /// The work returned an error after leadership had ended, and there was no
+    /// [`Candidate::on_lost`](crate::Candidate::on_lost) hook to receive it. `WARN`.
     ErrorDropped {
         /// The name of the error's type.
         of_type: &'static str,
     },
-    /// The elector has begun another campaign for this election, which ends this one. `WARN`.
+    /// The elector started another campaign for this election, which ends this one. `WARN`.
     Replaced {
         /// The id of the later campaign.
         by: CandidateId,
     },
-    /// The store does not let the candidate contend. `DEBUG`, since the campaign gets an error.
+    /// The store rejected the candidate. `DEBUG`, because the campaign returns an error.
     Refused(Refusal),
-    /// No quorum, or no other store, has answered for half a lease (0.25 to 2 s). Every campaign
-    /// has this event, and the log has one line for all. `WARN`.
+    /// The quorum or other store has not responded for half the TTL (0.25 to 2 s). Emitted for
+    /// every campaign, but logged only once. `WARN`.
     Unanswered {
-        /// The reason, as far as this process knows it.
+        /// The reason, as far as it is known.
         why: String,
     },
-    /// The store answers again. Told like `Unanswered`. `INFO`.
+    /// The store is responding again. Emitted and logged like `Unanswered`. `INFO`.
     Answered,
-    /// The candidate has left the contest. `DEBUG`.
+    /// The candidate has left the election. `DEBUG`.
     Left,
 }
 
 impl EventKind {
-    /// The kind as one lower-case word: a label for a metric, and the field `event` in the log.
+    /// The kind in snake case, for metric labels and the `event` log field.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
         match self {
@@ -100,8 +100,8 @@ impl EventKind {
     }
 }
 
-/// The events of one elector, in their order: see [`Elector::events`](crate::Elector::events).
-/// Also a `Stream`.
+/// An elector's events, in order. Implements `Stream`. See
+/// [`Elector::events`](crate::Elector::events).
 #[derive(Debug)]
 pub struct Events {
     events: Receiver<Event>,
@@ -109,16 +109,16 @@ pub struct Events {
 }
 
 impl Events {
-    /// Waits for the next event. None when the elector has ended.
+    /// Waits for the next event. Returns `None` once the elector has shut down.
     ///
     /// # Cancel safety
-    /// Safe: an event that arrives meanwhile is given by the next call.
+    /// Safe: the next call returns an event that arrived in the meantime.
     pub async fn next(&mut self) -> Option<Event> {
         self.events.recv().await
     }
 
-    /// How many events were left out because 65 536 were waiting to be read. The elector never
-    /// waits for a reader.
+    /// The number of events dropped because the buffer of 65 536 was full. The elector never waits
+    /// for a slow reader.
     #[must_use]
     pub fn missed(&self) -> u64 {
         self.missed.load(Ordering::Relaxed)

@@ -1,4 +1,4 @@
-//! The value that exists while work may run.
+//! Handles for a tenure: [`Leadership`] owns it, and [`Lead`] inspects it.
 
 use std::sync::Arc;
 
@@ -20,13 +20,13 @@ use tokio::sync::{mpsc::UnboundedSender, oneshot};
 
 use crate::{
     Error,
-    keeper::{Order, Publication},
+    lease_worker::{SettingWrite, WorkerCommand},
     shared::ElectorState,
     system,
-    tenure::{Hold, State, Tenure},
+    tenure::{Tenure, TenureState, TenureStatus},
 };
 
-/// Leadership is lost. The work must stop, if it has not.
+/// Leadership is lost. The work must stop if it has not already.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("leadership of {election} with token {token} is lost: {}", .loss.as_str())]
 pub struct Lost {
@@ -38,18 +38,18 @@ pub struct Lost {
     pub loss: Loss,
 }
 
-/// Whose a slot is.
+/// The result of trying to take a slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "the work of a slot that another tenure took is not this leader's to do"]
 pub enum Taken {
-    /// This leader's: it has the work to do.
+    /// This leader took the slot, and must do its work.
     Ours,
-    /// This slot, or a later one, was taken before: the record says which, and by which tenure.
+    /// This slot, or a later one, was already taken. Contains that slot and the token that took it.
     Before(Slot),
 }
 
-/// What may be asked about one tenure, by any task or thread. Cheap to clone; it ends nothing
-/// and keeps nothing: that is what [`Leadership`] is for.
+/// A handle for inspecting a tenure from any task or thread. Cheap to clone. It neither keeps nor
+/// releases leadership; [`Leadership`] does that.
 #[derive(Debug, Clone)]
 pub struct Lead {
     pub(crate) tenure: Arc<Tenure>,
@@ -63,7 +63,7 @@ impl Lead {
         &self.tenure.election
     }
 
-    /// The fencing token: give it to every resource that can refuse a lower one.
+    /// The fencing token. Pass it to every resource that can reject stale tokens.
     #[must_use]
     pub fn token(&self) -> Token {
         self.tenure.token
@@ -75,8 +75,8 @@ impl Lead {
         &self.tenure.candidate
     }
 
-    /// Gives the token if this process may still act: the tenure is not known to be over and
-    /// the lease's deadline lies ahead. Costs one clock read; no I/O.
+    /// Returns the token if this process may still act: the tenure is not known to have ended, and
+    /// the lease's deadline has not passed. Costs one clock read and no I/O.
     ///
     /// A check can be followed by a pause of any length: only a resource that checks the token
     /// closes that gap.
@@ -84,55 +84,55 @@ impl Lead {
     /// # Errors
     /// [`Lost`] when the lease is lost, or was given up.
     pub fn check(&self) -> Result<Token, Lost> {
-        self.tenure.note_check();
-        self.holds()
+        self.tenure.record_check();
+        self.validate()
     }
 
-    /// [`Lead::check`] for this crate, whose questions do not show that the work goes on.
-    pub(crate) fn holds(&self) -> Result<Token, Lost> {
-        let State { hold, is_given_up, .. } = self.tenure.state();
-        if is_given_up {
-            return Err(self.lost_by(Loss::Resigned));
+    /// [`Lead::check`] for internal use. It does not count as progress for stall detection.
+    pub(crate) fn validate(&self) -> Result<Token, Lost> {
+        let TenureState { status, is_released, .. } = self.tenure.state();
+        if is_released {
+            return Err(self.lost_error(Loss::Resigned));
         }
-        if let Hold::Lost(loss, _) = hold {
-            return Err(self.lost_by(loss));
+        if let TenureStatus::Lost(loss, _) = status {
+            return Err(self.lost_error(loss));
         }
         match self.remaining() {
             Some(_) => Ok(self.token()),
-            None => Err(self.lost_by(Loss::Expired)),
+            None => Err(self.lost_error(Loss::Expired)),
         }
     }
 
-    /// How long the lease lasts from now if it is never renewed again; none when it is over. After
-    /// an eviction: how long the next leader waits for this one's work to stop.
+    /// The time until the lease expires unless it is renewed, or `None` if it has expired. After an
+    /// eviction: how long the successor still waits for this leader's work to stop.
     #[must_use]
     pub fn remaining(&self) -> Option<Duration> {
-        // In this order: the session is renewed after the loss of a tenure, too, or is another one.
-        let renewed = self.shared.validity.get();
-        let until = match self.tenure.state().hold {
-            Hold::Leading | Hold::Asked => renewed,
-            Hold::Lost(_, until) => until,
+        // Read the deadline before the status: after a loss, the session may be renewed or
+        // replaced.
+        let session_deadline = self.shared.validity.deadline();
+        let deadline = match self.tenure.state().status {
+            TenureStatus::Leading | TenureStatus::HandoverRequested => session_deadline,
+            TenureStatus::Lost(_, deadline) => deadline,
         };
-        let left = until.since(system::moment());
-        (!left.is_zero()).then_some(left)
+        let remaining = deadline.since(system::moment());
+        (!remaining.is_zero()).then_some(remaining)
     }
 
-    /// Length of the lease that is in force: fixed, or what it has adapted to by now
-    /// ([`crate::ElectorBuilder::adaptive_ttl`]).
+    /// The current lease TTL, fixed or adaptive ([`crate::ElectorBuilder::adaptive_ttl`]).
     #[must_use]
     pub fn ttl(&self) -> Duration {
         self.shared.validity.ttl()
     }
 
-    /// Waits until the length of the lease in force is another than this one, and gives it.
+    /// Waits until the lease TTL differs from the given value, and returns the new TTL.
     ///
     /// # Cancel safety
     /// Safe: nothing is lost when the future is dropped.
-    pub async fn ttl_other_than(&self, known: Duration) -> Duration {
-        let mut ttl = self.shared.validity.ttls();
-        match ttl.wait_for(|ttl| *ttl != known).await {
+    pub async fn ttl_other_than(&self, current: Duration) -> Duration {
+        let mut ttl = self.shared.validity.watch_ttl();
+        match ttl.wait_for(|ttl| *ttl != current).await {
             Ok(ttl) => *ttl,
-            // Not while `self` keeps the sender.
+            // Unreachable while `self` keeps the sender alive.
             Err(_) => core::future::pending().await,
         }
     }
@@ -143,33 +143,36 @@ impl Lead {
     /// Safe: nothing is lost when the future is dropped.
     pub async fn lost(&self) -> Lost {
         loop {
-            if let Err(lost) = self.holds() {
+            if let Err(lost) = self.validate() {
                 return lost;
             }
-            let over = |state: &State| state.is_given_up || matches!(state.hold, Hold::Lost(..));
-            // Without the thread that renews, the lease runs out.
-            let until = self.remaining().unwrap_or_default();
-            self.shared.timers.within(until, self.tenure.until(over)).await;
+            let has_ended = |state: &TenureState| {
+                state.is_released || matches!(state.status, TenureStatus::Lost(..))
+            };
+            // Also wake at the deadline, in case the lease worker is stuck or gone.
+            let remaining = self.remaining().unwrap_or_default();
+            self.shared.timers.timeout(remaining, self.tenure.wait_for(has_ended)).await;
         }
     }
 
-    /// Runs work for as long as this process leads. It is never polled after the lease's
-    /// deadline, nor once the tenure is known to be over: then it is dropped where it waits, and
-    /// the loss is the answer.
+    /// Runs work while this process leads. The work is never polled after the lease's deadline, or
+    /// once the tenure is known to have ended. It is dropped instead, and the loss is returned.
     ///
     /// A single poll cannot be interrupted: work that blocks the thread, or computes for long
-    /// without an `.await`, must ask [`Lead::check`] itself. What the last poll handed to the
-    /// kernel or the network is on its way: only a resource that checks the token refuses it.
+    /// without an `.await`, must call [`Lead::check`] itself. Anything that the last poll passed to
+    /// the kernel or the network is still in flight, and only a resource that checks the token can
+    /// reject it.
     ///
     /// # Errors
-    /// [`Lost`], and what the work has done until then is done.
+    /// [`Lost`]. The work's earlier side effects are not undone.
     ///
     /// # Cancel safety
     /// As safe as the work: dropping this drops it.
     pub async fn protect<T>(&self, work: impl Future<Output = T>) -> Result<T, Lost> {
-        let (mut work, mut lost) = (pin!(work), pin!(self.lost()));
+        let mut work = pin!(work);
+        let mut lost = pin!(self.lost());
         poll_fn(|context: &mut Context<'_>| {
-            if let Err(lost) = self.holds() {
+            if let Err(lost) = self.validate() {
                 return Poll::Ready(Err(lost));
             }
             if let Poll::Ready(done) = work.as_mut().poll(context) {
@@ -186,142 +189,147 @@ impl Lead {
     /// # Cancel safety
     /// Safe: nothing is lost when the future is dropped.
     pub async fn handover_asked(&self) {
-        self.tenure.until(|state| state.hold == Hold::Asked).await;
+        self.tenure.wait_for(|state| state.status == TenureStatus::HandoverRequested).await;
     }
 
     /// Whether this leader is asked to hand over.
     #[must_use]
     pub fn is_handover_asked(&self) -> bool {
-        self.tenure.state().hold == Hold::Asked
+        self.tenure.state().status == TenureStatus::HandoverRequested
     }
 
-    /// Waits until the work is to stop, for whatever reason: the `stop` of
-    /// [`Candidate::run_until`](crate::Candidate::run_until) is ready, an operator asks for a
-    /// hand-over, a partition moves, or leadership is over. The work then has
-    /// [`Candidate::grace`](crate::Candidate::grace) to end; the sooner it ends, the sooner the next
-    /// one leads.
+    /// Waits until the work should stop for any reason: the `stop` future of
+    /// [`Candidate::run_until`](crate::Candidate::run_until) has completed, an operator requests a
+    /// handover, a partition moves, or leadership has ended. The work then has
+    /// [`Candidate::grace`](crate::Candidate::grace) to finish; the sooner it does, the sooner the
+    /// successor starts.
     ///
-    /// Work that returns `Ok` after it has heard this counts as interrupted, not as done:
-    /// unless the process is to end, its candidate contends again.
+    /// Work that returns `Ok` after observing this counts as interrupted rather than finished: its
+    /// candidate contends again, unless the process is shutting down.
     ///
     /// # Cancel safety
     /// Safe: nothing is lost when the future is dropped.
     pub async fn stop_asked(&self) {
         tokio::select! {
-            () = self.tenure.until(State::is_to_stop) => {}
+            () = self.tenure.wait_for(TenureState::should_stop) => {}
             _ = self.lost() => {}
         }
-        self.tenure.note_heeded();
+        self.tenure.mark_stop_observed();
     }
 
-    /// Whether [`Lead::stop_asked`] is ready. A yes counts as heard in the same way.
+    /// Whether [`Lead::stop_asked`] is ready. Returning true also counts as observing the request.
     #[must_use]
     pub fn is_stop_asked(&self) -> bool {
-        let is_asked = self.tenure.state().is_to_stop() || self.holds().is_err();
-        if is_asked {
-            self.tenure.note_heeded();
+        let requested = self.tenure.state().should_stop() || self.validate().is_err();
+        if requested {
+            self.tenure.mark_stop_observed();
         }
-        is_asked
+        requested
     }
 
-    /// Takes a slot of this election's work, one tick of a schedule, say: it is recorded with
-    /// the token, durably, unless the same or a later one is. Slots are compared byte by byte,
-    /// as dates like `2026-11-21T05` can be.
+    /// Takes a slot of this election's work, such as one tick of a schedule. The slot is durably
+    /// recorded with the token, unless the same or a later slot already is. Slots are compared
+    /// bytewise, which suits dates like `2026-11-21T05`.
     ///
-    /// The work of a slot that is [`Taken::Ours`] is this leader's to do, and nobody else's ever
-    /// again, also if it crashes at once: at most once, not at least once.
+    /// After [`Taken::Ours`], no other leader ever gets this slot, even if this one crashes
+    /// immediately. The guarantee is at most once, not at least once.
     ///
     /// # Errors
-    /// [`Error::Name`] for an impossible slot, [`Error::Slot`] when the store did not say: it may
-    /// be recorded or not. Asking again under the same leadership finds out.
-    /// [`Error::Lost`] once the [`Leadership`] is gone.
+    /// [`Error::Name`] for an invalid slot name. [`Error::Slot`] if the store did not confirm: the
+    /// slot may or may not be recorded, and retrying within the same tenure resolves that.
+    /// [`Error::Lost`] once the [`Leadership`] is dropped.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves it unknown whether the slot is recorded.
+    /// If the future is dropped, the slot may or may not be recorded.
     pub async fn take(&self, slot: &str) -> Result<Taken, Error> {
         let (reply, taken) = oneshot::channel();
-        let (election, name) = (self.election().clone(), Value::new(slot)?);
+        let election = self.election().clone();
+        let name = Value::new(slot)?;
         let slot = Slot { election, name, token: self.token() };
-        let order = Order::Take { slot: slot.clone(), reply };
-        self.order(order)?;
+        let command = WorkerCommand::TakeSlot { slot: slot.clone(), reply };
+        self.send_command(command)?;
         let recorded = taken.await.map_err(|_| Error::Closed)?.map_err(Error::Slot)?;
         Ok(if recorded == slot { Taken::Ours } else { Taken::Before(recorded) })
     }
 
-    /// Writes a setting that everybody sees. The quorum itself refuses it once this tenure is over; a
-    /// write that names no tenure, as by `tenure config set`, is not refused. Gives the revision of
-    /// the write. `tenure config get NAME` shows it, and `tenure config watch NAME` each change.
+    /// Writes a setting that all clients can read, and returns the revision of the write. The
+    /// quorum rejects the write once this tenure has ended; writes without a token, such as `tenure
+    /// config set`, are not fenced. `tenure config get NAME` shows the value, and `tenure config
+    /// watch NAME` each change.
     ///
     /// # Errors
-    /// [`Error::Published`] when the quorum refused, which changed nothing, or did not say. Only a
-    /// quorum of Tenure nodes keeps settings. [`Error::Lost`] once the [`Leadership`] is gone.
+    /// [`Error::Published`] if the quorum refused, in which case nothing changed, or did not
+    /// respond. Only a Tenure quorum supports settings. [`Error::Lost`] once the [`Leadership`] is
+    /// dropped.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves it unknown whether it is written.
+    /// If the future is dropped, the setting may or may not be written.
     pub async fn publish(&self, name: &str, value: impl AsRef<[u8]>) -> Result<Revision, Error> {
         let (reply, published) = oneshot::channel();
-        let setting = Publication {
+        let setting = SettingWrite {
             name: Blob::from(name),
             value: Blob::from(value.as_ref()),
-            by: (self.election().clone(), self.token()),
+            tenure: (self.election().clone(), self.token()),
         };
-        self.order(Order::Publish { setting, reply })?;
+        self.send_command(WorkerCommand::Publish { setting, reply })?;
         published.await.map_err(|_| Error::Closed)?.map_err(Error::Published)
     }
 
-    /// For Tenure's HTTP port, whose electors have one campaign at a quorum and a fixed lease: what
-    /// another elector needs to go on with this tenure. From now on only [`Leadership::resign`] gives
-    /// it up. Whatever else would end it stops this elector, and the store hears nothing.
+    /// Returns a ticket with which another elector can resume this tenure. For Tenure's HTTP port,
+    /// whose electors have one campaign at a quorum and a fixed TTL. After this call, only
+    /// [`Leadership::resign`] releases the tenure. Anything else that would end it stops this
+    /// elector without notifying the store.
     #[doc(hidden)]
     #[must_use]
     pub fn ticket(&self) -> Option<Ticket> {
-        let (token, ttl) = (self.holds().ok()?, Ttl::new(self.ttl()).ok()?);
-        self.shared.set_ticket_out(true);
+        let token = self.validate().ok()?;
+        let ttl = Ttl::new(self.ttl()).ok()?;
+        self.shared.set_ticket_issued(true);
         Some(Ticket { session: self.tenure.session, token, ttl })
     }
 
-    /// Gives an order in the name of this tenure.
-    pub(crate) fn order(&self, order: Order) -> Result<(), Error> {
-        if self.tenure.state().is_given_up {
-            return Err(self.lost_by(Loss::Resigned).into());
+    /// Sends a command on behalf of this tenure.
+    pub(crate) fn send_command(&self, command: WorkerCommand) -> Result<(), Error> {
+        if self.tenure.state().is_released {
+            return Err(self.lost_error(Loss::Resigned).into());
         }
-        self.shared.order(order)
+        self.shared.send_command(command)
     }
 
-    pub(crate) fn lost_by(&self, loss: Loss) -> Lost {
+    pub(crate) fn lost_error(&self, loss: Loss) -> Lost {
         Lost { election: self.election().clone(), token: self.token(), loss }
     }
 }
 
 /// Leadership of one election, from grant to end.
 ///
-/// It exists while work may run: dropping it says that the work has stopped. Dropped while it
-/// still holds, it resigns and leaves the contest; dropped after a loss, the campaign contends
-/// again; dropped after [`Lead::handover_asked`], leadership goes to the successor and the
-/// campaign waits in the queue. The release happens in the background, and [`crate::Campaign`]
-/// tells when the store has confirmed it; if it fails, the lease runs out by itself.
+/// Keep it for as long as work may run: dropping it declares that the work has stopped. If dropped
+/// while still leading, it resigns and leaves the election. If dropped after a loss, the campaign
+/// contends again. If dropped after [`Lead::handover_asked`], leadership goes to the successor and
+/// the campaign rejoins the queue. The release happens in the background, and [`crate::Campaign`]
+/// reports when the store has confirmed it. If the release fails, the lease expires.
 ///
-/// `let _ = ...` drops it at once, and the compiler says nothing about that. `let _leadership = ...`
-/// keeps it.
+/// `let _ = ...` drops it immediately, without a compiler warning. `let _leadership = ...` keeps
+/// it.
 ///
-/// All that can be asked is on [`Lead`], which a task of its own can have a clone of.
+/// It dereferences to [`Lead`], which can be cloned for other tasks.
 #[derive(Debug)]
 #[doc(alias("lock", "lease", "guard"))]
 #[must_use = "dropping it gives leadership up: keep it while work may run"]
 pub struct Leadership {
     lead: Lead,
-    /// Whom it goes to.
+    /// The requested successor.
     successor: Option<CandidateId>,
-    /// The lease is renewed for as long as anybody can order something.
-    _orders: UnboundedSender<Order>,
+    /// Keeps the lease worker running, and so the lease renewed.
+    _commands: UnboundedSender<WorkerCommand>,
 }
 
 impl Leadership {
-    pub(crate) fn new(lead: Lead, orders: UnboundedSender<Order>) -> Self {
-        Self { lead, successor: None, _orders: orders }
+    pub(crate) fn new(lead: Lead, commands: UnboundedSender<WorkerCommand>) -> Self {
+        Self { lead, successor: None, _commands: commands }
     }
 
-    /// A handle for other tasks. It says that the tenure is over as soon as this value is gone.
+    /// Returns a handle for other tasks. Its checks fail as soon as this value is dropped.
     #[must_use]
     pub fn lead(&self) -> Lead {
         self.lead.clone()
@@ -343,27 +351,27 @@ impl Leadership {
         self.lead.publish(name, value).await
     }
 
-    /// Gives up: the work has stopped. Same as dropping the value.
+    /// Resigns. The work must have stopped. Same as dropping the value.
     pub fn resign(self) {
-        self.shared.set_ticket_out(false);
+        self.shared.set_ticket_issued(false);
     }
 
-    /// Gives up in favour of a candidate; this process stays in the queue. The work has
-    /// stopped. When that candidate is gone, the first in the order of succession is next. After
-    /// [`Lead::handover_asked`] it goes to whomever that hand-over is for.
+    /// Transfers leadership to a candidate, and keeps this process in the queue. The work must have
+    /// stopped. If that candidate is gone, the first in the order of succession takes over. After
+    /// [`Lead::handover_asked`], the target of that handover takes precedence.
     ///
-    /// Only a store with [`Capabilities::transfer`](crate::Capabilities::transfer) heeds the name.
-    /// At etcd and ZooKeeper the first in the queue leads. In a directory any other candidate does,
-    /// and this one stands back until then, for half a lease at least.
+    /// Only stores with [`Capabilities::transfer`](crate::Capabilities::transfer) honour the
+    /// target. On etcd and ZooKeeper, the first in the queue takes over. With `file://`, any other
+    /// candidate does, and this one backs off until then, for at least half a TTL.
     ///
     /// The campaign may be elected again. Wait for [`Campaign::elected`](crate::Campaign::elected)
-    /// or drop the campaign: a grant that nobody takes keeps all others out.
+    /// or drop the campaign: an unclaimed grant blocks all other candidates.
     pub fn transfer(mut self, to: CandidateId) {
         self.successor = Some(to);
     }
 
-    /// Hands over as asked and waits in the queue again. The work has stopped. Same as dropping
-    /// the value after [`Lead::handover_asked`].
+    /// Completes a requested handover and rejoins the queue. The work must have stopped. Same as
+    /// dropping the value after [`Lead::handover_asked`].
     pub fn hand_over(self) {}
 }
 
@@ -377,10 +385,12 @@ impl Deref for Leadership {
 
 impl Drop for Leadership {
     fn drop(&mut self) {
-        // Before it is said, so that no handle says yes when another may lead.
-        self.tenure.give_up();
-        self.shared.hide(&self.lead);
-        let (election, token, to) = (self.election().clone(), self.token(), self.successor.take());
-        let _ = self.shared.order(Order::Stopped { election, token, to });
+        // Invalidate the handles first, so that no check succeeds once another candidate may lead.
+        self.tenure.mark_released();
+        self.shared.unregister_lead(&self.lead);
+        let election = self.election().clone();
+        let token = self.token();
+        let to = self.successor.take();
+        let _ = self.shared.send_command(WorkerCommand::Stopped { election, token, to });
     }
 }

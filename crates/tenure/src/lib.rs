@@ -1,9 +1,9 @@
 //! Leader election with fencing tokens: of many processes, exactly one does the work, and another
-//! takes over when it ends or is cut off.
+//! takes over when it exits or becomes unreachable.
 //!
 //! # One instance runs a task
 //! To try this program, start it in two terminals with `TENURE_URL=file:///tmp/demo`, and with
-//! `WORKER=a` and `WORKER=b`. For several hosts, give the URL of a [store](#stores) that all reach.
+//! `WORKER=a` and `WORKER=b`. For several hosts, give the URL of a [store](#stores) they all reach.
 //! It needs `tokio` with its features `macros`, `rt` and `time`.
 //!
 //! ```
@@ -20,13 +20,13 @@
 //!     let stop = tenure::shutdown_signal(); // SIGTERM or Ctrl-C
 //! #   let stop = async { while elector.lead_of("billing").is_none() { tokio::task::yield_now().await } };
 //!
-//!     // Waits for its turn, runs `bill` while it leads, and contends again after a loss.
+//!     // Waits to be elected, runs `bill` while it leads, and contends again after a loss.
 //!     // At `stop` it hands over at once.
 //!     elector.candidate("billing", &id).run_until(stop, bill).await?;
 //!     Ok(())
 //! }
 //!
-//! /// Dropped where it waits when leadership ends. An error of its own ends `run_until`.
+//! /// Cancelled when leadership ends. Returning an error while leading ends `run_until`.
 //! async fn bill(lead: Lead) -> Result<(), Error> {
 //!     loop {
 //!         let token = lead.check()?; // right before each effect; no I/O
@@ -37,8 +37,8 @@
 //! ```
 //!
 //! # Every instance serves, and one writes
-//! A request's handler asks [`Elector::lead_of`] whether this instance leads, and
-//! [`Observer::latest`] who else does. Neither asks the store.
+//! A request handler calls [`Elector::lead_of`] to find out whether this instance leads, and
+//! [`Observer::latest`] to find the leader. Neither contacts the store.
 //!
 //! ```
 //! use std::{future::pending, sync::Arc};
@@ -58,8 +58,8 @@
 //! let elector = Elector::connect(url).await?;
 //! let observer = Arc::new(elector.observe("web/writer").await?);
 //! let writer = elector.candidate("web/writer", id).value(address);
-//! // There is no work but to lead. Await this task before `main` ends, so that it hands over.
-//! let contends = tokio::spawn(
+//! // The only work is to lead. Await this task before `main` returns, so that it hands over.
+//! let campaign = tokio::spawn(
 //!     writer.run_until(tenure::shutdown_signal(), |_| pending::<Result<(), Error>>()),
 //! );
 //! // Give clones of `elector` and `observer` to your web framework.
@@ -71,52 +71,55 @@
 //! # Other programs
 //! | to | use | in `examples/` |
 //! |---|---|---|
-//! | finish a piece of work before a hand-over | [`Candidate::grace`], [`Lead::stop_asked`] | `scheduler` |
-//! | hear of a loss, and of an error after it | [`Candidate::on_lost`] | |
-//! | do a job once, and leave | [`Candidate::run`]; [`Lead::take`] for once a day | |
+//! | finish a piece of work before a handover | [`Candidate::grace`], [`Lead::stop_asked`] | `scheduler` |
+//! | handle a loss, and errors that follow it | [`Candidate::on_lost`] | |
+//! | run a job once and exit | [`Candidate::run`]; [`Lead::take`] for once a day | |
 //! | hold leadership as a value, like a lock's guard | [`Candidate::start`], [`Leadership`] | `migration`, `promotion` |
 //! | spread partitions over the instances | [`Elector::partitions`] | |
 //! | follow who leads, without contending | [`Elector::leader`], [`Observer`] | `observer`, `service` |
 //! | make a database refuse a former leader | [`fence`] | `fenced_write` |
 //! | record the runs of a job, for `tenure jobs` and alerts | [`work`] | |
 //! | publish a setting as the leader | [`Lead::publish`], [`Elector::observe_setting`] | |
-//! | do without `async` | [`blocking`] | `blocking` |
+//! | work without `async` | [`blocking`] | `blocking` |
 //! | test your own code, with losses and paused time | [`testing`] | |
 //!
-//! A process can be paused between [`Lead::check`] and its effect, and wake when another one leads.
-//! Where that would do harm, give the token to the resource, and let it refuse a lower one: [`fence`].
+//! A process can be paused between [`Lead::check`] and its side effect, and resume after another
+//! process has taken over. Where that would do harm, pass the token to the resource and have it
+//! reject stale tokens: see [`fence`].
 //!
 //! # Stores
-//! The URL says where the election is held; the program stays the same.
-//! [`ElectorBuilder::connect`] has all forms, and [`Elector::capabilities`] what a store promises.
+//! The URL selects the store; the program stays the same. [`ElectorBuilder::connect`] lists all URL
+//! forms, and [`Elector::capabilities`] describes a store's guarantees.
 //!
 //! | URL | elects among | feature |
 //! |---|---|---|
 //! | `mem://name` | the tasks of one process | |
-//! | `file:///var/lock/jobs` | the processes of one machine | |
+//! | `file:///var/lock/jobs` | the processes of one host | |
 //! | `tenure://10.0.0.1:7001,10.0.0.2:7001` | all that reach these nodes of Tenure | `client` |
 //! | `tenure://...?certs=/etc/tenure/certs` | the same, with certificates | `tls` |
 //! | `postgres://...`, `redis://...`, `etcd://...`, `zk://...`, `k8s://` | all that reach the server | `postgres`, `redis`, `etcd`, `zookeeper`, `kubernetes`; `stores` for all |
 //! | none: [a store of your own](store) | | |
 //!
-//! The default feature, `quorum`, is `tls` and [a node inside your process](quorum). To build less,
-//! say `default-features = false, features = ["client"]`.
+//! The default feature, `quorum`, includes `tls` and [an embedded node](quorum). For a smaller
+//! build, use `default-features = false, features = ["client"]`.
 //!
-//! When a host is lost, the next one leads after [the lease](ElectorBuilder::ttl), 4.8 s by default.
-//! A thread of the elector renews it, so a blocked runtime does not cost it.
+//! When a host fails, a successor takes over after [the lease](ElectorBuilder::ttl) expires, 4.8 s
+//! by default. A dedicated thread renews the lease, so a blocked runtime does not lose it.
 //!
 //! # Logs and metrics
-//! Each step of a campaign is one line of `tracing` under the target `tenure::elections`, with the
-//! fields `event`, `election`, `candidate` and `token`. A loss and a silent store are warnings.
-//! [`Elector::events`] gives the same as a stream, and [`EventKind`] lists the steps.
+//! Each campaign event is logged with `tracing` under the target `tenure::elections`, with the
+//! fields `event`, `election`, `candidate` and `token`. Lost leadership and an unresponsive store
+//! are warnings. [`Elector::events`] returns the same events as a stream, and [`EventKind`] lists
+//! them.
 //!
 //! # Tests
-//! `mem://NAME` needs no server. Give each test a name, and each instance that it plays an
-//! [`Elector`], of its own. [`testing`] shows a lost lease, a hand-over and paused time.
+//! `mem://NAME` needs no server. Use a separate name for each test, and a separate [`Elector`] for
+//! each simulated instance. [`testing`] covers lost leases, handovers and paused time.
 //!
 //! # Runtimes and systems
-//! Any runtime will do, or none; only partitions, a node and [`shutdown_signal`] need Tokio.
-#![doc = concat!("It takes Rust ", env!("CARGO_PKG_RUST_VERSION"), " or later.")]
+//! Works with any runtime, or none. Only partitions, embedded nodes and [`shutdown_signal`] need
+//! Tokio.
+#![doc = concat!("Requires Rust ", env!("CARGO_PKG_RUST_VERSION"), " or later.")]
 //! On macOS and Windows there is only `mem://`, for development; all other stores need Linux.
 
 pub mod blocking;
@@ -126,8 +129,8 @@ mod elector;
 mod error;
 mod events;
 pub mod fence;
-mod keeper;
 mod leadership;
+mod lease_worker;
 mod listing;
 mod observer;
 mod partitions;
@@ -166,11 +169,11 @@ pub use tenure_core::{
     timing::{Drift, Ttl, TtlError, adaptive::TtlRangeError},
 };
 
-/// Does nothing and succeeds: a process needs no help to let others know of its death.
+/// A no-op: death detection needs no setup.
 ///
 /// # Errors
 /// None.
-#[deprecated = "it does nothing: leave the call out"]
+#[deprecated = "this is a no-op: remove the call"]
 pub fn free_memory_last() -> std::io::Result<()> {
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Which elections there are, as far as a store can tell.
+//! Listing elections and reading their slots.
 
 use std::sync::Arc;
 
@@ -8,79 +8,81 @@ use tenure_core::{
     backend::{Backend, Slot},
 };
 
-use crate::{Elector, Error, keeper::Destination};
+use crate::{Elector, Error, lease_worker::StoreHandle};
 
-/// Elections that a store of leases is asked about at once.
-const AT_ONCE: usize = 256;
+/// Number of elections to read from an external store in one request.
+const READ_BATCH_SIZE: usize = 256;
 
 impl Elector {
-    /// The slot of this election's work that was taken last, without leading it: whoever finds that its work
-    /// is done has no reason to contend. None when there is none, or when the store does not tell.
+    /// Returns the last slot taken in this election. Leadership is not required, so a caller can
+    /// skip contending if the work is already done. Returns `None` if there is no slot, or the
+    /// store does not expose it.
     ///
     /// # Errors
-    /// [`Error::Name`] for an impossible name, [`Error::Slot`] or [`Error::Client`] when nobody
-    /// answers.
+    /// [`Error::Name`] for an invalid name; [`Error::Slot`] or [`Error::Client`] if the store does
+    /// not respond.
     ///
     /// # Cancel safety
     /// Safe.
     pub async fn slot(&self, election: &str) -> Result<Option<Slot>, Error> {
         let election = ElectionName::new(election)?;
-        match self.reached() {
+        match self.store() {
             #[cfg(has = "client")]
-            Destination::Quorum(client) => {
+            StoreHandle::Quorum(client) => {
                 let recorded = client.brief(&election).await?.and_then(|detail| detail.slot);
                 Ok(recorded.map(|(name, token)| Slot { election, name, token }))
             }
-            Destination::Store(backend, ..) => {
+            StoreHandle::Store(backend, ..) => {
                 let backend = Arc::clone(backend);
-                self.aside(async move { backend.slot(election).await.map_err(Error::Slot) }).await
+                self.run_on_worker(async move { backend.slot(election).await.map_err(Error::Slot) })
+                    .await
             }
         }
     }
 
-    /// The elections whose name begins with this, in the order of their names, and how each stands
-    /// now: also those that nobody leads any more. With an empty prefix, all.
+    /// Lists the elections with this name prefix and their current state, sorted by name. Includes
+    /// vacant elections. An empty prefix lists all.
     ///
-    /// A quorum and `file://` can tell; other stores may refuse.
+    /// Supported by quorums and `file://`; other stores may refuse.
     ///
     /// # Errors
-    /// [`Error::List`] when the store does not list its elections or gives no answer,
-    /// [`Error::Client`] when no node answers.
+    /// [`Error::List`] if the store cannot list its elections or does not respond;
+    /// [`Error::Client`] if no node responds.
     ///
     /// # Cancel safety
     /// Safe.
     pub async fn elections(&self, prefix: &str) -> Result<Vec<(ElectionName, Sighting)>, Error> {
-        match self.reached() {
+        match self.store() {
             #[cfg(has = "client")]
-            Destination::Quorum(client) => {
-                let all = client.list(prefix).await?.into_iter();
-                Ok(all.map(|line| (line.election, line.sighting)).collect())
+            StoreHandle::Quorum(client) => {
+                let elections = client.list(prefix).await?.into_iter();
+                Ok(elections.map(|summary| (summary.election, summary.sighting)).collect())
             }
-            Destination::Store(backend, ..) => {
-                self.aside(of_store(Arc::clone(backend), prefix.to_owned())).await
+            StoreHandle::Store(backend, ..) => {
+                self.run_on_worker(list_from_store(Arc::clone(backend), prefix.to_owned())).await
             }
         }
     }
 }
 
-async fn of_store(
+async fn list_from_store(
     backend: Arc<dyn Backend>,
     prefix: String,
 ) -> Result<Vec<(ElectionName, Sighting)>, Error> {
     let mut names = backend.list(prefix).await.map_err(Error::List)?;
     names.sort_unstable();
     names.dedup();
-    let mut all = Vec::new();
-    for names in names.chunks(AT_ONCE) {
+    let mut elections = Vec::new();
+    for names in names.chunks(READ_BATCH_SIZE) {
         let holdings = backend.look(names.to_vec()).await.map_err(Error::List)?;
-        all.extend(names.iter().cloned().zip(holdings.into_iter().map(|holding| Sighting {
+        elections.extend(names.iter().cloned().zip(holdings.into_iter().map(|holding| Sighting {
             view: holding.holder.map_or(View::Vacant, |(_, leader)| View::Led(leader)),
             revision: holding.revision,
             age: Duration::ZERO,
             reason: None,
         })));
     }
-    Ok(all)
+    Ok(elections)
 }
 
 #[cfg(test)]
@@ -88,22 +90,22 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_directory_tells_who_leads_and_what_nobody_leads_any_more() {
+    async fn file_store_lists_led_and_vacant_elections() {
         let dir = tempfile::tempdir().unwrap();
         let url = format!("file://{}", dir.path().display());
         let elector = Elector::connect(&url).await.unwrap();
         let mut campaign = elector.campaign("jobs/a:1", "me").start().unwrap();
         let leadership = campaign.elected().await.unwrap();
-        let stands = |seen: &[(ElectionName, Sighting)]| {
-            let one = |(name, seen): &(ElectionName, Sighting)| {
+        let leaders = |seen: &[(ElectionName, Sighting)]| {
+            let leader_of = |(name, seen): &(ElectionName, Sighting)| {
                 (name.to_string(), seen.view.leader().map(|leader| leader.id.to_string()))
             };
-            seen.iter().map(one).collect::<Vec<_>>()
+            seen.iter().map(leader_of).collect::<Vec<_>>()
         };
         let other = Elector::builder().only_looks(true).connect(&url).await.unwrap();
         let name = String::from("jobs/a:1");
         let seen = other.elections("jobs/").await.unwrap();
-        assert_eq!(stands(&seen), [(name.clone(), Some(String::from("me")))]);
+        assert_eq!(leaders(&seen), [(name.clone(), Some(String::from("me")))]);
         assert!(other.elections("other/").await.unwrap().is_empty());
         assert_eq!(other.slot("jobs/a:1").await.unwrap(), None);
         assert_eq!(leadership.take("v1").await.unwrap(), crate::Taken::Ours);
@@ -111,6 +113,6 @@ mod tests {
         assert_eq!((slot.name.as_str(), slot.token), ("v1", leadership.token()));
         leadership.resign();
         let _ = campaign.elected().await;
-        assert_eq!(stands(&other.elections("").await.unwrap()), [(name, None)]);
+        assert_eq!(leaders(&other.elections("").await.unwrap()), [(name, None)]);
     }
 }

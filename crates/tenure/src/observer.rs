@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures_core::Stream;
 use tenure_core::{ElectionName, Revision, Sighting, View};
 #[cfg(has = "client")]
-use tenure_quorum::client::{Watch, Watched};
+use tenure_quorum::client::{Watch, WatchEvent};
 use tokio::{
     sync::{mpsc::UnboundedSender, oneshot, watch},
     task::coop::unconstrained,
@@ -19,30 +19,30 @@ use tokio::{
 
 use crate::{
     Error,
-    keeper::{Destination, Order},
+    lease_worker::{StoreHandle, WorkerCommand},
     shared::ElectorState,
     system::lock,
 };
 
-/// What is known about one election, as it changes. Its revision never goes back, and it is
-/// never silent: while the store is not heard, the view is `Unknown`. A slow reader gets the latest
-/// state, not every one in between.
+/// Follows the state of one election. Its revision never decreases, and it reports outages: while
+/// the store is unreachable, the view is `Unknown`. A slow reader gets the latest state and skips
+/// the ones in between.
 ///
-/// One task waits for [`Observer::changed`], or many share an `Arc<Observer>` and ask
+/// Either one task waits on [`Observer::changed`], or many share an `Arc<Observer>` and call
 /// [`Observer::latest`].
 #[derive(Debug)]
 pub struct Observer {
-    reader: Mutex<Reader>,
-    /// The connection lasts for as long as anybody can order something.
-    _orders: UnboundedSender<Order>,
+    state: Mutex<ObserverState>,
+    /// Keeps the lease worker, and so the connection, alive.
+    _commands: UnboundedSender<WorkerCommand>,
 }
 
 #[derive(Debug)]
-struct Reader {
+struct ObserverState {
     source: Source,
     latest: Option<Sighting>,
-    /// `changed` has not given the latest one yet.
-    is_news: bool,
+    /// `changed` has not returned the latest sighting yet.
+    has_unread: bool,
 }
 
 #[derive(Debug)]
@@ -52,7 +52,7 @@ enum Source {
     Store(Subscription),
 }
 
-/// An election that the keeper follows for as long as this exists.
+/// Makes the lease worker follow an election until this is dropped.
 #[derive(Debug)]
 struct Subscription {
     election: ElectionName,
@@ -61,19 +61,19 @@ struct Subscription {
 }
 
 impl Source {
-    /// None when the elector was closed. Cancel safe.
+    /// Returns `None` once the elector is closed. Cancel safe.
     async fn next(&mut self) -> Option<Sighting> {
         match self {
             #[cfg(has = "client")]
             Self::Quorum(watch) => loop {
                 match watch.next().await? {
-                    Watched::Push(push) => return Some(push.sighting.clone()),
+                    WatchEvent::Push(push) => return Some(push.sighting.clone()),
                     // The election was pushed as unknown just before.
-                    Watched::Lost { .. } => {}
+                    WatchEvent::Lost { .. } => {}
                 }
             },
-            Self::Store(followed) => loop {
-                let sightings = followed.sightings.as_mut()?;
+            Self::Store(subscription) => loop {
+                let sightings = subscription.sightings.as_mut()?;
                 sightings.changed().await.ok()?;
                 if let Some(sighting) = sightings.borrow_and_update().clone() {
                     return Some(sighting);
@@ -82,94 +82,95 @@ impl Source {
         }
     }
 
-    /// Like [`Self::next`], but without waiting, also for a task that has used up its turn.
-    fn next_now(&mut self) -> Poll<Option<Sighting>> {
+    /// Non-blocking version of [`Self::next`]. Ignores the task's cooperative scheduling budget.
+    fn try_next(&mut self) -> Poll<Option<Sighting>> {
         pin!(unconstrained(self.next())).poll(&mut Context::from_waker(Waker::noop()))
     }
 }
 
-impl Reader {
-    fn unknown(&self, why: &str) -> Sighting {
+impl ObserverState {
+    fn unknown(&self, reason: &str) -> Sighting {
         let revision = self.latest.as_ref().map_or(Revision::default(), |seen| seen.revision);
-        Sighting { view: View::Unknown, revision, age: Duration::ZERO, reason: Some(why.into()) }
+        Sighting { view: View::Unknown, revision, age: Duration::ZERO, reason: Some(reason.into()) }
     }
 }
 
 impl Observer {
     pub(crate) async fn start(
-        reached: &Destination,
+        store: &StoreHandle,
         shared: &Arc<ElectorState>,
         election: ElectionName,
     ) -> Result<Self, Error> {
-        let orders = shared.sender().ok_or(Error::Closed)?;
-        let source = match reached {
+        let commands = shared.command_sender().ok_or(Error::Closed)?;
+        let source = match store {
             #[cfg(has = "client")]
-            Destination::Quorum(client) => {
+            StoreHandle::Quorum(client) => {
                 Source::Quorum(client.watch(vec![election], None).await?)
             }
-            Destination::Store(..) => {
-                let (reply, answer) = oneshot::channel();
-                shared.order(Order::Observe { election: election.clone(), reply })?;
-                // Before the answer: a caller that waits for it no more says that it has gone.
+            StoreHandle::Store(..) => {
+                let (reply, response) = oneshot::channel();
+                shared
+                    .send_command(WorkerCommand::Observe { election: election.clone(), reply })?;
+                // Create the subscription before awaiting, so that cancellation unsubscribes.
                 let shared = Arc::clone(shared);
-                let mut followed = Subscription { election, sightings: None, shared };
-                let mut sightings = answer.await.map_err(|_| Error::Closed)?;
-                // What is known already is the first change.
+                let mut subscription = Subscription { election, sightings: None, shared };
+                let mut sightings = response.await.map_err(|_| Error::Closed)?;
+                // Report the current state as the first change.
                 sightings.mark_changed();
-                followed.sightings = Some(sightings);
-                Source::Store(followed)
+                subscription.sightings = Some(sightings);
+                Source::Store(subscription)
             }
         };
-        let reader = Mutex::new(Reader { source, latest: None, is_news: false });
-        Ok(Self { reader, _orders: orders })
+        let state = Mutex::new(ObserverState { source, latest: None, has_unread: false });
+        Ok(Self { state, _commands: commands })
     }
 
-    /// Waits for the next change; the first call gives how it stands now. None when the elector
-    /// was closed.
+    /// Waits for the next change; the first call returns the current state. Returns `None` once the
+    /// elector is closed.
     ///
     /// # Cancel safety
-    /// Safe: a change that arrives meanwhile is given by the next call.
+    /// Safe: the next call returns a change that arrived in the meantime.
     pub async fn changed(&mut self) -> Option<Sighting> {
-        let reader = self.reader.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if !core::mem::take(&mut reader.is_news) {
-            reader.latest = Some(reader.source.next().await?);
-        } else if let Poll::Ready(Some(later)) = reader.source.next_now() {
-            reader.latest = Some(later);
+        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
+        if !core::mem::take(&mut state.has_unread) {
+            state.latest = Some(state.source.next().await?);
+        } else if let Poll::Ready(Some(later)) = state.source.try_next() {
+            state.latest = Some(later);
         }
-        reader.latest.clone()
+        state.latest.clone()
     }
 
-    /// How the election stands, by the store's last word. Asks nobody and waits for nothing, so a
-    /// handler can call it for each request. The view is `Unknown` before the first word, while the
-    /// store is not heard, and after the elector was closed.
+    /// Returns the last state received from the store. Does no I/O and never waits, so a handler
+    /// can call it for each request. The view is `Unknown` before the first update, while the store
+    /// is unreachable, and once the elector is closed.
     #[must_use]
     pub fn latest(&self) -> Sighting {
-        let mut reader = lock(&self.reader);
+        let mut state = lock(&self.state);
         loop {
-            match reader.source.next_now() {
-                Poll::Ready(Some(seen)) => (reader.latest, reader.is_news) = (Some(seen), true),
-                Poll::Ready(None) => return reader.unknown("the elector is closed"),
+            match state.source.try_next() {
+                Poll::Ready(Some(seen)) => (state.latest, state.has_unread) = (Some(seen), true),
+                Poll::Ready(None) => return state.unknown("the elector is closed"),
                 Poll::Pending => break,
             }
         }
-        reader.latest.clone().unwrap_or_else(|| reader.unknown("the store has not answered yet"))
+        state.latest.clone().unwrap_or_else(|| state.unknown("the store has not responded yet"))
     }
 
     /// The sightings of [`Observer::changed`] as a stream; it ends when the elector was closed.
     #[must_use]
     pub fn into_stream(self) -> Sightings {
-        Sightings(Some(Box::pin(next(self))))
+        Sightings(Some(Box::pin(next_sighting(self))))
     }
 }
 
 type NextSighting = Pin<Box<dyn Future<Output = Option<(Sighting, Observer)>> + Send>>;
 
-async fn next(mut observer: Observer) -> Option<(Sighting, Observer)> {
+async fn next_sighting(mut observer: Observer) -> Option<(Sighting, Observer)> {
     let sighting = observer.changed().await?;
     Some((sighting, observer))
 }
 
-/// Every sighting of an [`Observer`], one after another.
+/// A stream of an [`Observer`]'s sightings.
 pub struct Sightings(Option<NextSighting>);
 
 impl fmt::Debug for Sightings {
@@ -182,19 +183,20 @@ impl Stream for Sightings {
     type Item = Sighting;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Sighting>> {
-        let Some(waits) = &mut self.0 else { return Poll::Ready(None) };
-        let seen = ready!(waits.as_mut().poll(context));
+        let Some(future) = &mut self.0 else { return Poll::Ready(None) };
+        let seen = ready!(future.as_mut().poll(context));
         let (sighting, observer) = seen.unzip();
-        self.0 = observer.map(|observer| Box::pin(next(observer)) as NextSighting);
+        self.0 = observer.map(|observer| Box::pin(next_sighting(observer)) as NextSighting);
         Poll::Ready(sighting)
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        // Gone before it is said, so that the keeper counts without it.
+        // Drop the receiver first, so that the lease worker does not count it.
         self.sightings = None;
-        let _ = self.shared.order(Order::Unobserve { election: self.election.clone() });
+        let _ =
+            self.shared.send_command(WorkerCommand::Unobserve { election: self.election.clone() });
     }
 }
 
@@ -204,11 +206,11 @@ mod tests {
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
-    use crate::shared::Validity;
+    use crate::shared::LeaseValidity;
 
-    /// The election was followed for as long as the elector lived.
+    /// Regression: the election stayed subscribed for the lifetime of the elector.
     #[tokio::test]
-    async fn whoever_goes_before_the_answer_says_so() {
+    async fn cancelled_observe_unsubscribes() {
         let second = Duration::from_secs(1);
         let connect = Connect {
             url: "mem://goes".into(),
@@ -218,13 +220,13 @@ mod tests {
             only_looks: false,
         };
         let opened = crate::stores::connect(&connect, None).await.unwrap();
-        let reached = Destination::Store(opened.backend, None, watch::channel(None).1);
-        let (orders, mut ordered) = unbounded_channel();
-        let validity = Validity::new(connect.ttl, watch::channel(second).1);
-        let shared = Arc::new(ElectorState::new(validity, orders.downgrade()));
-        let observes = Observer::start(&reached, &shared, ElectionName::new("demo").unwrap());
-        assert!(tokio::time::timeout(Duration::ZERO, observes).await.is_err());
-        assert!(matches!(ordered.try_recv(), Ok(Order::Observe { .. })));
-        assert!(matches!(ordered.try_recv(), Ok(Order::Unobserve { .. })));
+        let store = StoreHandle::Store(opened.backend, None, watch::channel(None).1);
+        let (commands, mut commands_rx) = unbounded_channel();
+        let validity = LeaseValidity::new(connect.ttl, watch::channel(second).1);
+        let shared = Arc::new(ElectorState::new(validity, commands.downgrade()));
+        let observe = Observer::start(&store, &shared, ElectionName::new("demo").unwrap());
+        assert!(tokio::time::timeout(Duration::ZERO, observe).await.is_err());
+        assert!(matches!(commands_rx.try_recv(), Ok(WorkerCommand::Observe { .. })));
+        assert!(matches!(commands_rx.try_recv(), Ok(WorkerCommand::Unobserve { .. })));
     }
 }

@@ -1,7 +1,7 @@
-//! The types of Tenure's own quorum that this crate's signatures name, so that a program needs no
-//! second dependency.
+//! Re-exports the quorum types used in this crate's API, so that programs need no second
+//! dependency.
 //!
-//! With the feature `quorum`, a program can be a node itself, and contend through it with
+//! With the `quorum` feature, a program can embed a node and contend through it with
 //! [`ElectorBuilder::on_node`](crate::ElectorBuilder::on_node):
 //!
 //! ```

@@ -1,46 +1,46 @@
-//! Settings: small values that a leader publishes and everybody may follow.
+//! Settings: small values that a leader publishes and any client can watch.
 
 use core::time::Duration;
 use tenure_core::{
     Revision,
-    ledger::records::{Blob, Keys, Query, Since},
+    ledger::records::{Blob, KeyRange, Query, Since},
 };
 use tenure_quorum::{
     client::{Client, ClientError},
-    wire::{AboutRecords, Question, RecordsAnswer, Reply},
+    wire::{ClientRequest, RecordsRequest, RecordsResult, Reply},
 };
 
-use crate::{Elector, Error, keeper::Destination};
+use crate::{Elector, Error, lease_worker::StoreHandle};
 
-/// Pause after a question that no node could answer.
-const AGAIN: Duration = Duration::from_millis(100);
+/// Delay before retrying a failed request.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// What a setting says.
+/// The state of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// The setting's value; none when there is no such setting.
+    /// The setting's value, or `None` if it does not exist.
     pub value: Option<Vec<u8>>,
-    /// The change that it is of. A later one never has a lower number.
+    /// The revision of this state. Revisions never decrease.
     pub revision: Revision,
 }
 
 impl Setting {
-    /// A setting that was read anew, because it was too late for changes, may not have changed.
+    /// A setting that was reread because the change history no longer reached back may be
+    /// unchanged.
     fn is_same(&self, other: &Self) -> bool {
         self.value == other.value && (self.value.is_none() || self.revision == other.revision)
     }
 }
 
-/// What one setting says, as it changes. A slow reader gets the latest state, not every one in
-/// between.
+/// Watches one setting. A slow reader gets the latest state and skips the ones in between.
 #[derive(Debug)]
 pub struct SettingObserver {
     client: Client,
-    keys: Keys,
-    /// From where on to ask for changes; none when it must be read first.
+    keys: KeyRange,
+    /// The position from which to request changes, or `None` if the setting must be read first.
     since: Option<Since>,
-    told: Option<Setting>,
-    /// The connection ends with the last handle of it.
+    last_returned: Option<Setting>,
+    /// Keeps the connection alive.
     elector: Elector,
 }
 
@@ -48,15 +48,17 @@ impl Elector {
     /// Follows a setting, which [`crate::Lead::publish`] and `tenure config set` write.
     ///
     /// # Errors
-    /// [`Error::NoSettings`] when the store is no quorum of Tenure nodes.
+    /// [`Error::NoSettings`] if the store is not a Tenure quorum.
     pub fn observe_setting(&self, name: &str) -> Result<SettingObserver, Error> {
-        match self.reached() {
-            Destination::Quorum(client) => {
-                let (client, keys) = (client.clone(), Keys::one(name));
-                let (since, told) = (None, None);
-                Ok(SettingObserver { client, keys, since, told, elector: self.clone() })
+        match self.store() {
+            StoreHandle::Quorum(client) => {
+                let client = client.clone();
+                let keys = KeyRange::one(name);
+                let since = None;
+                let last_returned = None;
+                Ok(SettingObserver { client, keys, since, last_returned, elector: self.clone() })
             }
-            Destination::Store(backend, ..) => {
+            StoreHandle::Store(backend, ..) => {
                 Err(Error::NoSettings { store: backend.capabilities().store.clone() })
             }
         }
@@ -64,51 +66,54 @@ impl Elector {
 }
 
 impl SettingObserver {
-    /// Waits for the next change; the first call gives what it says now, confirmed by a quorum.
-    /// While no node answers, it waits. None when the elector was closed.
+    /// Waits for the next change; the first call returns the current state, confirmed by a quorum.
+    /// Keeps retrying while no node responds. Returns `None` once the elector is closed.
     ///
     /// # Cancel safety
-    /// Safe: a change that arrives meanwhile is given by the next call.
+    /// Safe: the next call returns a change that arrived in the meantime.
     pub async fn changed(&mut self) -> Option<Setting> {
         loop {
-            let setting = match self.ask().await {
+            let setting = match self.fetch().await {
                 Ok(setting) => setting,
                 Err(ClientError::Stopped) => return None,
                 Err(_) => {
-                    self.elector.shared().timers.sleep(AGAIN).await;
+                    self.elector.shared().timers.sleep(RETRY_DELAY).await;
                     continue;
                 }
             };
             if let Some(setting) = setting
-                && !self.told.as_ref().is_some_and(|told| told.is_same(&setting))
+                && !self
+                    .last_returned
+                    .as_ref()
+                    .is_some_and(|last_returned| last_returned.is_same(&setting))
             {
-                self.told = Some(setting.clone());
+                self.last_returned = Some(setting.clone());
                 return Some(setting);
             }
         }
     }
 
-    /// One question: what has changed, if anything has by the time of the answer.
-    async fn ask(&mut self) -> Result<Option<Setting>, ClientError> {
+    /// Sends one request, and returns the new state if there is one.
+    async fn fetch(&mut self) -> Result<Option<Setting>, ClientError> {
         let keys = self.keys.clone();
-        let about = match self.since {
-            None => AboutRecords::Find { query: Query::of(keys), present: true },
-            Some(since) => AboutRecords::Follow { since, keys: Some(keys) },
+        let request = match self.since {
+            None => RecordsRequest::Find { query: Query::of(keys), present: true },
+            Some(since) => RecordsRequest::Follow { since, keys: Some(keys) },
         };
-        let reply = match self.client.ask(Question::Records(about)).await? {
+        let reply = match self.client.ask(ClientRequest::Records(request)).await? {
             Reply::Records(reply) => *reply,
             other => return Err(ClientError::unexpected(&other)),
         };
         let value = |value: &Blob| Some(value.to_vec());
         match reply.answer {
-            RecordsAnswer::Found(found) => {
+            RecordsResult::Found(found) => {
                 self.since = Some(Since::Number(reply.next));
                 let entry = found.records.first();
                 let revision = entry.map_or(reply.revision, |entry| entry.record.changed);
                 let value = entry.and_then(|entry| value(&entry.record.value));
                 Ok(Some(Setting { value, revision }))
             }
-            RecordsAnswer::Changed(changed) => {
+            RecordsResult::Changed(changed) => {
                 self.since = Some(Since::Number(changed.next));
                 Ok(changed.changes.last().map(|change| Setting {
                     value: change.record.as_ref().and_then(|record| value(&record.value)),

@@ -1,7 +1,7 @@
-//! What all handles of one elector share with the thread that keeps its leases.
+//! State that an elector's handles share with its lease worker.
 //!
-//! This file, `keeper/`, the handles and `mem://` import each other: the keeper hands out handles, and
-//! a handle gives the keeper orders. `mem://` orders its keepers to settle.
+//! This module, the lease worker, the handles and `mem://` import each other: the worker creates
+//! handles, handles send it commands, and `mem://` waits for its workers to become idle.
 
 use std::{
     collections::BTreeMap,
@@ -20,54 +20,60 @@ use tokio::sync::{
 
 use crate::{
     Error, Lead, blocking,
-    events::Journal,
-    keeper::Order,
-    stores::Memory,
+    events::EventDispatcher,
+    lease_worker::WorkerCommand,
+    stores::MemStoreHandle,
     system::{Timers, lock, paused_runtime},
 };
 
-/// One elector. Holding it does not keep the keeper alive: a sender of orders does that.
+/// An elector's shared state. It does not keep the lease worker alive; only a command sender does.
 #[derive(Debug)]
 pub(crate) struct ElectorState {
-    pub(crate) validity: Validity,
+    pub(crate) validity: LeaseValidity,
     pub(crate) timers: Timers,
-    pub(crate) journal: Journal,
+    pub(crate) events: EventDispatcher,
     /// The store, when it is `mem://`.
-    pub(crate) memory: OnceLock<Memory>,
-    /// Another elector may go on with this one's tenure: see [`Lead::ticket`].
-    has_ticket_out: AtomicBool,
-    orders: WeakUnboundedSender<Order>,
-    /// The tenures that the application has taken and not given up.
+    pub(crate) mem_store: OnceLock<MemStoreHandle>,
+    /// Whether another elector may resume this one's tenure. See [`Lead::ticket`].
+    ticket_issued: AtomicBool,
+    commands: WeakUnboundedSender<WorkerCommand>,
+    /// The tenures that the application has received and not yet released.
     leads: Mutex<BTreeMap<ElectionName, Lead>>,
 }
 
 impl ElectorState {
-    pub(crate) fn new(validity: Validity, orders: WeakUnboundedSender<Order>) -> Self {
-        let (timers, journal) = (Timers::default(), Journal::default());
-        let (memory, has_ticket_out, leads) = Default::default();
-        Self { validity, timers, journal, memory, has_ticket_out, orders, leads }
+    pub(crate) fn new(
+        validity: LeaseValidity,
+        commands: WeakUnboundedSender<WorkerCommand>,
+    ) -> Self {
+        let timers = Timers::default();
+        let events = EventDispatcher::default();
+        let (mem_store, ticket_issued, leads) = Default::default();
+        Self { validity, timers, events, mem_store, ticket_issued, commands, leads }
     }
 
-    pub(crate) fn has_ticket_out(&self) -> bool {
-        self.has_ticket_out.load(Ordering::SeqCst)
+    pub(crate) fn ticket_issued(&self) -> bool {
+        self.ticket_issued.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn set_ticket_out(&self, is_out: bool) {
-        self.has_ticket_out.store(is_out, Ordering::SeqCst);
+    pub(crate) fn set_ticket_issued(&self, issued: bool) {
+        self.ticket_issued.store(issued, Ordering::SeqCst);
     }
 
-    /// Keeps the keeper alive; none when the application has let go of everything.
-    pub(crate) fn sender(&self) -> Option<UnboundedSender<Order>> {
-        self.orders.upgrade()
+    /// Returns a sender that keeps the lease worker alive, or `None` if the application has dropped
+    /// all handles.
+    pub(crate) fn command_sender(&self) -> Option<UnboundedSender<WorkerCommand>> {
+        self.commands.upgrade()
     }
 
-    pub(crate) fn order(&self, order: Order) -> Result<(), Error> {
-        self.sender().ok_or(Error::Closed)?.send(order).map_err(|_| Error::Closed)?;
-        if let Some(memory) = self.memory.get()
+    pub(crate) fn send_command(&self, command: WorkerCommand) -> Result<(), Error> {
+        self.command_sender().ok_or(Error::Closed)?.send(command).map_err(|_| Error::Closed)?;
+        if let Some(mem_store) = self.mem_store.get()
             && let Some(runtime) = paused_runtime()
         {
-            // A paused clock stays where it is until everything has followed from the orders so far.
-            let settled = memory.settled();
+            // Keep a paused clock from auto-advancing until all commands so far have been
+            // processed.
+            let settled = mem_store.settled();
             runtime.spawn_blocking(|| blocking::wait(settled));
         }
         Ok(())
@@ -77,30 +83,30 @@ impl ElectorState {
         lock(&self.leads).get(election).cloned()
     }
 
-    pub(crate) fn show(&self, lead: Lead) {
+    pub(crate) fn register_lead(&self, lead: Lead) {
         lock(&self.leads).insert(lead.election().clone(), lead);
     }
 
-    pub(crate) fn hide(&self, lead: &Lead) {
+    pub(crate) fn unregister_lead(&self, lead: &Lead) {
         let mut leads = lock(&self.leads);
-        if leads.get(lead.election()).is_some_and(|shown| shown.token() == lead.token()) {
+        if leads.get(lead.election()).is_some_and(|current| current.token() == lead.token()) {
             leads.remove(lead.election());
         }
     }
 }
 
-/// Until when the session may be believed in, shared by everything that rides on it: an atomic,
-/// so that a check costs a clock read and a comparison.
+/// The session's local deadline, shared by all its tenures. It is atomic, so that a check costs one
+/// clock read and one comparison.
 #[derive(Debug)]
-pub(crate) struct Validity {
+pub(crate) struct LeaseValidity {
     deadline: AtomicU64,
-    /// Length of the lease in force.
+    /// The current lease TTL.
     ttl: watch::Sender<Duration>,
-    /// How long each renewal took.
+    /// The latency of the last renewal.
     renewals: watch::Receiver<Duration>,
 }
 
-impl Validity {
+impl LeaseValidity {
     pub(crate) fn new(ttl: Ttl, renewals: watch::Receiver<Duration>) -> Self {
         Self { deadline: AtomicU64::default(), ttl: watch::Sender::new(ttl.get()), renewals }
     }
@@ -108,10 +114,10 @@ impl Validity {
     pub(crate) fn set(&self, deadline: Option<Moment>, ttl: Ttl) {
         self.deadline.store(deadline.map_or(0, Moment::as_nanos), Ordering::Release);
         let ttl = ttl.get();
-        self.ttl.send_if_modified(|shown| core::mem::replace(shown, ttl) != ttl);
+        self.ttl.send_if_modified(|current| core::mem::replace(current, ttl) != ttl);
     }
 
-    pub(crate) fn get(&self) -> Moment {
+    pub(crate) fn deadline(&self) -> Moment {
         Moment::from_nanos(self.deadline.load(Ordering::Acquire))
     }
 
@@ -119,11 +125,11 @@ impl Validity {
         *self.ttl.borrow()
     }
 
-    pub(crate) fn ttls(&self) -> watch::Receiver<Duration> {
+    pub(crate) fn watch_ttl(&self) -> watch::Receiver<Duration> {
         self.ttl.subscribe()
     }
 
-    /// How long each renewal takes, from now on.
+    /// Subscribes to the latencies of future renewals.
     pub(crate) fn renewals(&self) -> watch::Receiver<Duration> {
         let mut renewals = self.renewals.clone();
         renewals.mark_unchanged();

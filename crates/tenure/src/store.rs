@@ -1,28 +1,28 @@
-//! A store of your own: implement [`Backend`], and give it to
+//! Custom stores: implement [`Backend`], and pass it to
 //! [`ElectorBuilder::connect_with`](crate::ElectorBuilder::connect_with).
 //!
-//! A store only keeps leases. This crate decides when to ask it, how long a leader may believe in an
-//! answer, and what the application is told. The store must keep three promises:
+//! A store only keeps leases. This crate decides when to call it, how long a lease is valid
+//! locally, and what to report to the application. The store must provide three guarantees:
 //!
 //! - It grants an election to one session at a time, atomically.
-//! - It keeps a hold for the whole ttl from the receipt of each grant and renewal, by its own clock.
-//! - It gives each grant a higher token than all before, also after a crash. Tokens and
-//!   [revisions](Holding::revision) are one count: a grant's revision is its token, and the end of
-//!   that tenure has a number between it and the next token.
+//! - It keeps a hold for the full TTL from the receipt of each grant or renewal, by its own clock.
+//! - Each grant has a higher token than all earlier ones, even after a crash. Tokens and
+//!   [revisions](Holding::revision) share one sequence: a grant's revision is its token, and the
+//!   end of that tenure has a number between it and the next token.
 //!
 //! `examples/own_store.rs` holds elections in one table of PostgreSQL through the application's own
 //! client, with five statements.
 //!
-//! # A client that your program has already
+//! # Reusing an existing client
 //!
-//! | you have | give the builder |
+//! | you have | call on the builder |
 //! |---|---|
 //! | a `redis::Client` | `connect_redis(client, "")` |
 //! | a channel of `tonic` to etcd | `connect_etcd(channel, "etcd://etcd")` |
 //! | a `PgPool` of sqlx | `connect(pool.connect_options().to_url_lossy().as_str())` |
 //!
-//! At PostgreSQL the elector makes two connections of its own on purpose: a renewal must not wait for a
-//! pool that slow queries have emptied.
+//! For PostgreSQL the elector deliberately opens two connections of its own, so that a renewal
+//! never waits for a pool that slow queries have exhausted.
 
 pub use tenure_core::{
     Incarnation, SessionId,

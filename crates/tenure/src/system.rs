@@ -1,4 +1,4 @@
-//! What is asked of the operating system.
+//! Operating system services: clocks, timers, randomness and signals.
 
 #[cfg_attr(has = "linux", path = "system/linux.rs")]
 #[cfg_attr(not(has = "linux"), path = "system/portable.rs")]
@@ -18,31 +18,31 @@ pub(crate) use own::*;
 pub(crate) use paused::paused_runtime;
 pub(crate) use timers::Timers;
 
-/// Microseconds since 1970, for people.
-pub(crate) fn wall() -> WallTime {
+/// The wall-clock time, for display.
+pub(crate) fn wall_time() -> WallTime {
     let micros = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
     WallTime::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
-/// A name for one start of something that opens sessions.
-pub(crate) fn draw_incarnation() -> io::Result<Incarnation> {
-    let drawn = getrandom::u64();
-    let drawn = drawn.map_err(|error| {
+/// Generates the unique id under which an elector opens sessions.
+pub(crate) fn random_incarnation() -> io::Result<Incarnation> {
+    let random = getrandom::u64();
+    let random = random.map_err(|error| {
         io::Error::other(format!("the system gives no random numbers: {error}"))
     })?;
-    Ok(Incarnation::from_random(drawn))
+    Ok(Incarnation::from_random(random))
 }
 
-/// Locks a value that no panic leaves half changed.
+/// Locks a mutex and ignores poisoning. Only for values that a panic cannot leave inconsistent.
 pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Waits until the process is told to end: by Ctrl-C, or by the `SIGTERM` that systemd, Docker and
-/// Kubernetes send. Made for [`Candidate::run_until`](crate::Candidate::run_until).
+/// Waits for a shutdown signal: Ctrl-C, or the `SIGTERM` that systemd, Docker and Kubernetes send.
+/// Intended for [`Candidate::run_until`](crate::Candidate::run_until).
 ///
-/// From the first poll on, these signals no longer end the process by themselves. If the system
-/// refuses to deliver them, a warning is logged and the future is never ready.
+/// After the first poll, these signals no longer terminate the process. If the handlers cannot be
+/// installed, a warning is logged and the future never completes.
 ///
 /// # Panics
 /// Outside of a Tokio runtime with I/O.
@@ -55,12 +55,12 @@ pub async fn shutdown_signal() {
     };
     #[cfg(not(unix))]
     let terminated = core::future::pending::<io::Result<()>>();
-    let heard = tokio::select! {
-        heard = tokio::signal::ctrl_c() => heard,
-        heard = terminated => heard,
+    let result = tokio::select! {
+        result = tokio::signal::ctrl_c() => result,
+        result = terminated => result,
     };
-    if let Err(error) = heard {
-        tracing::warn!(%error, "the system does not tell this process when it is to end");
+    if let Err(error) = result {
+        tracing::warn!(%error, "cannot listen for shutdown signals");
         core::future::pending::<()>().await;
     }
 }

@@ -1,4 +1,4 @@
-//! What the keeper and the application's handles know of one tenure.
+//! The state of one tenure, shared by the lease worker and the application's handles.
 
 use core::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -10,31 +10,31 @@ use tokio::sync::watch;
 
 use crate::system;
 
-/// What the keeper knows about a tenure.
+/// A tenure's status, as set by the lease worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Hold {
+pub(crate) enum TenureStatus {
     Leading,
     /// The leader is asked to hand over.
-    Asked,
-    /// What still runs must have stopped by then: another one may lead afterwards.
+    HandoverRequested,
+    /// The work must have stopped by the given time, after which a successor may start.
     Lost(Loss, Moment),
 }
 
-/// How a tenure stands.
+/// The state of a tenure.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct State {
-    pub(crate) hold: Hold,
-    /// The tenure's `Leadership` is gone.
-    pub(crate) is_given_up: bool,
-    /// The application itself wants the work to end.
-    is_told_to_stop: bool,
-    /// The keeper has ended the tenure, since the work gave no sign of life.
+pub(crate) struct TenureState {
+    pub(crate) status: TenureStatus,
+    /// The tenure's `Leadership` was dropped.
+    pub(crate) is_released: bool,
+    /// The application has asked the work to stop.
+    is_stop_requested: bool,
+    /// The lease worker has ended the tenure because the work stopped calling `check`.
     pub(crate) is_stalled: bool,
 }
 
-impl State {
-    pub(crate) fn is_to_stop(&self) -> bool {
-        self.is_told_to_stop || self.hold == Hold::Asked
+impl TenureState {
+    pub(crate) fn should_stop(&self) -> bool {
+        self.is_stop_requested || self.status == TenureStatus::HandoverRequested
     }
 }
 
@@ -45,11 +45,11 @@ pub(crate) struct Tenure {
     pub(crate) candidate: CandidateId,
     pub(crate) token: Token,
     pub(crate) session: SessionId,
-    state: watch::Sender<State>,
-    /// How long the work may go without a check, and when it checked last.
+    state: watch::Sender<TenureState>,
+    /// The stall timeout, and the time of the last check.
     stall: Option<(Duration, AtomicU64)>,
-    /// The work has heard that it is to stop.
-    is_heeded: AtomicBool,
+    /// Whether the work has observed a request to stop.
+    is_stop_observed: AtomicBool,
 }
 
 impl Tenure {
@@ -59,74 +59,76 @@ impl Tenure {
         (session, token): (SessionId, Token),
         stall_after: Option<Duration>,
     ) -> Self {
-        let state = watch::Sender::new(State {
-            hold: Hold::Leading,
-            is_given_up: false,
-            is_told_to_stop: false,
+        let state = watch::Sender::new(TenureState {
+            status: TenureStatus::Leading,
+            is_released: false,
+            is_stop_requested: false,
             is_stalled: false,
         });
-        let stall = stall_after.map(|after| (after, AtomicU64::new(system::moment().as_nanos())));
-        let is_heeded = AtomicBool::new(false);
-        Self { election, candidate, token, session, state, stall, is_heeded }
+        let stall =
+            stall_after.map(|timeout| (timeout, AtomicU64::new(system::moment().as_nanos())));
+        let is_stop_observed = AtomicBool::new(false);
+        Self { election, candidate, token, session, state, stall, is_stop_observed }
     }
 
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> TenureState {
         *self.state.borrow()
     }
 
-    /// Waits until the state is so. Cancel safe.
-    pub(crate) async fn until(&self, is_so: impl FnMut(&State) -> bool) {
+    /// Waits until the state satisfies the predicate. Cancel safe.
+    pub(crate) async fn wait_for(&self, predicate: impl FnMut(&TenureState) -> bool) {
         // The sender lives as long as `self`.
-        let _ = self.state.subscribe().wait_for(is_so).await;
+        let _ = self.state.subscribe().wait_for(predicate).await;
     }
 
-    /// Takes the keeper's word in, and says whether it was news. The first loss is final.
-    pub(crate) fn set(&self, hold: Hold) -> bool {
+    /// Updates the status, and returns whether it changed. The first loss is final.
+    pub(crate) fn set_status(&self, status: TenureStatus) -> bool {
         self.state.send_if_modified(|state| {
-            let is_news = !matches!(state.hold, Hold::Lost(..)) && state.hold != hold;
-            if is_news {
-                state.hold = hold;
+            let changed = !matches!(state.status, TenureStatus::Lost(..)) && state.status != status;
+            if changed {
+                state.status = status;
             }
-            is_news
+            changed
         })
     }
 
-    /// Ends a tenure whose work gives no sign of life, unless it is over already.
-    pub(crate) fn stall(&self, until: Moment) -> bool {
+    /// Ends the tenure because its work has stalled, unless it has already ended.
+    pub(crate) fn mark_stalled(&self, deadline: Moment) -> bool {
         self.state.send_if_modified(|state| {
-            let lasts = !state.is_given_up && !matches!(state.hold, Hold::Lost(..));
-            if lasts {
-                (state.hold, state.is_stalled) = (Hold::Lost(Loss::Expired, until), true);
+            let is_active = !state.is_released && !matches!(state.status, TenureStatus::Lost(..));
+            if is_active {
+                (state.status, state.is_stalled) =
+                    (TenureStatus::Lost(Loss::Expired, deadline), true);
             }
-            lasts
+            is_active
         })
     }
 
-    /// When the work counts as stalled unless it checks before.
+    /// When the work counts as stalled, unless it checks again first.
     pub(crate) fn stalls_at(&self) -> Option<Moment> {
-        let (after, checked) = self.stall.as_ref()?;
-        Some(Moment::from_nanos(checked.load(Ordering::Relaxed)) + *after)
+        let (timeout, last_check) = self.stall.as_ref()?;
+        Some(Moment::from_nanos(last_check.load(Ordering::Relaxed)) + *timeout)
     }
 
-    pub(crate) fn note_check(&self) {
-        if let Some((_, checked)) = &self.stall {
-            checked.fetch_max(system::moment().as_nanos(), Ordering::Relaxed);
+    pub(crate) fn record_check(&self) {
+        if let Some((_, last_check)) = &self.stall {
+            last_check.fetch_max(system::moment().as_nanos(), Ordering::Relaxed);
         }
     }
 
-    pub(crate) fn give_up(&self) {
-        self.state.send_modify(|state| state.is_given_up = true);
+    pub(crate) fn mark_released(&self) {
+        self.state.send_modify(|state| state.is_released = true);
     }
 
-    pub(crate) fn tell_to_stop(&self) {
-        self.state.send_modify(|state| state.is_told_to_stop = true);
+    pub(crate) fn request_stop(&self) {
+        self.state.send_modify(|state| state.is_stop_requested = true);
     }
 
-    pub(crate) fn note_heeded(&self) {
-        self.is_heeded.store(true, Ordering::Relaxed);
+    pub(crate) fn mark_stop_observed(&self) {
+        self.is_stop_observed.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_heeded(&self) -> bool {
-        self.is_heeded.load(Ordering::Relaxed)
+    pub(crate) fn is_stop_observed(&self) -> bool {
+        self.is_stop_observed.load(Ordering::Relaxed)
     }
 }

@@ -1,16 +1,17 @@
-//! Tests of your own code, without a server.
+//! Helpers for testing your own code without a server.
 //!
-//! `mem://NAME` elects inside the process. Give each test a name of its own, and each instance that
-//! the test plays an [`Elector`] of its own: one elector has one campaign for an election.
+//! `mem://NAME` holds elections inside the process. Use a separate name for each test, and a
+//! separate [`Elector`] for each simulated instance, because an elector has one campaign per
+//! election.
 //!
-//! | to play | call | the leader sees |
+//! | to simulate | call | the leader sees |
 //! |---|---|---|
 //! | a lost lease | [`lose_lease`] | [`Loss::SessionGone`](crate::Loss::SessionGone) |
-//! | an operator's hand-over | [`Election::ask_handover`](crate::Election::ask_handover) | [`Lead::stop_asked`](crate::Lead::stop_asked) |
+//! | an operator's handover | [`Election::ask_handover`](crate::Election::ask_handover) | [`Lead::stop_asked`](crate::Lead::stop_asked) |
 //! | an eviction | [`Election::evict`](crate::Election::evict) | [`Loss::Evicted`](crate::Loss::Evicted) |
 //! | `SIGTERM` | a channel as the `stop` of [`run_until`](crate::Candidate::run_until) | [`Lead::stop_asked`](crate::Lead::stop_asked) |
 //!
-//! When one of the first three returns, the leader knows.
+//! By the time one of the first three calls returns, the leader has been notified.
 //!
 //! # A test that loses its lease
 //! ```
@@ -18,7 +19,7 @@
 //!
 //! # #[tokio::main(flavor = "current_thread")] /*
 //! #[tokio::test]
-//! async fn the_work_begins_anew_after_a_loss() -> Result<(), Error> {
+//! async fn work_restarts_after_a_loss() -> Result<(), Error> {
 //! # */ async fn main() -> Result<(), Error> {
 //!     let elector = Elector::connect("mem://begins-anew").await?;
 //!     let (begun, mut begins) = tokio::sync::mpsc::unbounded_channel();
@@ -37,8 +38,8 @@
 //! ```
 //!
 //! # A test with paused time
-//! With `start_paused`, Tokio moves its clock on whenever all tasks wait. On `mem://` the clock
-//! stands still while an election is being decided, so elections take no time at all.
+//! With `start_paused`, Tokio advances its clock whenever all tasks are idle. On `mem://` the clock
+//! is held while an election is being decided, so elections take no time.
 //!
 //! ```
 //! use std::sync::{Arc, atomic::{AtomicU32, Ordering}};
@@ -69,53 +70,54 @@
 //! }
 //! ```
 //!
-//! Leases stay in real time: a lease judged by a clock that a program can stop would not be safe.
-//! So a day of paused time costs no lease, and [`lose_lease`] plays that instead. Wrap in [`real`]
-//! whatever waits for real time: any other store, [`stall_after`](crate::Candidate::stall_after), the
-//! [`settle`](crate::Participant::settle) of partitions, and the pause before a fourth lease in a
-//! row when three were lost at once.
+//! Leases always use real time, because a clock that the program can stop would be unsafe. So
+//! advancing paused time never expires a lease; use [`lose_lease`] for that. Wrap anything that
+//! waits for real time in [`real`]: any other store,
+//! [`stall_after`](crate::Candidate::stall_after), the [`settle`](crate::Participant::settle) time
+//! of partitions, and the backoff before a fourth lease after three were lost in quick succession.
 
 use std::sync::mpsc;
 
 use tenure_core::backend::ConnectError;
 
-use crate::{Elector, Error, keeper::Order, system::paused_runtime};
+use crate::{Elector, Error, lease_worker::WorkerCommand, system::paused_runtime};
 
-/// Plays a lost lease on `mem://`: this elector loses every election that it leads, and every place
-/// in a queue. The next candidate leads at once. The elector contends again as after a real loss.
+/// Simulates a lost lease on `mem://`: this elector loses all its tenures and queue positions. The
+/// next candidate takes over immediately, and the elector contends again as after a real loss.
 ///
 /// # Errors
-/// [`Error::Store`] at any other store, [`Error::Closed`] when the elector was closed.
+/// [`Error::Store`] for any other store, [`Error::Closed`] if the elector is closed.
 ///
 /// # Cancel safety
-/// Dropping the future leaves it unknown whether the lease is lost.
+/// If the future is dropped, the lease may or may not be lost.
 pub async fn lose_lease(elector: &Elector) -> Result<(), Error> {
-    let Some(memory) = elector.shared().memory.get() else {
+    let Some(memory) = elector.shared().mem_store.get() else {
         let store = elector.capabilities().store;
-        let why = String::from("only mem:// plays a lost lease; at a quorum, evict the leader");
-        return Err(ConnectError::Unusable { store, why }.into());
+        let reason =
+            String::from("only mem:// can simulate a lost lease; at a quorum, evict the leader");
+        return Err(ConnectError::Unusable { store, why: reason }.into());
     };
     real(async {
         memory.settled().await;
-        elector.order(Order::LoseLease)?;
+        elector.send_command(WorkerCommand::LoseLease)?;
         memory.settled().await;
         Ok(())
     })
     .await
 }
 
-/// Keeps Tokio's paused clock from moving on by itself until the future is ready, so that no
-/// `timeout` around it fires while it waits for another thread or a server. Does nothing when the
-/// clock is not paused.
+/// Keeps Tokio's paused clock from auto-advancing until the future completes, so that no enclosing
+/// `timeout` fires while it waits for another thread or a server. Does nothing if the clock is not
+/// paused.
 ///
-/// The future must not wait for that clock, or it waits for ever.
+/// The future must not wait on that clock, or it never completes.
 ///
 /// # Cancel safety
 /// As safe as the future.
 pub async fn real<T>(future: impl Future<Output = T>) -> T {
     let _held = paused_runtime().map(|runtime| {
         let (held, released) = mpsc::channel::<()>();
-        // Tokio moves no clock on while one of its blocking tasks runs.
+        // Tokio does not auto-advance while a blocking task is running.
         runtime.spawn_blocking(move || released.recv());
         held
     });

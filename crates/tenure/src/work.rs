@@ -1,4 +1,4 @@
-//! Whether the work runs: the run records of jobs, and the state of services.
+//! Work status: the run records of jobs, and the state of services.
 //!
 //! A leader sends a [`WorkReport`] with [`Lead::report`]. `tenure jobs`, the dashboard and the
 //! metrics show the result, and [`Elector::job`] reads it.
@@ -38,7 +38,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     Elector, Error, Lead,
-    keeper::{Destination, Order},
+    lease_worker::{StoreHandle, WorkerCommand},
 };
 
 impl Lead {
@@ -54,7 +54,7 @@ impl Lead {
     pub async fn report(&self, report: WorkReport) -> Result<(), Error> {
         let (reply, response) = oneshot::channel();
         let election = self.election().clone();
-        self.order(Order::Report { election, token: self.token(), report, reply })?;
+        self.send_command(WorkerCommand::Report { election, token: self.token(), report, reply })?;
         response.await.map_err(|_| Error::Closed)?.map_err(Error::Work)
     }
 }
@@ -70,16 +70,16 @@ impl Elector {
     /// Safe.
     pub async fn job(&self, election: &str) -> Result<Option<Job>, Error> {
         let election = ElectionName::new(election)?;
-        match self.reached() {
+        match self.store() {
             #[cfg(has = "client")]
-            Destination::Quorum(client) => {
+            StoreHandle::Quorum(client) => {
                 let detail = client.brief(&election).await?;
                 Ok(detail.and_then(|detail| detail.line.work?.job))
             }
-            Destination::Store(backend, ..) => {
+            StoreHandle::Store(backend, ..) => {
                 let backend = Arc::clone(backend);
                 let read = async move { store::read(&*backend, election).await?.transpose() };
-                self.aside(async move { read.await.map_err(Error::Work) }).await
+                self.run_on_worker(async move { read.await.map_err(Error::Work) }).await
             }
         }
     }
@@ -97,49 +97,54 @@ impl Elector {
         prefix: &str,
     ) -> Result<Vec<(ElectionName, Result<Job, StoreError>)>, Error> {
         let prefix = prefix.to_owned();
-        match self.reached() {
+        match self.store() {
             #[cfg(has = "client")]
-            Destination::Quorum(client) => {
+            StoreHandle::Quorum(client) => {
                 let mut query = JobQuery { prefix, ..JobQuery::default() };
                 let mut jobs = Vec::new();
                 loop {
                     let (page, more) = client.jobs(query.clone()).await?;
-                    query.after = page.last().map(|line| line.election.clone());
+                    query.after = page.last().map(|summary| summary.election.clone());
                     let page = page.into_iter();
-                    jobs.extend(page.filter_map(|line| Some((line.election, Ok(line.work?.job?)))));
+                    jobs.extend(
+                        page.filter_map(|summary| Some((summary.election, Ok(summary.work?.job?)))),
+                    );
                     if !more || query.after.is_none() {
                         return Ok(jobs);
                     }
                 }
             }
-            Destination::Store(backend, ..) => {
+            StoreHandle::Store(backend, ..) => {
                 let backend = Arc::clone(backend);
-                self.aside(async move { store::list(backend, prefix).await.map_err(Error::Work) })
-                    .await
+                self.run_on_worker(async move {
+                    store::list(backend, prefix).await.map_err(Error::Work)
+                })
+                .await
             }
         }
     }
 }
 
-/// Sends a report to the store. Runs on the keeper's runtime.
-pub(crate) async fn send(
-    destination: Destination,
+/// Sends a report to the store. Runs on the lease worker's runtime.
+pub(crate) async fn send_report(
+    store: StoreHandle,
     election: ElectionName,
     token: Token,
     report: WorkReport,
 ) -> Result<(), StoreError> {
     if !report.is_valid_for(token) {
-        let why = format!("the report is not one of token {token}, or its texts are too long");
-        return Err(StoreError::Refused { why });
+        let reason =
+            format!("the report does not belong to token {token}, or its text fields are too long");
+        return Err(StoreError::Refused { why: reason });
     }
-    match destination {
+    match store {
         #[cfg(has = "client")]
-        Destination::Quorum(client) => match client.report(election, token, report).await {
+        StoreHandle::Quorum(client) => match client.report(election, token, report).await {
             Ok(Outcome::Refused(refusal)) => Err(StoreError::Refused { why: refusal.to_string() }),
             Ok(_) => Ok(()),
-            Err(ClientError::Refused { why }) => Err(StoreError::Refused { why }),
+            Err(ClientError::Refused { why: reason }) => Err(StoreError::Refused { why: reason }),
             Err(error) => Err(StoreError::Unavailable { why: error.to_string() }),
         },
-        Destination::Store(backend, ..) => store::write(&*backend, election, report).await,
+        StoreHandle::Store(backend, ..) => store::write(&*backend, election, report).await,
     }
 }

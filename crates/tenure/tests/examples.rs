@@ -1,5 +1,5 @@
-//! The examples run, each as a user would start it.
-#![allow(clippy::unwrap_used)] // a test stops where it fails
+//! Runs each example as a user would.
+#![allow(clippy::unwrap_used)] // tests may panic
 
 use std::{
     io::{BufRead, BufReader, Lines, Read, Write},
@@ -12,21 +12,21 @@ use rustix::process::{Pid, Signal, kill_process};
 
 fn example(name: &str) -> Command {
     // target/PROFILE/deps/this-test, and target/PROFILE/examples/NAME beside it.
-    let own = std::env::current_exe().unwrap();
-    let path: PathBuf = own.parent().unwrap().parent().unwrap().join("examples").join(name);
+    let test_exe = std::env::current_exe().unwrap();
+    let path: PathBuf = test_exe.parent().unwrap().parent().unwrap().join("examples").join(name);
     assert!(path.is_file(), "{} is missing: cargo build -p tenure --examples", path.display());
     Command::new(path)
 }
 
-fn says(command: &mut Command) -> String {
+fn stdout_of(command: &mut Command) -> String {
     let output = command.stderr(Stdio::inherit()).output().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success(), "{said}");
-    said
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{stdout}");
+    stdout
 }
 
 #[test]
-fn a_scheduler_runs_once_and_the_next_goes_on() {
+fn schedulers_run_one_after_another() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().display());
     let start = |name: &str| {
@@ -36,39 +36,39 @@ fn a_scheduler_runs_once_and_the_next_goes_on() {
     let mut tokens = Vec::new();
     for output in both {
         assert!(output.status.success());
-        let said = String::from_utf8(output.stdout).unwrap();
-        assert!(said.contains("has done 2 ticks"), "{said}");
-        let token = said.split("leading with token ").nth(1).unwrap().lines().next().unwrap();
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        assert!(stdout.contains("has done 2 ticks"), "{stdout}");
+        let token = stdout.split("leading with token ").nth(1).unwrap().lines().next().unwrap();
         tokens.push(token.parse::<u64>().unwrap());
     }
     assert_ne!(tokens[0], tokens[1]);
 }
 
-/// An example that goes on until it is told to end.
-struct Endless {
+/// An example that runs until it is signalled.
+struct RunningExample {
     child: Child,
-    said: Lines<BufReader<ChildStdout>>,
+    stdout: Lines<BufReader<ChildStdout>>,
 }
 
-impl Endless {
+impl RunningExample {
     fn start(command: &mut Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-        let said = BufReader::new(child.stdout.take().unwrap()).lines();
-        Self { child, said }
+        let stdout = BufReader::new(child.stdout.take().unwrap()).lines();
+        Self { child, stdout }
     }
 
-    /// The next line that begins so.
-    fn says(&mut self, beginning: &str) -> String {
-        self.said.by_ref().map(Result::unwrap).find(|line| line.starts_with(beginning)).unwrap()
+    /// Returns the next line with this prefix.
+    fn wait_for_line(&mut self, prefix: &str) -> String {
+        self.stdout.by_ref().map(Result::unwrap).find(|line| line.starts_with(prefix)).unwrap()
     }
 
-    fn end(&mut self, signal: Signal) {
+    fn stop(&mut self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
         assert!(self.child.wait().unwrap().success());
     }
 }
 
-impl Drop for Endless {
+impl Drop for RunningExample {
     fn drop(&mut self) {
         // The child has ended already, unless the test has failed.
         let _ = self.child.kill();
@@ -76,31 +76,33 @@ impl Drop for Endless {
 }
 
 #[test]
-fn a_scheduler_that_is_told_to_end_leaves_in_good_order() {
+fn scheduler_shuts_down_gracefully_on_signal() {
     for signal in [Signal::INT, Signal::TERM] {
         let mut scheduler =
-            Endless::start(example("scheduler").args(["mem://endless", "one", "1000000"]));
-        scheduler.says("tick 1 ");
-        scheduler.end(signal);
-        scheduler.says("one was told to end");
+            RunningExample::start(example("scheduler").args(["mem://endless", "one", "1000000"]));
+        scheduler.wait_for_line("tick 1 ");
+        scheduler.stop(signal);
+        scheduler.wait_for_line("one was told to end");
     }
 }
 
-/// The scheduler's grace is ten minutes, which would pass if the work did not hear of the signal.
+/// The scheduler's grace period is ten minutes, which would elapse if the work missed the signal.
 #[test]
 fn a_scheduler_hands_over_at_sigterm_without_waiting_for_its_grace_and_logs_that() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().display());
     let start = |name: &str| {
-        Endless::start(example("scheduler").args([&url, name, "1000000"]).stderr(Stdio::piped()))
+        RunningExample::start(
+            example("scheduler").args([&url, name, "1000000"]).stderr(Stdio::piped()),
+        )
     };
     let mut one = start("one");
-    one.says("tick 1 ");
+    one.wait_for_line("tick 1 ");
     let mut two = start("two");
     let mut log = BufReader::new(two.child.stderr.take().unwrap()).lines().map(Result::unwrap);
     log.find(|line| line.contains("waits for its turn")).unwrap();
-    one.end(Signal::TERM);
-    two.says("tick 1 ");
+    one.stop(Signal::TERM);
+    two.wait_for_line("tick 1 ");
     let log = std::io::read_to_string(one.child.stderr.take().unwrap()).unwrap();
     let lines: Vec<_> = log.lines().collect();
     let [leads, resigns] = lines[..] else { panic!("{log}") };
@@ -109,38 +111,38 @@ fn a_scheduler_hands_over_at_sigterm_without_waiting_for_its_grace_and_logs_that
     assert!(resigns.contains(&format!(r#"resigns event="resigned" {fields}"#)), "{log}");
 }
 
-/// The first line of the answer, and the text.
-fn ask(address: &str, method: &str) -> (String, String) {
+/// Returns the status line and the body.
+fn http_request(address: &str, method: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     write!(stream, "{method} / HTTP/1.1\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, text) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    let (head, text) = response.split_once("\r\n\r\n").unwrap();
     (head.lines().next().unwrap().to_owned(), text.trim_end().to_owned())
 }
 
 #[test]
-fn only_the_service_that_leads_writes_and_each_says_who_does() {
+fn only_the_leading_service_writes_and_all_report_the_leader() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().display());
     let start = |name: &str| {
-        let mut service = Endless::start(example("service").args([&url, name]));
-        let address = service.says("127.0.0.1:");
+        let mut service = RunningExample::start(example("service").args([&url, name]));
+        let address = service.wait_for_line("127.0.0.1:");
         (service, address)
     };
     let (mut one, first) = start("one");
-    while !ask(&first, "POST").1.starts_with("written under token") {}
+    while !http_request(&first, "POST").1.starts_with("written under token") {}
     let (mut two, second) = start("two");
     let leads = format!("one leads at {first}");
-    while ask(&second, "GET").1 != leads {}
-    assert_eq!(ask(&second, "POST"), ("HTTP/1.1 503 Service Unavailable".into(), leads));
-    one.end(Signal::INT);
-    while !ask(&second, "POST").1.starts_with("written under token") {}
-    two.end(Signal::INT);
+    while http_request(&second, "GET").1 != leads {}
+    assert_eq!(http_request(&second, "POST"), ("HTTP/1.1 503 Service Unavailable".into(), leads));
+    one.stop(Signal::INT);
+    while !http_request(&second, "POST").1.starts_with("written under token") {}
+    two.stop(Signal::INT);
 }
 
 #[test]
-fn of_many_instances_one_makes_the_migration() {
+fn exactly_one_instance_runs_the_migration() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().join("elections").display());
     let database = dir.path().join("database");
@@ -148,53 +150,54 @@ fn of_many_instances_one_makes_the_migration() {
         let mut instance = example("migration");
         instance.arg(&url).arg(&database).stdout(Stdio::piped()).spawn().unwrap()
     };
-    let mut made = Vec::new();
+    let mut steps = Vec::new();
     for instance in [0; 3].map(start) {
         let output = instance.wait_with_output().unwrap();
         assert!(output.status.success());
-        let said = String::from_utf8(output.stdout).unwrap();
-        made.push(said.trim_end().split_once("has made ").unwrap().1.to_owned());
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        steps.push(stdout.trim_end().split_once("has made ").unwrap().1.to_owned());
     }
-    made.sort();
-    assert_eq!(made, ["0 steps", "0 steps", "3 steps"]);
+    steps.sort();
+    assert_eq!(steps, ["0 steps", "0 steps", "3 steps"]);
 }
 
 #[test]
 fn only_a_replica_that_is_up_to_date_is_promoted() {
-    let late = says(&mut example("promotion"));
+    let late = stdout_of(&mut example("promotion"));
     assert!(late.contains("lags 10000 bytes behind and does not contend"), "{late}");
     assert!(late.contains("replica-1 is promoted under token"), "{late}");
-    let fit = says(example("promotion").args(["mem://promotion", "fit", "0"]));
+    let fit = stdout_of(example("promotion").args(["mem://promotion", "fit", "0"]));
     assert!(!fit.contains("lags") && fit.contains("fit is promoted"), "{fit}");
 }
 
 #[test]
 fn an_observer_sees_a_leader_come_and_go() {
-    let said = says(&mut example("observer"));
-    assert!(said.contains("here leads") && said.contains("nobody leads"), "{said}");
+    let stdout = stdout_of(&mut example("observer"));
+    assert!(stdout.contains("here leads") && stdout.contains("nobody leads"), "{stdout}");
 }
 
 #[test]
-fn a_write_that_comes_too_late_is_refused() {
-    let said = says(&mut example("fenced_write"));
-    let lines: Vec<_> = said.lines().collect();
-    assert_eq!(lines[..2], ["written", "written"], "{said}");
-    assert!(lines[2].starts_with("refused: token"), "{said}");
+fn stale_write_is_rejected() {
+    let stdout = stdout_of(&mut example("fenced_write"));
+    let lines: Vec<_> = stdout.lines().collect();
+    assert_eq!(lines[..2], ["written", "written"], "{stdout}");
+    assert!(lines[2].starts_with("refused: token"), "{stdout}");
 }
 
 #[test]
-fn the_blocking_face_needs_no_async() {
-    let said = says(&mut example("blocking"));
-    assert!(said.contains("step 3 under token"), "{said}");
-    assert!(said.contains("now: Vacant"), "{said}");
+fn blocking_example_runs_without_async() {
+    let stdout = stdout_of(&mut example("blocking"));
+    assert!(stdout.contains("step 3 under token"), "{stdout}");
+    assert!(stdout.contains("now: Vacant"), "{stdout}");
 }
 
-/// Regression: with no thread, the keeper's runtime was dropped within the caller's, which panics.
+/// Regression: when spawning failed, the lease worker's runtime was dropped inside the caller's,
+/// which panics.
 #[test]
-fn a_system_that_gives_no_thread_is_an_error() {
+fn thread_spawn_failure_is_an_error() {
     // No address space has room for such a stack.
     let stack = (1_u64 << 62).to_string();
     let output = example("scheduler").env("RUST_MIN_STACK", stack).output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(said.starts_with("Error: Thread("), "{said}");
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(stderr.starts_with("Error: Thread("), "{stderr}");
 }

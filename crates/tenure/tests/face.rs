@@ -1,5 +1,5 @@
-//! The library's face: work that runs while it leads.
-#![allow(clippy::unwrap_used)] // a test stops where it fails
+//! The library's high-level API: running work while leading.
+#![allow(clippy::unwrap_used)] // tests may panic
 
 use core::time::Duration;
 use std::sync::{
@@ -20,17 +20,17 @@ async fn pair(name: &str) -> (Elector, Elector) {
     (Elector::connect(&url).await.unwrap(), Elector::connect(&url).await.unwrap())
 }
 
-/// Tells when it is dropped.
-struct Dropped(Arc<AtomicU32>);
+/// Counts how often it is dropped.
+struct DropCounter(Arc<AtomicU32>);
 
-impl Drop for Dropped {
+impl Drop for DropCounter {
     fn drop(&mut self) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
 }
 
 #[tokio::test]
-async fn the_value_of_the_work_is_given_and_the_next_one_leads() {
+async fn run_returns_value_and_releases_leadership() {
     let (one, two) = pair("value").await;
     let done = one.election("e").candidate("one").run(|lead| async move {
         lead.check()?;
@@ -55,7 +55,7 @@ impl Elected for Result<tenure::Leadership, Error> {
 }
 
 #[tokio::test]
-async fn an_error_of_the_work_ends_the_campaign() {
+async fn work_error_ends_the_campaign() {
     let (one, two) = pair("error").await;
     let failed = one.campaign("e", "one").run(|_| async { Err::<(), _>(Error::Closed) });
     assert!(matches!(within(failed).await, Err(Error::Closed)));
@@ -64,7 +64,7 @@ async fn an_error_of_the_work_ends_the_campaign() {
 }
 
 #[tokio::test]
-async fn an_impossible_name_is_refused_at_once() {
+async fn invalid_name_is_rejected_immediately() {
     let (one, _) = pair("names").await;
     let work = |_: Lead| async { Ok::<_, Error>(()) };
     let refused = within(one.election("no spaces").candidate("one").run(work)).await;
@@ -73,19 +73,20 @@ async fn an_impossible_name_is_refused_at_once() {
     assert!(matches!(refused, Err(Error::Name(_))), "{refused:?}");
 }
 
-/// Spawnable, and dropped with the work first: nobody else leads while it still exists.
+/// The run can be spawned. Aborting it drops the work before another candidate can lead.
 #[tokio::test]
-async fn a_run_that_is_dropped_gives_leadership_back() {
+async fn dropping_run_releases_leadership() {
     let (one, two) = pair("dropped").await;
-    let (dropped, (tell, led)) =
-        (Arc::new(AtomicU32::new(0)), tokio::sync::mpsc::unbounded_channel::<Lead>());
+    let dropped = Arc::new(AtomicU32::new(0));
+    let (notify, led) = tokio::sync::mpsc::unbounded_channel::<Lead>();
     let mut led = led;
     let run = tokio::spawn({
         let dropped = Arc::clone(&dropped);
         one.campaign("e", "one").run(move |lead| {
-            let (tell, work) = (tell.clone(), Dropped(Arc::clone(&dropped)));
+            let notify = notify.clone();
+            let work = DropCounter(Arc::clone(&dropped));
             async move {
-                tell.send(lead).unwrap();
+                notify.send(lead).unwrap();
                 std::future::pending::<()>().await;
                 drop(work);
                 Ok::<_, Error>(())
@@ -101,14 +102,14 @@ async fn a_run_that_is_dropped_gives_leadership_back() {
     assert_eq!(lead.check().unwrap_err().loss, Loss::Resigned);
 }
 
-/// Whoever ended its process after a run that was dropped could be gone before the store knew, and
-/// left its lease to run out.
+/// Regression: a process that exited right after dropping a run could be gone before the store got
+/// the release, so its lease had to expire.
 #[tokio::test]
-async fn when_a_run_has_stopped_the_store_knows() {
+async fn run_until_returns_after_store_confirms_release() {
     let (one, two) = pair("stopped").await;
-    let (stop, told) = oneshot::channel();
+    let (stop, shutdown) = oneshot::channel();
     let mut stop = Some(stop);
-    let run = one.campaign("e", "one").run_until(told, |_| {
+    let run = one.campaign("e", "one").run_until(shutdown, |_| {
         stop.take().unwrap().send(()).unwrap();
         std::future::pending::<Result<(), Error>>()
     });
@@ -121,62 +122,63 @@ async fn when_a_run_has_stopped_the_store_knows() {
 }
 
 #[tokio::test]
-async fn work_that_is_to_stop_has_time_to_end() {
+async fn work_gets_grace_period_on_shutdown() {
     let (one, _) = pair("grace").await;
-    let (stop, told) = oneshot::channel::<()>();
-    let (tell, heard) = oneshot::channel::<()>();
-    let told = async {
-        told.await.unwrap();
-        tell.send(()).unwrap();
+    let (stop, shutdown) = oneshot::channel::<()>();
+    let (notify, notified) = oneshot::channel::<()>();
+    let shutdown = async {
+        shutdown.await.unwrap();
+        notify.send(()).unwrap();
     };
-    let mut ends = Some((stop, heard));
+    let mut channels = Some((stop, notified));
     let candidate = one.campaign("e", "one").grace(Duration::from_secs(20));
-    let run = candidate.run_until(told, |lead| {
-        let (stop, heard) = ends.take().unwrap();
+    let run = candidate.run_until(shutdown, |lead| {
+        let (stop, notified) = channels.take().unwrap();
         async move {
             stop.send(()).unwrap();
-            heard.await.unwrap();
+            notified.await.unwrap();
             Ok::<_, Error>(lead.check()?)
         }
     });
     assert!(within(run).await.unwrap().is_some());
 }
 
-/// A handle outlives the tenure, and must not say yes when somebody else leads.
+/// A handle outlives the tenure, and its check must fail once another candidate may lead.
 #[tokio::test]
-async fn a_handle_knows_at_once_that_leadership_was_given_up() {
+async fn lead_check_fails_immediately_after_release() {
     let (one, _) = pair("handle").await;
     for transfers in [false, true] {
         let mut campaign = one.campaign("e", "one").start().unwrap();
         let leadership = within(campaign.elected()).await.unwrap();
         let lead = leadership.lead();
-        let waits = tokio::spawn({
+        let waiter = tokio::spawn({
             let lead = lead.clone();
             async move { lead.lost().await }
         });
         tokio::task::yield_now().await;
-        match transfers {
-            false => leadership.resign(),
-            true => leadership.transfer(tenure::CandidateId::new("nobody").unwrap()),
+        if transfers {
+            leadership.transfer(tenure::CandidateId::new("nobody").unwrap());
+        } else {
+            leadership.resign();
         }
         assert_eq!(lead.check().unwrap_err().loss, Loss::Resigned);
-        assert_eq!(within(waits).await.unwrap().loss, Loss::Resigned);
+        assert_eq!(within(waiter).await.unwrap().loss, Loss::Resigned);
         campaign.withdraw(Duration::from_secs(5)).await;
     }
 }
 
-/// A withdrawal while a hand-over is under way used to be forgotten: it waited out its patience.
+/// Regression: a withdrawal during a handover was lost, and ran into its timeout.
 #[tokio::test]
-async fn withdrawing_right_after_a_hand_over_leaves() {
+async fn withdraw_right_after_transfer_completes() {
     let dir = tempfile::tempdir().unwrap();
     for url in [String::from("mem://leaves"), format!("file://{}", dir.path().display())] {
         let elector = Elector::connect(&url).await.unwrap();
         let mut campaign = elector.campaign("e", "one").start().unwrap();
         let leadership = within(campaign.elected()).await.unwrap();
-        let begun = std::time::Instant::now();
+        let started = std::time::Instant::now();
         leadership.transfer(tenure::CandidateId::new("nobody").unwrap());
         campaign.withdraw(Duration::from_secs(15)).await;
-        assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
+        assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     }
 }
 
@@ -188,17 +190,17 @@ async fn protected_work_is_dropped_when_leadership_ends() {
     assert_eq!(leadership.protect(async { 7 }).await.unwrap(), 7);
     let lead = leadership.lead();
     let dropped = Arc::new(AtomicU32::new(0));
-    let work = Dropped(Arc::clone(&dropped));
-    let (begun, begins) = oneshot::channel();
+    let work = DropCounter(Arc::clone(&dropped));
+    let (started, on_started) = oneshot::channel();
     let protected = tokio::spawn(async move {
         let work = async move {
-            begun.send(()).unwrap();
+            started.send(()).unwrap();
             std::future::pending::<()>().await;
             drop(work);
         };
         lead.protect(work).await
     });
-    within(begins).await.unwrap();
+    within(on_started).await.unwrap();
     one.close();
     let lost = within(protected).await.unwrap().unwrap_err();
     assert_eq!((lost.loss, lost.token), (Loss::Expired, leadership.token()));
@@ -224,17 +226,17 @@ async fn sightings_come_as_a_stream_until_the_elector_is_closed() {
 }
 
 #[test]
-fn the_blocking_face_does_the_same() {
+fn blocking_api_elects_and_observes() {
     use tenure::blocking::{Elector, lost_within};
-    let (one, two) =
-        (Elector::connect("mem://threads").unwrap(), Elector::connect("mem://threads").unwrap());
+    let one = Elector::connect("mem://threads").unwrap();
+    let two = Elector::connect("mem://threads").unwrap();
     let mut observer = two.observe("e").unwrap();
     assert_eq!(observer.next().unwrap().view, View::Vacant);
     let mut calls = 0;
     let token = one.candidate("e", "one").value("here").run(|lead| {
         calls += 1;
         assert_eq!(lost_within(lead, Duration::from_millis(10)), None);
-        // Here, while it leads: an observer is told the latest, not everything.
+        // Check while leading: an observer gets only the latest state.
         let seen = observer.find(|sighting| sighting.view.leader().is_some()).unwrap().view;
         assert_eq!(seen.leader().map(|leader| leader.token), Some(lead.token()));
         let mut other = two.candidate("e", "two").start()?;
@@ -250,16 +252,16 @@ fn the_blocking_face_does_the_same() {
 }
 
 #[tokio::test]
-async fn how_long_each_renewal_takes_is_told_for_as_long_as_there_are_any() {
+async fn renewal_latencies_are_reported_until_close() {
     let ttl = Duration::from_millis(400);
     let elector = Elector::builder().ttl(ttl).connect("mem://renewals").await.unwrap();
-    let (mut renewals, mut campaign) =
-        (elector.renewals(), elector.campaign("e", "one").start().unwrap());
+    let mut renewals = elector.renewals();
+    let mut campaign = elector.campaign("e", "one").start().unwrap();
     let leadership = within(campaign.elected()).await.unwrap();
     for _ in 0..2 {
         assert!(within(renewals.next()).await.unwrap() < ttl);
     }
-    // Also for those that still have a handle.
+    // The stream ends even though a handle still exists.
     elector.close();
     while within(renewals.next()).await.is_some() {}
     drop(leadership);

@@ -1,5 +1,5 @@
-//! Participants of one family that have the same elector.
-#![allow(clippy::unwrap_used)] // a test stops where it fails
+//! Participants of one family that share an elector.
+#![allow(clippy::unwrap_used)] // tests may panic
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -11,33 +11,33 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), future).await.expect("in time")
 }
 
-/// An elector has one campaign for an election. They took the claim to say how many partitions there
-/// are from each other, thousands of times in a second.
+/// Regression: an elector has one campaign per election, so its participants replaced each other's
+/// claim on the partition count thousands of times a second.
 #[tokio::test]
-async fn they_leave_each_other_in_peace() {
+async fn participants_sharing_an_elector_do_not_livelock() {
     let url = "mem://participants";
-    let (alone, shared) =
-        (Elector::connect(url).await.unwrap(), Elector::connect(url).await.unwrap());
-    let (tell, mut told) = unbounded_channel();
-    let join = |elector: &Elector, who: &'static str| {
+    let alone = Elector::connect(url).await.unwrap();
+    let shared = Elector::connect(url).await.unwrap();
+    let (started_tx, mut started_rx) = unbounded_channel();
+    let join = |elector: &Elector, id: &'static str| {
         let family = elector.partitions("family", 6).unwrap();
-        let participant = family.participant(who).unwrap().settle(Duration::from_millis(200));
-        let tell = tell.clone();
+        let participant = family.participant(id).unwrap().settle(Duration::from_millis(200));
+        let started_tx = started_tx.clone();
         tokio::spawn(participant.run(move |_, _| {
             // The test may have ended.
-            let _ = tell.send(who);
+            let _ = started_tx.send(id);
             core::future::pending::<Result<(), Error>>()
         }))
     };
     let _first = join(&alone, "one");
-    assert_eq!(within(told.recv()).await, Some("one"));
+    assert_eq!(within(started_rx.recv()).await, Some("one"));
     let _others = [join(&shared, "two"), join(&shared, "three")];
     let mut wait_for = BTreeSet::from(["two", "three"]);
     while !wait_for.is_empty() {
-        wait_for.remove(within(told.recv()).await.unwrap());
+        wait_for.remove(within(started_rx.recv()).await.unwrap());
     }
     let seen = within(alone.election("family/count").leader()).await.unwrap();
     assert_eq!(seen.view.leader().map(|leader| leader.id.as_str()), Some("one"));
-    // Each change at the store has the next number.
+    // Each change in the store increments the revision.
     assert!(seen.revision.get() < 500, "{:?}", seen.revision);
 }

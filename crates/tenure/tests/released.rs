@@ -1,6 +1,5 @@
-//! What programs rely on that were written for version 0.1.0: all that the library offered then,
-//! used as such a program uses it. That it compiles is the test; nothing of it runs. What is here
-//! stays as it is for good; a release adds what is new in it.
+//! A compile-only test of the complete 0.1.0 API, used as a program written for that version would
+//! use it. Never change the existing code; each release only adds its new API.
 #![allow(dead_code)] // nothing calls it
 
 use core::{convert::Infallible, fmt::Debug, time::Duration};
@@ -250,7 +249,8 @@ fn frees_memory_last() {
 
 fn names_and_numbers() -> Result<(), Error> {
     is::<[usize; 3]>([ElectionName::MAX_BYTES, CandidateId::MAX_BYTES, Value::MAX_BYTES]);
-    let (election, name) = ("e".parse::<ElectionName>()?, Value::new("v")?);
+    let election = "e".parse::<ElectionName>()?;
+    let name = Value::new("v")?;
     is::<(&str, &str)>((election.as_str(), name.as_str()));
     let token = Token::from(Revision::new(7)).max(Token::new(Revision::new(7).get()));
     is::<u64>(token.get());
@@ -276,7 +276,7 @@ fn promises(of: &Capabilities, ttl: Ttl) -> String {
     }
 }
 
-/// Not all at once: a later version may have more.
+/// Not exhaustive: later versions may add variants.
 fn errors(error: Error) -> String {
     is::<bool>(error.is_retryable());
     match error {

@@ -1,5 +1,5 @@
-//! Campaigns and grants that nobody wants any more.
-#![allow(clippy::unwrap_used)] // a test stops where it fails
+//! Abandoned campaigns and unclaimed grants.
+#![allow(clippy::unwrap_used)] // tests may panic
 
 use core::time::Duration;
 use tenure::{Elector, Loss, View};
@@ -8,19 +8,20 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), future).await.expect("in time")
 }
 
-/// A grant that waits in a campaign's queue when the campaign goes would be held for as long as
-/// its process lives, by nobody.
+/// A grant that is still queued when its campaign is dropped would otherwise be held until the
+/// process exits.
 #[tokio::test]
-async fn a_grant_that_nobody_takes_is_given_back() {
+async fn unclaimed_grant_is_released() {
     let one = Elector::connect("mem://unclaimed").await.unwrap();
     let two = Elector::connect("mem://unclaimed").await.unwrap();
     let mut observer = two.observe("demo").await.unwrap();
     for withdraws in [false, true] {
         let unclaimed = one.campaign("demo", "one").start().unwrap();
         while !matches!(within(observer.changed()).await.unwrap().view, View::Led(_)) {}
-        match withdraws {
-            true => unclaimed.withdraw(Duration::from_secs(5)).await,
-            false => drop(unclaimed),
+        if withdraws {
+            unclaimed.withdraw(Duration::from_secs(5)).await;
+        } else {
+            drop(unclaimed);
         }
         let mut next = two.campaign("demo", "two").start().unwrap();
         within(next.elected()).await.unwrap().resign();
@@ -28,10 +29,10 @@ async fn a_grant_that_nobody_takes_is_given_back() {
     }
 }
 
-/// An assignment drops the old value after the new one was made: a campaign that is over, or
-/// refused, must not take the next one for the same election with it.
+/// An assignment drops the old value after creating the new one. Dropping an ended or refused
+/// campaign must not withdraw the next one for the same election.
 #[tokio::test]
-async fn a_campaign_that_is_over_does_not_withdraw_the_next_one() {
+async fn dropping_ended_campaign_does_not_withdraw_its_successor() {
     let elector = Elector::connect("mem://successors").await.unwrap();
     let mut campaign = elector.campaign("demo", "one").start().unwrap();
     let first = within(campaign.elected()).await.unwrap();
@@ -42,16 +43,16 @@ async fn a_campaign_that_is_over_does_not_withdraw_the_next_one() {
     let leadership = within(held.elected()).await.unwrap();
     // The new campaign waits, and is not leading when the old one is dropped.
     campaign = elector.campaign("demo", "three").start().unwrap();
-    let waits = tokio::time::timeout(Duration::from_millis(100), campaign.elected()).await;
-    assert!(waits.is_err(), "{waits:?}");
+    let waiting = tokio::time::timeout(Duration::from_millis(100), campaign.elected()).await;
+    assert!(waiting.is_err(), "{waiting:?}");
     leadership.resign();
     within(campaign.elected()).await.unwrap().resign();
 }
 
-/// Regression: a campaign that was dropped before it had a session contended on for nobody: the
-/// next campaign was taken for it, and led under its name.
+/// Regression: a campaign that was dropped before it had a session kept contending, and the next
+/// campaign led under its id.
 #[tokio::test]
-async fn a_campaign_that_is_dropped_at_once_leaves() {
+async fn immediately_dropped_campaign_withdraws() {
     let elector = Elector::connect("mem://at-once").await.unwrap();
     drop(elector.campaign("demo", "former").start().unwrap());
     let mut campaign = elector.campaign("demo", "later").start().unwrap();
@@ -60,10 +61,10 @@ async fn a_campaign_that_is_dropped_at_once_leaves() {
     assert_eq!(seen.view.leader().map(|leader| leader.id.as_str()), Some("later"));
 }
 
-/// Regression: the end of a tenure whose campaign was replaced was told to nobody: the election had
-/// a leader for ever, and nobody at work.
+/// Regression: the end of a tenure whose campaign was replaced was never reported, so the election
+/// kept a leader that did no work.
 #[tokio::test]
-async fn a_campaign_that_begins_while_its_process_leads_waits_for_the_end_of_that() {
+async fn new_campaign_waits_for_current_tenure_to_end() {
     let elector = Elector::connect("mem://still-leads").await.unwrap();
     let mut campaign = elector.campaign("demo", "one").start().unwrap();
     let first = within(campaign.elected()).await.unwrap();
@@ -76,17 +77,17 @@ async fn a_campaign_that_begins_while_its_process_leads_waits_for_the_end_of_tha
     );
 }
 
-/// Regression: a leader whose campaign was replaced never heard of its loss, and went on beside the
-/// next leader.
+/// Regression: a leader whose campaign was replaced was not notified of its loss, and kept running
+/// alongside its successor.
 #[tokio::test]
-async fn who_contends_anew_while_it_leads_hears_that_it_has_lost() {
+async fn leader_with_replaced_campaign_is_notified_of_loss() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().display());
     let elector = Elector::builder().ttl(Duration::from_secs(1)).connect(&url).await.unwrap();
     let mut campaign = elector.campaign("demo", "one").start().unwrap();
     let leadership = within(campaign.elected()).await.unwrap();
     let mut next = elector.campaign("demo", "two").start().unwrap();
-    // Somebody deletes the lock that it holds, which takes the election from it.
+    // Deleting the lock file takes the election from its holder.
     std::fs::remove_file(dir.path().join("demo.lock")).unwrap();
     assert_eq!(within(leadership.lost()).await.loss, Loss::Ended);
     let token = leadership.token();
@@ -97,10 +98,10 @@ async fn who_contends_anew_while_it_leads_hears_that_it_has_lost() {
     );
 }
 
-/// What is dropped where it is made, by mistake. An expectation that is not met is a warning: so the
-/// compiler has to speak of each.
+/// Values that must not be dropped by accident. An unfulfilled `expect` is a warning, so this
+/// checks that the compiler flags each one.
 #[allow(dead_code)] // nothing calls it
-mod forgotten {
+mod must_use {
     use std::io;
 
     use tenure::{

@@ -40,9 +40,10 @@ pub(super) fn alone(program: &Path, out: &Path) -> Outcome {
     }
     made(&root, fs::remove_dir_all(&root))?;
     let said = String::from_utf8_lossy(&said).into_owned();
-    match said.contains(super::version()) {
-        true => Ok(()),
-        false => Err(Failure::new("it is another version", said, "build it again")),
+    if said.contains(super::version()) {
+        Ok(())
+    } else {
+        Err(Failure::new("it is another version", said, "build it again"))
     }
 }
 
@@ -50,7 +51,8 @@ pub(super) fn alone(program: &Path, out: &Path) -> Outcome {
 /// of that name into the place of such a link: nothing would run there any more.
 pub(super) fn unpacked(archive: &Path, out: &Path) -> Outcome {
     println!("==> the archive, unpacked over a system");
-    let (root, own) = (out.join("system"), "TENURE_ID=mine\n");
+    let root = out.join("system");
+    let own = "TENURE_ID=mine\n";
     let links = ["bin", "lib", "lib64", "sbin"].map(|name| root.join(name));
     for link in &links {
         let folder = Path::new("usr").join(link.file_name().unwrap_or_default());
@@ -68,13 +70,14 @@ pub(super) fn unpacked(archive: &Path, out: &Path) -> Outcome {
         && fs::read_to_string(root.join(SETTINGS)).is_ok_and(|text| text == own)
         && root.join("usr/bin/tenure").exists();
     made(&root, fs::remove_dir_all(&root))?;
-    match is_whole {
-        true => Ok(()),
-        false => Err(Failure::new(
+    if is_whole {
+        Ok(())
+    } else {
+        Err(Failure::new(
             "the archive breaks the system that it is unpacked over",
             "a link to a folder, the right to read one, or settings that somebody wrote are gone",
             "look at what is in it: tar --list",
-        )),
+        ))
     }
 }
 

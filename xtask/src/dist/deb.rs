@@ -15,7 +15,8 @@ const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
 pub(super) fn make(stage: &Path, out: &Path) -> Outcome<PathBuf> {
     println!("==> the Debian package");
-    let (control, own) = (stage.join("DEBIAN"), install::workspace().join("packaging/debian"));
+    let control = stage.join("DEBIAN");
+    let own = install::workspace().join("packaging/debian");
     let size = output(Command::new("du").args(["-sk"]).arg(stage))?;
     let size = String::from_utf8_lossy(&size).split_whitespace().next().unwrap_or("0").to_owned();
     let text = made(&own, fs::read_to_string(own.join("control")))?;

@@ -108,7 +108,8 @@ fn terms(part: &Value) -> String {
 }
 
 fn component(part: &Value) -> Value {
-    let (name, version) = (word(part, "name"), word(part, "version"));
+    let name = word(part, "name");
+    let version = word(part, "version");
     let kind = if part["source"].is_string() { "cargo" } else { "generic" };
     json!({
         "type": "library",

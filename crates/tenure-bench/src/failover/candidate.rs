@@ -1,8 +1,8 @@
-//! A candidate on etcd, as good as etcd allows: it keeps a lease alive, watches
-//! the key, and campaigns the moment the watch tells that the key is gone.
+//! The fastest candidate that etcd allows: it keeps a lease alive, watches the key, and campaigns
+//! as soon as the key is deleted.
 //!
-//! Token: the revision that created the key. The same few calls as etcd's own
-//! election client.
+//! The token is the key's create revision. It makes the same few calls as etcd's own election
+//! client.
 
 use std::io::{self, Write};
 use std::process::exit;
@@ -15,20 +15,20 @@ use tokio::time::sleep;
 use xtask::failure::Outcome;
 
 use crate::etcd::{Client, Granted, Lease, Nothing, Put};
-use crate::process::{clients, now};
+use crate::process::{now, run_clients};
 
-/// For one answer; then the next member is asked.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Pause after all members have failed.
-const AGAIN: Duration = Duration::from_millis(5);
+/// Timeout for one response, after which the next member is tried.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay after a failed connection attempt.
+const RECONNECT_DELAY: Duration = Duration::from_millis(5);
 
-/// Arguments of the hidden child.
+/// Arguments of the hidden subcommand.
 #[derive(Args)]
 pub(crate) struct CandidateArgs {
     /// Addresses of the members
     #[arg(long, value_delimiter = ',')]
     members: Vec<String>,
-    /// Seconds
+    /// Lease duration in seconds
     #[arg(long)]
     ttl: i64,
     #[arg(long)]
@@ -38,20 +38,20 @@ pub(crate) struct CandidateArgs {
 }
 
 /// How a campaign ended.
-enum Campaign {
-    /// With this token.
+enum CampaignResult {
+    /// Won with this token.
     Won(i64),
-    /// Somebody else leads with this token; watch from this revision on.
+    /// Another candidate leads with `token`. Watch from the revision `from`.
     Lost { token: i64, from: i64 },
 }
 
-/// Campaigns, leads, watches, until its standard input ends.
+/// Campaigns, leads and watches until stdin closes.
 pub(crate) fn run(args: &CandidateArgs) -> Outcome {
-    clients(contend(args))
+    run_clients(contend(args))
 }
 
 async fn contend(args: &CandidateArgs) -> io::Result<()> {
-    let mut members = Members { all: args.members.clone(), at: args.number };
+    let mut members = MemberRotation { addresses: args.members.clone(), next_index: args.number };
     let mut client = members.next().await;
     let lease = loop {
         match client.grant(args.ttl, 0).await {
@@ -60,60 +60,64 @@ async fn contend(args: &CandidateArgs) -> io::Result<()> {
         }
     };
     tokio::spawn(keep_alive(members.clone(), lease, args.ttl.unsigned_abs()));
-    tokio::spawn(obey(members.clone(), lease));
+    tokio::spawn(handle_commands(members.clone(), lease));
     loop {
-        if follow(&mut client, args, lease).await.is_err() {
+        if campaign_and_watch(&mut client, args, lease).await.is_err() {
             client = members.next().await;
         }
     }
 }
 
-/// The members of the cluster, one after the other. Candidates begin with different ones, as
-/// clients do.
+/// Connects to the members round-robin. Each candidate starts at a different one, as real clients
+/// do.
 #[derive(Clone)]
-struct Members {
-    all: Vec<String>,
-    at: usize,
+struct MemberRotation {
+    addresses: Vec<String>,
+    next_index: usize,
 }
 
-impl Members {
+impl MemberRotation {
     async fn next(&mut self) -> Client {
         loop {
-            let member = &self.all[self.at % self.all.len()];
-            self.at += 1;
-            match Client::connect(member, PATIENCE).await {
+            let member = &self.addresses[self.next_index % self.addresses.len()];
+            self.next_index += 1;
+            match Client::connect(member, REQUEST_TIMEOUT).await {
                 Ok(client) => return client,
-                Err(_) => sleep(AGAIN).await,
+                Err(_) => sleep(RECONNECT_DELAY).await,
             }
         }
     }
 }
 
 /// Campaigns, and watches until the key is gone.
-async fn follow(client: &mut Client, args: &CandidateArgs, lease: i64) -> io::Result<()> {
+async fn campaign_and_watch(
+    client: &mut Client,
+    args: &CandidateArgs,
+    lease: i64,
+) -> io::Result<()> {
     let key = args.key.as_bytes();
     let from = match campaign(client, key, lease).await? {
-        Campaign::Won(token) => {
-            let at = now();
-            say(&format!("elected {at} {token}"));
-            say(&format!("seen {at} {token}"));
+        CampaignResult::Won(token) => {
+            let elected_at = now();
+            emit(&format!("elected {elected_at} {token}"));
+            emit(&format!("seen {elected_at} {token}"));
             token + 1
         }
-        Campaign::Lost { token, from } => {
-            say(&format!("seen {} {token}", now()));
+        CampaignResult::Lost { token, from } => {
+            emit(&format!("seen {} {token}", now()));
             from
         }
     };
     let mut watch = client.watch(key, from).await?;
     loop {
-        let news = watch.next().await?;
-        if news.created {
-            say("watching");
+        let response = watch.next().await?;
+        if response.created {
+            emit("watching");
         }
-        for event in news.events {
+        for event in response.events {
             match event.kv {
                 Some(kv) if event.kind == 0 => {
-                    say(&format!("seen {} {}", now(), kv.create_revision));
+                    emit(&format!("seen {} {}", now(), kv.create_revision));
                 }
                 // The key was deleted.
                 _ => return Ok(()),
@@ -122,55 +126,57 @@ async fn follow(client: &mut Client, args: &CandidateArgs, lease: i64) -> io::Re
     }
 }
 
-/// Creates the key unless it is there.
-async fn campaign(client: &mut Client, key: &[u8], lease: i64) -> io::Result<Campaign> {
+/// Creates the key if it is absent.
+async fn campaign(client: &mut Client, key: &[u8], lease: i64) -> io::Result<CampaignResult> {
     let put = Put { key: key.to_vec(), value: b"candidate".to_vec(), lease };
-    let answer = client.create(put).await?;
-    let revision = answer.header.map_or(0, |header| header.revision);
-    if answer.succeeded {
-        return Ok(Campaign::Won(revision));
+    let response = client.create(put).await?;
+    let revision = response.header.map_or(0, |header| header.revision);
+    if response.succeeded {
+        return Ok(CampaignResult::Won(revision));
     }
-    let mut read = answer.answers.into_iter().filter_map(|answer| answer.range);
+    let mut read = response.answers.into_iter().filter_map(|response| response.range);
     match read.next().and_then(|range| range.kvs.into_iter().next()) {
-        // A call whose answer was lost had won.
-        Some(kv) if kv.lease == lease => Ok(Campaign::Won(kv.create_revision)),
-        Some(kv) => Ok(Campaign::Lost { token: kv.create_revision, from: revision + 1 }),
-        None => Err(io::Error::other("the key that was there is not in the answer")),
+        // An earlier attempt won, but its response was lost.
+        Some(kv) if kv.lease == lease => Ok(CampaignResult::Won(kv.create_revision)),
+        Some(kv) => Ok(CampaignResult::Lost { token: kv.create_revision, from: revision + 1 }),
+        None => Err(io::Error::other("the response lacks the existing key")),
     }
 }
 
-fn say(line: &str) {
+fn emit(line: &str) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
 /// Renews at a third of the ttl, as etcd's own client does.
-async fn keep_alive(mut members: Members, lease: i64, ttl: u64) {
+async fn keep_alive(mut members: MemberRotation, lease: i64, ttl: u64) {
     loop {
         let mut client = members.next().await;
-        let ask = || Lease { id: lease };
+        let request = || Lease { id: lease };
         let path = "/etcdserverpb.Lease/LeaseKeepAlive";
-        let Ok(mut renewals) = client.talk::<_, Granted>(path, vec![ask()]).await else { continue };
-        while renewals.soon().await.is_ok() {
+        let Ok(mut renewals) = client.open_stream::<_, Granted>(path, vec![request()]).await else {
+            continue;
+        };
+        while renewals.next_with_timeout().await.is_ok() {
             sleep(Duration::from_millis(1000 * ttl / 3)).await;
-            renewals.say(ask());
+            renewals.send(request());
         }
     }
 }
 
-/// Obeys the bench: `resign` revokes the lease, which deletes the key in the
-/// same commit; the end of the input ends the process.
-async fn obey(mut members: Members, lease: i64) {
-    let (tell, mut told) = mpsc::unbounded_channel();
+/// Handles commands on stdin. `resign` revokes the lease, which deletes the key in the same commit.
+/// EOF exits the process.
+async fn handle_commands(mut members: MemberRotation, lease: i64) {
+    let (sender, mut commands) = mpsc::unbounded_channel();
     thread::spawn(move || {
         for line in io::stdin().lines().map_while(Result::ok) {
-            let _ = tell.send(line);
+            let _ = sender.send(line);
         }
     });
     let mut client = members.next().await;
-    while let Some(line) = told.recv().await {
+    while let Some(line) = commands.recv().await {
         if line == "resign" {
-            say(&format!("start {}", now()));
+            emit(&format!("start {}", now()));
             let revoke = Lease { id: lease };
             let _: io::Result<Nothing> =
                 client.call("/etcdserverpb.Lease/LeaseRevoke", revoke).await;

@@ -1,6 +1,6 @@
-//! The floor: the smallest mock of a failover's hops and disk flushes, in real
-//! processes. What it takes is what the machine takes; ours is measured
-//! against it. Each case gets fresh processes, their log files stay.
+//! The floor: a minimal mock of a failover's network hops and fsyncs, in real processes. It gives
+//! the host's lower bound, against which Tenure is compared. Each case gets fresh processes, but
+//! the log files are reused.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver};
@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use xtask::failure::Outcome;
 
-use super::floor_node::Play;
+use super::floor_node::Scenario;
 use crate::case::{Case, Timing};
-use crate::process::{Line, Talker, any_phase, await_lines, myself};
-use crate::report::fresh;
+use crate::process::{ChildProcess, TaggedLine, await_lines, random_delay, self_command};
+use crate::report::fresh_dir;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const WARM_UPS: usize = 5;
 
-/// The mock with a number of nodes.
+/// A mock cluster of a given size.
 pub(crate) struct Floor {
     nodes: usize,
     dir: PathBuf,
@@ -27,103 +27,108 @@ pub(crate) struct Floor {
 impl Floor {
     /// Prepares the directory of the nodes' logs.
     pub(crate) fn new(nodes: usize, dir: &Path) -> Outcome<Self> {
-        Ok(Self { nodes, dir: fresh(dir, &format!("floor-{nodes}"))?, slot: 0 })
+        Ok(Self { nodes, dir: fresh_dir(dir, &format!("floor-{nodes}"))?, slot: 0 })
     }
 
-    /// Plays one case with fresh processes.
+    /// Runs one case with fresh processes.
     pub(crate) fn measure(&mut self, case: Case) -> Outcome<Timing> {
         self.slot += 1;
-        let play = match case {
-            Case::Leader => Play::Leader,
-            // With the leaders of both in one process the entry after the
-            // vote carries the grant: the same hops.
-            Case::Quorum | Case::Both => Play::Quorum,
-            Case::Resign | Case::Transfer => Play::HandOver,
+        let scenario = match case {
+            Case::Leader => Scenario::Leader,
+            // If one process holds both roles, the first entry after the vote carries the grant, so
+            // the hops are the same.
+            Case::Quorum | Case::Both => Scenario::Quorum,
+            Case::Resign | Case::Transfer => Scenario::HandOver,
         };
-        let (send, lines) = mpsc::channel();
+        let (sender, lines) = mpsc::channel();
         let mut children = Vec::new();
         for id in 0..self.nodes {
-            let name = match play {
-                Play::Leader => "leader",
-                Play::Quorum => "quorum",
-                Play::HandOver => "hand-over",
+            let name = match scenario {
+                Scenario::Leader => "leader",
+                Scenario::Quorum => "quorum",
+                Scenario::HandOver => "hand-over",
             };
-            let mut command = myself("floor-node");
+            let mut command = self_command("floor-node");
             command
                 .args(["--play", name, "--id", &id.to_string()])
                 .args(["--nodes", &self.nodes.to_string(), "--slot", &self.slot.to_string()])
                 .arg("--dir")
                 .arg(&self.dir);
-            children.push(Talker::start(&mut command, id, &send, &self.dir.join("stderr"))?);
+            children.push(ChildProcess::start(
+                &mut command,
+                id,
+                &sender,
+                &self.dir.join("stderr"),
+            )?);
         }
 
         let mut ports = vec![None; self.nodes];
-        let all = await_lines(&lines, PATIENCE, "the floor's ports", |id, line| {
+        let port_list = await_lines(&lines, TIMEOUT, "the floor's ports", |id, line| {
             ports[id] = line.strip_prefix("port ").map(str::to_owned);
             ports.iter().cloned().collect::<Option<Vec<_>>>()
         })?
         .join(" ");
         for child in &mut children {
-            child.tell(&all)?;
+            child.send_line(&port_list)?;
         }
         let mut ready = 0;
-        await_lines(&lines, PATIENCE, "the floor's nodes to join", |_, line| {
+        await_lines(&lines, TIMEOUT, "the floor's nodes to join", |_, line| {
             ready += usize::from(line == "ready");
             (ready == self.nodes).then_some(())
         })?;
-        // The node that begins when none has died, and the one that dies.
+        // The node that initiates when no node dies, and the node to kill.
         let last = self.nodes - 1;
-        let (first, victim) = match play {
-            Play::Leader => (0, Some(last)),
-            Play::Quorum => (1, Some(0)),
-            Play::HandOver => (last, None),
+        let (first, victim) = match scenario {
+            Scenario::Leader => (0, Some(last)),
+            Scenario::Quorum => (1, Some(0)),
+            Scenario::HandOver => (last, None),
         };
         // Pages and caches are warm in a cluster that has run for a while.
         for _ in 0..WARM_UPS {
-            children[first].tell("go")?;
-            grant(&lines, self.nodes)?;
+            children[first].send_line("go")?;
+            wait_for_grant(&lines, self.nodes)?;
         }
-        thread::sleep(Duration::from_millis(30) + any_phase(Duration::from_millis(20)));
+        thread::sleep(Duration::from_millis(30) + random_delay(Duration::from_millis(20)));
 
         let (killed_at, live) = match victim {
             Some(victim) => (Some(children[victim].kill()), last),
             None => (None, self.nodes),
         };
         if victim.is_none() {
-            children[first].tell("go")?;
+            children[first].send_line("go")?;
         }
-        let told = grant(&lines, live)?;
-        let start = killed_at.or(told.start).unwrap_or_default();
+        let stamps = wait_for_grant(&lines, live)?;
+        let start = killed_at.or(stamps.start).unwrap_or_default();
         for child in children {
             child.stop(Duration::from_secs(1));
         }
-        Ok(Timing::between(start, told.granted, told.seen.into_iter().max()))
+        Ok(Timing::between(start, stamps.granted, stamps.seen.into_iter().max()))
     }
 }
 
-/// The stamps of one play.
+/// The timestamps of one run.
 #[derive(Default)]
-struct Stamps {
+struct Timestamps {
     start: Option<u64>,
     granted: Option<u64>,
     seen: Vec<u64>,
 }
 
 /// Waits until all live nodes have the committed grant.
-fn grant(lines: &Receiver<Line>, live: usize) -> Outcome<Stamps> {
-    let mut told = Stamps::default();
-    await_lines(lines, PATIENCE, "the floor's grant", |_, line| {
-        let (what, at) = line.split_once(' ')?;
-        let at = at.parse::<u64>().ok()?;
-        match what {
-            "start" => told.start = Some(at),
-            "granted" => told.granted = Some(at),
+fn wait_for_grant(lines: &Receiver<TaggedLine>, live: usize) -> Outcome<Timestamps> {
+    let mut stamps = Timestamps::default();
+    await_lines(lines, TIMEOUT, "the floor's grant", |_, line| {
+        let (event, timestamp) = line.split_once(' ')?;
+        let timestamp = timestamp.parse::<u64>().ok()?;
+        match event {
+            "start" => stamps.start = Some(timestamp),
+            "granted" => stamps.granted = Some(timestamp),
             _ => {}
         }
-        if what != "start" {
-            told.seen.push(at);
+        if event != "start" {
+            stamps.seen.push(timestamp);
         }
-        (told.seen.len() == live).then_some(())
+        (stamps.seen.len() == live).then_some(())
     })?;
-    Ok(told)
+    Ok(stamps)
 }

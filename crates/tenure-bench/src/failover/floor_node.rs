@@ -1,10 +1,10 @@
-//! One process of the floor: the hops and the disk flushes of a failover, and
-//! nothing else. No Raft library, no serialisation, no runtime; one thread,
-//! one `poll`, messages of a fixed size, a log file preallocated with zeros.
+//! One process of the floor: only the network hops and fsyncs of a failover. There is no Raft
+//! library, serialisation or runtime, just one thread, one `poll`, fixed-size messages and a
+//! zero-filled preallocated log file.
 //!
-//! Roles are fixed by number, as in a cluster where each voter is a candidate
-//! too: 0 leads the quorum, the last one leads the election, 1 is next in both.
-//! When 0 dies, 1 leads the quorum and 2 is the successor that is told.
+//! Roles are fixed by id, as in a cluster where every voter is also a candidate: 0 leads the
+//! quorum, the last node leads the election, and 1 is next in line for both. When 0 dies, 1 leads
+//! the quorum and 2 is the successor that is notified.
 
 use std::fs::File;
 use std::io::{self, BufRead, Read, Write};
@@ -22,25 +22,25 @@ use xtask::failure::{Failure, Outcome};
 
 use crate::process::now;
 
-/// A message of ours with its header is about this long.
-const MESSAGE: usize = 128;
-/// A log entry of ours with its checksum is about this long.
-const ENTRY: usize = 256;
+/// Approximate size of a Tenure message, including its header.
+const MESSAGE_LEN: usize = 128;
+/// Approximate size of a Tenure log entry, including its checksum.
+const ENTRY_LEN: usize = 256;
 /// Bytes preallocated for the log.
-const LOG: u64 = 1 << 20;
+const LOG_LEN: u64 = 1 << 20;
 
-/// Which death, or request, the process plays its part in.
+/// The failover scenario to simulate.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Play {
-    /// The election's leader dies: its pidfd tells, one entry releases and grants.
+pub(crate) enum Scenario {
+    /// The election leader dies: detected by pidfd; one entry releases and grants.
     Leader,
-    /// The quorum leader dies: EOF tells; pre-vote, vote, entry.
+    /// The quorum leader dies: detected by EOF; then pre-vote, vote and one entry.
     Quorum,
-    /// The election's leader asks for a successor: one entry.
+    /// The election leader requests a handover: one entry.
     HandOver,
 }
 
-/// Arguments of the hidden child.
+/// Arguments of the hidden subcommand.
 #[derive(Args)]
 pub(crate) struct NodeArgs {
     #[arg(long)]
@@ -48,7 +48,7 @@ pub(crate) struct NodeArgs {
     #[arg(long)]
     nodes: usize,
     #[arg(long)]
-    play: Play,
+    play: Scenario,
     /// Holds the log and the unix socket
     #[arg(long)]
     dir: PathBuf,
@@ -58,7 +58,7 @@ pub(crate) struct NodeArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum MessageKind {
     Append = 1,
     Appended,
     Committed,
@@ -69,7 +69,7 @@ enum Kind {
     HandOver,
 }
 
-impl Kind {
+impl MessageKind {
     const ALL: [Self; 8] = [
         Self::Append,
         Self::Appended,
@@ -81,32 +81,32 @@ impl Kind {
         Self::HandOver,
     ];
 
-    fn read(byte: u8) -> Option<Self> {
+    fn from_byte(byte: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u8 == byte)
     }
 }
 
-/// The durable log: appended to and flushed, entry by entry.
+/// The durable log. Each append is followed by an fsync.
 struct Log {
     file: File,
-    at: u64,
+    offset: u64,
 }
 
 impl Log {
     fn open(path: &Path, slot: u64) -> io::Result<Self> {
         let file =
             File::options().create(true).truncate(false).read(true).write(true).open(path)?;
-        if file.metadata()?.len() < LOG {
-            file.write_all_at(&vec![0; usize::try_from(LOG).unwrap_or_default()], 0)?;
+        if file.metadata()?.len() < LOG_LEN {
+            file.write_all_at(&vec![0; usize::try_from(LOG_LEN).unwrap_or_default()], 0)?;
             file.sync_all()?;
         }
-        Ok(Self { file, at: slot * 4096 % LOG })
+        Ok(Self { file, offset: slot * 4096 % LOG_LEN })
     }
 
     fn append(&mut self) -> io::Result<()> {
-        self.file.write_all_at(&[1; ENTRY], self.at)?;
+        self.file.write_all_at(&[1; ENTRY_LEN], self.offset)?;
         self.file.sync_data()?;
-        self.at = (self.at + ENTRY as u64) % LOG;
+        self.offset = (self.offset + ENTRY_LEN as u64) % LOG_LEN;
         Ok(())
     }
 }
@@ -114,40 +114,40 @@ impl Log {
 struct Node {
     id: usize,
     nodes: usize,
-    play: Play,
+    play: Scenario,
     peers: Vec<Option<TcpStream>>,
     pidfds: Vec<Option<OwnedFd>>,
     log: Log,
-    /// The answer being counted, and how many have come, this node's included.
-    awaited: Option<Kind>,
-    answers: usize,
+    /// The kind of response being counted, and the count so far, including this node's own.
+    awaited: Option<MessageKind>,
+    responses: usize,
 }
 
-/// Runs the node until its standard input ends.
+/// Runs the node until stdin closes.
 pub(crate) fn run(args: &NodeArgs) -> Outcome {
-    set_up(args).and_then(Node::serve).map_err(|why| {
-        Failure::new("a process of the floor failed", why, "try again; report it if it stays")
+    set_up(args).and_then(Node::serve).map_err(|error| {
+        Failure::new("a process of the floor failed", error, "try again; report it if it persists")
     })
 }
 
-/// Joins every node to every other: TCP for messages, a unix socket for the pidfd.
+/// Connects a full mesh: TCP for messages, and a Unix socket to obtain each peer's pidfd.
 fn set_up(args: &NodeArgs) -> io::Result<Node> {
     let socket = |id: usize| args.dir.join(format!("{id}.sock"));
     let log = Log::open(&args.dir.join(format!("{}.log", args.id)), args.slot)?;
     let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let _ = std::fs::remove_file(socket(args.id));
     let unix = UnixListener::bind(socket(args.id))?;
-    say(&format!("port {}", tcp.local_addr()?.port()));
+    emit(&format!("port {}", tcp.local_addr()?.port()));
     let mut ports = String::new();
     io::stdin().lock().read_line(&mut ports)?;
     let ports: Vec<u16> = ports.split_whitespace().filter_map(|port| port.parse().ok()).collect();
     if ports.len() != args.nodes {
-        return Err(io::Error::other("the bench did not tell the ports"));
+        return Err(io::Error::other("the bench did not send the ports"));
     }
 
     let mut peers: Vec<Option<TcpStream>> = (0..args.nodes).map(|_| None).collect();
     let mut pidfds: Vec<Option<OwnedFd>> = (0..args.nodes).map(|_| None).collect();
-    // The unix streams may close: a pidfd stays good.
+    // The Unix streams can be dropped: a pidfd stays valid.
     for (id, port) in ports.iter().enumerate().take(args.id) {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, *port))?;
         stream.write_all(&[u8::try_from(args.id).unwrap_or_default()])?;
@@ -155,7 +155,7 @@ fn set_up(args: &NodeArgs) -> io::Result<Node> {
         let mut local = UnixStream::connect(socket(id))?;
         local.write_all(&[u8::try_from(args.id).unwrap_or_default()])?;
         pidfds[id] = Some(getsockopt(&local, PeerPidfd)?);
-        // The other side takes ours before it answers.
+        // The peer obtains our pidfd before it responds.
         local.read_exact(&mut [0])?;
     }
     for _ in args.id + 1..args.nodes {
@@ -171,7 +171,7 @@ fn set_up(args: &NodeArgs) -> io::Result<Node> {
     for peer in peers.iter().flatten() {
         peer.set_nodelay(true)?;
     }
-    say("ready");
+    emit("ready");
     Ok(Node {
         id: args.id,
         nodes: args.nodes,
@@ -180,11 +180,11 @@ fn set_up(args: &NodeArgs) -> io::Result<Node> {
         pidfds,
         log,
         awaited: None,
-        answers: 0,
+        responses: 0,
     })
 }
 
-fn say(line: &str) {
+fn emit(line: &str) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
@@ -207,13 +207,13 @@ impl Node {
                         if io::stdin().lock().read_line(&mut line)? == 0 {
                             return Ok(());
                         }
-                        say(&format!("start {}", now()));
+                        emit(&format!("start {}", now()));
                         self.begin()?;
                     }
                     Source::Peer(id) => self.receive(id)?,
                     Source::Death(id) => {
                         self.pidfds[id] = None;
-                        if self.play == Play::Leader && self.id == 0 {
+                        if self.play == Scenario::Leader && self.id == 0 {
                             self.begin()?;
                         }
                     }
@@ -222,12 +222,12 @@ impl Node {
         }
     }
 
-    /// The first step of the play, on a death or because the bench says so.
+    /// Starts the scenario, after a death or on a command from the benchmark.
     fn begin(&mut self) -> io::Result<()> {
         match self.play {
-            Play::Leader => self.replicate(),
-            Play::Quorum => self.ask(Kind::PreVote, Kind::PreVoted),
-            Play::HandOver => self.send(0, Kind::HandOver),
+            Scenario::Leader => self.replicate(),
+            Scenario::Quorum => self.broadcast(MessageKind::PreVote, MessageKind::PreVoted),
+            Scenario::HandOver => self.send(0, MessageKind::HandOver),
         }
     }
 
@@ -253,79 +253,85 @@ impl Node {
     }
 
     fn receive(&mut self, from: usize) -> io::Result<()> {
-        let mut message = [0; MESSAGE];
+        let mut message = [0; MESSAGE_LEN];
         let Some(peer) = &mut self.peers[from] else { return Ok(()) };
         if peer.read_exact(&mut message).is_err() {
             self.peers[from] = None;
-            if self.play == Play::Quorum && from == 0 && self.id == 1 {
+            if self.play == Scenario::Quorum && from == 0 && self.id == 1 {
                 self.begin()?;
             }
             return Ok(());
         }
-        let Some(kind) = Kind::read(message[0]) else { return Ok(()) };
+        let Some(kind) = MessageKind::from_byte(message[0]) else { return Ok(()) };
         match kind {
-            Kind::Append | Kind::Vote => {
+            MessageKind::Append | MessageKind::Vote => {
                 self.log.append()?;
-                let answer = if kind == Kind::Vote { Kind::Voted } else { Kind::Appended };
-                self.send(from, answer)
+                let response = if kind == MessageKind::Vote {
+                    MessageKind::Voted
+                } else {
+                    MessageKind::Appended
+                };
+                self.send(from, response)
             }
-            Kind::PreVote => self.send(from, Kind::PreVoted),
-            Kind::HandOver => self.replicate(),
-            Kind::Committed => {
-                self.show();
+            MessageKind::PreVote => self.send(from, MessageKind::PreVoted),
+            MessageKind::HandOver => self.replicate(),
+            MessageKind::Committed => {
+                self.report_grant();
                 Ok(())
             }
-            Kind::Appended | Kind::PreVoted | Kind::Voted => self.count(kind),
+            MessageKind::Appended | MessageKind::PreVoted | MessageKind::Voted => {
+                self.count_response(kind)
+            }
         }
     }
 
-    /// One more answer; with a majority the next step begins.
-    fn count(&mut self, kind: Kind) -> io::Result<()> {
+    /// Counts a response, and starts the next step on reaching a majority.
+    fn count_response(&mut self, kind: MessageKind) -> io::Result<()> {
         if self.awaited != Some(kind) {
             return Ok(());
         }
-        self.answers += 1;
-        if self.answers <= self.nodes / 2 {
+        self.responses += 1;
+        if self.responses <= self.nodes / 2 {
             return Ok(());
         }
         self.awaited = None;
         match kind {
-            Kind::PreVoted => {
-                self.ask(Kind::Vote, Kind::Voted)?;
-                // This node flushes its own vote, while the others flush theirs.
+            MessageKind::PreVoted => {
+                self.broadcast(MessageKind::Vote, MessageKind::Voted)?;
+                // Fsync our own vote while the others fsync theirs.
                 self.log.append()
             }
-            Kind::Voted => self.replicate(),
+            MessageKind::Voted => self.replicate(),
             _ => {
                 let successor = self.successor();
-                self.send(successor, Kind::Committed)?;
+                self.send(successor, MessageKind::Committed)?;
                 for id in (0..self.nodes).filter(|id| *id != successor) {
-                    self.send(id, Kind::Committed)?;
+                    self.send(id, MessageKind::Committed)?;
                 }
-                self.show();
+                self.report_grant();
                 Ok(())
             }
         }
     }
 
     fn successor(&self) -> usize {
-        if self.play == Play::Quorum { 2 } else { 1 }
+        if self.play == Scenario::Quorum { 2 } else { 1 }
     }
 
-    /// The entry goes out first and is flushed here while the others flush it.
+    /// Sends the entry first, so that the local fsync overlaps with the followers'.
     fn replicate(&mut self) -> io::Result<()> {
-        self.ask(Kind::Append, Kind::Appended)?;
+        self.broadcast(MessageKind::Append, MessageKind::Appended)?;
         self.log.append()
     }
 
-    fn ask(&mut self, question: Kind, answer: Kind) -> io::Result<()> {
-        self.awaited = Some(answer);
-        self.answers = 1;
-        (0..self.nodes).try_for_each(|id| self.send(id, question))
+    fn broadcast(&mut self, request: MessageKind, response: MessageKind) -> io::Result<()> {
+        self.awaited = Some(response);
+        self.responses = 1;
+        (0..self.nodes).try_for_each(|id| self.send(id, request))
     }
 
-    fn send(&mut self, to: usize, kind: Kind) -> io::Result<()> {
-        let mut message = [0; MESSAGE];
+    fn send(&mut self, to: usize, kind: MessageKind) -> io::Result<()> {
+        let mut message = [0; MESSAGE_LEN];
         message[0] = kind as u8;
         match &mut self.peers[to] {
             Some(peer) => peer.write_all(&message).or_else(|error| match error.kind() {
@@ -336,9 +342,9 @@ impl Node {
         }
     }
 
-    /// The committed grant has arrived here.
-    fn show(&self) {
-        let what = if self.id == self.successor() { "granted" } else { "seen" };
-        say(&format!("{what} {}", now()));
+    /// Reports that the committed grant has reached this node.
+    fn report_grant(&self) {
+        let event = if self.id == self.successor() { "granted" } else { "seen" };
+        emit(&format!("{event} {}", now()));
     }
 }

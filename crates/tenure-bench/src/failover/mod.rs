@@ -1,5 +1,5 @@
-//! `cargo xtask bench failover`: rounds of every system in turn, one running
-//! at a time, so that all of them meet the same moods of the machine.
+//! `cargo xtask bench failover`. The systems run one at a time in interleaved rounds, so that
+//! changes in host load affect all of them equally.
 
 pub(crate) mod candidate;
 mod etcd;
@@ -13,29 +13,29 @@ use xtask::failure::{Failure, Outcome};
 use xtask::install;
 
 use crate::case::{Case, Timing};
-use crate::ours::Ours;
-use crate::report::{Common, ms};
+use crate::ours::TenureSystem;
+use crate::report::{CommonArgs, ms};
 use etcd::Etcd;
 use floor::Floor;
 use report::Report;
 
-/// Options of the bench.
+/// Options of the benchmark.
 #[derive(Args)]
 pub(crate) struct FailoverArgs {
-    /// How often each system plays each case
+    /// How many times each system runs each case
     #[arg(long, default_value_t = 50)]
     rounds: usize,
-    /// Measure these alone (repeat it, or separate by commas)
+    /// Measure only these systems (repeatable, or comma-separated)
     #[arg(long, value_delimiter = ',')]
     only: Vec<Family>,
-    /// Play these cases alone
+    /// Run only these cases
     #[arg(long, value_delimiter = ',')]
     cases: Vec<Case>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
-/// What can be measured.
+/// The systems that can be measured.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Family {
     Ours,
@@ -58,7 +58,7 @@ struct Sample {
 enum Driver {
     Floor(Floor),
     Etcd(Etcd),
-    Ours(Ours),
+    Ours(TenureSystem),
 }
 
 struct System {
@@ -67,16 +67,16 @@ struct System {
 }
 
 impl System {
-    /// Every case once.
-    fn turn(&mut self, cases: &[Case]) -> Vec<Sample> {
+    /// Runs every case once.
+    fn run_round(&mut self, cases: &[Case]) -> Vec<Sample> {
         let results = match &mut self.driver {
             Driver::Floor(floor) => {
                 Ok(cases.iter().map(|case| (*case, floor.measure(*case))).collect())
             }
-            Driver::Etcd(etcd) => etcd.turn(cases),
-            Driver::Ours(ours) => ours.turn(cases),
+            Driver::Etcd(etcd) => etcd.run_round(cases),
+            Driver::Ours(ours) => ours.run_round(cases),
         };
-        // A system that does not come up fails what would have come first.
+        // Report a startup failure as a failure of the first case.
         let results: Vec<_> =
             results.unwrap_or_else(|failure| vec![(cases[0], Err::<Timing, _>(failure))]);
         let sample = |(case, result): (Case, Outcome<Timing>)| {
@@ -87,17 +87,17 @@ impl System {
     }
 }
 
-/// Runs the bench and prints its report.
+/// Runs the benchmark and prints its report.
 pub(crate) fn run(args: &FailoverArgs) -> Outcome {
     let cases = if args.cases.is_empty() { &Case::ALL } else { args.cases.as_slice() };
     let mut systems = systems(args)?;
     let mut samples = Vec::new();
     for round in 1..=args.rounds {
         for system in &mut systems {
-            let fresh = system.turn(cases);
-            let figures: Vec<String> = fresh.iter().map(Sample::brief).collect();
-            eprintln!("[{round}/{}] {:<10} {}", args.rounds, system.name, figures.join(", "));
-            samples.extend(fresh);
+            let new_samples = system.run_round(cases);
+            let summaries: Vec<String> = new_samples.iter().map(Sample::brief).collect();
+            eprintln!("[{round}/{}] {:<10} {}", args.rounds, system.name, summaries.join(", "));
+            samples.extend(new_samples);
         }
     }
     let systems = systems.iter().map(|system| system.name).collect();
@@ -107,39 +107,39 @@ pub(crate) fn run(args: &FailoverArgs) -> Outcome {
     if failed == 0 {
         return Ok(());
     }
-    let what = format!("{failed} of {} measurements failed", report.samples.len());
-    let next = format!("the logs are in {}", args.common.dir()?.display());
-    Err(Failure::new(what, "see FAILED in the progress above", next))
+    let summary = format!("{failed} of {} measurements failed", report.samples.len());
+    let hint = format!("the logs are in {}", args.common.dir()?.display());
+    Err(Failure::new(summary, "see FAILED in the progress above", hint))
 }
 
 impl Sample {
     fn brief(&self) -> String {
-        let what = match (&self.error, self.timing.and_then(|timing| timing.grant_ms)) {
+        let result = match (&self.error, self.timing.and_then(|timing| timing.grant_ms)) {
             (Some(error), _) => format!("FAILED ({error})"),
             (None, Some(grant)) => ms(grant),
             (None, None) => String::from("-"),
         };
-        format!("{:?} {what}", self.case)
+        format!("{:?} {result}", self.case)
     }
 }
 
 fn systems(args: &FailoverArgs) -> Outcome<Vec<System>> {
-    let wanted = |family| args.only.is_empty() || args.only.contains(&family);
+    let is_selected = |family| args.only.is_empty() || args.only.contains(&family);
     let dir = args.common.dir()?;
     let mut systems = Vec::new();
-    if wanted(Family::Floor) {
+    if is_selected(Family::Floor) {
         for (name, nodes) in [("floor-3", 3), ("floor-5", 5)] {
             systems.push(System { name, driver: Driver::Floor(Floor::new(nodes, &dir)?) });
         }
     }
-    if wanted(Family::Ours) {
+    if is_selected(Family::Ours) {
         let program = args.common.tenure()?;
         for (name, nodes) in [("ours-3", 3), ("ours-5", 5)] {
-            let ours = Ours::new(&program, &dir, nodes, "1s")?;
+            let ours = TenureSystem::new(&program, &dir, nodes, "1s")?;
             systems.push(System { name, driver: Driver::Ours(ours) });
         }
     }
-    if wanted(Family::Etcd) {
+    if is_selected(Family::Etcd) {
         install::servers()?;
         for (name, tuning) in [("etcd", None), ("etcd-tuned", Some((10, 100)))] {
             let etcd = Etcd::new(&dir, name, tuning)?;

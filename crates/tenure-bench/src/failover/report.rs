@@ -1,4 +1,4 @@
-//! The report: a table with ratios, and the goals of the project.
+//! The failover report: a table with ratios, and the project's performance goals.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::Sample;
 use crate::case::{Case, Timing};
 use crate::report::{Goal, Summary, ms, table};
 
-/// Everything one run found out.
+/// The results of one run.
 pub(super) struct Report {
     pub(super) rounds: usize,
     pub(super) systems: Vec<&'static str>,
@@ -14,26 +14,33 @@ pub(super) struct Report {
     pub(super) samples: Vec<Sample>,
 }
 
-/// Which of the two ends of a measurement.
-type End = fn(Timing) -> Option<f64>;
+/// Selects one of the two durations of a measurement.
+type Metric = fn(Timing) -> Option<f64>;
 
-const GRANT: End = |timing| timing.grant_ms;
-const VIEW: End = |timing| timing.view_ms;
+const GRANT: Metric = |timing| timing.grant_ms;
+const VIEW: Metric = |timing| timing.view_ms;
 
-/// The floor with as many nodes.
+/// The floor with the same number of nodes.
 fn floor_of(system: &str) -> &'static str {
     if system.ends_with("-5") { "floor-5" } else { "floor-3" }
 }
 
 impl Report {
-    fn summary(&self, system: &str, case: Case, end: End) -> Option<Summary> {
-        let of = |sample: &&Sample| sample.system == system && sample.case == case;
-        Summary::of(self.samples.iter().filter(of).filter_map(|sample| end(sample.timing?)))
+    fn summary(&self, system: &str, case: Case, metric: Metric) -> Option<Summary> {
+        let matches = |sample: &&Sample| sample.system == system && sample.case == case;
+        Summary::from_samples(
+            self.samples.iter().filter(matches).filter_map(|sample| metric(sample.timing?)),
+        )
     }
 
-    /// Median of one system's case over that of another's.
-    fn over(&self, (a, a_case): (&str, Case), (b, b_case): (&str, Case), end: End) -> Option<f64> {
-        let median = |system, case| self.summary(system, case, end).map(|it| it.median);
+    /// The ratio of the medians of two (system, case) pairs.
+    fn median_ratio(
+        &self,
+        (a, a_case): (&str, Case),
+        (b, b_case): (&str, Case),
+        metric: Metric,
+    ) -> Option<f64> {
+        let median = |system, case| self.summary(system, case, metric).map(|value| value.median);
         Some(median(a, a_case)? / median(b, b_case)?)
     }
 
@@ -57,45 +64,48 @@ impl Report {
     fn row(&self, system: &str, case: Case) -> Option<[String; 10]> {
         let grant = self.summary(system, case, GRANT)?;
         let view = self.summary(system, case, VIEW);
-        let over_floor = |end| self.over((system, case), (floor_of(system), case), end);
-        let faster = |etcd| {
+        let over_floor =
+            |metric| self.median_ratio((system, case), (floor_of(system), case), metric);
+        let speedup = |etcd| {
             let ours = system.starts_with("ours");
-            ours.then(|| self.over((etcd, case), (system, case), GRANT)).flatten()
+            ours.then(|| self.median_ratio((etcd, case), (system, case), GRANT)).flatten()
         };
-        let ratio = |ratio: Option<f64>| ratio.map(|it| format!("{it:.2}")).unwrap_or_default();
-        let time = |it: Option<f64>| it.map(ms).unwrap_or_default();
+        let ratio =
+            |ratio: Option<f64>| ratio.map(|value| format!("{value:.2}")).unwrap_or_default();
+        let time = |value: Option<f64>| value.map(ms).unwrap_or_default();
         Some([
             format!("{}: {system}", case.title()),
             grant.n.to_string(),
             ms(grant.median),
             ms(grant.p99),
             ratio(over_floor(GRANT)),
-            ratio(faster("etcd")),
-            ratio(faster("etcd-tuned")),
-            time(view.map(|it| it.median)),
-            time(view.map(|it| it.p99)),
+            ratio(speedup("etcd")),
+            ratio(speedup("etcd-tuned")),
+            time(view.map(|value| value.median)),
+            time(view.map(|value| value.p99)),
             ratio(over_floor(VIEW)),
         ])
     }
 
-    /// The project's promises that this run can judge, medians against medians.
+    /// The goals that this run can evaluate, comparing medians.
     pub(super) fn goals(&self) -> Vec<Goal> {
-        let over = |one, other| self.over(one, other, GRANT);
+        let median_ratio =
+            |numerator, denominator| self.median_ratio(numerator, denominator, GRANT);
         let ours = "ours-5";
         let goals = [
             Goal::at_least(
                 "kill election leader, 5 nodes: times faster than tuned etcd",
-                over(("etcd-tuned", Case::Leader), (ours, Case::Leader)),
+                median_ratio(("etcd-tuned", Case::Leader), (ours, Case::Leader)),
                 300.0,
             ),
             Goal::at_most(
                 "kill election leader, 5 nodes: times the floor",
-                over((ours, Case::Leader), ("floor-5", Case::Leader)),
+                median_ratio((ours, Case::Leader), ("floor-5", Case::Leader)),
                 2.5,
             ),
             Goal::at_most(
                 "kill quorum leader, 5 nodes: times the floor",
-                over((ours, Case::Quorum), ("floor-5", Case::Quorum)),
+                median_ratio((ours, Case::Quorum), ("floor-5", Case::Quorum)),
                 3.0,
             ),
         ];

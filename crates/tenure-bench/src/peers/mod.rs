@@ -1,9 +1,9 @@
-//! `cargo xtask bench peers`: ours beside etcd, ZooKeeper and Redis for the same work.
+//! `cargo xtask bench peers`: Tenure against etcd, ZooKeeper and Redis on the same workloads.
 
-mod held;
+mod lease_cost;
 mod receipts;
 mod servers;
-mod told;
+mod watch_latency;
 mod watchers;
 
 use clap::Args;
@@ -11,87 +11,99 @@ use serde_json::json;
 use xtask::failure::{Failure, Outcome};
 use xtask::install;
 
-use crate::process::{allow_many_files, clients};
-use crate::report::{Common, Goal, ms, table};
-use held::HoldRow;
+use crate::process::{raise_fd_limit, run_clients};
+use crate::report::{CommonArgs, Goal, ms, table};
+use lease_cost::HoldRow;
 use servers::{STORES, TCP};
-use told::WatchRow;
+use watch_latency::WatchRow;
 
-/// What to run.
+/// Options of the benchmark.
 #[derive(Args)]
 pub(crate) struct PeersArgs {
-    /// How many watch, each on a connection of its own
+    /// Numbers of watchers; each watcher has its own connection
     #[arg(long, value_delimiter = ',', default_values_t = [10, 100, 300, 1000])]
     watchers: Vec<usize>,
-    /// Changes of the leader with each number of watchers, the stores in turn
+    /// Leader changes per number of watchers, interleaved across the stores
     #[arg(long, default_value_t = 20)]
     rounds: u32,
-    /// Elections held on four sessions, for what a grant and a renewal cost; none with 0
+    /// Elections held on four sessions to measure the cost of grants and renewals; 0 skips this
     #[arg(long, default_value_t = 2000)]
     elections: u32,
     /// Only these: tenure, tenure-tcp, etcd, zookeeper, redis
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     #[command(flatten)]
-    common: Common,
+    common: CommonArgs,
 }
 
-/// Runs the bench and prints its report.
+/// Runs the benchmark and prints its report.
 pub(crate) fn run(args: &PeersArgs) -> Outcome {
     if let Some(unknown) = args.only.iter().find(|name| !STORES.contains(&name.as_str())) {
-        let why = format!("{} are known", STORES.join(", "));
-        return Err(Failure::new(format!("there is no store {unknown}"), why, "check --only"));
+        let cause = format!("{} are known", STORES.join(", "));
+        return Err(Failure::new(format!("there is no store {unknown}"), cause, "check --only"));
     }
     install::servers()?;
-    allow_many_files();
-    let (tenure, dir) = (args.common.tenure()?, args.common.dir()?);
-    let wanted = |name: &&str| args.only.is_empty() || args.only.iter().any(|only| only == name);
-    let stores: Vec<_> = STORES.into_iter().filter(wanted).collect();
-    let mut told = Vec::new();
+    raise_fd_limit();
+    let tenure = args.common.tenure()?;
+    let dir = args.common.dir()?;
+    let is_selected =
+        |name: &&str| args.only.is_empty() || args.only.iter().any(|only| only == name);
+    let stores: Vec<_> = STORES.into_iter().filter(is_selected).collect();
+    let mut watch_rows = Vec::new();
     for &watchers in &args.watchers {
-        // A thousand sessions of ZooKeeper say every second that they are there. That is its price,
-        // and must not slow what is measured beside it.
+        // Run ZooKeeper separately. Its sessions each send a heartbeat every second, and a thousand
+        // of them would slow down the other stores.
         let (zookeeper, others): (Vec<_>, Vec<_>) =
             stores.iter().copied().partition(|store| *store == "zookeeper");
         for stores in [others, zookeeper].iter().filter(|stores| !stores.is_empty()) {
-            told.extend(clients(told::measure(stores, watchers, args.rounds, &tenure, &dir))?);
+            watch_rows.extend(run_clients(watch_latency::measure(
+                stores,
+                watchers,
+                args.rounds,
+                &tenure,
+                &dir,
+            ))?);
         }
     }
-    let mut held = Vec::new();
+    let mut hold_rows = Vec::new();
     for store in stores.iter().filter(|store| args.elections > 0 && **store != TCP) {
-        held.push(clients(held::measure(store, args.elections, &tenure, &dir))?);
+        hold_rows.push(run_clients(lease_cost::measure(store, args.elections, &tenure, &dir))?);
     }
-    let figures = json!({ "v": 2, "bench": "peers", "told": told, "held": held });
-    args.common.print(&text(&told, &held, args.rounds), figures, &goals(&told, &held));
+    let figures = json!({ "v": 2, "bench": "peers", "told": watch_rows, "held": hold_rows });
+    args.common.print(
+        &text(&watch_rows, &hold_rows, args.rounds),
+        figures,
+        &goals(&watch_rows, &hold_rows),
+    );
     Ok(())
 }
 
-fn text(told: &[WatchRow], held: &[HoldRow], rounds: u32) -> String {
-    let row = |told: &WatchRow| {
+fn text(watch_rows: &[WatchRow], hold_rows: &[HoldRow], rounds: u32) -> String {
+    let row = |result: &WatchRow| {
         [
-            format!("{}, {} watchers", told.store, told.watchers),
-            ms(told.last_ms.median),
-            ms(told.last_ms.most),
-            format!("{:.1} µs", told.server_cpu_us),
-            format!("{:.1} µs", told.watcher_cpu_us),
+            format!("{}, {} watchers", result.store, result.watchers),
+            ms(result.last_ms.median),
+            ms(result.last_ms.most),
+            format!("{:.1} µs", result.server_cpu_us),
+            format!("{:.1} µs", result.watcher_cpu_us),
         ]
     };
-    let rows: Vec<_> = told.iter().map(row).collect();
+    let rows: Vec<_> = watch_rows.iter().map(row).collect();
     let mut text = format!(
         "until the last watcher is told of a new leader: medians of {rounds} rounds, the stores in \
          turn\n(ZooKeeper by itself), all watchers in one process on connections of their own\n{}\
          cpu: of all servers, and of the watchers, for one watcher and change\n\n",
         table(["", "last told", "slowest", "server cpu", "watcher cpu"], &rows)
     );
-    let row = |held: &HoldRow| {
+    let row = |result: &HoldRow| {
         [
-            held.store.to_owned(),
-            format!("{:.0}", held.grants_per_second),
-            format!("{:.1} µs", held.cpu_us_per_grant),
-            format!("{:.3} µs", held.cpu_us_per_renewal),
+            result.store.to_owned(),
+            format!("{:.0}", result.grants_per_second),
+            format!("{:.1} µs", result.cpu_us_per_grant),
+            format!("{:.3} µs", result.cpu_us_per_renewal),
         ]
     };
-    let rows: Vec<_> = held.iter().map(row).collect();
+    let rows: Vec<_> = hold_rows.iter().map(row).collect();
     text += &format!(
         "elections held on a few sessions; cpu: of all servers; a renewal: for each election and \
          quarter of\nthe lease, beyond what idle servers use\n{}",
@@ -100,28 +112,30 @@ fn text(told: &[WatchRow], held: &[HoldRow], rounds: u32) -> String {
     text
 }
 
-fn goals(told: &[WatchRow], held: &[HoldRow]) -> Vec<Goal> {
-    let most = told.iter().map(|told| told.watchers).max().unwrap_or(0);
+fn goals(watch_rows: &[WatchRow], hold_rows: &[HoldRow]) -> Vec<Goal> {
+    let max_watchers = watch_rows.iter().map(|watch_rows| watch_rows.watchers).max().unwrap_or(0);
     let last = |store: &str| {
-        let told = told.iter().find(|told| told.store == store && told.watchers == most);
-        told.map(|told| told.last_ms.median)
+        let watch_rows = watch_rows
+            .iter()
+            .find(|watch_rows| watch_rows.store == store && watch_rows.watchers == max_watchers);
+        watch_rows.map(|watch_rows| watch_rows.last_ms.median)
     };
-    let of = |store: &str, figure: fn(&HoldRow) -> f64| {
-        held.iter().find(|held| held.store == store).map(figure)
+    let metric_of = |store: &str, metric: fn(&HoldRow) -> f64| {
+        hold_rows.iter().find(|hold_rows| hold_rows.store == store).map(metric)
     };
-    let over = |ours: Option<f64>, theirs: Option<f64>| Some(ours? / theirs?);
-    let beside_etcd = |figure| over(of("tenure", figure), of("etcd", figure));
-    let claim = format!("until the last of {most} watchers is told, as a share of etcd's");
+    let ratio = |ours: Option<f64>, other: Option<f64>| Some(ours? / other?);
+    let ratio_to_etcd = |figure| ratio(metric_of("tenure", figure), metric_of("etcd", figure));
+    let claim = format!("until the last of {max_watchers} watchers is told, as a share of etcd's");
     let goals = [
-        Goal::at_most(claim, over(last("tenure"), last("etcd")), 0.7),
+        Goal::at_most(claim, ratio(last("tenure"), last("etcd")), 0.7),
         Goal::at_most(
             "processor time of a grant, as a share of etcd's",
-            beside_etcd(|held| held.cpu_us_per_grant),
+            ratio_to_etcd(|hold_rows| hold_rows.cpu_us_per_grant),
             1.0 / 8.0,
         ),
         Goal::at_most(
             "processor time of a renewal, as a share of etcd's",
-            beside_etcd(|held| held.cpu_us_per_renewal),
+            ratio_to_etcd(|hold_rows| hold_rows.cpu_us_per_renewal),
             1.0 / 10.0,
         ),
     ];

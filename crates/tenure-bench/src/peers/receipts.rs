@@ -1,77 +1,81 @@
-//! The news that watchers are told, and how many have heard them.
+//! Notification payloads, and tracking of how many watchers have received them.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use tenure_testkit::PATIENCE;
+use tenure_testkit::TEST_TIMEOUT;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::process::now;
 
-/// Length of what is told: the value that a leader publishes about itself.
-pub(super) const LENGTH: usize = 100;
+/// Payload length, standing in for the value that a leader publishes.
+pub(super) const PAYLOAD_LEN: usize = 100;
 
-/// What the watchers of one store have heard.
+/// Counts the notifications that one store's watchers have received.
 #[derive(Debug)]
 pub(super) struct Receipts {
-    /// News with a higher number than this count.
-    above: AtomicU64,
-    told: AtomicUsize,
-    latest: AtomicU64,
-    all: usize,
-    woken: Notify,
+    /// Only notifications with a higher number count.
+    threshold: AtomicU64,
+    notified: AtomicUsize,
+    last_notified_at: AtomicU64,
+    watcher_count: usize,
+    all_notified: Notify,
 }
 
 impl Receipts {
-    /// Nothing counts before a round has begun: what a watcher is told when it connects is no news.
-    pub(super) fn by(all: usize) -> Self {
+    /// Nothing counts before the first round, so a watcher's initial value is ignored.
+    pub(super) fn new(watcher_count: usize) -> Self {
         Self {
-            above: AtomicU64::new(u64::MAX),
-            told: AtomicUsize::new(0),
-            latest: AtomicU64::new(0),
-            all,
-            woken: Notify::new(),
+            threshold: AtomicU64::new(u64::MAX),
+            notified: AtomicUsize::new(0),
+            last_notified_at: AtomicU64::new(0),
+            watcher_count,
+            all_notified: Notify::new(),
         }
     }
 
-    /// A watcher was told of this number; `last` is the number it was told before.
-    pub(super) fn note(&self, number: u64, last: &mut u64) {
-        let above = self.above.load(Ordering::SeqCst);
-        if number <= above || *last > above {
+    /// Records that a watcher received `number`. `last` is the previous number counted for that
+    /// watcher.
+    pub(super) fn record(&self, number: u64, last: &mut u64) {
+        let threshold = self.threshold.load(Ordering::SeqCst);
+        if number <= threshold || *last > threshold {
             return;
         }
         *last = number;
-        self.latest.fetch_max(now(), Ordering::SeqCst);
-        if self.told.fetch_add(1, Ordering::SeqCst) + 1 == self.all {
-            self.woken.notify_one();
+        self.last_notified_at.fetch_max(now(), Ordering::SeqCst);
+        if self.notified.fetch_add(1, Ordering::SeqCst) + 1 == self.watcher_count {
+            self.all_notified.notify_one();
         }
     }
 
-    /// News above this number are what is waited for now.
-    pub(super) fn begin(&self, above: u64) {
-        self.told.store(0, Ordering::SeqCst);
-        self.latest.store(0, Ordering::SeqCst);
-        self.above.store(above, Ordering::SeqCst);
+    /// Starts a round that waits for notifications with a higher number.
+    pub(super) fn begin_round(&self, threshold: u64) {
+        self.notified.store(0, Ordering::SeqCst);
+        self.last_notified_at.store(0, Ordering::SeqCst);
+        self.threshold.store(threshold, Ordering::SeqCst);
     }
 
-    pub(super) async fn everybody(&self, what: &str) -> io::Result<u64> {
-        if timeout(PATIENCE, self.woken.notified()).await.is_err() {
-            let (told, all) = (self.told.load(Ordering::SeqCst), self.all);
-            return Err(io::Error::other(format!("{what}: only {told} of {all} were told")));
+    pub(super) async fn wait_for_all(&self, store: &str) -> io::Result<u64> {
+        if timeout(TEST_TIMEOUT, self.all_notified.notified()).await.is_err() {
+            let notified = self.notified.load(Ordering::SeqCst);
+            let watcher_count = self.watcher_count;
+            return Err(io::Error::other(format!(
+                "{store}: only {notified} of {watcher_count} were notified"
+            )));
         }
-        Ok(self.latest.load(Ordering::SeqCst))
+        Ok(self.last_notified_at.load(Ordering::SeqCst))
     }
 }
 
-/// What is told in this round: its number, and as many bytes as a leader says about itself.
-pub(super) fn news(number: u64) -> String {
-    format!("{number:0>LENGTH$}")
+/// The payload for a round: its number, padded to [`PAYLOAD_LEN`] bytes.
+pub(super) fn payload(number: u64) -> String {
+    format!("{number:0>PAYLOAD_LEN$}")
 }
 
-/// The number in what was told.
-pub(super) fn number(news: &[u8]) -> Option<u64> {
-    std::str::from_utf8(news).ok()?.parse().ok()
+/// Parses the number from a payload.
+pub(super) fn parse_payload(payload: &[u8]) -> Option<u64> {
+    std::str::from_utf8(payload).ok()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -79,24 +83,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn news_have_a_length_and_a_number() {
-        assert_eq!(news(42).len(), LENGTH);
-        assert_eq!(number(news(42).as_bytes()), Some(42));
-        assert_eq!(number(b"x"), None);
+    fn payload_has_fixed_length_and_round_trips() {
+        assert_eq!(payload(42).len(), PAYLOAD_LEN);
+        assert_eq!(parse_payload(payload(42).as_bytes()), Some(42));
+        assert_eq!(parse_payload(b"x"), None);
     }
 
     #[tokio::test]
-    async fn a_watcher_counts_once_and_only_for_news() {
-        let heard = Receipts::by(2);
-        let (mut one, mut other) = (0, 0);
-        heard.note(4, &mut one);
-        heard.note(4, &mut other);
-        heard.begin(4);
-        heard.note(4, &mut one);
-        heard.note(5, &mut one);
-        heard.note(6, &mut one);
-        assert_eq!(heard.told.load(Ordering::SeqCst), 1);
-        heard.note(6, &mut other);
-        assert!(heard.everybody("test").await.unwrap() > 0);
+    async fn watcher_counts_once_and_only_above_threshold() {
+        let receipts = Receipts::new(2);
+        let mut first = 0;
+        let mut second = 0;
+        receipts.record(4, &mut first);
+        receipts.record(4, &mut second);
+        receipts.begin_round(4);
+        receipts.record(4, &mut first);
+        receipts.record(5, &mut first);
+        receipts.record(6, &mut first);
+        assert_eq!(receipts.notified.load(Ordering::SeqCst), 1);
+        receipts.record(6, &mut second);
+        assert!(receipts.wait_for_all("test").await.unwrap() > 0);
     }
 }

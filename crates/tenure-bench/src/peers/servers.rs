@@ -1,4 +1,4 @@
-//! The stores that are measured, each with three servers; Redis has one.
+//! The stores under test. Each has three servers, except Redis, which has one.
 
 use std::io;
 use std::path::Path;
@@ -11,10 +11,10 @@ use crate::nodes::Nodes;
 /// The stores, in the order of a round.
 pub(super) const STORES: [&str; 5] = ["tenure", TCP, "etcd", "zookeeper", "redis"];
 
-/// Ours, with watchers that are not known to be on this machine.
+/// Tenure, with watchers that connect over TCP as if they were remote.
 pub(super) const TCP: &str = "tenure-tcp";
 
-/// Killed when this is dropped.
+/// A store's servers, killed on drop.
 pub(super) enum Servers {
     Ours(Nodes),
     Etcd(Etcd),

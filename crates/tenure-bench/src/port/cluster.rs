@@ -1,37 +1,38 @@
-//! Three servers that speak etcd's protocol, ours or etcd's own, their clients, and what these do.
+//! A three-server cluster that speaks the etcd API (Tenure or etcd), its clients, and their
+//! workloads.
 
 use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
-use tenure_testkit::PATIENCE;
+use tenure_testkit::TEST_TIMEOUT;
 use tenure_testkit::servers::Etcd;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::etcd::{Client, Granted, Lease, Put, first_done};
+use crate::etcd::{Client, Granted, Lease, Put, first_success};
 use crate::nodes::Nodes;
-use crate::process::{cpu, megabytes};
+use crate::process::{cpu_time, megabytes};
 
-/// Clients that ask at the same time, each on a connection of its own.
+/// Number of concurrent clients, each with its own connection.
 const CLIENTS: u32 = 16;
-/// Length of the leases, in seconds: none runs out while the bench does.
+/// Lease duration in seconds, long enough that none expires during the benchmark.
 const TTL: i64 = 3600;
-/// Changes that all watches are told of, one after the other.
+/// Number of sequential changes delivered to all watches.
 const CHANGES: u32 = 10;
-/// Before and after each work. What is left to do after the last answer belongs to the work: etcd
-/// writes its database every tenth of a second.
-const CALM: Duration = Duration::from_millis(200);
-/// Before memory is looked at.
-const REST: Duration = Duration::from_secs(3);
-/// Pause between two attempts at what will be possible soon.
-const AGAIN: Duration = Duration::from_millis(10);
+/// Idle time before and after each workload. Work that continues after the last response counts
+/// too: etcd commits its database every 100 ms.
+const QUIET_PERIOD: Duration = Duration::from_millis(200);
+/// Idle time before memory is measured.
+const MEMORY_SETTLE_TIME: Duration = Duration::from_secs(3);
+/// Delay between retries.
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Processor time of all servers, and how long a client waited for each answer.
-pub(super) type Spent = (Duration, Vec<Duration>);
+/// CPU time of all servers, and the latency of each response.
+pub(super) type Measurement = (Duration, Vec<Duration>);
 
-/// The processes; killed when this is dropped.
+/// The server processes, killed on drop.
 enum Servers {
     Ours(Nodes),
     Etcd(Etcd),
@@ -46,11 +47,11 @@ impl Servers {
         }
     }
 
-    /// Starts one that was killed, with its data, and waits until it is ready.
-    fn restart(&mut self, at: usize) -> io::Result<()> {
+    /// Restarts a killed server with its data, and waits until it is ready.
+    fn restart(&mut self, index: usize) -> io::Result<()> {
         match self {
-            Self::Ours(nodes) => nodes.restart(at),
-            Self::Etcd(etcd) => etcd.restart(at),
+            Self::Ours(nodes) => nodes.restart(index),
+            Self::Etcd(etcd) => etcd.restart(index),
         }
     }
 }
@@ -58,24 +59,24 @@ impl Servers {
 pub(super) struct Cluster {
     pub(super) name: &'static str,
     servers: Servers,
-    /// Where the servers are, in their order.
+    /// The servers' addresses, in order.
     addresses: Vec<String>,
-    /// The first of them is connected with the first server, and so on in a circle.
+    /// Connected to the servers round-robin, starting with the first.
     clients: Vec<Client>,
     /// Keys written so far: each transaction creates one.
     keys: u32,
 }
 
 impl Cluster {
-    /// Nodes of this program, with the settings that they have by themselves.
+    /// Starts Tenure nodes with default settings.
     pub(super) async fn ours(program: &Path, dir: &Path) -> io::Result<Self> {
         let nodes = Nodes::start(program, dir, true)?;
         Self::start("tenure", nodes.etcd(), Servers::Ours(nodes)).await
     }
 
-    /// Members of this etcd, with the settings that they have by themselves.
+    /// Starts etcd members with default settings.
     pub(super) async fn etcd(program: &Path, dir: &Path) -> io::Result<Self> {
-        let etcd = Etcd::of(program, dir, 3, None)?;
+        let etcd = Etcd::start_cluster(program, dir, 3, None)?;
         let url = etcd.url();
         let addresses = url.trim_start_matches("etcd://").split(',').map(str::to_owned).collect();
         Self::start("etcd", addresses, Servers::Etcd(etcd)).await
@@ -91,200 +92,203 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Connects all clients anew, and waits until every server takes writes.
+    /// Reconnects all clients, and waits until every server accepts writes.
     async fn connect(&mut self) -> io::Result<()> {
         self.clients.clear();
         for (_, address) in (0..CLIENTS).zip(self.addresses.iter().cycle()) {
-            self.clients.push(Client::connect(address, PATIENCE).await?);
+            self.clients.push(Client::connect(address, TEST_TIMEOUT).await?);
         }
         for client in self.clients.iter_mut().take(self.addresses.len()) {
-            let begun = Instant::now();
-            while let Err(error) = client.put(FIRST, value()).await {
-                if begun.elapsed() > PATIENCE {
+            let started = Instant::now();
+            while let Err(error) = client.put(PROBE_KEY, value()).await {
+                if started.elapsed() > TEST_TIMEOUT {
                     return Err(error);
                 }
-                sleep(AGAIN).await;
+                sleep(RETRY_DELAY).await;
             }
         }
         Ok(())
     }
 
-    /// What the servers spend on a work of the clients.
-    async fn spent(
+    /// Runs a workload and measures the servers' CPU time.
+    async fn measure(
         &self,
         work: impl Future<Output = io::Result<Vec<Duration>>>,
-    ) -> io::Result<Spent> {
-        sleep(CALM).await;
-        let before = cpu(&self.servers.pids());
-        let took = work.await?;
-        sleep(CALM).await;
-        Ok((cpu(&self.servers.pids()).saturating_sub(before), took))
+    ) -> io::Result<Measurement> {
+        sleep(QUIET_PERIOD).await;
+        let before = cpu_time(&self.servers.pids());
+        let latencies = work.await?;
+        sleep(QUIET_PERIOD).await;
+        Ok((cpu_time(&self.servers.pids()).saturating_sub(before), latencies))
     }
 
-    /// Writes so many keys: by a put, or as an election does, if nobody was there before.
-    pub(super) async fn write(&mut self, count: u32, if_new: bool) -> io::Result<Spent> {
-        let first = if if_new { self.keys } else { 0 };
+    /// Writes `count` keys, with plain puts or with the create-if-absent transaction that elections
+    /// use.
+    pub(super) async fn write(&mut self, count: u32, create_only: bool) -> io::Result<Measurement> {
+        let first = if create_only { self.keys } else { 0 };
         self.keys = self.keys.max(first + count);
         let clients = self.clients.clone();
         let work = async move {
-            let mut all = JoinSet::new();
-            for (mut client, at) in clients.into_iter().zip(0..) {
-                all.spawn(async move {
-                    let mut took = Vec::new();
-                    for number in (at..count).step_by(CLIENTS as usize) {
+            let mut tasks = JoinSet::new();
+            for (mut client, index) in clients.into_iter().zip(0..) {
+                tasks.spawn(async move {
+                    let mut latencies = Vec::new();
+                    for number in (index..count).step_by(CLIENTS as usize) {
                         let key = format!("bench/{:08}", first + number).into_bytes();
-                        let begun = Instant::now();
-                        match if_new {
-                            true => {
-                                let put = Put { key, value: value(), lease: 0 };
-                                client.create(put).await.map(drop)?;
-                            }
-                            false => client.put(&key, value()).await?,
+                        let started = Instant::now();
+                        if create_only {
+                            let put = Put { key, value: value(), lease: 0 };
+                            client.create(put).await.map(drop)?;
+                        } else {
+                            client.put(&key, value()).await?;
                         }
-                        took.push(begun.elapsed());
+                        latencies.push(started.elapsed());
                     }
-                    Ok(took)
+                    Ok(latencies)
                 });
             }
-            gather(all).await
+            gather(tasks).await
         };
-        self.spent(work).await
+        self.measure(work).await
     }
 
-    /// Grants as many leases as are renewed later.
+    /// Grants the leases for the renewal workload.
     pub(super) async fn grant(&self, count: u32) -> io::Result<()> {
-        let mut all = JoinSet::new();
-        for (mut client, at) in self.clients.clone().into_iter().zip(0..) {
-            all.spawn(async move {
-                for id in leases(at, count) {
+        let mut tasks = JoinSet::new();
+        for (mut client, index) in self.clients.clone().into_iter().zip(0..) {
+            tasks.spawn(async move {
+                for id in leases(index, count) {
                     client.grant(TTL, id).await?;
                 }
                 Ok(Vec::new())
             });
         }
-        gather(all).await.map(drop)
+        gather(tasks).await.map(drop)
     }
 
-    /// Renews each of them once, as the clients of Go do: all of one client's in one call.
-    pub(super) async fn renew(&self, count: u32) -> io::Result<Spent> {
+    /// Renews each lease once. Like the Go client, each client uses one stream for all of its
+    /// leases.
+    pub(super) async fn renew(&self, count: u32) -> io::Result<Measurement> {
         let clients = self.clients.clone();
         let work = async move {
-            let mut all = JoinSet::new();
-            for (mut client, at) in clients.into_iter().zip(0..) {
-                all.spawn(async move {
-                    let asks: Vec<_> = leases(at, count).map(|id| Lease { id }).collect();
-                    let (asked, begun) = (asks.len(), Instant::now());
+            let mut tasks = JoinSet::new();
+            for (mut client, index) in clients.into_iter().zip(0..) {
+                tasks.spawn(async move {
+                    let requests: Vec<_> = leases(index, count).map(|id| Lease { id }).collect();
+                    let request_count = requests.len();
+                    let started = Instant::now();
                     let path = "/etcdserverpb.Lease/LeaseKeepAlive";
-                    let mut renewals = client.talk::<_, Granted>(path, asks).await?;
-                    let mut took = Vec::new();
-                    while took.len() < asked {
-                        if renewals.soon().await?.ttl != TTL {
+                    let mut renewals = client.open_stream::<_, Granted>(path, requests).await?;
+                    let mut latencies = Vec::new();
+                    while latencies.len() < request_count {
+                        if renewals.next_with_timeout().await?.ttl != TTL {
                             return Err(io::Error::other("a lease was not renewed"));
                         }
-                        took.push(begun.elapsed());
+                        latencies.push(started.elapsed());
                     }
-                    Ok(took)
+                    Ok(latencies)
                 });
             }
-            gather(all).await
+            gather(tasks).await
         };
-        self.spent(work).await
+        self.measure(work).await
     }
 
-    /// Tells so many watches of each change.
-    pub(super) async fn watch(&self, count: u32) -> io::Result<Spent> {
+    /// Delivers each change to `count` watches.
+    pub(super) async fn watch(&self, count: u32) -> io::Result<Measurement> {
         const KEY: &[u8] = b"watched";
-        // All of them stay until the servers' time was taken: their ends cost, too.
+        // Keep the watches open until CPU time has been read, because closing them also costs CPU.
         let mut watches = Vec::new();
         for mut client in self.clients.iter().cloned().cycle().take(count as usize) {
             let mut watch = client.watch(KEY, 0).await?;
-            if !watch.soon().await?.created {
+            if !watch.next_with_timeout().await?.created {
                 return Err(io::Error::other("a watch was not created"));
             }
             watches.push(watch);
         }
         let mut writer = self.clients[0].clone();
         let work = async {
-            let mut took = Vec::new();
+            let mut latencies = Vec::new();
             for _ in 0..CHANGES {
-                let (mut all, begun) = (JoinSet::new(), Instant::now());
+                let mut tasks = JoinSet::new();
+                let started = Instant::now();
                 for mut watch in watches.drain(..) {
-                    all.spawn(async move {
-                        let changes = watch.soon().await?.events.len();
-                        let told = (watch, begun.elapsed());
+                    tasks.spawn(async move {
+                        let changes = watch.next_with_timeout().await?.events.len();
+                        let result = (watch, started.elapsed());
                         let wrong = || io::Error::other(format!("{changes} changes, not one"));
-                        (changes == 1).then_some(told).ok_or_else(wrong)
+                        (changes == 1).then_some(result).ok_or_else(wrong)
                     });
                 }
                 writer.put(KEY, value()).await?;
-                while let Some(told) = all.join_next().await {
-                    let (watch, waited) = told.map_err(io::Error::other)??;
+                while let Some(result) = tasks.join_next().await {
+                    let (watch, waited) = result.map_err(io::Error::other)??;
                     watches.push(watch);
-                    took.push(waited);
+                    latencies.push(waited);
                 }
             }
-            Ok(took)
+            Ok(latencies)
         };
-        self.spent(work).await
+        self.measure(work).await
     }
 
-    /// Memory of the largest server with so many keys, each written once, in megabytes.
+    /// Writes `keys` keys once each, and returns the largest server's memory in megabytes.
     pub(super) async fn memory(&mut self, keys: u32) -> io::Result<f64> {
         self.write(keys.saturating_sub(self.keys), true).await?;
-        sleep(REST).await;
-        let of_each = self.servers.pids().into_iter().map(|pid| megabytes(pid, &["Rss:"]));
-        Ok(of_each.fold(0.0, f64::max))
+        sleep(MEMORY_SETTLE_TIME).await;
+        let per_server = self.servers.pids().into_iter().map(|pid| megabytes(pid, &["Rss:"]));
+        Ok(per_server.fold(0.0, f64::max))
     }
 
-    /// Kills the quorum leader: how long until another server has taken a write. Then there are
-    /// three again.
+    /// Kills the quorum leader and measures until another server accepts a write. Then restarts the
+    /// killed server.
     pub(super) async fn fail_over(&mut self) -> io::Result<Duration> {
         let leader = self.leader().await?;
         let mut others = self.clients[..self.addresses.len()].to_vec();
         others.remove(leader);
         let pid = self.servers.pids()[leader];
-        let begun = Instant::now();
+        let started = Instant::now();
         kill_process(pid, Signal::KILL)?;
-        let write = |mut client: Client| async move { client.put(FIRST, value()).await };
-        first_done(&others, PATIENCE, write).await?;
-        let took = begun.elapsed();
+        let write = |mut client: Client| async move { client.put(PROBE_KEY, value()).await };
+        first_success(&others, TEST_TIMEOUT, write).await?;
+        let elapsed = started.elapsed();
         self.servers.restart(leader)?;
         self.connect().await?;
-        Ok(took)
+        Ok(elapsed)
     }
 
     async fn leader(&mut self) -> io::Result<usize> {
-        let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
-            for (at, client) in self.clients.iter_mut().take(self.addresses.len()).enumerate() {
-                if client.leads().await? {
-                    return Ok(at);
+        let started = Instant::now();
+        while started.elapsed() < TEST_TIMEOUT {
+            for (index, client) in self.clients.iter_mut().take(self.addresses.len()).enumerate() {
+                if client.is_leader().await? {
+                    return Ok(index);
                 }
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
         Err(io::Error::other(format!("no server of {} leads the quorum", self.name)))
     }
 }
 
-/// What the servers are asked for to see whether they take writes.
-const FIRST: &[u8] = b"first";
+/// The key used to probe whether the servers accept writes.
+const PROBE_KEY: &[u8] = b"first";
 
-/// What is written.
+/// The value of every write.
 fn value() -> Vec<u8> {
     vec![b'v'; 100]
 }
 
-/// The leases of one client: each has as many.
+/// The lease ids of one client. All clients get the same number.
 fn leases(client: u32, count: u32) -> impl Iterator<Item = i64> {
-    let each = count.div_ceil(CLIENTS);
-    (client * each..(client + 1) * each).map(|number| i64::from(number) + 1)
+    let per_client = count.div_ceil(CLIENTS);
+    (client * per_client..(client + 1) * per_client).map(|number| i64::from(number) + 1)
 }
 
-async fn gather(mut all: JoinSet<io::Result<Vec<Duration>>>) -> io::Result<Vec<Duration>> {
-    let mut took = Vec::new();
-    while let Some(one) = all.join_next().await {
-        took.extend(one.map_err(io::Error::other)??);
+async fn gather(mut tasks: JoinSet<io::Result<Vec<Duration>>>) -> io::Result<Vec<Duration>> {
+    let mut latencies = Vec::new();
+    while let Some(result) = tasks.join_next().await {
+        latencies.extend(result.map_err(io::Error::other)??);
     }
-    Ok(took)
+    Ok(latencies)
 }

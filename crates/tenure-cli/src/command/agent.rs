@@ -10,21 +10,21 @@ use tenure_command::{
     global::Global,
     help::epilogue,
     output::Output,
-    place::{self, Place},
     runtime::StopSignals,
     store,
-    web::{self, HttpArgs, Setup},
+    targets::{self, Target},
+    web::{self, HttpArgs, ServerSetup},
 };
 use tenure_core::timing::Drift;
-use tenure_run::{Manager, Notify};
+use tenure_run::{Notify, ServiceManager};
 use tenure_serve::http::Leads;
 
 use crate::limits;
 
-/// Where the packages for other languages look by themselves.
-const USUAL: &str = "127.0.0.1:7480";
-/// Longest wait for the store to hear that the waiting candidates have left.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// The address that the client libraries for other languages use by default.
+const DEFAULT_HTTP_ADDR: &str = "127.0.0.1:7480";
+/// How long to wait for the store to acknowledge that the waiting candidates have withdrawn.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Let programs in Python, Node, Go and Java elect on any store
 ///
@@ -51,46 +51,52 @@ pub(crate) struct AgentArgs {
     drift: Drift,
 }
 
-/// Runs `tenure agent` until a signal stops it. What its clients lead stays theirs until the leases end.
+/// Runs `tenure agent` until a signal stops it. Its clients keep their tenures until the leases
+/// expire.
 pub(crate) async fn run(mut args: AgentArgs, global: &Global, output: Output) -> Outcome {
     let mut stop = StopSignals::listen()?;
-    let place = place::of_campaign(global)?;
-    if matches!(&place, Place::Store(url) if matches!(url.scheme(), "file" | "mem")) {
+    let target = targets::for_campaign(global)?;
+    if matches!(&target, Target::Store(url) if matches!(url.scheme(), "file" | "mem")) {
         return Err(Failure::usage(
             "an agent cannot hold elections in files or in memory",
             "they end with the process that holds them, while its clients would work on",
-            format!("on a single host, run a node instead: tenure node --id a --http {USUAL}"),
+            format!(
+                "on a single host, run a node instead: tenure node --id a --http {DEFAULT_HTTP_ADDR}"
+            ),
         ));
     }
     limits::raise_open_files();
-    args.web.http.get_or_insert_with(|| String::from(USUAL));
+    args.web.http.get_or_insert_with(|| String::from(DEFAULT_HTTP_ADDR));
     let bound = args.web.bind()?;
-    let (url, farewell) = (bound.url().unwrap_or_default(), bound.farewell());
-    let (reach, leads) = (web::reach(place.clone()), Leads::default());
-    web::serve(bound, Setup { reach, drift: args.drift, leads, contends: Vec::new() })?;
-    match output.json {
-        true => output.data(&json!({ "event": "agent_started", "http": url }).to_string())?,
-        false => output.talk(&format!("the agent answers at {url}")),
+    let url = bound.url().unwrap_or_default();
+    let shutdown = bound.shutdown_handle();
+    let reach = web::backend(target.clone());
+    let leads = Leads::default();
+    web::serve(bound, ServerSetup { reach, drift: args.drift, leads, contends: Vec::new() })?;
+    if output.json {
+        output.data(&json!({ "event": "agent_started", "http": url }).to_string())?;
+    } else {
+        output.info(&format!("the agent listens on {url}"));
     }
-    if let Place::Store(url) = &place {
-        store::rests(url).inspect(|rests| output.talk(rests));
+    if let Target::Store(url) = &target {
+        store::blackout_reason(url).inspect(|notice| output.info(notice));
     }
-    Manager::find(Notify::Auto)?.tell("READY=1");
+    ServiceManager::find(Notify::Auto)?.notify("READY=1");
     let serve = async {
-        // A store that is away may come; one that refuses needs somebody.
-        match place.reach(store::elector(global).only_looks(true)).await {
+        // An unavailable store may come back, but a refusal needs an operator.
+        match target.connect(store::elector(global).only_looks(true)).await {
             Ok(elector) => elector.close(),
             Err(failure) if failure.exit == Exit::Unavailable => {
-                tracing::warn!("{}: {}; the agent keeps trying", failure.what, failure.why);
+                tracing::warn!("{}: {}; the agent keeps trying", failure.message, failure.why);
             }
             Err(failure) => return Err(failure),
         }
         std::future::pending().await
     };
     tokio::select! {
-        failed = serve => failed,
-        _ = stop.name() => {
-            let _ = tokio::time::timeout(FAREWELL, farewell.say()).await;
+        outcome = serve => outcome,
+        _ = stop.recv() => {
+            let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, shutdown.withdraw_waiting()).await;
             Ok(Exit::Yes)
         }
     }

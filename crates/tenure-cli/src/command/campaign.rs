@@ -14,13 +14,13 @@ use tenure_command::{
     args,
     error::{Exit, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     name::random_id,
     output::{Output, json, time},
-    place::{self, Place},
     realtime,
     service::{self, ServiceArgs},
     store::{self, failed},
+    targets::{self, Target},
     web::{self, HttpArgs},
 };
 use tenure_core::{
@@ -30,21 +30,21 @@ use tenure_core::{
 };
 use tenure_quorum::{
     clock,
-    wire::{Question, Reply},
+    wire::{ClientRequest, Reply},
 };
-use tenure_serve::http::{Leads, Reach};
+use tenure_serve::http::{Leads, StoreAccess};
 
 use self::health::HealthArgs;
 use super::StopSignals;
 
-/// How long to wait for the store to learn of a resignation.
-const FAREWELL: Duration = Duration::from_secs(2);
-/// Pause before contending again after a refusal that may pass.
-const AGAIN: Duration = Duration::from_millis(500);
-/// After this long without a decision, a campaign says that it waits.
-const WAITING: Duration = Duration::from_millis(200);
-/// After this long without any word of the store, it says so.
-const SILENT: Duration = Duration::from_secs(2);
+/// How long to wait for the store to acknowledge a resignation.
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before campaigning again after a temporary refusal.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Report that the candidate is waiting if it is not elected within this time.
+const WAIT_NOTICE_DELAY: Duration = Duration::from_millis(200);
+/// Report that the store is not responding after this time.
+const NO_RESPONSE_NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 /// Contend for an election, and hold leadership until ctrl-C or SIGTERM
 ///
@@ -60,7 +60,7 @@ const SILENT: Duration = Duration::from_secs(2);
         ("tenure campaign billing --ttl 300ms..5s", "a lease that adapts"),
         ("tenure campaign billing -u file:///var/lock/jobs", "among processes of this machine"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "stopped by SIGTERM, after resigning"),
         (Exit::No, "it lost leadership, with --on-lost exit"),
         (Exit::Conflict, "another live process contends under that id"),
@@ -110,89 +110,95 @@ enum OnLost {
     Exit,
 }
 
-/// What happened.
+/// An event that the command prints.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 enum Event {
     /// The candidate contends.
     Campaigning,
-    /// The store has not said anything of use for a while.
+    /// The store has not given a usable response for a while.
     Unanswered { reason: String },
     /// The candidate does not lead yet.
     Waiting {
         position: u32,
-        /// Whether somebody was seen to lead: a store may let nobody lead yet.
+        /// Whether another leader was observed. A store may be holding back all grants instead.
         #[serde(skip)]
         rival: bool,
     },
     /// The candidate leads.
     Elected { token: Token },
-    /// The lease in force has another length.
+    /// The lease TTL changed.
     Retimed { token: Token, ttl_ms: u64 },
     /// The candidate was asked to hand over, and did.
     Handover { token: Token },
-    /// The candidate does not lead any more, against its will.
+    /// The candidate lost leadership involuntarily.
     Lost { token: Token, reason: &'static str },
-    /// The candidate gave leadership up.
+    /// The candidate resigned.
     Resigned { token: Token },
     /// The candidate may not contend for now.
     Refused { reason: String },
-    /// The health check failed this often in a row.
+    /// The health check failed this many times in a row.
     CheckFailed { failures: u32, reason: String },
 }
 
-/// What every line has.
+/// Fields common to every JSON line.
 #[derive(Debug, Serialize)]
-struct Common<'a> {
+struct CommonFields<'a> {
     #[serde(flatten)]
     when: time::Stamp,
     election: &'a ElectionName,
     id: &'a CandidateId,
 }
 
-/// How one leadership, or the wait for it, ended.
-enum Sequel {
-    Again,
-    Leave(Exit),
+/// What to do after a campaign ends.
+enum NextStep {
+    Retry,
+    Exit(Exit),
 }
 
 /// Runs the command.
 pub(crate) async fn run(args: CampaignArgs, global: &Global, output: Output) -> Outcome {
-    let global = &args.service.within(global)?;
+    let global = &args.service.apply_to(global)?;
     let mut stop = StopSignals::listen()?;
     let id = match args.id.clone() {
         Some(id) => id,
         None => random_id(std::process::id())?,
     };
-    let mut elector = store::contender().drift(args.drift).timeout(global.patience());
+    let mut elector =
+        store::candidate_builder().drift(args.drift).timeout(global.request_timeout());
     if let Some(lease) = args.ttl {
         elector = elector.adaptive_ttl(args::bounds(lease));
     }
-    let elector = realtime::elector(elector, realtime::wanted(args.realtime)?);
-    let (place, leads) = (place::of_campaign(global)?, Leads::default());
+    let elector = realtime::with_hook(elector, realtime::hook_if_enabled(args.realtime)?);
+    let target = targets::for_campaign(global)?;
+    let leads = Leads::default();
     let port = args.web.bind()?;
     if port.is_open() {
-        let (reach, contends) = (reach(&place), vec![(args.election.clone(), id.to_string())]);
-        web::serve(port, web::Setup { reach, drift: args.drift, leads: leads.clone(), contends })?;
+        let reach = http_connector(&target);
+        let contends = vec![(args.election.clone(), id.to_string())];
+        web::serve(
+            port,
+            web::ServerSetup { reach, drift: args.drift, leads: leads.clone(), contends },
+        )?;
     }
-    let elector = place.reach(elector);
+    let elector = target.connect(elector);
     let elector = tokio::select! {
         elector = elector => elector?,
-        _ = stop.name() => return Ok(Exit::Interrupted),
+        _ = stop.recv() => return Ok(Exit::Interrupted),
     };
     leads.count_renewals(&elector);
-    let queue = elector.capabilities().queue;
+    let has_queue = elector.capabilities().queue;
     let ttl = args.ttl.map_or_else(|| elector.ttl(), |lease| lease.first().get());
-    let rests = place::store_url(global).and_then(store::rests);
-    let runner = Runner {
+    let grace_notice = targets::store_url(global).and_then(store::blackout_reason);
+    let runner = CampaignRunner {
         args,
         id,
         output,
-        queue,
-        rests,
+        has_queue,
+        grace_notice,
         ttl,
         leads,
-        refused: Cell::new(false),
+        is_refusal_reported: Cell::new(false),
         token: Cell::new(None),
     };
     let exit = runner.contend(&elector, &mut stop).await;
@@ -200,35 +206,35 @@ pub(crate) async fn run(args: CampaignArgs, global: &Global, output: Output) -> 
     exit
 }
 
-/// How the port for HTTP gets to the same place.
-fn reach(place: &Place) -> Reach {
-    web::reach(match place {
-        Place::Store(url) => Place::Store(service::without(url)),
+/// How the HTTP port connects to the same store or cluster.
+fn http_connector(target: &Target) -> StoreAccess {
+    web::backend(match target {
+        Target::Store(url) => Target::Store(service::strip_from(url)),
         cluster => cluster.clone(),
     })
 }
 
-struct Runner {
+struct CampaignRunner {
     args: CampaignArgs,
     id: CandidateId,
     output: Output,
-    /// The store has one.
-    queue: bool,
-    /// When the store lets nobody lead for a while.
-    rests: Option<&'static str>,
-    /// Length of the lease that it begins with.
+    /// Whether the store queues candidates.
+    has_queue: bool,
+    /// Explains when the store holds back all grants for a while, if it ever does.
+    grace_notice: Option<&'static str>,
+    /// The initial lease TTL.
     ttl: Duration,
-    /// What the port for HTTP asks whether this process leads.
+    /// The tenures that the HTTP port checks to report whether this process leads.
     leads: Leads,
-    /// A refusal that lasts is told once.
-    refused: Cell<bool>,
+    /// Ensures that a persistent refusal is reported only once.
+    is_refusal_reported: Cell<bool>,
     /// The token of the current tenure.
     token: Cell<Option<Token>>,
 }
 
-impl Runner {
-    fn tell(&self, event: &Event) -> Outcome<()> {
-        self.refused.set(matches!(event, Event::Refused { .. }));
+impl CampaignRunner {
+    fn emit(&self, event: &Event) -> Outcome<()> {
+        self.is_refusal_reported.set(matches!(event, Event::Refused { .. }));
         match event {
             Event::Elected { token } => self.token.set(Some(*token)),
             Event::Handover { .. } | Event::Lost { .. } | Event::Resigned { .. } => {
@@ -237,31 +243,34 @@ impl Runner {
             _ => {}
         }
         let line = if self.output.json {
-            let common =
-                Common { when: time::Stamp::now(), election: &self.args.election, id: &self.id };
+            let common = CommonFields {
+                when: time::Stamp::now(),
+                election: &self.args.election,
+                id: &self.id,
+            };
             json::line(event, &common)
         } else {
-            self.human(event)
+            self.format_event(event)
         };
         self.output.data(&line)
     }
 
-    fn human(&self, event: &Event) -> String {
-        let at = time::rfc3339(clock::wall());
-        let clock = time::of_day(&at);
+    fn format_event(&self, event: &Event) -> String {
+        let timestamp = time::rfc3339(clock::wall());
+        let clock = time::time_of_day(&timestamp);
         let paint = self.output.paint();
-        let what = match event {
+        let message = match event {
             Event::Campaigning => {
                 format!("{} contends for {}", self.id, paint.strong(&self.args.election))
             }
             Event::Unanswered { reason } => {
-                paint.unsure(format!("waits for an answer of the store: {reason}"))
+                paint.unsure(format!("waits for a response from the store: {reason}"))
             }
-            Event::Waiting { position, .. } if self.queue => {
+            Event::Waiting { position, .. } if self.has_queue => {
                 format!("waits, number {position} in the queue")
             }
             Event::Waiting { rival: true, .. } => String::from("waits, somebody else leads"),
-            Event::Waiting { .. } => store::waits(self.rests),
+            Event::Waiting { .. } => store::waiting_message(self.grace_notice),
             Event::Elected { token } => paint.good(format!("leads with token {token}")),
             Event::Retimed { ttl_ms, .. } => {
                 let ttl = Duration::from_millis(*ttl_ms);
@@ -275,122 +284,123 @@ impl Runner {
                 paint.unsure(format!("does not contend until the health check passes: {reason}"))
             }
         };
-        format!("{}  {what}", paint.dim(clock))
+        format!("{}  {message}", paint.dim(clock))
     }
 
     async fn contend(&self, elector: &Elector, stop: &mut StopSignals) -> Outcome {
         let value = self.args.value.as_ref().map_or(self.id.as_str(), Value::as_str);
-        self.tell(&Event::Campaigning)?;
-        let mut is_failure_known = false;
+        self.emit(&Event::Campaigning)?;
+        let mut is_failure_reported = false;
         loop {
             let on_failure = |reason| {
-                let is_new = !std::mem::replace(&mut is_failure_known, true);
-                if is_new { self.tell(&Event::CheckFailed { failures: 1, reason }) } else { Ok(()) }
+                let is_new = !std::mem::replace(&mut is_failure_reported, true);
+                if is_new { self.emit(&Event::CheckFailed { failures: 1, reason }) } else { Ok(()) }
             };
             tokio::select! {
-                passed = self.args.health.passes(on_failure) => passed?,
-                name = stop.name() => return Ok(Exit::of_signal(name)),
+                passed = self.args.health.wait_until_healthy(on_failure) => passed?,
+                name = stop.recv() => return Ok(Exit::from_signal(name)),
             }
-            is_failure_known = false;
+            is_failure_reported = false;
             let campaign = elector
                 .campaign(self.args.election.as_str(), self.id.as_str())
                 .value(value)
                 .priority(self.args.priority)
                 .start()
                 .map_err(|error| failed(&error))?;
-            let sequel = {
-                // Dropping this future resigns, which must come after the event that says so.
+            let next_step = {
+                // Dropping this future resigns, so emit the event first.
                 let mut lead = std::pin::pin!(self.lead(elector, campaign, stop));
                 tokio::select! {
-                    sequel = &mut lead => sequel?,
-                    (failures, reason) = self.args.health.fails() => {
-                        is_failure_known = true;
-                        self.tell(&Event::CheckFailed { failures, reason })?;
+                    next_step = &mut lead => next_step?,
+                    (failures, reason) = self.args.health.wait_until_unhealthy() => {
+                        is_failure_reported = true;
+                        self.emit(&Event::CheckFailed { failures, reason })?;
                         if let Some(token) = self.token.get() {
-                            self.tell(&Event::Resigned { token })?;
+                            self.emit(&Event::Resigned { token })?;
                         }
-                        Sequel::Again
+                        NextStep::Retry
                     }
                 }
             };
-            match sequel {
-                Sequel::Leave(exit) => return Ok(exit),
-                Sequel::Again => {
+            match next_step {
+                NextStep::Exit(exit) => return Ok(exit),
+                NextStep::Retry => {
                     tokio::select! {
-                        () = tokio::time::sleep(AGAIN) => {}
-                        name = stop.name() => return Ok(Exit::of_signal(name)),
+                        () = tokio::time::sleep(RETRY_DELAY) => {}
+                        name = stop.recv() => return Ok(Exit::from_signal(name)),
                     }
                 }
             }
         }
     }
 
-    /// One campaign, tenure after tenure.
+    /// Runs one campaign, which may span several tenures.
     async fn lead(
         &self,
         elector: &Elector,
         mut campaign: Campaign,
         stop: &mut StopSignals,
-    ) -> Outcome<Sequel> {
+    ) -> Outcome<NextStep> {
         loop {
             let elected = tokio::select! {
-                elected = self.wait(elector, &mut campaign) => elected?,
-                name = stop.name() => {
-                    // A user who asks twice does not want to wait for a store that may be silent.
+                elected = self.wait_until_elected(elector, &mut campaign) => elected?,
+                name = stop.recv() => {
+                    // A second signal skips the wait for a store that may be unresponsive.
                     tokio::select! {
-                        () = campaign.withdraw(FAREWELL) => {}
-                        _ = stop.name() => {}
+                        () = campaign.withdraw(RESIGN_TIMEOUT) => {}
+                        _ = stop.recv() => {}
                     }
-                    return Ok(Sequel::Leave(Exit::of_signal(name)));
+                    return Ok(NextStep::Exit(Exit::from_signal(name)));
                 }
             };
             let leadership = match elected {
                 Ok(leadership) => leadership,
-                Err(error) => return self.refused(&error),
+                Err(error) => return self.on_refusal(&error),
             };
             let token = leadership.token();
             self.leads.add(self.id.as_str(), leadership.lead());
-            self.tell(&Event::Elected { token })?;
+            self.emit(&Event::Elected { token })?;
             match self.hold(leadership, stop).await? {
                 None => {}
-                Some(Exit::No) => return Ok(Sequel::Leave(Exit::No)),
+                Some(Exit::No) => return Ok(NextStep::Exit(Exit::No)),
                 Some(exit) => {
-                    // The release is under way; it is done when the campaign is over.
+                    // The release is in flight. It is complete when the campaign ends.
                     tokio::select! {
-                        _ = tokio::time::timeout(FAREWELL, campaign.elected()) => {}
-                        _ = stop.name() => {}
+                        _ = tokio::time::timeout(RESIGN_TIMEOUT, campaign.elected()) => {}
+                        _ = stop.recv() => {}
                     }
-                    self.tell(&Event::Resigned { token })?;
-                    return Ok(Sequel::Leave(exit));
+                    self.emit(&Event::Resigned { token })?;
+                    return Ok(NextStep::Exit(exit));
                 }
             }
         }
     }
 
-    /// Waits for leadership, and says so when it takes a while and its place in the queue is known:
-    /// a store that is busy or away may need longer than that to tell.
-    async fn wait(
+    /// Waits for leadership. Emits `Waiting` after a delay, once the queue position is known: a
+    /// busy or unreachable store may take longer than that delay to report it.
+    async fn wait_until_elected(
         &self,
         elector: &Elector,
         campaign: &mut Campaign,
     ) -> Outcome<Result<Leadership, Error>> {
-        let (begun, mut told) = (Instant::now(), false);
+        let start = Instant::now();
+        let mut is_reported = false;
         loop {
-            if let Ok(elected) = tokio::time::timeout(WAITING, campaign.elected()).await {
+            if let Ok(elected) = tokio::time::timeout(WAIT_NOTICE_DELAY, campaign.elected()).await {
                 return Ok(elected);
             }
             if let Some(position) = campaign.position() {
-                let rival = !self.queue && is_led(elector, &self.args.election).await;
-                self.tell(&Event::Waiting { position, rival })?;
+                let rival = !self.has_queue && has_leader(elector, &self.args.election).await;
+                self.emit(&Event::Waiting { position, rival })?;
                 return tokio::select! {
                     elected = campaign.elected() => Ok(elected),
                     Err(failure) = self.report_outages(elector, position) => Err(failure),
                 };
             }
-            if !told && begun.elapsed() >= SILENT {
-                told = true;
-                let reason = why_silent(elector, &self.args.election).await;
-                self.tell(&Event::Unanswered { reason })?;
+            if !is_reported && start.elapsed() >= NO_RESPONSE_NOTICE_DELAY {
+                is_reported = true;
+                let reason = no_response_reason(elector, &self.args.election).await;
+                self.emit(&Event::Unanswered { reason })?;
             }
         }
     }
@@ -403,10 +413,10 @@ impl Runner {
         let mut events = elector.events();
         while let Some(event) = events.next().await {
             match event.kind {
-                EventKind::Unanswered { why } => self.tell(&Event::Unanswered { reason: why })?,
+                EventKind::Unanswered { why } => self.emit(&Event::Unanswered { reason: why })?,
                 EventKind::Answered => {
-                    let rival = !self.queue && is_led(elector, &self.args.election).await;
-                    self.tell(&Event::Waiting { position, rival })?;
+                    let rival = !self.has_queue && has_leader(elector, &self.args.election).await;
+                    self.emit(&Event::Waiting { position, rival })?;
                 }
                 _ => {}
             }
@@ -414,72 +424,74 @@ impl Runner {
         Ok(())
     }
 
-    /// One leadership; with an exit, the process ends after it.
+    /// Holds one tenure. Returns an exit code if the process should exit afterwards.
     async fn hold(&self, leadership: Leadership, stop: &mut StopSignals) -> Outcome<Option<Exit>> {
         let token = leadership.token();
-        // If the lease has another length by now, the loop tells that.
+        // If the TTL has already changed, the loop reports it.
         let mut ttl = self.ttl;
         loop {
             tokio::select! {
                 lost = leadership.lost() => {
-                    self.tell(&Event::Lost { token, reason: lost.loss.as_str() })?;
+                    self.emit(&Event::Lost { token, reason: lost.loss.as_str() })?;
                     return Ok((self.args.on_lost == OnLost::Exit).then_some(Exit::No));
                 }
                 () = leadership.handover_asked() => {
-                    // Said before it is given up: the successor's word cannot come earlier.
-                    let told = self.tell(&Event::Handover { token });
+                    // Emit before handing over, so that the successor's event cannot come first.
+                    let emitted = self.emit(&Event::Handover { token });
                     leadership.hand_over();
-                    return told.map(|()| None);
+                    return emitted.map(|()| None);
                 }
-                name = stop.name() => {
+                name = stop.recv() => {
                     leadership.resign();
-                    return Ok(Some(Exit::of_signal(name)));
+                    return Ok(Some(Exit::from_signal(name)));
                 }
-                now = leadership.ttl_other_than(ttl) => {
-                    ttl = now;
-                    self.tell(&Event::Retimed { token, ttl_ms: time::millis(ttl) })?;
+                new_ttl = leadership.ttl_other_than(ttl) => {
+                    ttl = new_ttl;
+                    self.emit(&Event::Retimed { token, ttl_ms: time::millis(ttl) })?;
                 }
             }
         }
     }
 
-    fn refused(&self, error: &Error) -> Outcome<Sequel> {
+    fn on_refusal(&self, error: &Error) -> Outcome<NextStep> {
         match error {
-            Error::Left => Ok(Sequel::Again),
+            Error::Left => Ok(NextStep::Retry),
             Error::Refused(Refusal::Banned { .. } | Refusal::Limit { .. })
                 if self.args.on_lost == OnLost::Standby =>
             {
-                if !self.refused.replace(true) {
-                    self.tell(&Event::Refused { reason: store::reason(error) })?;
+                if !self.is_refusal_reported.replace(true) {
+                    self.emit(&Event::Refused { reason: store::reason(error) })?;
                 }
-                Ok(Sequel::Again)
+                Ok(NextStep::Retry)
             }
             other => Err(failed(other)),
         }
     }
 }
 
-/// Whether somebody is seen to lead.
-async fn is_led(elector: &Elector, election: &ElectionName) -> bool {
+/// Whether the election is observed to have a leader.
+async fn has_leader(elector: &Elector, election: &ElectionName) -> bool {
     let election = elector.election(election.as_str());
-    let seen = tokio::time::timeout(WAITING, election.leader()).await;
+    let seen = tokio::time::timeout(WAIT_NOTICE_DELAY, election.leader()).await;
     seen.is_ok_and(|seen| seen.is_ok_and(|seen| seen.view.leader().is_some()))
 }
 
-/// What is known of a store that says nothing about a campaign.
-async fn why_silent(elector: &Elector, election: &ElectionName) -> String {
-    let said = async {
+/// Finds out why the store has not responded to a campaign.
+async fn no_response_reason(elector: &Elector, election: &ElectionName) -> String {
+    let reason = async {
         match elector.client() {
-            Some(client) => match client.ask(Question::View { election: election.clone() }).await {
-                Ok(Reply::View(sighting)) => sighting.reason,
-                Ok(_) => None,
-                Err(error) => Some(error.to_string()),
-            },
+            Some(client) => {
+                match client.ask(ClientRequest::View { election: election.clone() }).await {
+                    Ok(Reply::View(sighting)) => sighting.reason,
+                    Ok(_) => None,
+                    Err(error) => Some(error.to_string()),
+                }
+            }
             None => elector.refusals().next().await,
         }
     };
-    let said = tokio::time::timeout(SILENT, said).await.ok().flatten();
-    said.unwrap_or_else(|| String::from("the store has not said who leads"))
+    let reason = tokio::time::timeout(NO_RESPONSE_NOTICE_DELAY, reason).await.ok().flatten();
+    reason.unwrap_or_else(|| String::from("the store has not reported a leader"))
 }
 
 #[cfg(test)]
@@ -487,7 +499,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_random_id_is_a_good_name() {
+    fn random_id_contains_the_pid_and_is_unique() {
         let id = random_id(std::process::id()).unwrap();
         assert!(id.as_str().contains(&std::process::id().to_string()), "{id}");
         assert_ne!(random_id(std::process::id()).unwrap(), id);

@@ -17,18 +17,18 @@ use tenure_command::{
     help::epilogue,
     output::{Output, json, time},
 };
-use tenure_core::{NodeName, WallTime, backend::Pem};
+use tenure_core::{NodeName, WallTime, backend::PemKind};
 use tenure_quorum::{
     clock,
     tls::{self, Bearer, Certificate, Files},
 };
 
-use authority::Pair;
-use files::{PUBLIC, SECRET, write};
-pub(super) use show::trouble_beside;
+use authority::CertifiedKey;
+use files::{PUBLIC_MODE, SECRET_MODE, write};
+pub(super) use show::key_or_ca_problem;
 
-/// Where a CA and what it issued lie unless told otherwise.
-const DIR: &str = "certs";
+/// Default directory for the CA and the certificates that it issues.
+const DEFAULT_DIR: &str = "certs";
 
 /// Make and show certificates for connections between machines
 ///
@@ -71,10 +71,10 @@ enum CertsCommand {
     ))]
     Init {
         /// Directory for the CA
-        #[arg(long, value_name = "DIR", default_value = DIR)]
+        #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
         dir: PathBuf,
         /// Lifetime of the CA
-        #[arg(long, value_name = "DUR", default_value = "3650d", value_parser = valid)]
+        #[arg(long, value_name = "DUR", default_value = "3650d", value_parser = parse_validity)]
         valid: Duration,
         /// Add a new CA beside the existing ones
         #[arg(long)]
@@ -101,10 +101,10 @@ enum CertsCommand {
         #[arg(long)]
         client: bool,
         /// Directory of the CA
-        #[arg(long, value_name = "DIR", default_value = DIR)]
+        #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR)]
         dir: PathBuf,
         /// Lifetime of the certificates, at most that of the CA
-        #[arg(long, value_name = "DUR", default_value = "365d", value_parser = valid)]
+        #[arg(long, value_name = "DUR", default_value = "365d", value_parser = parse_validity)]
         valid: Duration,
         /// Replace existing certificates
         #[arg(long)]
@@ -124,37 +124,39 @@ enum CertsCommand {
     ))]
     Show {
         /// Files, or directories with certificates
-        #[arg(value_name = "PATH", default_value = DIR)]
+        #[arg(value_name = "PATH", default_value = DEFAULT_DIR)]
         paths: Vec<PathBuf>,
     },
 }
 
-fn valid(text: &str) -> Result<Duration, String> {
-    let valid = args::duration(text).ok().filter(|valid| *valid >= Duration::from_secs(1));
-    valid.ok_or_else(|| format!("{text:?} is not a duration: give one like 365d or 12h"))
+fn parse_validity(text: &str) -> Result<Duration, String> {
+    let validity = args::duration(text).ok().filter(|validity| *validity >= Duration::from_secs(1));
+    validity.ok_or_else(|| format!("{text:?} is not a duration: give one like 365d or 12h"))
 }
 
 /// Runs the command.
 pub(crate) fn run(args: CertsArgs, output: Output) -> Outcome {
     let now = clock::wall();
     match args.command {
-        CertsCommand::Init { dir, valid, renew } => init(&dir, now, valid, renew, output),
-        CertsCommand::Issue { names, client, dir, valid, renew } => {
+        CertsCommand::Init { dir, valid: validity, renew } => {
+            init(&dir, now, validity, renew, output)
+        }
+        CertsCommand::Issue { names, client, dir, valid: validity, renew } => {
             let authority = Authority::open(&dir)?;
-            let bearer = |name: NodeName| match client {
-                true => Bearer::Client(String::from(name)),
-                false => Bearer::Node(name),
+            let bearer = |name: NodeName| {
+                if client { Bearer::Client(String::from(name)) } else { Bearer::Node(name) }
             };
             let bearers: Vec<_> = names.into_iter().map(bearer).collect();
-            issue(&authority, &bearers, now, valid, renew, output)
+            issue(&authority, &bearers, now, validity, renew, output)
         }
         CertsCommand::Show { paths } => show::run(&paths, now, output),
     }
 }
 
-fn init(dir: &Path, now: WallTime, valid: Duration, renew: bool, output: Output) -> Outcome {
-    let (certificate, key) = (dir.join("ca.crt"), dir.join("ca.key"));
-    let old = files::read(&certificate, Pem::Certificates).unwrap_or_default();
+fn init(dir: &Path, now: WallTime, validity: Duration, renew: bool, output: Output) -> Outcome {
+    let certificate = dir.join("ca.crt");
+    let key = dir.join("ca.key");
+    let old = files::read(&certificate, PemKind::Certificates).unwrap_or_default();
     if !renew && (certificate.exists() || key.exists()) {
         return Err(Failure::new(
             Exit::Conflict,
@@ -163,23 +165,25 @@ fn init(dir: &Path, now: WallTime, valid: Duration, renew: bool, output: Output)
             "tenure certs issue NAME issues from it; --renew puts another one beside it",
         ));
     }
-    // A name of its own, so that people can tell a CA from the one before it.
+    // The timestamp distinguishes this CA from its predecessor.
     let name = format!("Tenure CA {}", time::rfc3339(now));
-    let made = authority::found(&name, now, valid).map_err(|error| unmade(&error))?;
-    files::directory(dir)?;
-    write(&key, &made.key, SECRET)?;
-    write(&certificate, &format!("{}{old}", made.certificate), PUBLIC)?;
-    let until = time::rfc3339(WallTime::from_micros(now.as_micros() + micros(valid)));
+    let pair =
+        authority::create_ca(&name, now, validity).map_err(|error| generation_failure(&error))?;
+    files::create_dir(dir)?;
+    write(&key, &pair.key, SECRET_MODE)?;
+    write(&certificate, &format!("{}{old}", pair.certificate), PUBLIC_MODE)?;
+    let until = time::rfc3339(WallTime::from_micros(now.as_micros() + micros(validity)));
     if output.json {
         output.data(&json::text(&json!({ "ca": certificate, "key": key, "until": until })))?;
     } else {
         output.data(&certificate.display().to_string())?;
-        output.talk(&match old.is_empty() {
-            true => format!("keep {} secret; next: tenure certs issue NAME...", key.display()),
-            false => String::from(
+        output.info(&if old.is_empty() {
+            format!("keep {} secret; next: tenure certs issue NAME...", key.display())
+        } else {
+            String::from(
                 "this file trusts the old CA, too: copy it over every ca.crt; then issue all \
                  certificates anew with --renew",
-            ),
+            )
         });
     }
     Ok(Exit::Yes)
@@ -192,7 +196,7 @@ fn micros(length: Duration) -> u64 {
 /// A CA with its key.
 struct Authority {
     dir: PathBuf,
-    /// What stands in its file: itself, and older ones that are still trusted.
+    /// The contents of `ca.crt`: this CA and older ones that are still trusted.
     trusted: String,
     certificate: Certificate,
     key: String,
@@ -200,7 +204,8 @@ struct Authority {
 
 impl Authority {
     fn open(dir: &Path) -> Outcome<Self> {
-        let (certificate, key) = (dir.join("ca.crt"), dir.join("ca.key"));
+        let certificate = dir.join("ca.crt");
+        let key = dir.join("ca.key");
         if !certificate.exists() || !key.exists() {
             return Err(Failure::new(
                 Exit::NotFound,
@@ -209,12 +214,12 @@ impl Authority {
                 "tenure certs init makes one; --dir says where it is",
             ));
         }
-        let own = tls::read(&certificate).map_err(|error| unusable(&error))?;
+        let own = tls::read(&certificate).map_err(|error| invalid_ca(&error))?;
         let Some(own) = own.into_iter().next() else {
-            return Err(unusable(&format!("{} is empty", certificate.display())));
+            return Err(invalid_ca(&format!("{} is empty", certificate.display())));
         };
-        let trusted = files::read(&certificate, Pem::Certificates)?;
-        let key = files::read(&key, Pem::Key)?;
+        let trusted = files::read(&certificate, PemKind::Certificates)?;
+        let key = files::read(&key, PemKind::Key)?;
         Ok(Self { dir: dir.to_owned(), trusted, certificate: own, key })
     }
 }
@@ -223,46 +228,49 @@ fn issue(
     authority: &Authority,
     bearers: &[Bearer],
     now: WallTime,
-    valid: Duration,
+    validity: Duration,
     renew: bool,
     output: Output,
 ) -> Outcome {
-    let places: Vec<_> = bearers.iter().map(|bearer| place(&authority.dir, bearer)).collect();
-    for place in &places {
-        let place = place.as_ref().map_err(Clone::clone)?;
-        if !renew && place.join("tls.crt").exists() {
+    let cert_dirs: Vec<_> = bearers.iter().map(|bearer| cert_dir(&authority.dir, bearer)).collect();
+    for dir in &cert_dirs {
+        let dir = dir.as_ref().map_err(Clone::clone)?;
+        if !renew && dir.join("tls.crt").exists() {
             return Err(Failure::new(
                 Exit::Conflict,
-                format!("there is a certificate in {} already", place.display()),
+                format!("there is a certificate in {} already", dir.display()),
                 "it may be in use",
                 "--renew replaces it and its key",
             ));
         }
     }
-    for (bearer, place) in bearers.iter().zip(places) {
-        let (place, ca) = (place?, &authority.certificate);
-        let Pair { certificate, key } = authority::issue(ca, &authority.key, bearer, now, valid)
-            .map_err(|error| unmade(&error))?;
-        files::directory(&place)?;
-        let files = Files::within(&place);
-        write(&files.ca, &authority.trusted, PUBLIC)?;
-        write(&files.key, &key, SECRET)?;
-        write(&files.cert, &certificate, PUBLIC)?;
-        // A CA that other tools made may have a name that cannot be repeated here.
-        let own = tls::check(&files).map_err(|error| unusable(&error))?;
+    for (bearer, dir) in bearers.iter().zip(cert_dirs) {
+        let dir = dir?;
+        let ca = &authority.certificate;
+        let CertifiedKey { certificate, key } =
+            authority::issue(ca, &authority.key, bearer, now, validity)
+                .map_err(|error| generation_failure(&error))?;
+        files::create_dir(&dir)?;
+        let files = Files::within(&dir);
+        write(&files.ca, &authority.trusted, PUBLIC_MODE)?;
+        write(&files.key, &key, SECRET_MODE)?;
+        write(&files.cert, &certificate, PUBLIC_MODE)?;
+        // A CA from another tool may have a subject that cannot be reproduced as the issuer name.
+        let own = tls::check(&files).map_err(|error| invalid_ca(&error))?;
         if output.json {
-            let line = json!({ "for": bearer.to_string(), "dir": place, "until": time::rfc3339(own.until) });
+            let line =
+                json!({ "for": bearer.to_string(), "dir": dir, "until": time::rfc3339(own.until) });
             output.data(&json::text(&line))?;
         } else {
-            output.data(&place.display().to_string())?;
+            output.data(&dir.display().to_string())?;
         }
     }
-    output.talk("copy each directory to its machine, and name it there with --certs DIR");
+    output.info("copy each directory to its machine, and name it there with --certs DIR");
     Ok(Exit::Yes)
 }
 
-/// The directory of a certificate; beside the CA.
-fn place(dir: &Path, bearer: &Bearer) -> Outcome<PathBuf> {
+/// The directory of a certificate, next to the CA files.
+fn cert_dir(dir: &Path, bearer: &Bearer) -> Outcome<PathBuf> {
     let name = match bearer {
         Bearer::Node(name) => name.as_str(),
         Bearer::Client(name) => name,
@@ -270,18 +278,18 @@ fn place(dir: &Path, bearer: &Bearer) -> Outcome<PathBuf> {
     if name.starts_with('.') || name.starts_with("ca.") {
         return Err(Failure::usage(
             format!("{name} cannot be the name of a directory here"),
-            "it would hide, or take the place of the CA",
+            "it would be hidden, or collide with the CA's files",
             "give another name",
         ));
     }
     Ok(dir.join(name.replace('/', "_")))
 }
 
-fn unmade(error: &dyn std::fmt::Display) -> Failure {
+fn generation_failure(error: &dyn std::fmt::Display) -> Failure {
     Failure::new(Exit::Tool, "cannot make the certificate", error, "is ca.key that of the CA?")
 }
 
-fn unusable(error: &dyn std::fmt::Display) -> Failure {
+fn invalid_ca(error: &dyn std::fmt::Display) -> Failure {
     Failure::new(
         Exit::Tool,
         "this CA cannot be used",
@@ -296,13 +304,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_never_lies_outside_the_directory_of_its_ca() {
-        let place = |name: &str| {
-            place(Path::new("d"), &Bearer::Node(NodeName::new(name).unwrap())).map_err(|it| it.exit)
+    fn certificate_directory_cannot_escape_the_ca_directory() {
+        let dir_for = |name: &str| {
+            cert_dir(Path::new("d"), &Bearer::Node(NodeName::new(name).unwrap()))
+                .map_err(|failure| failure.exit)
         };
-        assert_eq!(place("eu/n1"), Ok(PathBuf::from("d/eu_n1")));
+        assert_eq!(dir_for("eu/n1"), Ok(PathBuf::from("d/eu_n1")));
         for bad in ["..", ".", "../x", "ca.key"] {
-            assert_eq!(place(bad), Err(Exit::Usage), "{bad}");
+            assert_eq!(dir_for(bad), Err(Exit::Usage), "{bad}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `tenure check`: one line and a code, for monitoring that calls commands.
+//! `tenure check`: a Nagios-style plugin that prints one line and returns a status code.
 
 use std::{io::Write, time::Duration};
 
@@ -7,13 +7,13 @@ use serde_json::json;
 use tenure::Sighting;
 use tenure_command::{
     args,
-    ask::{Asker, RaftRole, unanswered},
+    cluster_client::{ClusterClient, RaftRole, client_failure},
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::epilogue_of,
+    help::epilogue_with_codes,
     output::{human, json, time},
-    place::{self, Place},
     store,
+    targets::{self, Target},
 };
 use tenure_core::{
     ElectionName, View, WallTime,
@@ -21,15 +21,15 @@ use tenure_core::{
     work::{ServiceState, ServiceStatus},
 };
 use tenure_quorum::{
-    client::ToLeader,
+    client::LeaderConnector,
     clock,
     wire::{ClusterView, ElectionDetail},
 };
 use tenure_serve::work::WorkView;
 
-use crate::work::{self, Summary};
+use crate::work::{self, WorkSummary};
 
-/// Codes as the plugins of Nagios, Icinga, Sensu and others have them.
+/// The standard plugin exit codes of Nagios, Icinga, Sensu and others.
 const EXITS: [(&str, &str); 4] = [
     ("0", "ok"),
     ("1", "warning: it works, but one more failure may be too much"),
@@ -42,7 +42,7 @@ const EXITS: [(&str, &str); 4] = [
 /// Prints one line, with figures after a bar, and exits with a Nagios code. Without an election it
 /// checks the quorum. A job is OK after a success and during a run, and a lock also while it is free.
 #[derive(Debug, Args)]
-#[command(after_help = epilogue_of(
+#[command(after_help = epilogue_with_codes(
     &[
         ("tenure check billing", "OK: billing is led by b, token 42, for 3m 12s"),
         ("tenure check billing mailer --standbys 1", "warn when no successor waits"),
@@ -63,33 +63,33 @@ pub(crate) struct CheckArgs {
           value_parser = clap::value_parser!(u32).range(..32))]
     changes: Option<u32>,
     /// How far back --changes looks
-    #[arg(long, value_name = "DUR", default_value = "15m", value_parser = args::some_time)]
+    #[arg(long, value_name = "DUR", default_value = "15m", value_parser = args::positive_duration)]
     within: Duration,
 }
 
-/// How it is, the worst last.
+/// The status of a check, in order of increasing severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum State {
-    Good,
+pub(crate) enum CheckState {
+    Ok,
     Warning,
     Unknown,
     Critical,
 }
 
-impl State {
-    fn word(self) -> &'static str {
+impl CheckState {
+    fn label(self) -> &'static str {
         match self {
-            Self::Good => "OK",
+            Self::Ok => "OK",
             Self::Warning => "WARNING",
             Self::Unknown => "UNKNOWN",
             Self::Critical => "CRITICAL",
         }
     }
 
-    /// The number that monitoring expects.
+    /// The plugin exit code.
     pub(crate) fn code(self) -> u8 {
         match self {
-            Self::Good => 0,
+            Self::Ok => 0,
             Self::Warning => 1,
             Self::Critical => 2,
             Self::Unknown => 3,
@@ -97,183 +97,194 @@ impl State {
     }
 }
 
-/// What was found out about one thing.
+/// The result of checking one election or the quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Finding {
-    state: State,
+struct CheckResult {
+    state: CheckState,
     text: String,
-    /// Name and value of each figure.
-    figures: Vec<(String, u64)>,
+    /// Performance data, as name and value.
+    perf_data: Vec<(String, u64)>,
 }
 
-/// What is known of an election.
+/// The inputs for checking an election.
 #[derive(Debug)]
-struct Facts<'a> {
+struct ElectionInfo<'a> {
     election: &'a ElectionName,
     sighting: &'a Sighting,
-    /// The rest, from stores that know it.
+    /// Present only if the store provides it.
     detail: Option<&'a ElectionDetail>,
     work: Option<WorkView<'a>>,
 }
 
-/// Runs the command. It never ends with a code of another meaning.
+/// Runs the command. Always returns a Nagios exit code.
 pub(crate) async fn run(args: CheckArgs, global: &Global) -> Outcome<u8> {
     let mut findings = Vec::new();
     if args.elections.is_empty() {
-        findings.push(quorum(global).await.unwrap_or_else(|failure| unknown(&failure)));
+        findings.push(check_quorum(global).await.unwrap_or_else(|failure| unknown(&failure)));
     }
     for election in &args.elections {
-        let found = one(election, &args, global).await;
+        let found = check_election(election, &args, global).await;
         findings.push(found.unwrap_or_else(|failure| {
             let found = unknown(&failure);
-            Finding { text: format!("{election}: {}", found.text), ..found }
+            CheckResult { text: format!("{election}: {}", found.text), ..found }
         }));
     }
-    let worst = findings.iter().map(|found| found.state).max().unwrap_or(State::Unknown);
+    let worst = findings.iter().map(|found| found.state).max().unwrap_or(CheckState::Unknown);
     let output = global.output();
-    let line = if output.json { machine(worst, &findings) } else { line(worst, &findings) };
-    // Monitoring that does not read it reads the code.
+    let line = if output.json { to_json(worst, &findings) } else { format_line(worst, &findings) };
+    // Ignore a closed stdout: the exit code still carries the result.
     let _ = output.data(&line);
     Ok(worst.code())
 }
 
-/// What is said, and with which code, when the command line makes no sense.
-pub(crate) fn misused(why: &str) -> u8 {
-    // As below: not everybody reads it.
-    let _ = writeln!(std::io::stdout().lock(), "{}: {why}", State::Unknown.word());
-    State::Unknown.code()
+/// Reports a usage error as UNKNOWN and returns the exit code.
+pub(crate) fn report_usage_error(reason: &str) -> u8 {
+    // Ignore a closed stdout.
+    let _ = writeln!(std::io::stdout().lock(), "{}: {reason}", CheckState::Unknown.label());
+    CheckState::Unknown.code()
 }
 
-fn unknown(failure: &Failure) -> Finding {
-    let text = format!("{}: {}", failure.what, failure.why).replace('\n', "; ");
-    // An election that nobody ever contended for has no leader.
-    let state = if failure.exit == Exit::NotFound { State::Critical } else { State::Unknown };
-    Finding { state, text, figures: Vec::new() }
+fn unknown(failure: &Failure) -> CheckResult {
+    let text = format!("{}: {}", failure.message, failure.why).replace('\n', "; ");
+    // An election that does not exist has no leader, which is critical.
+    let state =
+        if failure.exit == Exit::NotFound { CheckState::Critical } else { CheckState::Unknown };
+    CheckResult { state, text, perf_data: Vec::new() }
 }
 
-fn line(worst: State, findings: &[Finding]) -> String {
-    // The worst first: many show only the beginning.
+fn format_line(worst: CheckState, findings: &[CheckResult]) -> String {
+    // Most severe first: many monitoring tools truncate the line.
     let mut sorted: Vec<_> = findings.iter().collect();
     sorted.sort_by_key(|found| std::cmp::Reverse(found.state));
     let texts: Vec<_> = sorted.iter().map(|found| found.text.replace('|', "/")).collect();
-    let figures = findings.iter().flat_map(|found| &found.figures);
-    let figures: Vec<_> = figures.map(|(name, value)| format!("'{name}'={value}")).collect();
-    let bar = if figures.is_empty() { "" } else { " | " };
-    format!("{}: {}{bar}{}", worst.word(), texts.join("; "), figures.join(" "))
+    let perf_data = findings.iter().flat_map(|found| &found.perf_data);
+    let perf_data: Vec<_> = perf_data.map(|(name, value)| format!("'{name}'={value}")).collect();
+    let bar = if perf_data.is_empty() { "" } else { " | " };
+    format!("{}: {}{bar}{}", worst.label(), texts.join("; "), perf_data.join(" "))
 }
 
-fn machine(worst: State, findings: &[Finding]) -> String {
+fn to_json(worst: CheckState, findings: &[CheckResult]) -> String {
     let all: Vec<_> = findings
         .iter()
         .map(|found| {
-            let figures: serde_json::Map<_, _> =
-                found.figures.iter().map(|(name, value)| (name.clone(), (*value).into())).collect();
-            json!({ "state": found.state.word(), "text": found.text, "figures": figures })
+            let perf_data: serde_json::Map<_, _> = found
+                .perf_data
+                .iter()
+                .map(|(name, value)| (name.clone(), (*value).into()))
+                .collect();
+            json!({ "state": found.state.label(), "text": found.text, "figures": perf_data })
         })
         .collect();
-    json::text(&json!({ "state": worst.word(), "code": worst.code(), "findings": all }))
+    json::text(&json!({ "state": worst.label(), "code": worst.code(), "findings": all }))
 }
 
-async fn one(election: &ElectionName, args: &CheckArgs, global: &Global) -> Outcome<Finding> {
+async fn check_election(
+    election: &ElectionName,
+    args: &CheckArgs,
+    global: &Global,
+) -> Outcome<CheckResult> {
     let now = clock::wall();
-    let cluster = match place::of(election, global).await? {
-        Place::Store(url) => {
+    let cluster = match targets::resolve(election, global).await? {
+        Target::Store(url) => {
             let sighting = store::sighting(&url, election, None, global).await?;
             let record = work::read(&url, election, global).await?;
             let work = record.as_ref().and_then(|record| record.as_ref().ok()).map(WorkView::Job);
-            let facts = Facts { election, sighting: &sighting, detail: None, work };
-            let mut finding = judge(&facts, args, now);
+            let info = ElectionInfo { election, sighting: &sighting, detail: None, work };
+            let mut finding = evaluate(&info, args, now);
             // The user may lack the right to read records, so this alone changes no state.
             if let Some(Err(error)) = record {
                 finding.text = format!("{}; {}", finding.text, error.replace('\n', "; "));
             }
             return Ok(finding);
         }
-        Place::Cluster(cluster) => cluster,
+        Target::Cluster(cluster) => cluster,
     };
-    let asker = Asker::connect(&cluster, global.patience()).await?;
-    asker.confirm().await?;
-    let detail = asker.detail(election).await?;
+    let client = ClusterClient::connect(&cluster, global.request_timeout()).await?;
+    client.confirm().await?;
+    let detail = client.detail(election).await?;
     let work = WorkView::of(&detail.line, now);
-    let facts = Facts { election, sighting: &detail.line.sighting, detail: Some(&detail), work };
-    Ok(judge(&facts, args, now))
+    let info =
+        ElectionInfo { election, sighting: &detail.line.sighting, detail: Some(&detail), work };
+    Ok(evaluate(&info, args, now))
 }
 
-fn judge(facts: &Facts<'_>, args: &CheckArgs, now: WallTime) -> Finding {
-    let mut finding = judge_leadership(facts, args, now);
-    let Some(work) = facts.work else { return finding };
-    let election = facts.election;
-    let summary = Summary::new(work, now);
-    let is_between_runs = facts.sighting.view == View::Vacant
-        && facts.detail.is_none_or(|detail| detail.line.candidates == 0 && !detail.line.paused);
+fn evaluate(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime) -> CheckResult {
+    let mut finding = evaluate_leadership(info, args, now);
+    let Some(work) = info.work else { return finding };
+    let election = info.election;
+    let summary = WorkSummary::new(work, now);
+    let is_between_runs = info.sighting.view == View::Vacant
+        && info.detail.is_none_or(|detail| detail.line.candidates == 0 && !detail.line.paused);
     match work {
         WorkView::Lock if is_between_runs => {
-            finding.state = State::Good;
+            finding.state = CheckState::Ok;
             finding.text = format!("lock {election} is free");
         }
         WorkView::Lock | WorkView::Stopped => {}
         WorkView::Job(job) => {
             let host = job.last_run().map(|run| format!(", on {}", run.host)).unwrap_or_default();
             let text = format!("job {election}: {}{host}", summary.text);
-            if is_between_runs || finding.state == State::Good {
-                finding.state = State::Good;
+            if is_between_runs || finding.state == CheckState::Ok {
+                finding.state = CheckState::Ok;
                 finding.text = text;
             } else {
                 finding.text = format!("{}; {text}", finding.text);
             }
             if summary.is_problem {
-                finding.state = State::Critical;
+                finding.state = CheckState::Critical;
             }
             let age = job.last_success().and_then(|run| run.ended).map(|ended| now.since(ended));
             let name = format!("{election} seconds since success");
-            finding.figures.extend(age.map(|age| (name, age.as_secs())));
+            finding.perf_data.extend(age.map(|age| (name, age.as_secs())));
         }
         WorkView::Service(status) => {
-            finding.state = finding.state.max(judge_service(status, now));
+            finding.state = finding.state.max(evaluate_service(status, now));
             if status.state != ServiceState::Running || summary.is_problem {
                 finding.text = format!("{}, {}", finding.text, summary.text);
             }
-            finding.figures.push((format!("{election} restarts"), status.restarts.into()));
+            finding.perf_data.push((format!("{election} restarts"), status.restarts.into()));
         }
     }
     finding
 }
 
 /// A command that runs again after a single crash is only a warning.
-fn judge_service(status: &ServiceStatus, now: WallTime) -> State {
+fn evaluate_service(status: &ServiceStatus, now: WallTime) -> CheckState {
     if !status.is_restarting(now) {
-        State::Good
+        CheckState::Ok
     } else if status.state == ServiceState::Running && status.failures == 1 {
-        State::Warning
+        CheckState::Warning
     } else {
-        State::Critical
+        CheckState::Critical
     }
 }
 
-fn judge_leadership(facts: &Facts<'_>, args: &CheckArgs, now: WallTime) -> Finding {
-    let Facts { election, sighting, detail, .. } = facts;
+fn evaluate_leadership(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime) -> CheckResult {
+    let ElectionInfo { election, sighting, detail, .. } = info;
     let paused = detail.is_some_and(|detail| detail.line.paused);
-    let waiting = detail.map(|it| it.waiting.iter().filter(|one| one.eligible).count() as u64);
+    let waiting = detail.map(|current| {
+        current.waiting.iter().filter(|candidate| candidate.eligible).count() as u64
+    });
     let ended = detail.map(|detail| {
         let recent = detail.history.iter().filter(|past| now.since(past.ended) < args.within);
         recent.count() as u64
     });
-    let figure = |name: &str, value: u64| (format!("{election} {name}"), value);
+    let metric = |name: &str, value: u64| (format!("{election} {name}"), value);
     let led = u64::from(sighting.view.leader().is_some());
-    let mut figures = vec![figure("leaders", led)];
-    figures.extend(sighting.view.leader().map(|leader| figure("token", leader.token.get())));
-    figures.extend(waiting.map(|waiting| figure("standbys", waiting)));
-    figures.extend(ended.map(|ended| figure("changes", ended)));
+    let mut perf_data = vec![metric("leaders", led)];
+    perf_data.extend(sighting.view.leader().map(|leader| metric("token", leader.token.get())));
+    perf_data.extend(waiting.map(|waiting| metric("standbys", waiting)));
+    perf_data.extend(ended.map(|ended| metric("changes", ended)));
     let (state, text) =
         match &sighting.view {
             View::Unknown => {
-                let why = sighting.reason.as_deref().unwrap_or("no quorum answers");
-                (State::Unknown, format!("who leads {election} is not known: {why}"))
+                let reason = sighting.reason.as_deref().unwrap_or("no quorum answers");
+                (CheckState::Unknown, format!("who leads {election} is not known: {reason}"))
             }
             View::Vacant if paused => {
-                (State::Critical, format!("nobody leads {election}, and it is paused"))
+                (CheckState::Critical, format!("nobody leads {election}, and it is paused"))
             }
-            View::Vacant => (State::Critical, format!("nobody leads {election}")),
+            View::Vacant => (CheckState::Critical, format!("nobody leads {election}")),
             View::Led(leader) => {
                 let mut text = format!(
                     "{election} is led by {}, token {}, for {}",
@@ -281,60 +292,61 @@ fn judge_leadership(facts: &Facts<'_>, args: &CheckArgs, now: WallTime) -> Findi
                     leader.token,
                     time::span(now.since(leader.since))
                 );
-                let few = |limit: u32| waiting.filter(|waiting| *waiting < u64::from(limit));
-                let many = |limit: u32| ended.filter(|ended| *ended > u64::from(limit));
-                let mut worries = Vec::new();
-                worries.extend(paused.then(|| String::from("it is paused")));
-                worries.extend(args.standbys.and_then(few).map(|waiting| match waiting {
+                let too_few = |limit: u32| waiting.filter(|waiting| *waiting < u64::from(limit));
+                let too_many = |limit: u32| ended.filter(|ended| *ended > u64::from(limit));
+                let mut warnings = Vec::new();
+                warnings.extend(paused.then(|| String::from("it is paused")));
+                warnings.extend(args.standbys.and_then(too_few).map(|waiting| match waiting {
                     0 => String::from("no successor waits"),
                     _ => format!("only {waiting} wait to succeed"),
                 }));
-                worries.extend(args.changes.and_then(many).map(|ended| {
+                warnings.extend(args.changes.and_then(too_many).map(|ended| {
                     format!("{ended} tenures ended within {}", time::span(args.within))
                 }));
-                for worry in &worries {
+                for warning in &warnings {
                     text.push_str(", ");
-                    text.push_str(worry);
+                    text.push_str(warning);
                 }
-                (if worries.is_empty() { State::Good } else { State::Warning }, text)
+                (if warnings.is_empty() { CheckState::Ok } else { CheckState::Warning }, text)
             }
         };
-    Finding { state, text, figures }
+    CheckResult { state, text, perf_data }
 }
 
-/// How the quorum is, by a node that hears all voters, and whether a quorum has confirmed that it is so now.
-pub(crate) async fn view_of_voters(global: &Global) -> Outcome<(ClusterView, Outcome<()>)> {
-    if place::store_url(global).is_some() {
+/// Fetches the cluster view from a node that is in contact with all voters. The second value says
+/// whether a quorum confirmed that the view is current.
+pub(crate) async fn fetch_voter_view(global: &Global) -> Outcome<(ClusterView, Outcome<()>)> {
+    if targets::store_url(global).is_some() {
         return Err(Failure::usage(
             "this store has no quorum of Tenure nodes to check",
             "",
             "tenure check ELECTION, or tenure doctor --url URL",
         ));
     }
-    let cluster = place::cluster(global)?;
-    let asker = Asker::connect(&cluster, global.patience()).await?;
-    // A node that is cut off is left for one that has a quorum, if there is one.
-    let confirmed = asker.confirm().await;
-    let mut view = asker.cluster().await?;
+    let cluster = targets::cluster(global)?;
+    let client = ClusterClient::connect(&cluster, global.request_timeout()).await?;
+    // This moves the client from a partitioned node to one with a quorum, if there is one.
+    let confirmed = client.confirm().await;
+    let mut view = client.cluster().await?;
     if view.status.role == RaftRole::Learner && view.status.leader.is_some() {
-        let leader = ToLeader::new(cluster.certificates).reach(asker.client()).await;
-        let leader = leader.ok_or_else(|| deaf(&view))?;
-        view = leader.cluster().await.map_err(|error| unanswered(&error))?;
+        let leader = LeaderConnector::new(cluster.certificates).reach(client.client()).await;
+        let leader = leader.ok_or_else(|| quorum_leader_unreachable(&view))?;
+        view = leader.cluster().await.map_err(|error| client_failure(&error))?;
     }
     Ok((view, confirmed))
 }
 
-async fn quorum(global: &Global) -> Outcome<Finding> {
-    let (view, confirmed) = view_of_voters(global).await?;
-    let finding = judge_quorum(&view);
+async fn check_quorum(global: &Global) -> Outcome<CheckResult> {
+    let (view, confirmed) = fetch_voter_view(global).await?;
+    let finding = evaluate_quorum(&view);
     match confirmed {
-        Err(failure) if finding.state != State::Critical => Err(failure),
+        Err(failure) if finding.state != CheckState::Critical => Err(failure),
         _ => Ok(finding),
     }
 }
 
-/// Learners hear the quorum leader and nobody else.
-fn deaf(view: &ClusterView) -> Failure {
+/// The error when only a learner responds: learners are in contact with the quorum leader only.
+fn quorum_leader_unreachable(view: &ClusterView) -> Failure {
     Failure::new(
         Exit::Unavailable,
         "no answer from the quorum leader",
@@ -343,41 +355,42 @@ fn deaf(view: &ClusterView) -> Failure {
     )
 }
 
-/// How many voters are heard, and how many more may fail.
-pub(crate) fn votes(view: &ClusterView) -> (usize, usize, Vec<&str>) {
-    let voters: Vec<_> = view.members.iter().filter(|it| it.role == Role::Voter).collect();
-    // Whoever says this is no peer of its own. Of a relay that is the voter which it has asked.
-    let silent = voters.iter().filter(|voter| {
+/// Returns the number of voters, how many more may fail, and the names of the unreachable ones.
+pub(crate) fn voter_health(view: &ClusterView) -> (usize, usize, Vec<&str>) {
+    let voters: Vec<_> = view.members.iter().filter(|member| member.role == Role::Voter).collect();
+    // The reporting node is not in its own peer list. For a relay, the reporting node is the voter
+    // that it queried.
+    let unreachable = voters.iter().filter(|voter| {
         view.status.peers.iter().any(|peer| peer.id == voter.id && !peer.reachable)
     });
-    let silent: Vec<_> = silent.map(|it| it.name.as_str()).collect();
-    let spare = (voters.len() - silent.len()).saturating_sub(voters.len() / 2 + 1);
-    (voters.len(), spare, silent)
+    let unreachable: Vec<_> = unreachable.map(|member| member.name.as_str()).collect();
+    let spare = (voters.len() - unreachable.len()).saturating_sub(voters.len() / 2 + 1);
+    (voters.len(), spare, unreachable)
 }
 
-fn judge_quorum(view: &ClusterView) -> Finding {
-    let (voters, spare, silent) = votes(view);
-    let heard = voters - silent.len();
-    let mut figures = vec![(String::from("voters"), voters as u64)];
-    figures.push((String::from("heard"), heard as u64));
-    figures.push((String::from("may fail"), spare as u64));
-    let missing = match silent.as_slice() {
+fn evaluate_quorum(view: &ClusterView) -> CheckResult {
+    let (voters, spare, unreachable) = voter_health(view);
+    let reachable = voters - unreachable.len();
+    let mut perf_data = vec![(String::from("voters"), voters as u64)];
+    perf_data.push((String::from("heard"), reachable as u64));
+    perf_data.push((String::from("may fail"), spare as u64));
+    let missing = match unreachable.as_slice() {
         [] => String::new(),
         names => format!(" (not {})", names.join(", ")),
     };
-    let counted = format!("{heard} of {voters} voters are heard{missing}");
-    let (state, text) = if view.status.leader.is_none() || heard <= voters / 2 {
-        (State::Critical, format!("no quorum: {counted}"))
+    let counted = format!("{reachable} of {voters} voters are heard{missing}");
+    let (state, text) = if view.status.leader.is_none() || reachable <= voters / 2 {
+        (CheckState::Critical, format!("no quorum: {counted}"))
     } else if spare == 0 && voters > 1 {
-        (State::Warning, format!("one failure from losing the quorum: {counted}"))
+        (CheckState::Warning, format!("one failure from losing the quorum: {counted}"))
     } else if view.certificate.is_some_and(|certificate| certificate.ends_soon) {
-        (State::Warning, format!("the certificate of {} ends soon; {counted}", view.node))
+        (CheckState::Warning, format!("the certificate of {} ends soon; {counted}", view.node))
     } else if let Some((client, _)) = view.ending_clients.first() {
-        (State::Warning, format!("the certificate of client {client} ends soon; {counted}"))
+        (CheckState::Warning, format!("the certificate of client {client} ends soon; {counted}"))
     } else {
-        (State::Good, format!("{counted}, {spare} more may fail"))
+        (CheckState::Ok, format!("{counted}, {spare} more may fail"))
     };
-    Finding { state, text, figures }
+    CheckResult { state, text, perf_data }
 }
 
 #[cfg(test)]
@@ -390,12 +403,16 @@ mod tests {
         CheckArgs { elections: Vec::new(), standbys, changes: None, within }
     }
 
-    fn found(view: View, detail: Option<&ElectionDetail>, standbys: Option<u32>) -> Finding {
+    fn evaluate_view(
+        view: View,
+        detail: Option<&ElectionDetail>,
+        standbys: Option<u32>,
+    ) -> CheckResult {
         let sighting =
             Sighting { view, revision: Revision::new(7), age: Duration::ZERO, reason: None };
         let election = ElectionName::new("billing").unwrap();
-        let facts = Facts { election: &election, sighting: &sighting, detail, work: None };
-        judge(&facts, &args(standbys), WallTime::from_micros(192_000_000))
+        let info = ElectionInfo { election: &election, sighting: &sighting, detail, work: None };
+        evaluate(&info, &args(standbys), WallTime::from_micros(192_000_000))
     }
 
     fn led() -> View {
@@ -409,22 +426,24 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_as_monitoring_reads_it() {
-        let good = found(led(), None, Some(1));
-        assert_eq!(good.state, State::Good, "a store that does not know who waits is no worry");
-        let vacant = found(View::Vacant, None, None);
+    fn output_follows_the_nagios_plugin_format() {
+        let good = evaluate_view(led(), None, Some(1));
+        assert_eq!(good.state, CheckState::Ok, "no warning if the store does not report standbys");
+        let vacant = evaluate_view(View::Vacant, None, None);
         assert_eq!(
-            line(State::Critical, &[good, vacant]),
+            format_line(CheckState::Critical, &[good, vacant]),
             "CRITICAL: nobody leads billing; billing is led by b, token 42, for 3m 12s | 'billing \
              leaders'=1 'billing token'=42 'billing leaders'=0"
         );
-        assert_eq!(found(View::Unknown, None, None).state, State::Unknown);
+        assert_eq!(evaluate_view(View::Unknown, None, None).state, CheckState::Unknown);
     }
 
     #[test]
-    fn codes_are_those_of_the_plugins_and_the_worst_counts() {
-        let all = [State::Good, State::Warning, State::Critical, State::Unknown];
-        assert_eq!(all.map(State::code), [0, 1, 2, 3]);
-        assert!(State::Critical > State::Unknown && State::Unknown > State::Warning);
+    fn states_have_nagios_codes_and_sort_by_severity() {
+        let all = [CheckState::Ok, CheckState::Warning, CheckState::Critical, CheckState::Unknown];
+        assert_eq!(all.map(CheckState::code), [0, 1, 2, 3]);
+        assert!(
+            CheckState::Critical > CheckState::Unknown && CheckState::Unknown > CheckState::Warning
+        );
     }
 }

@@ -1,10 +1,10 @@
 //! `tenure cluster`: the nodes of the quorum.
 
 mod backup;
-mod memory;
+mod node_data;
 mod offline;
-mod others;
 mod owner;
+mod peer_probe;
 mod promote;
 mod recover;
 mod wait;
@@ -15,26 +15,28 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use tenure_command::{
     args,
-    ask::{self, Asker, LONG_PATIENCE, MemberWish, RaftRole, Wish},
+    cluster_client::{
+        self, ClusterClient, LEADER_ACTION_TIMEOUT, MemberRequest, RaftRole, WriteRequest,
+    },
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{
         Output,
         human::{self, Paint},
         json, time,
     },
-    place,
+    targets,
 };
 use tenure_core::{NodeName, Zone, ledger::Role};
-use tenure_quorum::wire::{ClusterView, MemberView, Question, Reply};
+use tenure_quorum::wire::{ClientRequest, ClusterView, MemberView, Reply};
 use tokio::time::{Duration, Instant, sleep};
 
-use super::{check::votes, evict::confirmed};
-use crate::events::role_word;
+use super::{check::voter_health, evict::prompt_confirm};
+use crate::events::role_name;
 
-/// How often a change is looked for.
-const LOOK: Duration = Duration::from_millis(20);
+/// How often to poll for a new quorum leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Show and change the nodes of the quorum
 #[derive(Debug, Args)]
@@ -46,7 +48,7 @@ const LOOK: Duration = Duration::from_millis(20);
         ("tenure cluster promote n7 --instead-of n2", "choose a voter yourself"),
         ("tenure cluster transfer n3", "give n3 the lead of the quorum"),
     ],
-    &asking(&[(Exit::Yes, "done")]),
+    &client_exits(&[(Exit::Yes, "done")]),
 ))]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
@@ -56,14 +58,14 @@ pub(crate) struct ClusterArgs {
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
     #[command(flatten)]
-    Online(Online),
+    Online(OnlineCommand),
     #[command(flatten)]
-    Offline(offline::Offline),
+    Offline(offline::OfflineCommand),
 }
 
-/// What a running cluster is asked.
+/// Subcommands that need a running cluster.
 #[derive(Debug, Subcommand)]
-enum Online {
+enum OnlineCommand {
     /// Show the nodes as one node sees them; needs no quorum
     #[command(after_help = epilogue(
         &[
@@ -71,27 +73,27 @@ enum Online {
             ("tenure cluster status --json", "one JSON object"),
             ("tenure cluster status --wait 1m", "for scripts that restart one node after the other"),
         ],
-        &asking(&[
+        &client_exits(&[
             (Exit::Yes, "the quorum has a leader; with --wait, all voters are heard as well"),
             (Exit::Unavailable, "the answering node knows no quorum leader, or no node answers"),
         ]),
     ))]
     Status {
         /// Wait up to this long for the quorum to have a leader and hear all voters
-        #[arg(long, value_name = "DUR", value_parser = args::some_time)]
+        #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
         wait: Option<Duration>,
     },
     /// Print the command that starts a new node of this cluster
     #[command(after_help = epilogue(
         &[("tenure cluster add n4=10.0.0.4:7400", "prints the command to run there")],
-        &asking(&[
+        &client_exits(&[
             (Exit::Yes, "printed"),
             (Exit::Conflict, "a node of that name or address is there already"),
         ]),
     ))]
     Add {
         /// Name and address of the new node
-        #[arg(value_name = "NAME=HOST:PORT", value_parser = args::node_at)]
+        #[arg(value_name = "NAME=HOST:PORT", value_parser = args::named_address)]
         node: (NodeName, String),
     },
     /// Remove a node for good
@@ -100,7 +102,7 @@ enum Online {
             ("tenure cluster remove n2", "asks first"),
             ("tenure cluster remove n2 --yes", "does not ask"),
         ],
-        &asking(&[
+        &client_exits(&[
             (Exit::Yes, "it is not a member any more"),
             (Exit::No, "you said no"),
             (Exit::Conflict, "the others would have no quorum without this node"),
@@ -124,7 +126,7 @@ enum Online {
             ("tenure cluster promote n7", "the voter of the fullest zone makes room"),
             ("tenure cluster promote n7 --instead-of n2", "n2 makes room"),
         ],
-        &asking(&[
+        &client_exits(&[
             (Exit::Yes, "the node votes, and the number of voters is as configured"),
             (Exit::Conflict, "the node is silent or votes already, or zones would be less balanced"),
             (Exit::NotFound, "no such node"),
@@ -143,7 +145,7 @@ enum Online {
             ("tenure cluster transfer n3", ""),
             ("tenure cluster transfer", "to the answering node"),
         ],
-        &asking(&[(Exit::Yes, "it leads the quorum now"), (Exit::NotFound, "no such node")]),
+        &client_exits(&[(Exit::Yes, "it leads the quorum now"), (Exit::NotFound, "no such node")]),
     ))]
     Transfer {
         /// The new quorum leader [default: the best placed voter]
@@ -154,8 +156,8 @@ enum Online {
     },
 }
 
-impl Online {
-    /// The members that are meant.
+impl OnlineCommand {
+    /// The nodes named on the command line.
     fn nodes(&self) -> Vec<&NodeName> {
         match self {
             Self::Status { .. } | Self::Add { .. } => Vec::new(),
@@ -169,11 +171,11 @@ impl Online {
 }
 
 impl ClusterArgs {
-    /// The flags of every command, by id and name, that would do nothing here.
-    pub(crate) fn idle_flags(&self) -> &'static [(&'static str, &'static str)] {
+    /// The global flags, as id and name, that have no effect on this subcommand.
+    pub(crate) fn unused_flags(&self) -> &'static [(&'static str, &'static str)] {
         match &self.command {
             ClusterCommand::Online(_) => &[],
-            ClusterCommand::Offline(command) => command.idle_flags(),
+            ClusterCommand::Offline(command) => command.unused_flags(),
         }
     }
 }
@@ -184,34 +186,36 @@ pub(crate) async fn run(args: ClusterArgs, global: &Global, output: Output) -> O
         ClusterCommand::Online(command) => command,
         ClusterCommand::Offline(command) => return offline::run(command, global, output).await,
     };
-    if let Online::Status { wait: Some(patience) } = command {
-        let view = wait::until_whole(global, patience).await?;
-        let shown = status(&view, output)?;
-        return match shown {
-            Exit::Yes if !wait::is_whole(&view) => Err(unheard(&view, patience)),
-            shown => Ok(shown),
+    if let OnlineCommand::Status { wait: Some(timeout) } = command {
+        let view = wait::until_healthy(global, timeout).await?;
+        let exit = print_status(&view, output)?;
+        return match exit {
+            Exit::Yes if !wait::is_healthy(&view) => Err(voters_unreachable(&view, timeout)),
+            exit => Ok(exit),
         };
     }
-    let asker = place::ask(global).await?;
-    let mut view = asker.cluster().await?;
-    if command.nodes().into_iter().any(|name| find(&view, name).is_err()) {
-        // The node that is asked may not have heard of that one yet.
-        asker.confirm().await?;
-        view = asker.cluster().await?;
+    let client = targets::connect(global).await?;
+    let mut view = client.cluster().await?;
+    if command.nodes().into_iter().any(|name| find_member(&view, name).is_err()) {
+        // The responding node may not know about that member yet.
+        client.confirm().await?;
+        view = client.cluster().await?;
     }
     match command {
-        Online::Status { .. } => status(&view, output),
-        Online::Add { node } => add(&view, &node, output),
-        Online::Remove { node, yes } => remove(&asker, &view, node, yes, output).await,
-        Online::Promote { node, instead_of } => {
-            promote::run(&asker, &view, node, instead_of, global, output).await
+        OnlineCommand::Status { .. } => print_status(&view, output),
+        OnlineCommand::Add { node } => add(&view, &node, output),
+        OnlineCommand::Remove { node, yes } => remove(&client, &view, node, yes, output).await,
+        OnlineCommand::Promote { node, instead_of } => {
+            promote::run(&client, &view, node, instead_of, global, output).await
         }
-        Online::Transfer { node, to } => transfer(&asker, &view, node.or(to), global, output).await,
+        OnlineCommand::Transfer { node, to } => {
+            transfer(&client, &view, node.or(to), global, output).await
+        }
     }
 }
 
-fn status(view: &ClusterView, output: Output) -> Outcome {
-    let text = if output.json { json::text(&machine(view)) } else { person(view, output.paint()) };
+fn print_status(view: &ClusterView, output: Output) -> Outcome {
+    let text = if output.json { json::text(&to_json(view)) } else { to_text(view, output.paint()) };
     output.data(&text)?;
     if view.status.leader.is_some() {
         return Ok(Exit::Yes);
@@ -221,18 +225,18 @@ fn status(view: &ClusterView, output: Output) -> Outcome {
         _ => "most voters are there; when they are gone for good: tenure cluster recover --help",
     };
     let node = &view.node;
-    output.talk(&format!(
+    output.info(&format!(
         "{node} knows no quorum leader: the cluster accepts no change until {until}"
     ));
     Ok(Exit::Unavailable)
 }
 
-fn unheard(view: &ClusterView, patience: Duration) -> Failure {
-    let (_, _, silent) = votes(view);
+fn voters_unreachable(view: &ClusterView, timeout: Duration) -> Failure {
+    let (_, _, unreachable) = voter_health(view);
     Failure::new(
         Exit::Unavailable,
-        format!("not all voters are heard after {}", time::span(patience)),
-        format!("nothing comes from {}", silent.join(" and ")),
+        format!("not all voters are heard after {}", time::span(timeout)),
+        format!("nothing comes from {}", unreachable.join(" and ")),
         "check that the node runs, and read its log",
     )
 }
@@ -241,22 +245,22 @@ fn leader(view: &ClusterView) -> Option<&MemberView> {
     view.members.iter().find(|member| Some(member.id) == view.status.leader)
 }
 
-fn machine(view: &ClusterView) -> serde_json::Value {
+fn to_json(view: &ClusterView) -> serde_json::Value {
     let snapshot = |member: &MemberView| {
         let peer = view.status.peers.iter().find(|peer| peer.id == member.id);
         json!({ "snapshot": peer.and_then(|peer| peer.snapshot) })
     };
-    let more = json!({
+    let extra = json!({
         "version": view.status.version,
-        "version_waits_for": waited_for(view),
+        "version_waits_for": nodes_blocking_upgrade(view),
         "alone": is_alone(view),
         "warnings": warnings(view),
     });
-    json::with(json::cluster(view, snapshot), more)
+    json::with(json::cluster(view, snapshot), extra)
 }
 
-fn person(view: &ClusterView, paint: Paint) -> String {
-    let zoned = view.members.iter().any(|member| member.zone.is_some());
+fn to_text(view: &ClusterView, paint: Paint) -> String {
+    let has_zones = view.members.iter().any(|member| member.zone.is_some());
     let asked_leader = view.status.leader == Some(view.status.id);
     let rows: Vec<Vec<String>> = view
         .members
@@ -267,16 +271,16 @@ fn person(view: &ClusterView, paint: Paint) -> String {
             let heard = match peer {
                 _ if member.id == view.status.id => "asked",
                 Some(peer) if peer.reachable => "yes",
-                // Members talk with one voter, learners with the quorum leader.
+                // Relays talk to one voter only, and learners to the quorum leader.
                 _ if view.status.role == RaftRole::Learner => "-",
                 _ if member.role == Role::Relay => "-",
                 _ if member.role == Role::Learner && !asked_leader => "-",
                 Some(_) => "no",
                 None => "-",
             };
-            // A node receives the whole state before it can follow the log.
-            let part = peer.and_then(|peer| peer.snapshot).map(|it| {
-                let percent = it.received.saturating_mul(100) / it.total.max(1);
+            // A node receives a snapshot before it can follow the log.
+            let progress = peer.and_then(|peer| peer.snapshot).map(|transfer| {
+                let percent = transfer.received.saturating_mul(100) / transfer.total.max(1);
                 format!(", has {percent} % of the state")
             });
             let role = match member.role {
@@ -286,10 +290,10 @@ fn person(view: &ClusterView, paint: Paint) -> String {
                 Role::Learner => String::from("learner"),
                 Role::Relay => String::from("member"),
             };
-            let role = format!("{role}{}", part.unwrap_or_default());
+            let role = format!("{role}{}", progress.unwrap_or_default());
             let mut row =
                 vec![member.name.to_string(), member.address.clone(), role, heard.to_owned()];
-            if zoned {
+            if has_zones {
                 row.insert(2, member.zone.as_ref().map_or("-", Zone::as_str).to_owned());
             }
             row
@@ -304,157 +308,164 @@ fn person(view: &ClusterView, paint: Paint) -> String {
         "cluster {}{founding}   as {} knows it ({}, term {}, revision {})   {heard}",
         view.cluster,
         view.node,
-        role_word(view.status.role),
+        role_name(view.status.role),
         view.status.term,
         view.revision,
     );
-    let titles: &[&str] = match zoned {
-        true => &["node", "address", "zone", "role", "heard"],
-        false => &["node", "address", "role", "heard"],
+    let titles: &[&str] = if has_zones {
+        &["node", "address", "zone", "role", "heard"]
+    } else {
+        &["node", "address", "role", "heard"]
     };
     let table = human::table(titles, &rows, paint);
-    let pulse = view.status.election_timeout.map(|timeout| {
-        let beat = view.status.heartbeat.map(|beat| format!(", heartbeat {}", time::span(beat)));
-        format!(", election timeout {}{}", time::span(timeout), beat.unwrap_or_default())
+    let timing = view.status.election_timeout.map(|timeout| {
+        let heartbeat =
+            view.status.heartbeat.map(|heartbeat| format!(", heartbeat {}", time::span(heartbeat)));
+        format!(", election timeout {}{}", time::span(timeout), heartbeat.unwrap_or_default())
     });
-    let later = later(view.status.speaks.most, &waited_for(view));
+    let upgrade = upgrade_note(view.status.speaks.most, &nodes_blocking_upgrade(view));
     let counts = format!(
-        "{}, {}{}, version {}{later}",
+        "{}, {}{}, version {}{upgrade}",
         human::count(usize::try_from(view.elections).unwrap_or(usize::MAX), "election"),
         human::count(usize::try_from(view.sessions).unwrap_or(usize::MAX), "session"),
-        pulse.unwrap_or_default(),
+        timing.unwrap_or_default(),
         view.status.version,
     );
     let alone = if is_alone(view) { ", no other node has joined" } else { "" };
     let warnings: String =
-        warnings(view).into_iter().map(|why| format!("\n{}", paint.unsure(why))).collect();
+        warnings(view).into_iter().map(|warning| format!("\n{}", paint.unsure(warning))).collect();
     format!("{head}\n{table}\n{}{warnings}", paint.dim(format!("{counts}{alone}")))
 }
 
-/// A node that was started without the others may have founded a cluster that nobody meant.
+/// Whether the cluster has a single member. A node started without its peers may have founded it by
+/// accident.
 fn is_alone(view: &ClusterView) -> bool {
     view.members.len() == 1
 }
 
-/// Nodes that keep the cluster at a lower version than the asked node speaks; only the quorum
-/// leader knows them.
-fn waited_for(view: &ClusterView) -> Vec<&str> {
+/// Nodes that hold the cluster version below the highest one that the responding node supports.
+/// Only the quorum leader knows them.
+fn nodes_blocking_upgrade(view: &ClusterView) -> Vec<&str> {
     let status = &view.status;
     if status.leader != Some(status.id) || status.speaks.most <= status.version {
         return Vec::new();
     }
     let speaks = |id| {
         let peer = status.peers.iter().find(|peer| peer.id == id);
-        peer.and_then(|peer| peer.speaks).is_some_and(|it| it.most > status.version)
+        peer.and_then(|peer| peer.speaks).is_some_and(|versions| versions.most > status.version)
     };
     let others = view.members.iter().filter(|member| member.id != status.id);
     others.filter(|member| !speaks(member.id)).map(|member| member.name.as_str()).collect()
 }
 
-/// The version that the cluster gets when these nodes speak it.
-fn later(version: u16, awaited: &[&str]) -> String {
-    match awaited {
+/// Says which version the cluster moves to once these nodes support it.
+fn upgrade_note(version: u16, blockers: &[&str]) -> String {
+    match blockers {
         [] => String::new(),
-        [one] => format!(" ({version} once {one} speaks it)"),
-        [some @ .., last] => {
-            format!(" ({version} once {} and {last} speak it)", some.join(", "))
+        [name] => format!(" ({version} once {name} speaks it)"),
+        [rest @ .., last] => {
+            format!(" ({version} once {} and {last} speak it)", rest.join(", "))
         }
     }
 }
 
 fn warnings(view: &ClusterView) -> Vec<String> {
     let clients = view.ending_clients.iter().map(|(client, until)| {
-        let left = time::span(until.since(view.at));
-        format!("the certificate of client {client} expires in {left}")
+        let remaining = time::span(until.since(view.at));
+        format!("the certificate of client {client} expires in {remaining}")
     });
-    spread(view).into_iter().chain(certificate(view)).chain(clients).collect()
+    zone_warning(view).into_iter().chain(certificate_warning(view)).chain(clients).collect()
 }
 
-/// A warning that the node needs another certificate soon, if it does.
-fn certificate(view: &ClusterView) -> Option<String> {
+/// A warning if the node's certificate has expired or expires soon.
+fn certificate_warning(view: &ClusterView) -> Option<String> {
     let certificate = view.certificate.filter(|certificate| certificate.ends_soon)?;
-    let left = certificate.until.since(view.at);
-    Some(match left.is_zero() {
-        true => format!(
-            "the certificate of {} has expired: other nodes and clients reject it",
-            view.node
-        ),
-        false => format!("the certificate of {} expires in {}", view.node, time::span(left)),
+    let remaining = certificate.until.since(view.at);
+    Some(if remaining.is_zero() {
+        format!("the certificate of {} has expired: other nodes and clients reject it", view.node)
+    } else {
+        format!("the certificate of {} expires in {}", view.node, time::span(remaining))
     })
 }
 
-/// What is wrong with where the votes lie, if anything is.
-fn spread(view: &ClusterView) -> Option<String> {
-    let zones: BTreeSet<_> = view.members.iter().filter_map(|it| it.zone.as_ref()).collect();
-    let voters = || view.members.iter().filter(|it| it.role == Role::Voter);
-    let votes = |zone: &&Zone| voters().filter(|it| it.zone.as_ref() == Some(*zone)).count();
-    let (zone, has) = zones.iter().map(|zone| (zone, votes(zone))).max_by_key(|(_, has)| *has)?;
+/// A warning if one of several zones holds a majority of the votes.
+fn zone_warning(view: &ClusterView) -> Option<String> {
+    let zones: BTreeSet<_> =
+        view.members.iter().filter_map(|member| member.zone.as_ref()).collect();
+    let voters = || view.members.iter().filter(|member| member.role == Role::Voter);
+    let votes =
+        |zone: &&Zone| voters().filter(|member| member.zone.as_ref() == Some(*zone)).count();
+    let (zone, count) =
+        zones.iter().map(|zone| (zone, votes(zone))).max_by_key(|(_, count)| *count)?;
     let all = voters().count();
-    (zones.len() > 1 && has * 2 > all)
-        .then(|| format!("zone {zone} has {has} of {all} votes: when it fails, there is no quorum"))
+    (zones.len() > 1 && count * 2 > all).then(|| {
+        format!("zone {zone} has {count} of {all} votes: when it fails, there is no quorum")
+    })
 }
 
 fn add(view: &ClusterView, (name, address): &(NodeName, String), output: Output) -> Outcome {
-    let taken = |what: String| {
+    let conflict = |reason: String| {
         let next = "choose another one; tenure cluster status shows the nodes";
-        Err(Failure::new(Exit::Conflict, "cannot add that node", what, next))
+        Err(Failure::new(Exit::Conflict, "cannot add that node", reason, next))
     };
     for member in &view.members {
-        if member.name == *name && is_heard(view, member) {
-            return taken(format!("a node named {name} is a member already"));
+        if member.name == *name && is_reachable(view, member) {
+            return conflict(format!("a node named {name} is a member already"));
         }
         if member.name != *name && member.address == *address {
-            return taken(format!("{} is at {address} already", member.name));
+            return conflict(format!("{} is at {address} already", member.name));
         }
     }
     let others = view.members.iter().filter(|member| member.name != *name);
     let contacts: Vec<_> = others.map(|member| member.address.as_str()).collect();
-    // Nodes that have certificates take nobody without.
-    let certified = view.certificate.is_some();
-    let open = match tenure_quorum::client::is_loopback(address) {
-        _ if certified => " --certs DIR",
+    // Nodes with certificates reject peers without one.
+    let uses_tls = view.certificate.is_some();
+    let security_flag = match tenure_quorum::client::is_loopback(address) {
+        _ if uses_tls => " --certs DIR",
         true => "",
         false => " --insecure-listen",
     };
     let contacts = contacts.join(",");
-    let command = format!("tenure node --id {name} --listen {address}{open} --join {contacts}");
+    let command =
+        format!("tenure node --id {name} --listen {address}{security_flag} --join {contacts}");
     if output.json {
         output.data(&json::text(&json!({ "node": name, "addr": address, "run": command })))?;
     } else {
-        output.talk(&format!(
+        output.info(&format!(
             "run this on the machine of {name}; the node joins without a vote first:"
         ));
-        if certified {
-            output.talk(&format!("(DIR is what tenure certs issue {name} makes)"));
+        if uses_tls {
+            output.info(&format!("(DIR is what tenure certs issue {name} makes)"));
         }
         output.data(&command)?;
     }
     Ok(Exit::Yes)
 }
 
-/// Whether the node that was asked hears this one, or would not hear it if it was there. One that is silent may
-/// have lost its data, and joins again.
-fn is_heard(view: &ClusterView, member: &MemberView) -> bool {
+/// Whether the responding node reaches this member, or is not expected to be in contact with it. An
+/// unreachable member may have lost its data and be rejoining.
+fn is_reachable(view: &ClusterView, member: &MemberView) -> bool {
     let peer = view.status.peers.iter().find(|peer| peer.id == member.id);
     member.role == Role::Relay || peer.is_none_or(|peer| peer.reachable)
 }
 
 async fn remove(
-    asker: &Asker,
+    client: &ClusterClient,
     view: &ClusterView,
     node: NodeName,
     yes: bool,
     output: Output,
 ) -> Outcome {
-    find(view, &node)?;
-    if !yes && !confirmed(&format!("Remove {node} from the cluster for good?"), output).await? {
+    find_member(view, &node)?;
+    if !yes && !prompt_confirm(&format!("Remove {node} from the cluster for good?"), output).await?
+    {
         return Ok(Exit::No);
     }
-    asker.wish(Wish::Member(MemberWish::Remove { name: node.clone() })).await?;
+    client.write(WriteRequest::Member(MemberRequest::Remove { name: node.clone() })).await?;
     if output.json {
         output.data(&json::text(&json!({ "removed": node })))?;
     } else {
-        output.talk(&format!(
+        output.info(&format!(
             "{node} is not a member any more, and exits by itself; if it runs as a service, run \
              there: systemctl disable \
              --now tenure-node"
@@ -463,7 +474,7 @@ async fn remove(
     Ok(Exit::Yes)
 }
 
-fn find<'a>(view: &'a ClusterView, node: &NodeName) -> Outcome<&'a MemberView> {
+fn find_member<'a>(view: &'a ClusterView, node: &NodeName) -> Outcome<&'a MemberView> {
     view.members.iter().find(|member| member.name == *node).ok_or_else(|| {
         Failure::new(
             Exit::NotFound,
@@ -475,46 +486,49 @@ fn find<'a>(view: &'a ClusterView, node: &NodeName) -> Outcome<&'a MemberView> {
 }
 
 async fn transfer(
-    asker: &Asker,
+    client: &ClusterClient,
     view: &ClusterView,
     to: Option<NodeName>,
     global: &Global,
     output: Output,
 ) -> Outcome {
-    let target = to.as_ref().map(|to| find(view, to)).transpose()?.map(|member| member.id);
+    let target = to.as_ref().map(|to| find_member(view, to)).transpose()?.map(|member| member.id);
     let before = view.status.leader;
     if target.is_some() && target == before {
-        return say_lead(view, output);
+        return print_quorum_leader(view, output);
     }
-    match asker.ask(Question::TransferQuorum { to }).await? {
+    match client.request(ClientRequest::TransferQuorum { to }).await? {
         Reply::Accepted => {}
-        other => return Err(ask::unexpected(&other)),
+        other => return Err(cluster_client::unexpected(&other)),
     }
-    let patience = global.timeout.unwrap_or(LONG_PATIENCE);
-    let begun = Instant::now();
-    while begun.elapsed() < patience {
-        let now = asker.cluster().await?;
-        let leads = now.status.leader;
-        if leads.is_some() && leads != before && (target.is_none() || leads == target) {
-            return say_lead(&now, output);
+    let timeout = global.timeout.unwrap_or(LEADER_ACTION_TIMEOUT);
+    let start = Instant::now();
+    while start.elapsed() < timeout {
+        let current = client.cluster().await?;
+        let current_leader = current.status.leader;
+        if current_leader.is_some()
+            && current_leader != before
+            && (target.is_none() || current_leader == target)
+        {
+            return print_quorum_leader(&current, output);
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     Err(Failure::new(
         Exit::Unavailable,
-        format!("the lead of the quorum did not move within {}", time::span(patience)),
+        format!("the lead of the quorum did not move within {}", time::span(timeout)),
         "the node has no vote, is a witness, lags behind, or cannot be reached",
         "tenure cluster status",
     ))
 }
 
-fn say_lead(view: &ClusterView, output: Output) -> Outcome {
+fn print_quorum_leader(view: &ClusterView, output: Output) -> Outcome {
     let name = leader(view).map(|member| &member.name);
     if output.json {
         let line = json!({ "quorum_leader": name, "term": view.status.term });
         output.data(&json::text(&line))?;
     } else if let Some(name) = name {
-        output.talk(&format!("{name} leads the quorum in term {}", view.status.term));
+        output.info(&format!("{name} leads the quorum in term {}", view.status.term));
     }
     Ok(Exit::Yes)
 }
@@ -524,10 +538,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_node_speaks_a_version_and_several_speak_it() {
-        assert_eq!(later(2, &[]), "");
-        assert_eq!(later(2, &["a"]), " (2 once a speaks it)");
-        assert_eq!(later(2, &["a", "b"]), " (2 once a and b speak it)");
-        assert_eq!(later(2, &["a", "b", "c"]), " (2 once a, b and c speak it)");
+    fn upgrade_note_lists_one_or_several_nodes() {
+        assert_eq!(upgrade_note(2, &[]), "");
+        assert_eq!(upgrade_note(2, &["a"]), " (2 once a speaks it)");
+        assert_eq!(upgrade_note(2, &["a", "b"]), " (2 once a and b speak it)");
+        assert_eq!(upgrade_note(2, &["a", "b", "c"]), " (2 once a, b and c speak it)");
     }
 }

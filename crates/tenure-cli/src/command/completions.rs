@@ -1,4 +1,4 @@
-//! `tenure completions`: what a shell needs to complete command lines.
+//! `tenure completions`: prints a shell completion script.
 
 use clap::Args;
 use clap_complete::Shell;
@@ -29,7 +29,7 @@ pub(crate) fn run(args: &CompletionsArgs, mut tree: clap::Command) -> Outcome {
     std::io::Write::write_all(&mut std::io::stdout().lock(), &text).map_err(|error| match error
         .kind()
     {
-        std::io::ErrorKind::BrokenPipe => Failure::unread(),
+        std::io::ErrorKind::BrokenPipe => Failure::broken_pipe(),
         _ => Failure::io("cannot print completions", &error, "check where standard output goes"),
     })?;
     Ok(Exit::Yes)

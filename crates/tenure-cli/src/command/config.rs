@@ -15,31 +15,31 @@ use std::{
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tenure_command::{
-    ask::Asker,
+    cluster_client::ClusterClient,
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{
         Output, json,
         plain::{is_hidden, visible},
     },
-    place,
     runtime::block_on,
+    targets,
 };
 use tenure_core::{
     ElectionName, Revision, Token,
-    ledger::records::{Blob, Change, Entry, Keys, Limits, Query, Record, Since},
+    ledger::records::{Blob, Change, Entry, KeyRange, Limits, Query, Record, Since},
 };
-use tenure_quorum::wire::{AboutRecords, RecordsAnswer};
+use tenure_quorum::wire::{RecordsRequest, RecordsResult};
 
-use super::{client, evict::confirmed};
-use name::new_name;
-use records::{Precondition, ask, delete, put};
+use super::{evict::prompt_confirm, run_client_command};
+use name::parse_new_name;
+use records::{Precondition, delete, put, send_request};
 
-/// Settings that are asked for at once, and fewer where they are long.
-const AT_ONCE: u64 = 1024;
-/// Pause before changes are asked for again where nobody answered.
-const AGAIN: Duration = Duration::from_millis(100);
+/// The initial page size. It shrinks if the values are large.
+const PAGE_SIZE: u64 = 1024;
+/// Delay before retrying a watch request that got no response.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Store, read and watch small settings beside the elections
 ///
@@ -53,9 +53,9 @@ const AGAIN: Duration = Duration::from_millis(100);
         ("tenure config get billing/rate", ""),
         ("tenure config watch --prefix billing/", "one line for each change"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "done"),
-        (Exit::Conflict, "a condition does not hold any more"),
+        (Exit::Conflict, "a precondition failed"),
         (Exit::NotFound, "no such setting"),
     ]),
 ))]
@@ -83,7 +83,7 @@ enum ConfigCommand {
         ("tenure config get --prefix billing/", "a line for each: name, tab, value"),
         ("tenure config get --prefix '' --json", "all, with their revisions"),
     ],
-    &asking(&[(Exit::Yes, "printed"), (Exit::NotFound, "no such setting")]),
+    &client_exits(&[(Exit::Yes, "printed"), (Exit::NotFound, "no such setting")]),
 ))]
 struct GetArgs {
     /// The setting
@@ -97,7 +97,7 @@ struct GetArgs {
     local: bool,
 }
 
-/// What must hold for a write.
+/// Preconditions for a write.
 #[derive(Debug, Clone, Default, Args)]
 struct Conditions {
     /// Write only if the last write had this revision; 0 means that the setting must not exist
@@ -112,9 +112,9 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn only(&self) -> Outcome<Precondition> {
+    fn to_precondition(&self) -> Outcome<Precondition> {
         let leads = self.election.clone().map(|election| {
-            // The token that `tenure run` gives counts only beside an election.
+            // Use the token from `tenure run` only together with --election.
             let token = self.token.or_else(|| env::var("TENURE_TOKEN").ok()?.trim().parse().ok());
             let token = token.ok_or_else(|| {
                 let next = "--token N: tenure campaign and tenure run say which";
@@ -138,15 +138,15 @@ impl Conditions {
         ("tenure config set plan 7 --if-revision 41", "only if it has not changed since"),
         ("tenure config set plan 7 --election billing --token 12", "only while that one leads"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "written"),
-        (Exit::Conflict, "a condition does not hold any more: nothing was written"),
+        (Exit::Conflict, "a precondition failed: nothing was written"),
         (Exit::Denied, "too long, or no room"),
     ]),
 ))]
 struct SetArgs {
     /// The setting
-    #[arg(value_parser = new_name)]
+    #[arg(value_parser = parse_new_name)]
     name: String,
     /// The setting's value [default: standard input]
     value: Option<String>,
@@ -161,10 +161,10 @@ struct SetArgs {
         ("tenure config rm billing/rate", ""),
         ("tenure config rm --prefix billing/", "all that begin with it"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "removed; with --prefix, also if there was none"),
         (Exit::No, "you said no"),
-        (Exit::Conflict, "a condition does not hold any more: nothing was removed"),
+        (Exit::Conflict, "a precondition failed: nothing was removed"),
         (Exit::NotFound, "no such setting"),
     ]),
 ))]
@@ -190,7 +190,7 @@ struct RmArgs {
         ("tenure config watch --prefix billing/ --json", ""),
         ("tenure config watch plan --after 41", "go on after a revision that was seen"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::NotFound, "the cluster no longer has the changes after --after: get, then watch"),
         (Exit::Interrupted, "interrupted"),
     ]),
@@ -209,53 +209,62 @@ struct WatchArgs {
 
 /// Runs the command.
 pub(crate) fn run(args: ConfigArgs, global: &Global, output: Output) -> Outcome {
-    let edits = matches!(args.command, ConfigCommand::Edit(_));
-    let done = carry_out(args.command, global, output);
-    // A ctrl-C while an editor has the terminal is not for this program.
-    if edits { block_on(done) } else { client(done) }
+    let is_edit = matches!(args.command, ConfigCommand::Edit(_));
+    let command = dispatch(args.command, global, output);
+    // While an editor has the terminal, ctrl-C must not end this program.
+    if is_edit { block_on(command) } else { run_client_command(command) }
 }
 
-async fn carry_out(command: ConfigCommand, global: &Global, output: Output) -> Outcome {
-    let asker = place::ask(global).await?;
+async fn dispatch(command: ConfigCommand, global: &Global, output: Output) -> Outcome {
+    let client = targets::connect(global).await?;
     match command {
-        ConfigCommand::Get(args) => get(&asker, args, output).await,
-        ConfigCommand::Set(args) => set(&asker, args, output).await,
-        ConfigCommand::Rm(args) => rm(&asker, args, output).await,
-        ConfigCommand::Watch(args) => watch(&asker, args, output).await,
-        ConfigCommand::Edit(args) => edit::run(&asker, &args, output).await,
-        ConfigCommand::Import(args) => import::run(&asker, &args, output).await,
-        ConfigCommand::Limit(args) => limit::run(&asker, &args, output).await,
+        ConfigCommand::Get(args) => get(&client, args, output).await,
+        ConfigCommand::Set(args) => set(&client, args, output).await,
+        ConfigCommand::Rm(args) => rm(&client, args, output).await,
+        ConfigCommand::Watch(args) => watch(&client, args, output).await,
+        ConfigCommand::Edit(args) => edit::run(&client, &args, output).await,
+        ConfigCommand::Import(args) => import::run(&client, &args, output).await,
+        ConfigCommand::Limit(args) => limit::run(&client, &args, output).await,
     }
 }
 
-/// One setting, or all that begin alike.
-fn keys(name: Option<&str>, prefix: Option<&str>) -> Keys {
+/// The key range for one name or for a prefix.
+fn key_range(name: Option<&str>, prefix: Option<&str>) -> KeyRange {
     match (name, prefix) {
-        (Some(name), _) => Keys::one(name),
-        // What begins with a zero byte is the nodes' own.
-        (None, None | Some("")) => records::all(),
-        (None, Some(prefix)) => Keys::beginning_with(prefix.as_bytes()),
+        (Some(name), _) => KeyRange::one(name),
+        // Keys that start with a zero byte are reserved for the nodes.
+        (None, None | Some("")) => records::all_user_keys(),
+        (None, Some(prefix)) => KeyRange::beginning_with(prefix.as_bytes()),
     }
 }
 
-/// These settings, in as many answers as it takes, and the revision of the first.
-async fn find(asker: &Asker, mut keys: Keys, present: bool) -> Outcome<(Vec<Entry>, Revision)> {
-    let (mut all, mut first, mut at_once) = (Vec::new(), None, AT_ONCE);
+/// Fetches all settings in the range, page by page. Also returns the revision of the first page.
+async fn fetch_all(
+    client: &ClusterClient,
+    mut keys: KeyRange,
+    confirmed: bool,
+) -> Outcome<(Vec<Entry>, Revision)> {
+    let mut all = Vec::new();
+    let mut first_revision = None;
+    let mut page_size = PAGE_SIZE;
     loop {
-        let query = Query { limit: Some(at_once), ..Query::of(keys.clone()) };
-        let reply = match ask(asker, AboutRecords::Find { query, present }).await {
-            // So many of them are too long for one answer.
-            Err(failure) if failure.exit == Exit::Denied && at_once > 1 => {
-                at_once /= 4;
-                continue;
-            }
-            reply => reply?,
+        let query = Query { limit: Some(page_size), ..Query::of(keys.clone()) };
+        let reply =
+            match send_request(client, RecordsRequest::Find { query, present: confirmed }).await {
+                // The page is too large for one response.
+                Err(failure) if failure.exit == Exit::Denied && page_size > 1 => {
+                    page_size /= 4;
+                    continue;
+                }
+                reply => reply?,
+            };
+        let RecordsResult::Found(found) = reply.answer else {
+            return Err(records::unexpected_response());
         };
-        let RecordsAnswer::Found(found) = reply.answer else { return Err(records::odd()) };
-        let revision = *first.get_or_insert(reply.revision);
+        let revision = *first_revision.get_or_insert(reply.revision);
         all.extend(found.records);
         match all.last() {
-            // Behind the last one.
+            // Continue after the last key.
             Some(Entry { key, .. }) if found.more => {
                 keys.first = Blob::from([&key[..], &[0]].concat());
             }
@@ -264,93 +273,96 @@ async fn find(asker: &Asker, mut keys: Keys, present: bool) -> Outcome<(Vec<Entr
     }
 }
 
-async fn get(asker: &Asker, args: GetArgs, output: Output) -> Outcome {
-    let keys = keys(args.name.as_deref(), args.prefix.as_deref());
-    let (found, _) = find(asker, keys, !args.local).await?;
+async fn get(client: &ClusterClient, args: GetArgs, output: Output) -> Outcome {
+    let keys = key_range(args.name.as_deref(), args.prefix.as_deref());
+    let (found, _) = fetch_all(client, keys, !args.local).await?;
     if let Some(name) = &args.name {
-        let Some(entry) = found.first() else { return Err(missing(name)) };
-        match output.json {
-            true => output.data(&json::text(&machine(&entry.key, &entry.record)))?,
-            false => raw(&entry.record.value)?,
+        let Some(entry) = found.first() else { return Err(not_found(name)) };
+        if output.json {
+            output.data(&json::text(&to_json(&entry.key, &entry.record)))?;
+        } else {
+            print_raw(&entry.record.value)?;
         }
         return Ok(Exit::Yes);
     }
     for Entry { key, record } in &found {
-        show(output, key, Some(record))?;
+        print_setting(output, key, Some(record))?;
     }
     Ok(Exit::Yes)
 }
 
-async fn set(asker: &Asker, args: SetArgs, output: Output) -> Outcome {
+async fn set(client: &ClusterClient, args: SetArgs, output: Output) -> Outcome {
     let value = match args.value {
         Some(value) => value.into_bytes(),
-        None => from_stdin(&args.name).await?,
+        None => read_stdin_value(&args.name).await?,
     };
-    let revision = put(asker, args.name.as_bytes(), value, &args.conditions.only()?).await?;
-    told(output, revision, &format!("{} is written at revision {revision}", args.name))
+    let revision =
+        put(client, args.name.as_bytes(), value, &args.conditions.to_precondition()?).await?;
+    report_write(output, revision, &format!("{} is written at revision {revision}", args.name))
 }
 
-async fn rm(asker: &Asker, args: RmArgs, output: Output) -> Outcome {
-    // A variable that is not set says the same. Programs that use etcd keep theirs here, too.
+async fn rm(client: &ClusterClient, args: RmArgs, output: Output) -> Outcome {
+    // An unset shell variable also gives an empty prefix, and etcd clients keep their keys here
+    // too.
     let is_all = args.prefix.as_deref().is_some_and(str::is_empty);
-    if is_all && !args.yes && !confirmed("Remove all settings?", output).await? {
+    if is_all && !args.yes && !prompt_confirm("Remove all settings?", output).await? {
         return Ok(Exit::No);
     }
-    let keys = keys(args.name.as_deref(), args.prefix.as_deref());
-    let (revision, count) = delete(asker, keys, &args.conditions.only()?).await?;
+    let keys = key_range(args.name.as_deref(), args.prefix.as_deref());
+    let (revision, count) = delete(client, keys, &args.conditions.to_precondition()?).await?;
     match &args.name {
-        Some(name) if count == 0 => Err(missing(name)),
-        _ => told(output, revision, &format!("{count} removed")),
+        Some(name) if count == 0 => Err(not_found(name)),
+        _ => report_write(output, revision, &format!("{count} removed")),
     }
 }
 
-fn told(output: Output, revision: Revision, words: &str) -> Outcome {
+fn report_write(output: Output, revision: Revision, message: &str) -> Outcome {
     if output.json {
         output.data(&json::text(&json!({ "revision": revision })))?;
     }
-    output.talk(words);
+    output.info(message);
     Ok(Exit::Yes)
 }
 
-async fn watch(asker: &Asker, args: WatchArgs, output: Output) -> Outcome {
-    let keys = keys(args.name.as_deref(), args.prefix.as_deref());
+async fn watch(client: &ClusterClient, args: WatchArgs, output: Output) -> Outcome {
+    let keys = key_range(args.name.as_deref(), args.prefix.as_deref());
     let mut since = match args.after {
         Some(after) => Since::Revision(Revision::new(after.saturating_add(1))),
         None => {
-            let (found, revision) = find(asker, keys.clone(), true).await?;
+            let (found, revision) = fetch_all(client, keys.clone(), true).await?;
             for Entry { key, record } in &found {
-                show(output, key, Some(record))?;
+                print_setting(output, key, Some(record))?;
             }
             Since::Revision(Revision::new(revision.get() + 1))
         }
     };
-    let mut is_told = false;
+    let mut has_warned = false;
     loop {
-        let about = AboutRecords::Follow { since, keys: Some(keys.clone()) };
-        let reply = match ask(asker, about).await {
+        let request = RecordsRequest::Follow { since, keys: Some(keys.clone()) };
+        let reply = match send_request(client, request).await {
             Ok(reply) => reply,
             Err(failure) if failure.exit == Exit::Unavailable => {
-                // With a node there, only the time for this question was over.
-                if asker.node().is_none() && !std::mem::replace(&mut is_told, true) {
+                // If a node is connected, the long poll merely timed out.
+                if client.node().is_none() && !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(
                         "no node answers, so this watch sees no changes: {}",
                         failure.why
                     );
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
             Err(failure) => return Err(failure),
         };
-        is_told = false;
+        has_warned = false;
         match reply.answer {
-            RecordsAnswer::Changed(changed) => {
+            RecordsResult::Changed(changed) => {
                 since = Since::Number(changed.next);
                 for Change { key, record, .. } in &changed.changes {
-                    show(output, key, record.as_ref())?;
+                    print_setting(output, key, record.as_ref())?;
                 }
             }
-            RecordsAnswer::Forgotten(forgotten) => {
+            RecordsResult::Forgotten(forgotten) => {
                 return Err(Failure::new(
                     Exit::NotFound,
                     "some of the changes are not known any more",
@@ -358,28 +370,28 @@ async fn watch(asker: &Asker, args: WatchArgs, output: Output) -> Outcome {
                     "read the current settings, then watch without --after",
                 ));
             }
-            _ => return Err(records::odd()),
+            _ => return Err(records::unexpected_response()),
         }
     }
 }
 
-/// One line about a setting: its name and its value, or that it is gone.
-fn show(output: Output, key: &[u8], record: Option<&Record>) -> Outcome<()> {
-    let name = shown(key);
+/// Prints one line: the setting's name, and its value or that it was removed.
+fn print_setting(output: Output, key: &[u8], record: Option<&Record>) -> Outcome<()> {
+    let name = escape_line(key);
     match record {
         _ if output.json => output.data(&json::text(&match record {
-            Some(record) => machine(key, record),
-            None => json!({ "name": text(key), "removed": true }),
+            Some(record) => to_json(key, record),
+            None => json!({ "name": lossy_text(key), "removed": true }),
         })),
-        Some(record) => output.data(&format!("{name}\t{}", shown(&record.value))),
+        Some(record) => output.data(&format!("{name}\t{}", escape_line(&record.value))),
         None => output.data(&format!("{name}\t(removed)")),
     }
 }
 
-fn machine(key: &[u8], record: &Record) -> serde_json::Value {
+fn to_json(key: &[u8], record: &Record) -> serde_json::Value {
     json!({
-        "name": text(key),
-        "value": text(&record.value),
+        "name": lossy_text(key),
+        "value": lossy_text(&record.value),
         "revision": record.changed,
         "created": record.created,
         "version": record.version,
@@ -387,33 +399,33 @@ fn machine(key: &[u8], record: &Record) -> serde_json::Value {
     })
 }
 
-/// Text as it is; what is none with escapes.
-fn text(bytes: &[u8]) -> String {
+/// Returns UTF-8 unchanged and escapes anything else.
+fn lossy_text(bytes: &[u8]) -> String {
     str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned)
 }
 
-/// Like `text`, but on one line, and with escapes for what is not seen.
-fn shown(value: &[u8]) -> String {
-    let text = text(value);
+/// Like `text`, but also escapes line breaks and invisible characters.
+fn escape_line(value: &[u8]) -> String {
+    let text = lossy_text(value);
     if !text.contains(is_hidden) {
         return text;
     }
-    let escaped = |it: char| match is_hidden(it) || it == '\\' {
-        true => it.escape_default().to_string(),
-        false => it.to_string(),
+    let escaped = |c: char| {
+        if is_hidden(c) || c == '\\' { c.escape_default().to_string() } else { c.to_string() }
     };
     text.chars().map(escaped).collect()
 }
 
-/// A value as it is, with an end of the line. Somebody else may have written it, and must not steer a terminal.
-fn raw(value: &[u8]) -> Outcome<()> {
+/// Prints a value verbatim, ending with a newline. On a terminal, escapes control characters,
+/// because the value is untrusted.
+fn print_raw(value: &[u8]) -> Outcome<()> {
     let mut stdout = io::stdout().lock();
-    let shown = stdout.is_terminal().then(|| visible(&text(value)));
-    let value = shown.as_ref().map_or(value, String::as_bytes);
+    let sanitized = stdout.is_terminal().then(|| visible(&lossy_text(value)));
+    let value = sanitized.as_ref().map_or(value, String::as_bytes);
     let end: &[u8] = if value.ends_with(b"\n") { b"" } else { b"\n" };
     let written = stdout.write_all(value).and_then(|()| stdout.write_all(end));
     written.and_then(|()| stdout.flush()).map_err(|error| match error.kind() {
-        io::ErrorKind::BrokenPipe => Failure::unread(),
+        io::ErrorKind::BrokenPipe => Failure::broken_pipe(),
         _ => Failure::io(
             "cannot write to standard output",
             &error,
@@ -422,38 +434,39 @@ fn raw(value: &[u8]) -> Outcome<()> {
     })
 }
 
-/// The value of this setting, which was not given as an argument.
-async fn from_stdin(name: &str) -> Outcome<Vec<u8>> {
+/// Reads a setting's value from stdin.
+async fn read_stdin_value(name: &str) -> Outcome<Vec<u8>> {
     let is_terminal = io::stdin().is_terminal();
-    // Reading blocks, so it has a thread: ctrl-C ends the command, and half a value is not written.
+    // Read on a blocking thread, so that ctrl-C ends the command without writing a partial value.
     let read = tokio::task::spawn_blocking(move || {
         let mut value = Vec::new();
         if !is_terminal {
-            io::stdin().lock().take(Limits::HIGHEST.value + 1).read_to_end(&mut value)?;
+            io::stdin().lock().take(Limits::MAX.value + 1).read_to_end(&mut value)?;
         }
         Ok::<_, io::Error>(value)
     });
     let value = read.await.unwrap_or_else(|error| Err(io::Error::other(error)));
     let next = "give it as an argument";
     let value = value.map_err(|error| Failure::io("cannot read the value", &error, next))?;
-    if value.len() as u64 > Limits::HIGHEST.value {
-        let (usual, most) = (Limits::default().value >> 10, Limits::HIGHEST.value >> 10);
+    if value.len() as u64 > Limits::MAX.value {
+        let default_kib = Limits::default().value >> 10;
+        let max_kib = Limits::MAX.value >> 10;
         return Err(Failure::new(
             Exit::Denied,
             "nothing was written",
             format!(
-                "the value has more than {most} KiB; the limit is {usual} KiB, and can be raised to {most}"
+                "the value has more than {max_kib} KiB; the limit is {default_kib} KiB, and can be raised to {max_kib}"
             ),
             "store large data elsewhere, and its address here",
         ));
     }
     if value.is_empty()
-        && let Some((before, behind)) = name.split_once('=')
+        && let Some((before, after)) = name.split_once('=')
     {
         return Err(Failure::usage(
             format!("there is no value for {name}"),
             "tenure took all of that for the name, and standard input is empty",
-            format!("did you mean: tenure config set {before} {behind}"),
+            format!("did you mean: tenure config set {before} {after}"),
         ));
     }
     if is_terminal {
@@ -463,7 +476,7 @@ async fn from_stdin(name: &str) -> Outcome<Vec<u8>> {
             "tenure config set NAME VALUE; or: tenure config set NAME < FILE",
         ));
     }
-    // The argument was a variable that is not set, or the program before the pipe has failed.
+    // Probably an unset shell variable, or a failed command earlier in the pipeline.
     if value.is_empty() {
         return Err(Failure::usage(
             format!("there is no value for {name}"),
@@ -474,7 +487,7 @@ async fn from_stdin(name: &str) -> Outcome<Vec<u8>> {
     Ok(value)
 }
 
-fn missing(name: &str) -> Failure {
+fn not_found(name: &str) -> Failure {
     Failure::new(
         Exit::NotFound,
         format!("there is no setting {name}"),
@@ -487,17 +500,18 @@ fn missing(name: &str) -> Failure {
 mod tests {
     use super::*;
 
-    /// One sign that is not seen made all others unreadable, and alone it was not shown.
+    /// Regression: one invisible character caused all others to be escaped, or was not shown
+    /// itself.
     #[test]
-    fn a_line_shows_what_is_not_seen_and_leaves_the_rest() {
+    fn escaping_affects_only_invisible_characters() {
         for (value, expected) in [
             ("Größe \\ 7", "Größe \\ 7"),
             ("Größe\r", "Größe\\r"),
             ("a\tb\\\n", "a\\tb\\\\\\n"),
             ("\u{feff}A", "\\u{feff}A"),
         ] {
-            assert_eq!(shown(value.as_bytes()), expected, "{value:?}");
+            assert_eq!(escape_line(value.as_bytes()), expected, "{value:?}");
         }
-        assert_eq!(shown(b"\xff\n"), r"\xff\n");
+        assert_eq!(escape_line(b"\xff\n"), r"\xff\n");
     }
 }

@@ -8,29 +8,29 @@ use tenure_command::{
     args,
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     log,
     output::{
         Output,
         human::{self, Paint},
         json, time,
     },
-    place::dev::{dev_dir, dir_hint, in_dir},
     runtime::block_on,
+    targets::dev::{dev_dir, dir_hint, insert_dir_hint},
     web::HttpArgs,
 };
 use tenure_core::{CandidateId, ElectionName, NodeName, timing::Ttl};
 
 use crate::{
     dev::{
-        self, Plan, VOTERS, control,
-        messages::{self, Change, Request, Status, Target},
+        self, DevConfig, MAX_VOTERS, control,
+        messages::{self, ActionReport, ControlRequest, DevStatus, Target},
     },
     limits,
 };
 
-/// Longest wait for a local cluster to do what it was asked.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Default timeout for a control request to the local cluster.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Run a cluster of real processes on this machine, with a live view
 ///
@@ -47,7 +47,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
         ("tenure dev --json", "one JSON object per event instead of the view"),
         ("tenure dev kill leader", "from another terminal"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "done; the cluster was stopped"),
         (Exit::No, "there is no leader to act on"),
         (Exit::Conflict, "a local cluster runs already in that directory"),
@@ -60,7 +60,7 @@ pub(crate) struct DevArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=2000))]
     nodes: Option<u16>,
     /// Maximum number of voters
-    #[arg(long, value_name = "N", default_value_t = VOTERS,
+    #[arg(long, value_name = "N", default_value_t = MAX_VOTERS,
           value_parser = clap::value_parser!(u8).range(1..=7))]
     voters: u8,
     /// Spread the nodes over this many zones: z1, z2 and so on [default: none, or as in the last
@@ -94,35 +94,35 @@ enum DevCommand {
     #[command(after_help = example("remove", " n3"))]
     Remove {
         /// The node, like n3 or 3
-        #[arg(value_parser = messages::node)]
+        #[arg(value_parser = messages::parse_node)]
         node: NodeName,
     },
     /// Kill a node with SIGKILL, and print who takes over and how fast
     #[command(after_help = example("kill", " leader"))]
     Kill {
         /// leader, quorum-leader, or a node like n3
-        #[arg(value_parser = messages::target)]
+        #[arg(value_parser = messages::parse_target)]
         target: Target,
     },
     /// Stop a node with SIGSTOP, as if its machine hung
     #[command(after_help = example("pause", " leader"))]
     Pause {
         /// leader, quorum-leader, or a node like n3
-        #[arg(value_parser = messages::target)]
+        #[arg(value_parser = messages::parse_target)]
         target: Target,
     },
     /// Let a paused node go on with SIGCONT
     #[command(after_help = example("resume", " n3"))]
     Resume {
         /// The node, like n3 or 3
-        #[arg(value_parser = messages::node)]
+        #[arg(value_parser = messages::parse_node)]
         node: NodeName,
     },
     /// Start a node that is down, or kill and restart one that runs
     #[command(after_help = example("restart", " n3"))]
     Restart {
         /// The node, like n3 or 3 [default: all that are down]
-        #[arg(value_parser = messages::node)]
+        #[arg(value_parser = messages::parse_node)]
         node: Option<NodeName>,
     },
     /// Ask the leader to step down
@@ -132,7 +132,7 @@ enum DevCommand {
     #[command(after_help = example("transfer", " --to n3"))]
     Transfer {
         /// The next leader [default: the next running node]
-        #[arg(long, value_name = "NODE", value_parser = messages::node)]
+        #[arg(long, value_name = "NODE", value_parser = messages::parse_node)]
         to: Option<NodeName>,
     },
     /// Stop all nodes and `tenure dev` itself; the data stays
@@ -143,7 +143,7 @@ enum DevCommand {
 fn example(command: &str, rest: &str) -> String {
     epilogue(
         &[(&format!("tenure dev {command}{rest}"), "")],
-        &asking(&[
+        &client_exits(&[
             (Exit::Yes, "done"),
             (Exit::No, "there is no leader to act on"),
             (Exit::Conflict, "the node's state does not allow that now"),
@@ -154,11 +154,13 @@ fn example(command: &str, rest: &str) -> String {
 
 /// Runs the command.
 pub(crate) fn run(args: DevArgs, global: &Global, output: Output) -> Outcome {
-    let (dir, hint) = (dev_dir(global), dir_hint(global));
-    let told = |failure: Failure| Failure { next: in_dir(&failure.next, &hint), ..failure };
+    let dir = dev_dir(global);
+    let hint = dir_hint(global);
+    let with_dir_hint =
+        |failure: Failure| Failure { next: insert_dir_hint(&failure.next, &hint), ..failure };
     let Some(command) = args.command else {
         limits::raise_open_files();
-        let plan = Plan {
+        let plan = DevConfig {
             dir,
             nodes: args.nodes,
             voters: args.voters,
@@ -168,10 +170,10 @@ pub(crate) fn run(args: DevArgs, global: &Global, output: Output) -> Outcome {
             web: args.web,
             etcd: args.etcd,
         };
-        return block_on(dev::run(plan, global, output)).map_err(told);
+        return block_on(dev::run(plan, global, output)).map_err(with_dir_hint);
     };
-    // Not --voters: 0.1.0 lets that pass.
-    let for_a_start = [
+    // --voters is not checked, because 0.1.0 accepts it here.
+    let startup_flags = [
         ("--nodes", args.nodes.is_some()),
         ("--zones", args.zones.is_some()),
         ("--ttl", args.ttl.is_some()),
@@ -181,65 +183,67 @@ pub(crate) fn run(args: DevArgs, global: &Global, output: Output) -> Outcome {
         ("--http-probes", args.web.http_probes.is_some()),
         ("--http-token-file", args.web.http_token_file.is_some()),
     ];
-    if let Some((flag, _)) = for_a_start.into_iter().find(|(_, is_given)| *is_given) {
-        return Err(told(Failure::usage(
+    if let Some((flag, _)) = startup_flags.into_iter().find(|(_, is_given)| *is_given) {
+        return Err(with_dir_hint(Failure::usage(
             format!("{flag} is for starting a cluster"),
             "this command talks to a running cluster",
             "leave it out; or tenure dev down, then tenure dev with it",
         )));
     }
     log::start(global, "warn");
-    let request = request(command)?;
-    let timeout = global.timeout.unwrap_or(PATIENCE);
-    let answer = block_on(control::call(&dir, &request, timeout)).map_err(told)?;
-    let is_running = show(&request, answer, output)?;
+    let request = to_request(command)?;
+    let timeout = global.timeout.unwrap_or(CONTROL_TIMEOUT);
+    let response = block_on(control::call(&dir, &request, timeout)).map_err(with_dir_hint)?;
+    let is_running = show(&request, response, output)?;
     Ok(if is_running { Exit::Yes } else { Exit::Unavailable })
 }
 
-fn request(command: DevCommand) -> Outcome<Request> {
+fn to_request(command: DevCommand) -> Outcome<ControlRequest> {
     Ok(match command {
-        DevCommand::Status => Request::Status,
-        DevCommand::Add => Request::Add,
-        DevCommand::Remove { node } => Request::Remove { node },
-        DevCommand::Kill { target } => Request::Kill { target },
-        DevCommand::Pause { target } => Request::Pause { target },
-        DevCommand::Resume { node } => Request::Resume { node },
-        DevCommand::Restart { node } => Request::Restart { node },
-        DevCommand::Resign => Request::Resign,
+        DevCommand::Status => ControlRequest::Status,
+        DevCommand::Add => ControlRequest::Add,
+        DevCommand::Remove { node } => ControlRequest::Remove { node },
+        DevCommand::Kill { target } => ControlRequest::Kill { target },
+        DevCommand::Pause { target } => ControlRequest::Pause { target },
+        DevCommand::Resume { node } => ControlRequest::Resume { node },
+        DevCommand::Restart { node } => ControlRequest::Restart { node },
+        DevCommand::Resign => ControlRequest::Resign,
         DevCommand::Transfer { to } => {
             let to = to.map(|to| CandidateId::new(to.as_str())).transpose();
-            let bad = |error| Failure::usage("no such candidate", error, "tenure dev status");
-            Request::Transfer { to: to.map_err(bad)? }
+            let invalid_id =
+                |error| Failure::usage("no such candidate", error, "tenure dev status");
+            ControlRequest::Transfer { to: to.map_err(invalid_id)? }
         }
-        DevCommand::Down => Request::Down,
+        DevCommand::Down => ControlRequest::Down,
     })
 }
 
-/// Prints an answer; whether all is well.
-fn show(request: &Request, answer: Value, output: Output) -> Outcome<bool> {
+/// Prints a response. Returns whether the command succeeded.
+fn show(request: &ControlRequest, response: Value, output: Output) -> Outcome<bool> {
     if output.json {
-        output.data(&json::text(&answer))?;
+        output.data(&json::text(&response))?;
         return Ok(true);
     }
-    let odd = |error| {
+    let invalid_response = |error| {
         Failure::new(Exit::Tool, "tenure does not understand the answer", error, "tenure version")
     };
     match request {
-        Request::Status => {
-            let status: Status = serde_json::from_value(answer).map_err(odd)?;
+        ControlRequest::Status => {
+            let status: DevStatus = serde_json::from_value(response).map_err(invalid_response)?;
             output.data(&status_text(&status, output.paint()))?;
         }
-        Request::Down => output.talk("the cluster is stopped; its data stays"),
+        ControlRequest::Down => output.info("the cluster is stopped; its data stays"),
         _ => {
-            let change: Change = serde_json::from_value(answer).map_err(odd)?;
+            let change: ActionReport =
+                serde_json::from_value(response).map_err(invalid_response)?;
             output.data(&change_text(&change))?;
         }
     }
     Ok(true)
 }
 
-/// What was done and what came of it.
-fn change_text(change: &Change) -> String {
+/// Describes an action and its result.
+fn change_text(change: &ActionReport) -> String {
     let mut lines = Vec::new();
     let node = change.node.as_ref().map(|node| format!(" {node}")).unwrap_or_default();
     let pid = change.pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
@@ -269,7 +273,7 @@ fn change_text(change: &Change) -> String {
     lines.join("\n")
 }
 
-fn status_text(status: &Status, paint: Paint) -> String {
+fn status_text(status: &DevStatus, paint: Paint) -> String {
     let dash = || String::from("-");
     let leader = match &status.leader {
         Some(leader) => format!("led by {}   token {}", paint.strong(&leader.id), leader.token),
@@ -329,15 +333,15 @@ mod tests {
     use tenure_core::Token;
 
     #[test]
-    fn a_kill_is_told_in_two_lines() {
-        let change = Change {
+    fn kill_report_has_two_lines() {
+        let change = ActionReport {
             did: "killed".into(),
             node: Some(NodeName::new("n1").unwrap()),
             pid: Some(4711),
             leader: Some(LeaderTag { id: CandidateId::new("n2").unwrap(), token: Token::new(9) }),
             took_ms: Some(4.25),
             all_ms: Some(6.0),
-            ..Change::default()
+            ..ActionReport::default()
         };
         insta::assert_snapshot!(change_text(&change), @r"
         killed n1 (pid 4711)
@@ -346,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_writes_times_as_the_view_does() {
+    fn status_formats_times_like_the_live_view() {
         let handover = HandoverReport {
             from: Some(CandidateId::new("n1").unwrap()),
             to: CandidateId::new("n2").unwrap(),
@@ -355,7 +359,7 @@ mod tests {
             took_ms: Some(4236.4),
             all_ms: None,
         };
-        let status = Status {
+        let status = DevStatus {
             pid: 7,
             dir: "/run/tenure/dev".into(),
             election: "demo".into(),
@@ -373,12 +377,12 @@ mod tests {
     }
 
     #[test]
-    fn a_kill_without_a_quorum_says_why_nobody_follows() {
-        let change = Change {
+    fn kill_without_quorum_explains_the_missing_leader() {
+        let change = ActionReport {
             did: "killed".into(),
             node: Some(NodeName::new("n1").unwrap()),
             note: Some("no new leader: 2 of 5 voters answer".into()),
-            ..Change::default()
+            ..ActionReport::default()
         };
         insta::assert_snapshot!(change_text(&change), @r"
         killed n1

@@ -1,9 +1,9 @@
-//! `tenure doctor`: whether this machine and a store can carry elections, and how long failovers
-//! take there.
+//! `tenure doctor`: checks whether this host and a store are fit for elections, and how long a
+//! failover takes.
 
 mod addresses;
 mod directory;
-mod machine;
+mod host;
 mod store;
 
 use std::{path::PathBuf, time::Duration};
@@ -14,9 +14,9 @@ use tenure_command::{
     args,
     error::{Exit, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{Output, human::Paint, json, time},
-    place,
+    targets,
 };
 use tenure_core::timing::Ttl;
 use tenure_quorum::{clock, tls::Files};
@@ -37,7 +37,7 @@ use super::certs;
         ("tenure doctor --certs /etc/tenure", "and the certificate there"),
         ("tenure doctor --url redis://db --ttl 2s --json", "for another ttl, as JSON"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "all is well"),
         (Exit::No, "the report has a warning, or a guarantee has a condition"),
         (Exit::Denied, "the store cannot be used"),
@@ -55,46 +55,46 @@ pub(crate) struct DoctorArgs {
     data_dir: Option<PathBuf>,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Check {
-    /// What, in a word or two.
+struct Diagnostic {
+    /// A short name for the check.
     name: &'static str,
     /// What was found.
     found: String,
-    /// What the finding means for elections and what to do, when something is wrong.
+    /// If there is a problem: its effect on elections and how to fix it.
     advice: Option<String>,
 }
 
-impl Check {
-    fn good(name: &'static str, found: impl Into<String>) -> Self {
+impl Diagnostic {
+    fn ok(name: &'static str, found: impl Into<String>) -> Self {
         Self { name, found: found.into(), advice: None }
     }
 
-    /// The advice is given only when something is wrong.
-    fn unless(
-        wrong: bool,
+    /// Includes the advice only if `is_problem` is true.
+    fn warn_if(
+        is_problem: bool,
         name: &'static str,
         found: impl Into<String>,
         advice: impl Into<String>,
     ) -> Self {
-        let advice = wrong.then(|| advice.into());
+        let advice = is_problem.then(|| advice.into());
         Self { name, found: found.into(), advice }
     }
 
-    fn human(&self, paint: Paint) -> String {
-        let mark = match self.advice {
+    fn to_text(&self, paint: Paint) -> String {
+        let label = match self.advice {
             None => paint.good("ok  "),
             Some(_) => paint.unsure("look"),
         };
-        let mut text = format!("  {mark}  {:<16}  {}", self.name, self.found);
+        let mut text = format!("  {label}  {:<16}  {}", self.name, self.found);
         if let Some(advice) = &self.advice {
             text.push_str(&format!("\n        {}", paint.dim(advice)));
         }
         text
     }
 
-    fn machine(&self) -> serde_json::Value {
+    fn to_json(&self) -> serde_json::Value {
         json!({
             "check": self.name,
             "good": self.advice.is_none(),
@@ -109,36 +109,35 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, output: Output) -> O
     let on_kubernetes = global.url.as_ref().is_some_and(tenure_command::store::is_kubernetes);
     let ttl = args.ttl.unwrap_or(if on_kubernetes { Ttl::ON_KUBERNETES } else { Ttl::USUAL });
     if !output.json {
-        output.talk("looking at this machine for a second ...");
+        output.info("looking at this machine for a second ...");
     }
     let data_dir = args.data_dir.clone();
-    let looked = move || machine::checks(ttl, data_dir.as_deref());
-    let mut machine = tokio::task::spawn_blocking(looked).await.unwrap_or_default();
-    machine.extend(global.certificates().map(|files| certificate(&files)));
-    // A store that cannot be reached is the error that ends this; what was found before it is
-    // shown all the same.
-    let store = match global.url.clone().or_else(|| place::own_files(global)) {
-        Some(url) => Some(store::sheet(url.expose(), args.election.as_str(), ttl, global).await),
+    let run_checks = move || host::checks(ttl, data_dir.as_deref());
+    let mut host_checks = tokio::task::spawn_blocking(run_checks).await.unwrap_or_default();
+    host_checks.extend(global.certificates().map(|files| check_certificate(&files)));
+    // If the store is unreachable, print the results so far before returning that error.
+    let store = match global.url.clone().or_else(|| targets::own_files(global)) {
+        Some(url) => Some(store::probe(url.expose(), args.election.as_str(), ttl, global).await),
         None => None,
     };
     let (store, failed) = match store {
-        Some(Ok(sheet)) => (Some(sheet), None),
+        Some(Ok(report)) => (Some(report), None),
         Some(Err(failure)) => (None, Some(failure)),
         None => (None, None),
     };
-    let checks: Vec<&Check> =
-        machine.iter().chain(store.iter().flat_map(|sheet| &sheet.checks)).collect();
-    let good = checks.iter().all(|check| check.advice.is_none());
+    let checks: Vec<&Diagnostic> =
+        host_checks.iter().chain(store.iter().flat_map(|report| &report.checks)).collect();
+    let ok = checks.iter().all(|check| check.advice.is_none());
     if output.json {
-        let looked: Vec<_> = machine.iter().map(Check::machine).collect();
-        let sheet = store.as_ref().map(store::Sheet::machine);
-        let good = good && failed.is_none();
-        output.data(&json::text(&json!({ "good": good, "machine": looked, "store": sheet })))?;
+        let host_json: Vec<_> = host_checks.iter().map(Diagnostic::to_json).collect();
+        let report = store.as_ref().map(store::StoreReport::to_json);
+        let ok = ok && failed.is_none();
+        output.data(&json::text(&json!({ "good": ok, "machine": host_json, "store": report })))?;
     } else {
         let paint = output.paint();
         let mut lines = vec![paint.strong("this machine")];
-        lines.extend(machine.iter().map(|check| check.human(paint)));
-        lines.extend(store.iter().map(|sheet| sheet.human(paint)));
+        lines.extend(host_checks.iter().map(|check| check.to_text(paint)));
+        lines.extend(store.iter().map(|report| report.to_text(paint)));
         if store.is_none() && failed.is_none() {
             lines.push(paint.dim("name a store with --url to check it, too"));
         }
@@ -146,37 +145,38 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, output: Output) -> O
     }
     match failed {
         Some(failure) => Err(failure),
-        None => Ok(if good { Exit::Yes } else { Exit::No }),
+        None => Ok(if ok { Exit::Yes } else { Exit::No }),
     }
 }
 
-/// The certificate that this process would show.
-fn certificate(files: &Files) -> Check {
+/// Checks the certificate that this process would present.
+fn check_certificate(files: &Files) -> Diagnostic {
     let name = "certificate";
     let advice =
         "tenure certs issue NAME --renew makes a new one, which takes effect without a restart";
     let now = clock::wall();
     match files.read_own() {
-        Err(error) => Check::unless(true, name, error.to_string(), advice),
+        Err(error) => Diagnostic::warn_if(true, name, error.to_string(), advice),
         Ok(own) => {
-            let whom = own.bearer.as_ref().map_or_else(|| own.subject.clone(), ToString::to_string);
-            let left = time::span(own.until.since(now));
-            match certs::trouble_beside(files) {
-                Some(trouble) => Check::unless(true, name, trouble, advice),
+            let subject =
+                own.bearer.as_ref().map_or_else(|| own.subject.clone(), ToString::to_string);
+            let remaining = time::span(own.until.since(now));
+            match certs::key_or_ca_problem(files) {
+                Some(problem) => Diagnostic::warn_if(true, name, problem, advice),
                 None => {
-                    let found = format!("{whom}, for {left} more");
-                    Check::unless(own.ends_soon(now), name, found, advice)
+                    let found = format!("{subject}, for {remaining} more");
+                    Diagnostic::warn_if(own.ends_soon(now), name, found, advice)
                 }
             }
         }
     }
 }
 
-/// As a share of a ttl: what takes longer than a twentieth of it puts renewals at risk.
-const RISKY_SHARE: u32 = 20;
+/// A delay longer than the TTL divided by this puts renewals at risk.
+const RISKY_TTL_DIVISOR: u32 = 20;
 
 fn is_risky(length: Duration, ttl: Ttl) -> bool {
-    length > ttl.get() / RISKY_SHARE
+    length > ttl.get() / RISKY_TTL_DIVISOR
 }
 
 #[cfg(test)]
@@ -184,18 +184,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advice_is_given_for_what_is_wrong_only() {
-        let bad = Check::unless(true, "disk", "a write takes 80 ms", "use another");
-        let good = Check::unless(false, "disk", "a write takes 80 µs", "use another");
+    fn advice_is_shown_only_for_problems() {
+        let bad = Diagnostic::warn_if(true, "disk", "a write takes 80 ms", "use another");
+        let ok = Diagnostic::warn_if(false, "disk", "a write takes 80 µs", "use another");
         insta::assert_snapshot!(
-            [bad.human(Paint::default()), good.human(Paint::default())].join("\n"),
+            [bad.to_text(Paint::default()), ok.to_text(Paint::default())].join("\n"),
             @r"
           look  disk              a write takes 80 ms
                 use another
           ok    disk              a write takes 80 µs
         "
         );
-        assert_eq!(bad.machine()["good"], false);
-        assert_eq!(good.machine()["advice"], serde_json::Value::Null);
+        assert_eq!(bad.to_json()["good"], false);
+        assert_eq!(ok.to_json()["advice"], serde_json::Value::Null);
     }
 }

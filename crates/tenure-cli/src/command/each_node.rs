@@ -1,10 +1,10 @@
-//! One question to every node of a cluster, for commands that compare the answers. Needs no quorum.
+//! Sends one request to every node, for commands that compare the responses. Needs no quorum.
 
 use std::{sync::Arc, time::Duration};
 
 use tenure_command::{
-    ask::Asker,
     cluster::Cluster,
+    cluster_client::ClusterClient,
     error::{Exit, Failure, Outcome},
     global::Global,
 };
@@ -14,57 +14,59 @@ use tokio::task::JoinSet;
 
 use crate::limits;
 
-/// Longest wait for one node's answer.
-const ONE_NODE: Duration = Duration::from_secs(1);
-/// Nodes that are asked at the same time.
-const AT_ONCE: usize = 64;
+/// Default timeout for one node's response.
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of nodes queried at once.
+const MAX_CONCURRENT_REQUESTS: usize = 64;
 
-/// What each node answers, or why it does not, in the order of their names.
-pub(super) async fn ask<T: Send + 'static, F: Future<Output = Outcome<T>> + Send>(
+/// Returns each node's response or error, sorted by node name.
+pub(super) async fn query_all<T: Send + 'static, F: Future<Output = Outcome<T>> + Send>(
     cluster: &Cluster,
     global: &Global,
-    question: impl Fn(Arc<Asker>) -> F + Clone + Send + 'static,
+    request: impl Fn(Arc<ClusterClient>) -> F + Clone + Send + 'static,
 ) -> Outcome<Vec<(NodeName, Outcome<T>)>> {
     limits::raise_open_files();
-    let timeout = global.timeout.unwrap_or(ONE_NODE);
-    let mut nodes = nodes(cluster, global).await?.into_iter();
-    let (mut asked, mut answers) = (JoinSet::new(), Vec::new());
+    let timeout = global.timeout.unwrap_or(NODE_TIMEOUT);
+    let mut nodes = list_nodes(cluster, global).await?.into_iter();
+    let mut pending = JoinSet::new();
+    let mut responses = Vec::new();
     loop {
-        for (node, alone) in nodes.by_ref().take(AT_ONCE - asked.len()) {
-            let question = question.clone();
-            asked.spawn(async move {
-                let answer = ask_one(&node, &alone, timeout, question).await;
-                (node, answer)
+        for (node, target) in nodes.by_ref().take(MAX_CONCURRENT_REQUESTS - pending.len()) {
+            let request = request.clone();
+            pending.spawn(async move {
+                let response = query_one(&node, &target, timeout, request).await;
+                (node, response)
             });
         }
-        let Some(answer) = asked.join_next().await else { break };
-        answers.extend(answer.ok());
+        let Some(response) = pending.join_next().await else { break };
+        responses.extend(response.ok());
     }
-    answers.sort_by(|one, other| one.0.cmp(&other.0));
-    Ok(answers)
+    responses.sort_by(|a, b| a.0.cmp(&b.0));
+    Ok(responses)
 }
 
-async fn ask_one<T, F: Future<Output = Outcome<T>>>(
+async fn query_one<T, F: Future<Output = Outcome<T>>>(
     node: &NodeName,
-    alone: &Cluster,
+    target: &Cluster,
     timeout: Duration,
-    question: impl FnOnce(Arc<Asker>) -> F,
+    request: impl FnOnce(Arc<ClusterClient>) -> F,
 ) -> Outcome<T> {
-    let asker = Arc::new(Asker::connect(alone, timeout).await?);
-    let answer = question(Arc::clone(&asker)).await?;
-    // A client may go on to another node, whose answer is not this one's.
-    let Some(other) = asker.node().filter(|other| other != node) else { return Ok(answer) };
+    let client = Arc::new(ClusterClient::connect(target, timeout).await?);
+    let response = request(Arc::clone(&client)).await?;
+    // The client may have failed over to another node, whose response does not count.
+    let Some(other) = client.node().filter(|other| other != node) else { return Ok(response) };
     let why = format!("{other} answers in its place");
     Err(Failure::new(Exit::Unavailable, "another node answers", why, "try again"))
 }
 
-/// Every node that is known, to the directory of `tenure dev` or to any node that answers, and how to
-/// reach that node alone.
-async fn nodes(cluster: &Cluster, global: &Global) -> Outcome<Vec<(NodeName, Cluster)>> {
+/// Lists the nodes known to the `tenure dev` directory or to any responding node, each with a
+/// target that reaches only that node.
+async fn list_nodes(cluster: &Cluster, global: &Global) -> Outcome<Vec<(NodeName, Cluster)>> {
     let running = cluster.nodes.iter().filter(|node| node.pid.is_some());
     let mut nodes: Vec<_> =
-        running.map(|node| (node.node.clone(), Cluster::at(node.endpoints(), None))).collect();
-    let view = async { Asker::connect(cluster, global.patience()).await?.cluster().await };
+        running.map(|node| (node.node.clone(), Cluster::new(node.endpoints(), None))).collect();
+    let view =
+        async { ClusterClient::connect(cluster, global.request_timeout()).await?.cluster().await };
     let members = match view.await {
         Ok(view) => view.members,
         Err(failure) if nodes.is_empty() => return Err(failure),
@@ -73,7 +75,7 @@ async fn nodes(cluster: &Cluster, global: &Global) -> Outcome<Vec<(NodeName, Clu
     for member in members {
         if cluster.nodes.iter().all(|node| node.node != member.name) {
             let endpoints = vec![Endpoint::Tcp(member.address)];
-            nodes.push((member.name, Cluster::at(endpoints, cluster.certificates.clone())));
+            nodes.push((member.name, Cluster::new(endpoints, cluster.certificates.clone())));
         }
     }
     Ok(nodes)

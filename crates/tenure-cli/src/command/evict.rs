@@ -1,4 +1,4 @@
-//! `tenure evict`: the present tenure is revoked. `tenure unban`: its holder may come back.
+//! `tenure evict` revokes the current tenure. `tenure unban` lets its holder contend again.
 
 use std::{
     io::{self, BufRead, IsTerminal, Write},
@@ -9,19 +9,19 @@ use clap::Args;
 use serde_json::json;
 use tenure_command::{
     args,
-    ask::refused,
+    cluster_client::refused,
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{Output, human, json},
-    place,
+    targets,
 };
 use tenure_core::{
     CandidateId, ElectionName, Token,
     ledger::{Command, Refusal},
 };
 
-use super::succession::Request;
+use super::succession::SuccessionRequest;
 
 /// Remove a leader that does not react
 ///
@@ -34,7 +34,7 @@ use super::succession::Request;
         ("tenure evict billing --ban 60s --yes", "it may not contend again for a minute"),
         ("tenure evict billing --if-token 42 --yes", "only that tenure"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "that tenure is over"),
         (Exit::No, "the election has no leader, or you said no"),
         (Exit::Conflict, "--if-token is stale"),
@@ -45,7 +45,7 @@ pub(crate) struct EvictArgs {
     /// Name of the election
     pub(super) election: ElectionName,
     /// Ban the evicted candidate for this long; tenure unban lifts the ban
-    #[arg(long, value_name = "DUR", value_parser = args::some_time)]
+    #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     ban: Option<Duration>,
     /// Act only if this token still leads
     #[arg(long, value_name = "N")]
@@ -59,7 +59,7 @@ pub(crate) struct EvictArgs {
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[("tenure unban billing b", "b may lead again; tenure status billing shows who is banned")],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "not banned any more, or never was"),
         (Exit::NotFound, "no such election"),
     ]),
@@ -74,18 +74,18 @@ pub(crate) struct UnbanArgs {
 /// Runs `tenure unban`.
 pub(crate) async fn unban(args: UnbanArgs, global: &Global, output: Output) -> Outcome {
     let UnbanArgs { election, candidate } = args;
-    let asker = place::ask(global).await?;
-    asker.confirm().await?;
-    let banned = asker.detail(&election).await?.banned.contains(&candidate);
+    let client = targets::connect(global).await?;
+    client.confirm().await?;
+    let banned = client.detail(&election).await?.banned.contains(&candidate);
     let command = Command::LiftBan { election: election.clone(), candidate: candidate.clone() };
-    asker.command(command).await?;
+    client.command(command).await?;
     if output.json {
         let line = json!({ "election": election, "candidate": candidate, "was_banned": banned });
         output.data(&json::text(&line))?;
     } else if banned {
-        output.talk(&format!("{candidate} may contend for {election} again"));
+        output.info(&format!("{candidate} may contend for {election} again"));
     } else {
-        output.talk(&format!("{candidate} was not banned from {election}"));
+        output.info(&format!("{candidate} was not banned from {election}"));
     }
     Ok(Exit::Yes)
 }
@@ -95,28 +95,28 @@ pub(crate) async fn run(args: &EvictArgs, global: &Global, output: Output) -> Ou
     let election = args.election.clone();
     let mut if_token = args.if_token.map(Token::new);
     if !args.yes {
-        let asker = place::ask(global).await?;
-        let sighting = asker.confirmed_view(&election).await?;
+        let client = targets::connect(global).await?;
+        let sighting = client.confirmed_view(&election).await?;
         let Some(leader) = sighting.view.leader() else {
-            // Who leads a moment later is nobody that was agreed to.
-            asker.brief(&election).await?;
+            // Stop here: the user has not confirmed evicting a leader that is elected later.
+            client.summary(&election).await?;
             return Err(refused(&Refusal::Vacant { election }));
         };
         let name = human::name(leader);
-        if !confirmed(&format!("Evict {name}, which leads {election}?"), output).await? {
+        if !prompt_confirm(&format!("Evict {name}, which leads {election}?"), output).await? {
             return Ok(Exit::No);
         }
-        // What was agreed to is this tenure, not the next one.
+        // The user confirmed evicting this tenure, not the next one.
         if_token = if_token.or(Some(leader.token));
     }
     let command = Command::Evict { election: election.clone(), if_token, ban: args.ban };
-    let request = Request { election, command, is_eviction: true };
-    request.carry_out(global).await?.show(output)?;
+    let request = SuccessionRequest { election, command, is_eviction: true };
+    request.execute(global).await?.show(output)?;
     Ok(Exit::Yes)
 }
 
-/// Asks a person; refuses when there is none to ask. While it waits, ctrl-C ends the command.
-pub(super) async fn confirmed(question: &str, output: Output) -> Outcome<bool> {
+/// Prompts for confirmation, or fails if there is no terminal. Ctrl-C interrupts the prompt.
+pub(super) async fn prompt_confirm(prompt: &str, output: Output) -> Outcome<bool> {
     if output.json || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Err(Failure::usage(
             "this needs a confirmation",
@@ -126,15 +126,15 @@ pub(super) async fn confirmed(question: &str, output: Output) -> Outcome<bool> {
     }
     let failed = |error| Failure::io("cannot ask", &error, "add --yes if you are sure");
     let mut stderr = io::stderr();
-    write!(stderr, "{question} [y/N] ").and_then(|()| stderr.flush()).map_err(failed)?;
-    // Reading blocks, so it has a thread; it ends with the process.
-    let (answered, answer) = tokio::sync::oneshot::channel();
+    write!(stderr, "{prompt} [y/N] ").and_then(|()| stderr.flush()).map_err(failed)?;
+    // Reading blocks, so use a thread. It ends with the process.
+    let (sender, receiver) = tokio::sync::oneshot::channel();
     let reader = std::thread::Builder::new().spawn(move || {
         let mut line = String::new();
         let read = io::stdin().lock().read_line(&mut line);
-        let _ = answered.send(read.map(|_| line));
+        let _ = sender.send(read.map(|_| line));
     });
     reader.map_err(failed)?;
-    let answer = answer.await.unwrap_or_else(|_| Ok(String::new())).map_err(failed)?;
+    let answer = receiver.await.unwrap_or_else(|_| Ok(String::new())).map_err(failed)?;
     Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }

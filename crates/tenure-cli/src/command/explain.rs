@@ -1,4 +1,4 @@
-//! `tenure explain`: what a word means that the program printed.
+//! `tenure explain`: explains terms, codes and messages that the program prints.
 
 use clap::Args;
 use tenure_command::{
@@ -20,10 +20,10 @@ use crate::explain::{self, Entry};
         ("tenure explain token", "a word"),
         ("tenure explain 122", "an exit code"),
         ("tenure explain session_gone", "a reason"),
-        ("tenure explain no quorum stands behind an answer", "a message"),
+        ("tenure explain no quorum is reachable", "a message"),
         ("tenure explain", "every word there is"),
     ],
-    &[(Exit::Yes, "explained"), (Exit::NotFound, "tenure does not say that")],
+    &[(Exit::Yes, "explained"), (Exit::NotFound, "unknown word or message")],
 ))]
 pub(crate) struct ExplainArgs {
     /// The word, the number, or the message
@@ -33,35 +33,36 @@ pub(crate) struct ExplainArgs {
 
 /// Runs the command.
 pub(crate) fn run(args: &ExplainArgs, output: Output) -> Outcome {
-    let said = args.words.join(" ");
-    let found = if said.is_empty() { explain::all().collect() } else { explain::find(&said) };
+    let query = args.words.join(" ");
+    let found = if query.is_empty() { explain::all().collect() } else { explain::find(&query) };
     if found.is_empty() {
-        let near = explain::near(&said);
-        let next = match near.is_empty() {
-            true => String::from("tenure explain lists all words there are"),
-            false => format!("perhaps one of these: {}", near.join(", ")),
+        let suggestions = explain::similar_words(&query);
+        let next = if suggestions.is_empty() {
+            String::from("tenure explain lists all words there are")
+        } else {
+            format!("perhaps one of these: {}", suggestions.join(", "))
         };
         let why =
             "this version has no such word, code, event, reason, answer, metric, alert or message";
         return Err(Failure::new(
             Exit::NotFound,
-            format!("tenure does not say {said:?}"),
+            format!("tenure does not say {query:?}"),
             why,
             next,
         ));
     }
     if output.json {
         output.data(&json::text(&found))?;
-    } else if said.is_empty() {
-        output.data(&list(&found, output.paint()))?;
+    } else if query.is_empty() {
+        output.data(&format_index(&found, output.paint()))?;
     } else {
-        let texts: Vec<_> = found.iter().map(|entry| text(entry, output.paint())).collect();
+        let texts: Vec<_> = found.iter().map(|entry| format_entry(entry, output.paint())).collect();
         output.data(&texts.join("\n\n"))?;
     }
     Ok(Exit::Yes)
 }
 
-fn text(entry: &Entry, paint: Paint) -> String {
+fn format_entry(entry: &Entry, paint: Paint) -> String {
     let kind = match entry.kind {
         "exit" => "exit code",
         "refusal" => "why a node refuses a connection",
@@ -75,47 +76,44 @@ fn text(entry: &Entry, paint: Paint) -> String {
         _ => entry.words.clone(),
     };
     let mut text = format!("{}   {}\n", paint.strong(words.join(", ")), paint.dim(kind));
-    text.push_str(&wrapped(&entry.means, "  ", paint));
+    text.push_str(&wrap(&entry.means, "  ", paint));
     if let Some(next) = &entry.next {
-        text.push_str(&wrapped(next, "  next: ", paint));
+        text.push_str(&wrap(next, "  next: ", paint));
     }
     text.trim_end().to_owned()
 }
 
-/// Each kind with its words; messages are too long for a list.
-fn list(entries: &[Entry], paint: Paint) -> String {
+/// Lists the words of each kind. Error messages are too long to list.
+fn format_index(entries: &[Entry], paint: Paint) -> String {
     let mut lines = Vec::new();
     let kinds = ["word", "exit", "event", "reason", "refusal", "answer", "http", "metric", "alert"];
     for kind in kinds {
         let words: Vec<_> = entries
             .iter()
             .filter(|entry| entry.kind == kind)
-            .flat_map(|it| &it.words)
+            .flat_map(|entry| &entry.words)
             .map(String::as_str)
             .collect();
         if !words.is_empty() {
-            lines.push(format!(
-                "{}\n{}",
-                paint.strong(kind),
-                wrapped(&words.join(" "), "  ", paint)
-            ));
+            lines.push(format!("{}\n{}", paint.strong(kind), wrap(&words.join(" "), "  ", paint)));
         }
     }
     lines.push(String::from("and the first line of any message: tenure explain MESSAGE"));
     lines.join("")
 }
 
-/// Lines that fit into the terminal, below each other behind `head`.
-fn wrapped(text: &str, head: &str, paint: Paint) -> String {
+/// Wraps `text` to the terminal width, with `prefix` before the first line and a hanging indent.
+fn wrap(text: &str, prefix: &str, paint: Paint) -> String {
     let width = paint.columns.unwrap_or(100).clamp(40, 100);
-    let (mut lines, mut line) = (String::new(), String::from(head));
-    let indent = " ".repeat(head.len());
-    for (at, word) in text.split_whitespace().enumerate() {
-        if at > 0 && line.chars().count() + 1 + word.chars().count() > width {
+    let mut lines = String::new();
+    let mut line = String::from(prefix);
+    let indent = " ".repeat(prefix.len());
+    for (index, word) in text.split_whitespace().enumerate() {
+        if index > 0 && line.chars().count() + 1 + word.chars().count() > width {
             lines.push_str(line.trim_end());
             lines.push('\n');
             line.clone_from(&indent);
-        } else if at > 0 && !line.ends_with(' ') {
+        } else if index > 0 && !line.ends_with(' ') {
             line.push(' ');
         }
         line.push_str(word);
@@ -130,7 +128,7 @@ mod tests {
     #[test]
     fn an_explanation_fits_on_a_narrow_terminal() {
         let paint = Paint { on: false, columns: Some(50) };
-        insta::assert_snapshot!(text(&explain::find("121")[0], paint), @r"
+        insta::assert_snapshot!(format_entry(&explain::find("121")[0], paint), @r"
         121   exit code
           `tenure run` lost or handed over leadership, and
           had to kill the command.

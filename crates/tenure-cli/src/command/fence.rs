@@ -1,4 +1,4 @@
-//! `tenure fence`: the resource's side, which refuses requests with an older token.
+//! `tenure fence`: guards that make a resource reject requests with a stale token.
 
 mod proxy;
 
@@ -75,7 +75,7 @@ struct VerifyArgs {
     #[arg(long, env = "TENURE_TOKEN", value_name = "N")]
     token: u64,
     /// How long to wait for writes under an older token
-    #[arg(long, value_name = "DUR", value_parser = args::some_time, default_value = "5s")]
+    #[arg(long, value_name = "DUR", value_parser = args::positive_duration, default_value = "5s")]
     wait: Duration,
     /// Run this if the fence admits the token
     #[arg(last = true, value_name = "CMD")]
@@ -116,19 +116,20 @@ pub(crate) fn run(args: FenceArgs, global: &Global, output: Output) -> Outcome {
 }
 
 fn print(text: &str, output: Output) -> Outcome {
-    match output.json {
-        true => output.data(&json::text(&json!({ "script": text })))?,
-        false => output.data(text.trim_end())?,
+    if output.json {
+        output.data(&json::text(&json!({ "script": text })))?;
+    } else {
+        output.data(text.trim_end())?;
     }
     Ok(Exit::Yes)
 }
 
 fn verify(args: &VerifyArgs, output: Output) -> Outcome {
-    let unusable = |error: std::io::Error| {
+    let io_failure = |error: std::io::Error| {
         let next = "name a file on a local file system that this user may write to";
         Failure::new(Exit::Tool, "the token cannot be checked", error, next)
     };
-    let gate = FileGate::open(&args.file).map_err(unusable)?.patience(args.wait);
+    let gate = FileGate::open(&args.file).map_err(io_failure)?.patience(args.wait);
     let pass = gate.enter(Token::new(args.token)).map_err(|error| match error {
         NotAdmitted::Fenced(fenced) => {
             let next = "stop: you lost leadership. Contend again and use the new token";
@@ -138,17 +139,17 @@ fn verify(args: &VerifyArgs, output: Output) -> Outcome {
             let next = "try again; if its process is paused, wake it or end it";
             Failure::new(Exit::Unavailable, "not admitted yet", error, next)
         }
-        NotAdmitted::Mark(error) => unusable(error),
+        NotAdmitted::Mark(error) => io_failure(error),
     })?;
     let Some((program, arguments)) = args.command.split_first() else {
         if output.json {
             output.data(&json::text(&json!({ "admitted": true, "token": args.token })))?;
         } else {
-            output.talk(&format!("token {} is admitted", args.token));
+            output.info(&format!("token {} is admitted", args.token));
         }
         return Ok(Exit::Yes);
     };
-    pass.bequeath().map_err(unusable)?;
+    pass.bequeath().map_err(io_failure)?;
     let error = Command::new(program).args(arguments).exec();
     let what = format!("{} cannot be run", program.display());
     Err(Failure::new(Exit::Tool, what, error, "check the command; the fence admitted the token"))

@@ -1,4 +1,4 @@
-//! `tenure forget`: elections that nobody needs any more.
+//! `tenure forget`: removes unused elections.
 
 use std::{
     collections::BTreeSet,
@@ -10,14 +10,14 @@ use serde_json::json;
 use tenure_command::{
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{Output, human::count, json},
-    place,
+    targets,
 };
 use tenure_core::{ElectionName, View, ledger::Command};
-use tenure_quorum::wire::ElectionLine;
+use tenure_quorum::wire::ElectionSummary;
 
-use super::evict::confirmed;
+use super::evict::prompt_confirm;
 
 /// Remove idle elections and their history
 ///
@@ -31,7 +31,7 @@ use super::evict::confirmed;
         ("tenure forget --prefix orders/", "all that begin with orders/ and are unused; asks first"),
         ("tenure forget --prefix '' --yes", "everything that is unused"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "forgotten; with --prefix, also if there was none"),
         (Exit::No, "you said no"),
         (Exit::Conflict, "the election has candidates, or is paused"),
@@ -50,45 +50,45 @@ pub(crate) struct ForgetArgs {
     yes: bool,
 }
 
-/// Whether nobody needs an election now.
-pub(super) fn is_unused(line: &ElectionLine) -> bool {
-    line.sighting.view == View::Vacant && line.candidates == 0 && !line.paused
+/// Whether an election is vacant, has no candidates and is not paused.
+pub(super) fn is_unused(summary: &ElectionSummary) -> bool {
+    summary.sighting.view == View::Vacant && summary.candidates == 0 && !summary.paused
 }
 
 /// Runs the command.
 pub(crate) async fn run(args: ForgetArgs, global: &Global, output: Output) -> Outcome {
-    let asker = place::ask(global).await?;
+    let client = targets::connect(global).await?;
     let elections = match &args.prefix {
         None => args.elections,
         Some(prefix) => {
-            asker.confirm().await?;
-            let lines = asker.list(prefix).await?;
-            lines.into_iter().filter(is_unused).map(|line| line.election).collect()
+            client.confirm().await?;
+            let summaries = client.list(prefix).await?;
+            summaries.into_iter().filter(is_unused).map(|summary| summary.election).collect()
         }
     };
     let mut jobs = BTreeSet::new();
     for election in &elections {
         // If this read fails, the command below fails too, and says why.
-        if asker.brief(election).await.is_ok_and(|detail| detail.slot.is_some()) {
+        if client.summary(election).await.is_ok_and(|detail| detail.slot.is_some()) {
             jobs.insert(election.clone());
         }
     }
     let is_interactive = !output.json && io::stdin().is_terminal() && io::stderr().is_terminal();
-    let asks = args.prefix.is_some() || (is_interactive && !jobs.is_empty());
-    if asks && !elections.is_empty() && !args.yes {
+    let needs_confirmation = args.prefix.is_some() || (is_interactive && !jobs.is_empty());
+    if needs_confirmation && !elections.is_empty() && !args.yes {
         let warning = rerun_warning(jobs.iter()).map(|warning| format!("{warning}. "));
         let elections = count(elections.len(), "election");
-        let question =
-            format!("{}Forget {elections}, history and all?", warning.unwrap_or_default());
-        if !confirmed(&question, output).await? {
+        let prompt = format!("{}Forget {elections}, history and all?", warning.unwrap_or_default());
+        if !prompt_confirm(&prompt, output).await? {
             return Ok(Exit::No);
         }
     }
-    let (mut forgotten, mut failed) = (Vec::new(), None);
+    let mut forgotten = Vec::new();
+    let mut failed = None;
     for election in elections {
-        match asker.command(Command::Forget { election: election.clone() }).await {
+        match client.command(Command::Forget { election: election.clone() }).await {
             Ok(_) => forgotten.push(election),
-            // Somebody came back to it, or forgot it, since the list was made.
+            // The election was used again, or already forgotten, since it was listed.
             Err(Failure { exit: Exit::Conflict | Exit::NotFound, .. }) if args.prefix.is_some() => {
             }
             Err(failure) => {
@@ -97,7 +97,7 @@ pub(crate) async fn run(args: ForgetArgs, global: &Global, output: Output) -> Ou
             }
         }
     }
-    // What is gone is said, whatever became of the next one.
+    // Report the elections that were forgotten, even if a later one failed.
     if let Some(failure) = failed.take_if(|_| forgotten.is_empty()) {
         return Err(failure);
     }
@@ -105,21 +105,21 @@ pub(crate) async fn run(args: ForgetArgs, global: &Global, output: Output) -> Ou
     if output.json {
         output.data(&json::text(&json!({ "forgotten": forgotten, "will_run_again": jobs })))?;
     } else if let [election] = forgotten.as_slice() {
-        output.talk(&format!("{election} is forgotten"));
+        output.info(&format!("{election} is forgotten"));
     } else {
-        output.talk(&format!("{} forgotten", count(forgotten.len(), "election")));
+        output.info(&format!("{} forgotten", count(forgotten.len(), "election")));
     }
     if let Some(warning) = rerun_warning(jobs.into_iter()).filter(|_| !output.json) {
-        output.talk(&warning);
+        output.info(&warning);
     }
     failed.map_or(Ok(Exit::Yes), Err)
 }
 
 fn rerun_warning<'a>(mut jobs: impl Iterator<Item = &'a ElectionName>) -> Option<String> {
     let first = jobs.next()?;
-    let who = match jobs.count() {
+    let subject = match jobs.count() {
         0 => format!("job {first}"),
         others => format!("{first} and {}", count(others, "other job")),
     };
-    Some(format!("{who} will run again at the next start, even if the slot is already done"))
+    Some(format!("{subject} will run again at the next start, even if the slot is already done"))
 }

@@ -1,24 +1,24 @@
-//! `tenure history`: the tenures of an election that are over.
+//! `tenure history`: the past tenures of an election.
 
 mod timing;
 
 use clap::Args;
 use tenure_command::{
-    ask::Asker,
+    cluster_client::ClusterClient,
     error::{Exit, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{
         Output,
         human::{self, Paint},
         json, time,
     },
-    place::{self, Place},
+    targets::{self, Target},
 };
 use tenure_core::{ElectionName, WallTime};
 use tenure_quorum::{clock, wire::ElectionDetail};
 
-use super::held;
+use super::external_store;
 
 /// List an election's former leaders, and why each one ended
 ///
@@ -32,7 +32,7 @@ use super::held;
         ("tenure history billing --json", "one JSON object per tenure, the latest last"),
         ("tenure history billing --timing", "where the time of the latest changes went"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "listed, even if there is none"),
         (Exit::NotFound, "no such election"),
     ]),
@@ -50,32 +50,34 @@ pub(crate) struct HistoryArgs {
 
 /// Runs the command.
 pub(crate) async fn run(args: &HistoryArgs, global: &Global, output: Output) -> Outcome {
-    let cluster = match place::of(&args.election, global).await? {
-        Place::Store(url) => return Err(held::no_history(&url, &args.election, global).await),
-        Place::Cluster(cluster) => cluster,
+    let cluster = match targets::resolve(&args.election, global).await? {
+        Target::Store(url) => {
+            return Err(external_store::no_history(&url, &args.election, global).await);
+        }
+        Target::Cluster(cluster) => cluster,
     };
     if args.timing {
         return timing::run(&args.election, &cluster, global, output).await;
     }
-    let asker = Asker::connect(&cluster, global.patience()).await?;
+    let client = ClusterClient::connect(&cluster, global.request_timeout()).await?;
     if !args.local {
-        asker.confirm().await?;
+        client.confirm().await?;
     }
-    let detail = asker.brief(&args.election).await?;
+    let detail = client.summary(&args.election).await?;
     if output.json {
-        for past in machines(&detail) {
+        for past in to_json(&detail) {
             output.data(&json::text(&past))?;
         }
     } else if detail.history.is_empty() {
-        output.talk(&format!("{} has no past tenures yet", args.election));
+        output.info(&format!("{} has no past tenures yet", args.election));
     } else {
         output.data(&table(&detail, clock::wall(), output.paint()))?;
     }
     Ok(Exit::Yes)
 }
 
-/// Past tenures for machines, the latest last.
-pub(super) fn machines(detail: &ElectionDetail) -> Vec<serde_json::Value> {
+/// Past tenures as JSON, oldest first.
+pub(super) fn to_json(detail: &ElectionDetail) -> Vec<serde_json::Value> {
     json::history(detail).collect()
 }
 
@@ -110,10 +112,10 @@ mod tests {
         CandidateId, Revision, Sighting, Token, View,
         ledger::{EndReason, Outage, PastTenure},
     };
-    use tenure_quorum::wire::ElectionLine;
+    use tenure_quorum::wire::ElectionSummary;
 
     #[test]
-    fn the_latest_comes_first() {
+    fn history_lists_the_latest_tenure_first() {
         let past = |id: &str, token, from: u64, reason, gap| PastTenure {
             candidate: CandidateId::new(id).unwrap(),
             token: Token::new(token),
@@ -122,8 +124,8 @@ mod tests {
             reason,
             gap,
         };
-        // The lease of a ran out 2 s after its last sign of life, and b followed at once. Nobody
-        // waited when b died.
+        // The lease of `a` expired 2 s after its last sign of life, and `b` took over at once. No
+        // candidate was waiting when `b` died.
         let gap = Some(Duration::from_secs(2));
         let history = vec![
             past("a", 41, 10, EndReason::Expired, None),
@@ -135,7 +137,7 @@ mod tests {
             Sighting { view, revision: Revision::new(7), age: Duration::ZERO, reason: None };
         let election = ElectionName::new("billing").unwrap();
         let detail = ElectionDetail {
-            line: ElectionLine {
+            line: ElectionSummary {
                 election,
                 sighting,
                 candidates: 0,
@@ -162,7 +164,7 @@ mod tests {
         42     b       00:00:15Z  5 s  2 s         died
         41     a       00:00:10Z  3 s  -           expired
         ");
-        assert_eq!(machines(&detail)[0]["led_until"], "1970-01-01T00:00:13.000Z");
+        assert_eq!(to_json(&detail)[0]["led_until"], "1970-01-01T00:00:13.000Z");
 
         let second = |count: u64| WallTime::from_micros(count * 1_000_000);
         let outages = vec![Outage { since: second(11), until: second(14) }];

@@ -34,7 +34,7 @@ pub(crate) fn run(args: &InstallArgs, output: Output) -> Outcome {
         let message = format!("cannot copy the program to {}", args.dir.display());
         Failure::io(message, &error, "name a directory that this user may write to")
     })?;
-    output.talk(&format!("wrote {}", path.display()));
+    output.info(&format!("wrote {}", path.display()));
     Ok(Exit::Yes)
 }
 

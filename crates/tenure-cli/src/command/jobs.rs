@@ -2,17 +2,17 @@
 
 use clap::Args;
 use tenure_command::{
-    ask::{self, Asker},
     cluster::Cluster,
+    cluster_client::{self, ClusterClient},
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{
         Output,
         human::{self, Paint},
         json, time,
     },
-    place::{self, Place},
+    targets::{self, Target},
 };
 use tenure_core::{
     ElectionName, WallTime,
@@ -20,11 +20,11 @@ use tenure_core::{
 };
 use tenure_quorum::{
     clock,
-    wire::{ElectionLine, JobQuery},
+    wire::{ElectionSummary, JobQuery},
 };
 use tenure_serve::work::{self as shared, JobEntry, WorkView};
 
-use crate::work::{self, Record, Summary};
+use crate::work::{self, JobRecord, WorkSummary};
 
 /// Show the last result of every job, or the runs of one
 ///
@@ -37,7 +37,7 @@ use crate::work::{self, Record, Summary};
         ("tenure jobs nightly", "its runs, the latest first"),
         ("tenure jobs --prefix eu/ --json", "one JSON array"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "listed, whatever the results; `tenure check NAME` judges them"),
         (Exit::NotFound, "no such job"),
     ]),
@@ -61,10 +61,10 @@ pub(crate) async fn run(args: &JobsArgs, global: &Global, output: Output) -> Out
 
 async fn show_all(prefix: &str, global: &Global, output: Output) -> Outcome<()> {
     let mut objects = Vec::new();
-    for place in place::all(global)? {
-        let mut jobs = match &place {
-            Place::Store(url) => work::list(url, prefix, global).await?.into_iter().collect(),
-            Place::Cluster(cluster) => list(cluster, prefix, global).await?,
+    for target in targets::all(global)? {
+        let mut jobs = match &target {
+            Target::Store(url) => work::list(url, prefix, global).await?.into_iter().collect(),
+            Target::Cluster(cluster) => list(cluster, prefix, global).await?,
         };
         let now = clock::wall();
         shared::sort_jobs(&mut jobs, now);
@@ -72,19 +72,19 @@ async fn show_all(prefix: &str, global: &Global, output: Output) -> Outcome<()> 
             objects.extend(jobs.iter().map(|(name, record)| {
                 let mut job =
                     shared::job(name, record.as_ref().map_err(String::as_str), false, now);
-                json::put_place(&mut job, place.tag(global).as_deref());
+                json::insert_target(&mut job, target.tag(global).as_deref());
                 job
             }));
             continue;
         }
-        place.say(global);
+        target.announce(global);
         if jobs.is_empty() {
-            output.talk("no jobs yet; tenure run NAME --once-per 1d -- COMMAND runs one");
+            output.info("no jobs yet; tenure run NAME --once-per 1d -- COMMAND runs one");
         } else {
             output.data(&jobs_table(&jobs, now, output.paint()))?;
         }
         for error in jobs.iter().filter_map(|(_, record)| record.as_ref().err()) {
-            output.talk(error);
+            output.info(error);
         }
     }
     if output.json {
@@ -94,38 +94,40 @@ async fn show_all(prefix: &str, global: &Global, output: Output) -> Outcome<()> 
 }
 
 async fn list(cluster: &Cluster, prefix: &str, global: &Global) -> Outcome<Vec<JobEntry>> {
-    let asker = Asker::connect(cluster, global.patience()).await?;
-    asker.confirm().await?;
+    let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
+    client.confirm().await?;
     let mut query = JobQuery { prefix: prefix.to_owned(), ..JobQuery::default() };
     let mut jobs = Vec::new();
     loop {
-        let page = asker.client().jobs(query.clone()).await;
-        let (lines, more) = page.map_err(|error| ask::unanswered(&error))?;
-        query.after = lines.last().map(|line| line.election.clone());
-        for line in lines {
-            jobs.extend(record_of(&line)?.map(|record| (line.election, record)));
+        let page = client.client().jobs(query.clone()).await;
+        let (summaries, has_more) = page.map_err(|error| cluster_client::client_failure(&error))?;
+        query.after = summaries.last().map(|summary| summary.election.clone());
+        for summary in summaries {
+            jobs.extend(record_of(&summary)?.map(|record| (summary.election, record)));
         }
-        if !more || query.after.is_none() {
+        if !has_more || query.after.is_none() {
             return Ok(jobs);
         }
     }
 }
 
-fn record_of(line: &ElectionLine) -> Outcome<Option<Record>> {
-    if line.sighting.view == tenure_core::View::Unknown {
-        return Err(ask::no_quorum(line.sighting.reason.as_deref().unwrap_or("no quorum")));
+fn record_of(summary: &ElectionSummary) -> Outcome<Option<JobRecord>> {
+    if summary.sighting.view == tenure_core::View::Unknown {
+        return Err(cluster_client::no_quorum(
+            summary.sighting.reason.as_deref().unwrap_or("no quorum"),
+        ));
     }
-    Ok(WorkView::of(line, clock::wall()).and_then(WorkView::job).cloned().map(Ok))
+    Ok(WorkView::of(summary, clock::wall()).and_then(WorkView::job).cloned().map(Ok))
 }
 
 async fn show_one(name: &ElectionName, global: &Global, output: Output) -> Outcome<()> {
-    let place = place::of(name, global).await?;
-    let record = match &place {
-        Place::Store(url) => work::read(url, name, global).await?,
-        Place::Cluster(cluster) => {
-            let asker = Asker::connect(cluster, global.patience()).await?;
-            asker.confirm().await?;
-            record_of(&asker.brief(name).await?.line)?
+    let target = targets::resolve(name, global).await?;
+    let record = match &target {
+        Target::Store(url) => work::read(url, name, global).await?,
+        Target::Cluster(cluster) => {
+            let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
+            client.confirm().await?;
+            record_of(&client.summary(name).await?.line)?
         }
     };
     let record = record.ok_or_else(|| {
@@ -135,7 +137,7 @@ async fn show_one(name: &ElectionName, global: &Global, output: Output) -> Outco
     let now = clock::wall();
     if output.json {
         let mut job = shared::job(name, record.as_ref().map_err(String::as_str), true, now);
-        json::put_place(&mut job, place.tag(global).as_deref());
+        json::insert_target(&mut job, target.tag(global).as_deref());
         return output.data(&json::text(&job));
     }
     match &record {
@@ -155,7 +157,9 @@ fn jobs_table(jobs: &[JobEntry], now: WallTime, paint: Paint) -> String {
         let result = match job.health(now) {
             JobHealth::Overdue if run.result == RunResult::Running => paint.bad("overdue, running"),
             JobHealth::Overdue => paint.bad("overdue"),
-            JobHealth::Failed | JobHealth::Running | JobHealth::Succeeded => result(run, paint),
+            JobHealth::Failed | JobHealth::Running | JobHealth::Succeeded => {
+                format_result(run, paint)
+            }
         };
         vec![
             name.to_string(),
@@ -171,7 +175,7 @@ fn jobs_table(jobs: &[JobEntry], now: WallTime, paint: Paint) -> String {
 }
 
 fn runs_table(name: &ElectionName, job: &Job, now: WallTime, paint: Paint) -> String {
-    let state = Summary::new(WorkView::Job(job), now).paint(paint);
+    let state = WorkSummary::new(WorkView::Job(job), now).paint(paint);
     let expected =
         job.expect_every().map(|every| format!("   expected every {}", time::span(every)));
     let row = |run: &Run| {
@@ -183,7 +187,7 @@ fn runs_table(name: &ElectionName, job: &Job, now: WallTime, paint: Paint) -> St
             run.token.to_string(),
             time::clock(run.started, now),
             duration(run, now),
-            result(run, paint),
+            format_result(run, paint),
         ]
     };
     let rows: Vec<_> = job.runs().iter().rev().map(row).collect();
@@ -197,7 +201,7 @@ fn runs_table(name: &ElectionName, job: &Job, now: WallTime, paint: Paint) -> St
     )
 }
 
-fn result(run: &Run, paint: Paint) -> String {
+fn format_result(run: &Run, paint: Paint) -> String {
     match run.result {
         RunResult::Running | RunResult::Succeeded => run.result.to_string(),
         RunResult::Failed(_) | RunResult::TimedOut | RunResult::Lost => paint.bad(run.result),
@@ -227,7 +231,7 @@ mod tests {
         WallTime::from_micros(count * 60_000_000)
     }
 
-    /// One run every ten minutes, each of which takes one.
+    /// A job that runs every ten minutes, for one minute.
     fn job(results: &[RunResult], expect_every: Option<Duration>) -> Job {
         let mut work = Work::default();
         for (index, result) in (1..).zip(results) {

@@ -1,4 +1,4 @@
-//! `tenure lab`: the elections of the field side by side, to watch and to compare.
+//! `tenure lab`: simulates well-known election algorithms, to watch and compare them.
 
 use clap::{Args, Subcommand};
 use tenure_command::{

@@ -1,4 +1,4 @@
-//! `tenure leader`: who leads, as one node knows it or as every node believes.
+//! `tenure leader`: shows the leader according to one node, or to every node.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use serde::Serialize;
 use serde_json::json;
 use tenure_command::{
     args,
-    ask::{self, Asker},
+    cluster_client::{self, ClusterClient},
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{Output, human, json, time},
-    place::{self, Place},
     store,
+    targets::{self, Target},
 };
 use tenure_core::{ElectionName, NodeName, Sighting, View};
 use tenure_quorum::clock;
 
 use super::each_node;
-use crate::events::{Belief, ViewKind};
+use crate::events::{ElectionView, ViewKind};
 
 /// Print who leads an election
 ///
@@ -34,7 +34,7 @@ use crate::events::{Belief, ViewKind};
         ("tenure leader billing --wait 30s", "wait for a leader"),
         ("tenure leader billing --all", "what every live node believes"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "the election has a leader; with --all, all live nodes agree"),
         (Exit::No, "the election has no leader"),
         (Exit::Unavailable, "not known: no quorum, no answer, or with --all nodes that disagree"),
@@ -45,7 +45,7 @@ pub(crate) struct LeaderArgs {
     /// Name of the election
     election: ElectionName,
     /// Wait for a leader, at most this long if you give a time
-    #[arg(long, value_name = "DUR", value_parser = args::some_time, conflicts_with = "all")]
+    #[arg(long, value_name = "DUR", value_parser = args::positive_duration, conflicts_with = "all")]
     wait: Option<Option<Duration>>,
     /// Ask every live node what it believes; needs no quorum
     #[arg(long)]
@@ -57,7 +57,7 @@ pub(crate) struct LeaderArgs {
 
 /// Runs the command.
 pub(crate) async fn run(args: &LeaderArgs, global: &Global, output: Output) -> Outcome {
-    if (args.all || args.local) && place::store_url(global).is_some() {
+    if (args.all || args.local) && targets::store_url(global).is_some() {
         return Err(Failure::usage(
             "this store has no nodes to ask one by one",
             "--all and --local are for a quorum of Tenure nodes",
@@ -65,65 +65,67 @@ pub(crate) async fn run(args: &LeaderArgs, global: &Global, output: Output) -> O
         ));
     }
     if args.all {
-        return everybody(&args.election, global, output).await;
+        return show_all_nodes(&args.election, global, output).await;
     }
     if args.local {
-        let sighting = place::ask(global).await?.view(&args.election).await?;
+        let sighting = targets::connect(global).await?.view(&args.election).await?;
         return show(&args.election, &sighting, None, output);
     }
-    let (place, sighting) = match args.wait {
-        Some(limit) => wait(&args.election, limit, global).await?,
-        None => now(&args.election, global).await?,
+    let (target, sighting) = match args.wait {
+        Some(limit) => wait_for_leader(&args.election, limit, global).await?,
+        None => read_current(&args.election, global).await?,
     };
-    show(&args.election, &sighting, place.tag(global).as_deref(), output)
+    show(&args.election, &sighting, target.tag(global).as_deref(), output)
 }
 
-/// How an election stands where it is.
-async fn now(election: &ElectionName, global: &Global) -> Outcome<(Place, Sighting)> {
-    let place = place::of(election, global).await?;
-    let sighting = look(&place, election, None, global).await?;
-    Ok((place, sighting))
+/// Locates the election and reads its current state.
+async fn read_current(election: &ElectionName, global: &Global) -> Outcome<(Target, Sighting)> {
+    let target = targets::resolve(election, global).await?;
+    let sighting = read_from(&target, election, None, global).await?;
+    Ok((target, sighting))
 }
 
-/// How an election stands at one place; with a limit, once somebody leads or after that long.
-async fn look(
-    place: &Place,
+/// Reads the election from one target. With `wait`, first waits for a leader or for the time limit.
+async fn read_from(
+    target: &Target,
     election: &ElectionName,
     wait: Option<Option<Duration>>,
     global: &Global,
 ) -> Outcome<Sighting> {
-    let cluster = match place {
-        Place::Store(url) => return store::sighting(url, election, wait, global).await,
-        Place::Cluster(cluster) => cluster,
+    let cluster = match target {
+        Target::Store(url) => return store::sighting(url, election, wait, global).await,
+        Target::Cluster(cluster) => cluster,
     };
-    let asker = Asker::connect(cluster, global.patience()).await?;
+    let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
     match wait {
-        Some(limit) => until_led(&asker, election, limit).await,
-        None => asker.confirmed_view(election).await,
+        Some(limit) => until_led(&client, election, limit).await,
+        None => client.confirmed_view(election).await,
     }
 }
 
-/// Waits at every place where the election may be led soon.
-async fn wait(
+/// Waits on every target where the election may get a leader.
+async fn wait_for_leader(
     election: &ElectionName,
     limit: Option<Duration>,
     global: &Global,
-) -> Outcome<(Place, Sighting)> {
-    let places = place::all_to_come(global)?;
+) -> Outcome<(Target, Sighting)> {
+    let targets = targets::all_creating_dir(global)?;
     let mut waiting = tokio::task::JoinSet::new();
-    for place in places {
-        let (election, global) = (election.clone(), global.clone());
+    for target in targets {
+        let election = election.clone();
+        let global = global.clone();
         waiting.spawn(async move {
-            let seen = look(&place, &election, Some(limit), &global).await;
-            seen.map(|sighting| (place, sighting))
+            let seen = read_from(&target, &election, Some(limit), &global).await;
+            seen.map(|sighting| (target, sighting))
         });
     }
-    let (mut vacant, mut failed) = (None, None);
-    while let Some(ended) = waiting.join_next().await {
-        match ended {
-            Ok(Ok((place, sighting))) if sighting.view.leader().is_some() => {
-                place.say(global);
-                return Ok((place, sighting));
+    let mut vacant = None;
+    let mut failed = None;
+    while let Some(joined) = waiting.join_next().await {
+        match joined {
+            Ok(Ok((target, sighting))) if sighting.view.leader().is_some() => {
+                target.announce(global);
+                return Ok((target, sighting));
             }
             Ok(Ok(seen)) => vacant = Some(seen),
             Ok(Err(failure)) => failed = Some(failure),
@@ -131,25 +133,25 @@ async fn wait(
         }
     }
     match (vacant, failed) {
-        // A vacancy at one place says nothing of the other: it depends on where the election is.
-        (Some(_), Some(_)) => now(election, global).await,
+        // A vacancy on one target says nothing about the failed one, so locate the election again.
+        (Some(_), Some(_)) => read_current(election, global).await,
         (Some(seen), None) => Ok(seen),
         (None, Some(failure)) => Err(failure),
-        (None, None) => Err(ask::no_quorum("nobody was asked")),
+        (None, None) => Err(cluster_client::no_quorum("nobody was asked")),
     }
 }
 
-/// Follows the election until somebody leads.
+/// Watches the election until it has a leader.
 async fn until_led(
-    asker: &Asker,
+    client: &ClusterClient,
     election: &ElectionName,
     limit: Option<Duration>,
 ) -> Outcome<Sighting> {
-    let mut watch = asker.watch(vec![election.clone()], None).await?;
+    let mut watch = client.watch(vec![election.clone()], None).await?;
     let mut last = None;
     let led = async {
         loop {
-            let push = ask::next_push(&mut watch).await?;
+            let push = cluster_client::next_push(&mut watch).await?;
             if push.sighting.view.leader().is_some() {
                 return Ok(push.sighting);
             }
@@ -162,8 +164,8 @@ async fn until_led(
         Err(_) => match last {
             Some(sighting) if sighting.view == View::Vacant => Ok(sighting),
             last => {
-                let why = last.and_then(|sighting| sighting.reason);
-                Err(ask::no_quorum(why.as_deref().unwrap_or("no answer in time")))
+                let reason = last.and_then(|sighting| sighting.reason);
+                Err(cluster_client::no_quorum(reason.as_deref().unwrap_or("no answer in time")))
             }
         },
     }
@@ -172,14 +174,14 @@ async fn until_led(
 fn show(
     election: &ElectionName,
     sighting: &Sighting,
-    place: Option<&str>,
+    target: Option<&str>,
     output: Output,
 ) -> Outcome {
     let now = clock::wall();
     if output.json {
         let age = json!({ "age_ms": json::age(sighting) });
         let mut line = json::with(json::election(election, sighting), age);
-        json::put_place(&mut line, place);
+        json::insert_target(&mut line, target);
         output.data(&json::text(&line))?;
     }
     match &sighting.view {
@@ -198,95 +200,96 @@ fn show(
             Ok(Exit::Yes)
         }
         View::Vacant => {
-            output.talk(&format!("{election} is vacant: nobody leads"));
+            output.info(&format!("{election} is vacant: nobody leads"));
             Ok(Exit::No)
         }
         View::Unknown => {
-            let why = sighting.reason.as_deref().unwrap_or("the node knows of no quorum");
-            output.talk(&format!("who leads {election} is not known: {why}"));
+            let reason = sighting.reason.as_deref().unwrap_or("the node knows of no quorum");
+            output.info(&format!("who leads {election} is not known: {reason}"));
             Ok(Exit::Unavailable)
         }
     }
 }
 
-/// What one node believes.
+/// One node's view of the election.
 #[derive(Debug, Serialize)]
-struct NodeBelief {
+struct NodeView {
     node: NodeName,
     #[serde(flatten)]
-    belief: Belief,
+    belief: ElectionView,
     age_ms: Option<u64>,
 }
 
-async fn everybody(election: &ElectionName, global: &Global, output: Output) -> Outcome {
-    let cluster = place::cluster(global)?;
-    let asked = election.clone();
-    let answers = each_node::ask(&cluster, global, move |asker| {
-        let election = asked.clone();
-        async move { asker.view(&election).await }
+async fn show_all_nodes(election: &ElectionName, global: &Global, output: Output) -> Outcome {
+    let cluster = targets::cluster(global)?;
+    let name = election.clone();
+    let responses = each_node::query_all(&cluster, global, move |client| {
+        let election = name.clone();
+        async move { client.view(&election).await }
     });
-    let (mut words, mut down) = (Vec::new(), Vec::new());
-    for (node, answer) in answers.await? {
-        match answer {
+    let mut views = Vec::new();
+    let mut down = Vec::new();
+    for (node, response) in responses.await? {
+        match response {
             Ok(seen) => {
-                words.push(NodeBelief {
+                views.push(NodeView {
                     node,
-                    belief: Belief::from(&seen),
+                    belief: ElectionView::from(&seen),
                     age_ms: json::age(&seen),
                 });
             }
             Err(failure) => down.push((node, failure)),
         }
     }
-    print_all(election, &words, &down, output)?;
-    Ok(verdict(&words))
+    print_all(election, &views, &down, output)?;
+    Ok(agreement_exit(&views))
 }
 
 fn print_all(
     election: &ElectionName,
-    words: &[NodeBelief],
+    views: &[NodeView],
     down: &[(NodeName, Failure)],
     output: Output,
 ) -> Outcome<()> {
     if output.json {
-        return output.data(&json::text(&words));
+        return output.data(&json::text(&views));
     }
-    let rows: Vec<_> = words.iter().map(row).collect();
+    let rows: Vec<_> = views.iter().map(row).collect();
     let head = ["node", "view", "leader", "token", "revision", "age", "reason"];
     output.data(&human::table(&head, &rows, output.paint()))?;
     for (node, failure) in down {
-        output.talk(&format!("{node} does not answer: {}", failure.why));
+        output.info(&format!("{node} does not answer: {}", failure.why));
     }
-    match verdict(words) {
+    match agreement_exit(views) {
         Exit::Yes => {}
-        Exit::No => output.talk(&format!("{election} is vacant: nobody leads")),
+        Exit::No => output.info(&format!("{election} is vacant: nobody leads")),
         _ => {
             let what = "the nodes do not agree on who leads";
-            output.talk(&format!("{what} {election}, or do not know"));
+            output.info(&format!("{what} {election}, or do not know"));
         }
     }
     Ok(())
 }
 
-fn row(word: &NodeBelief) -> Vec<String> {
+fn row(view: &NodeView) -> Vec<String> {
     let dash = || String::from("-");
-    let leader = word.belief.leader.as_ref();
+    let leader = view.belief.leader.as_ref();
     vec![
-        word.node.to_string(),
-        word.belief.view.as_str().to_owned(),
+        view.node.to_string(),
+        view.belief.view.as_str().to_owned(),
         leader.map_or_else(dash, |leader| leader.id.to_string()),
         leader.map_or_else(dash, |leader| leader.token.to_string()),
-        word.belief.revision.to_string(),
-        word.age_ms.map_or_else(dash, |age| time::span(Duration::from_millis(age))),
-        word.belief.reason.clone().unwrap_or_default(),
+        view.belief.revision.to_string(),
+        view.age_ms.map_or_else(dash, |age| time::span(Duration::from_millis(age))),
+        view.belief.reason.clone().unwrap_or_default(),
     ]
 }
 
-/// Yes when all agree on one leader, no when all see nobody, not known otherwise.
-fn verdict(words: &[NodeBelief]) -> Exit {
-    let Some(first) = words.first() else { return Exit::Unavailable };
-    let agree = words.iter().all(|word| {
-        word.belief.view == first.belief.view && word.belief.leader == first.belief.leader
+/// `Yes` if all nodes agree on a leader, `No` if all see a vacancy, otherwise `Unavailable`.
+fn agreement_exit(views: &[NodeView]) -> Exit {
+    let Some(first) = views.first() else { return Exit::Unavailable };
+    let agree = views.iter().all(|view| {
+        view.belief.view == first.belief.view && view.belief.leader == first.belief.leader
     });
     match (agree, first.belief.view) {
         (true, ViewKind::Led) => Exit::Yes,
@@ -301,40 +304,40 @@ mod tests {
     use crate::events::LeaderTag;
     use tenure_core::{CandidateId, Token};
 
-    fn word(node: &str, view: ViewKind, token: Option<u64>) -> NodeBelief {
+    fn node_view(node: &str, view: ViewKind, token: Option<u64>) -> NodeView {
         let leader = token.map(|token| LeaderTag {
             id: CandidateId::new("b").unwrap(),
             token: Token::new(token),
         });
         let reason = (view == ViewKind::Unknown).then(|| String::from("no quorum: 2 of 5"));
-        let belief = Belief { view, leader, revision: 9, reason };
-        NodeBelief { node: NodeName::new(node).unwrap(), belief, age_ms: Some(12) }
+        let belief = ElectionView { view, leader, revision: 9, reason };
+        NodeView { node: NodeName::new(node).unwrap(), belief, age_ms: Some(12) }
     }
 
     #[test]
-    fn only_agreement_is_an_answer() {
-        let led = |node, token| word(node, ViewKind::Led, Some(token));
-        let vacant = |node| word(node, ViewKind::Vacant, None);
-        let unknown = |node| word(node, ViewKind::Unknown, None);
-        assert_eq!(verdict(&[led("n1", 7), led("n2", 7)]), Exit::Yes);
-        assert_eq!(verdict(&[led("n1", 7), led("n2", 8)]), Exit::Unavailable);
-        assert_eq!(verdict(&[led("n1", 7), unknown("n2")]), Exit::Unavailable);
-        assert_eq!(verdict(&[vacant("n1"), vacant("n2")]), Exit::No);
-        assert_eq!(verdict(&[unknown("n1")]), Exit::Unavailable);
-        assert_eq!(verdict(&[]), Exit::Unavailable);
+    fn exit_code_requires_all_nodes_to_agree() {
+        let led = |node, token| node_view(node, ViewKind::Led, Some(token));
+        let vacant = |node| node_view(node, ViewKind::Vacant, None);
+        let unknown = |node| node_view(node, ViewKind::Unknown, None);
+        assert_eq!(agreement_exit(&[led("n1", 7), led("n2", 7)]), Exit::Yes);
+        assert_eq!(agreement_exit(&[led("n1", 7), led("n2", 8)]), Exit::Unavailable);
+        assert_eq!(agreement_exit(&[led("n1", 7), unknown("n2")]), Exit::Unavailable);
+        assert_eq!(agreement_exit(&[vacant("n1"), vacant("n2")]), Exit::No);
+        assert_eq!(agreement_exit(&[unknown("n1")]), Exit::Unavailable);
+        assert_eq!(agreement_exit(&[]), Exit::Unavailable);
     }
 
     #[test]
     fn the_json_of_one_node_is_flat() {
         assert_eq!(
-            json::text(&word("n1", ViewKind::Led, Some(7))),
+            json::text(&node_view("n1", ViewKind::Led, Some(7))),
             concat!(
                 r#"{"node":"n1","view":"led","leader":{"id":"b","token":7},"#,
                 r#""revision":9,"age_ms":12}"#
             )
         );
         assert_eq!(
-            json::text(&word("n1", ViewKind::Unknown, None)),
+            json::text(&node_view("n1", ViewKind::Unknown, None)),
             concat!(
                 r#"{"node":"n1","view":"unknown","leader":null,"revision":9,"#,
                 r#""reason":"no quorum: 2 of 5","age_ms":12}"#

@@ -1,4 +1,4 @@
-//! `tenure ls`: the elections there are.
+//! `tenure ls`: lists elections.
 
 use std::{
     cmp::Reverse,
@@ -8,29 +8,29 @@ use std::{
 use clap::Args;
 use serde_json::json;
 use tenure_command::{
-    ask::Asker,
+    cluster_client::ClusterClient,
     error::{Exit, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{
         Output,
         human::{self, Paint},
         json,
     },
-    place::{self, Place},
     store,
+    targets::{self, Target},
 };
 use tenure_core::{ElectionName, Sighting, View};
-use tenure_quorum::{clock, wire::ElectionLine};
+use tenure_quorum::{clock, wire::ElectionSummary};
 use tenure_serve::work::{self as shared, WorkView};
 
-use super::{forget::is_unused, held};
-use crate::work::{self, Record, Summary};
+use super::{external_store, forget::is_unused};
+use crate::work::{self, JobRecord, WorkSummary};
 
-/// So many unused elections are named.
-const NAMED: usize = 8;
+/// Maximum number of unused elections to list by name.
+const MAX_LISTED_NAMES: usize = 8;
 /// External stores have only the first four columns.
-const HEAD: [&str; 6] = ["election", "leader", "token", "for", "candidates", ""];
+const COLUMNS: [&str; 6] = ["election", "leader", "token", "for", "candidates", ""];
 /// With more idle jobs than this, those that succeeded are only counted.
 const MAX_HEALTHY_JOBS: usize = 20;
 
@@ -43,7 +43,7 @@ const MAX_HEALTHY_JOBS: usize = 20;
         ("tenure ls --all", "idle ones too"),
         ("tenure ls --json", "all of them, as one JSON array"),
     ],
-    &asking(&[(Exit::Yes, "listed, even if there is none")]),
+    &client_exits(&[(Exit::Yes, "listed, even if there is none")]),
 ))]
 pub(crate) struct LsArgs {
     /// Show only elections whose name starts with this
@@ -59,57 +59,58 @@ pub(crate) struct LsArgs {
 
 /// Runs the command.
 pub(crate) async fn run(args: &LsArgs, global: &Global, output: Output) -> Outcome {
-    place::mind_url(&args.prefix, global);
-    everywhere(&args.prefix, args.all, args.local, global, output).await
+    targets::warn_if_url(&args.prefix, global);
+    list_all_targets(&args.prefix, args.all, args.local, global, output).await
 }
 
-/// Lists the elections of every place that is meant: on this machine there may be two.
-pub(super) async fn everywhere(
+/// Lists the elections of every selected target. This host may have two: files and `tenure dev`.
+pub(super) async fn list_all_targets(
     prefix: &str,
     all: bool,
     local: bool,
     global: &Global,
     output: Output,
 ) -> Outcome {
-    let mut machines = Vec::new();
-    for place in place::all(global)? {
+    let mut objects = Vec::new();
+    for target in targets::all(global)? {
         if !output.json {
-            place.say(global);
+            target.announce(global);
         }
-        let lines: Vec<_> = match &place {
-            Place::Store(url) => {
+        let lines: Vec<_> = match &target {
+            Target::Store(url) => {
                 let seen = store::list(url, prefix, global).await?;
                 let jobs = work::list(url, prefix, global).await?;
-                let lines =
-                    seen.iter().map(|(name, seen)| held::machine(name, seen, jobs.get(name)));
+                let lines = seen
+                    .iter()
+                    .map(|(name, seen)| external_store::to_json(name, seen, jobs.get(name)));
                 let lines = lines.collect();
                 if !output.json {
-                    show_held(seen, &jobs, all, output)?;
+                    show_external(seen, &jobs, all, output)?;
                 }
                 lines
             }
-            Place::Cluster(cluster) => {
-                let patience = global.patience();
-                let asker = Asker::connect(cluster, patience).await?;
+            Target::Cluster(cluster) => {
+                let timeout = global.request_timeout();
+                let client = ClusterClient::connect(cluster, timeout).await?;
                 if !local {
-                    asker.confirm().await?;
+                    client.confirm().await?;
                 }
-                let seen = asker.list(prefix).await?;
-                let lines = seen.iter().map(machine).collect();
+                let seen = client.list(prefix).await?;
+                let lines = seen.iter().map(to_json).collect();
                 if !output.json {
                     show(seen, all, output)?;
                 }
                 lines
             }
         };
-        let tag = place.tag(global);
-        machines.extend(lines.into_iter().map(|mut line| {
-            json::put_place(&mut line, tag.as_deref());
+        let tag = target.tag(global);
+        objects.extend(lines.into_iter().map(|mut line| {
+            json::insert_target(&mut line, tag.as_deref());
             line
         }));
     }
     if output.json {
-        output.data(&json::text(&machines))?;
+        output.data(&json::text(&objects))?;
     }
     Ok(Exit::Yes)
 }
@@ -118,9 +119,9 @@ pub(super) async fn everywhere(
 struct Row {
     election: ElectionName,
     cells: Vec<String>,
-    work: Option<Summary>,
+    work: Option<WorkSummary>,
     is_job: bool,
-    /// Nobody leads or contends.
+    /// The election has no leader and no candidates.
     is_idle: bool,
 }
 
@@ -131,30 +132,30 @@ impl Row {
 }
 
 /// Prints the elections of an external store, which does not know who waits.
-fn show_held(
+fn show_external(
     seen: Vec<(ElectionName, Sighting)>,
-    jobs: &BTreeMap<ElectionName, Record>,
+    jobs: &BTreeMap<ElectionName, JobRecord>,
     all: bool,
     output: Output,
 ) -> Outcome<()> {
     if seen.is_empty() {
-        output.talk("no elections yet; tenure run NAME -- COMMAND starts one");
+        output.info("no elections yet; tenure run NAME -- COMMAND starts one");
         return Ok(());
     }
     let now = clock::wall();
     let rows = seen.into_iter().map(|(election, sighting)| Row {
-        cells: held::row(&election, &sighting, now),
+        cells: external_store::row(&election, &sighting, now),
         work: jobs
             .get(&election)
-            .and_then(|record| Summary::of_record(record, &sighting.view, now)),
+            .and_then(|record| WorkSummary::from_record(record, &sighting.view, now)),
         is_job: jobs.contains_key(&election),
         is_idle: sighting.view == View::Vacant,
         election,
     });
-    let mut vacant = print(&HEAD[..4], rows.collect(), all, output)?;
+    let mut vacant = print(&COLUMNS[..4], rows.collect(), all, output)?;
     if !vacant.is_empty() {
         vacant.sort_by_key(is_seat);
-        output.talk(&format!("nobody leads {} (tenure ls --all)", some_of(vacant.iter())));
+        output.info(&format!("nobody leads {} (tenure ls --all)", abbreviate_names(vacant.iter())));
     }
     Ok(())
 }
@@ -175,43 +176,43 @@ fn print(
         output.data(&table(head, rows, output.paint()))?;
     }
     if hides_jobs {
-        output.talk(&format!("{healthy_jobs} more jobs succeeded (tenure jobs)"));
+        output.info(&format!("{healthy_jobs} more jobs succeeded (tenure jobs)"));
     }
     Ok(hidden.into_iter().filter(|row| !row.is_job).map(|row| row.election).collect())
 }
 
-/// The first of many names, and how many more there are.
-fn some_of<'a>(names: impl ExactSizeIterator<Item = &'a ElectionName>) -> String {
-    let more = match names.len().saturating_sub(NAMED) {
+/// Joins the first few names and counts the rest.
+fn abbreviate_names<'a>(names: impl ExactSizeIterator<Item = &'a ElectionName>) -> String {
+    let more = match names.len().saturating_sub(MAX_LISTED_NAMES) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    let names: Vec<_> = names.take(NAMED).map(ElectionName::as_str).collect();
+    let names: Vec<_> = names.take(MAX_LISTED_NAMES).map(ElectionName::as_str).collect();
     names.join(", ") + &more
 }
 
-/// Prints elections, one line each. Those that nobody leads or contends for are counted, and the
-/// latest of them named: an old job, or one whose instances are all dead.
-fn show(mut lines: Vec<ElectionLine>, all: bool, output: Output) -> Outcome<()> {
-    if lines.is_empty() {
-        output.talk("no elections yet; tenure campaign NAME starts one");
+/// Prints one line per election. Unused ones (an old job, or one whose instances are all dead) are
+/// only counted, and the most recent are named.
+fn show(mut summaries: Vec<ElectionSummary>, all: bool, output: Output) -> Outcome<()> {
+    if summaries.is_empty() {
+        output.info("no elections yet; tenure campaign NAME starts one");
         return Ok(());
     }
-    let unused = print(&HEAD, lines.iter().map(row).collect(), all, output)?;
+    let unused = print(&COLUMNS, summaries.iter().map(row).collect(), all, output)?;
     let unused: BTreeSet<_> = unused.into_iter().collect();
-    lines.retain(|line| unused.contains(&line.election));
-    if !lines.is_empty() {
-        output.talk(&about(lines));
+    summaries.retain(|summary| unused.contains(&summary.election));
+    if !summaries.is_empty() {
+        output.info(&unused_note(summaries));
     }
     Ok(())
 }
 
 /// Does not advise `tenure forget`: any of these may be a job of an older version, which would then
 /// run its slot again.
-fn about(mut unused: Vec<ElectionLine>) -> String {
-    // Seats and the like go with their family.
-    unused.sort_by_key(|line| (is_seat(&line.election), Reverse(line.sighting.revision)));
-    let names = some_of(unused.iter().map(|line| &line.election));
+fn unused_note(mut unused: Vec<ElectionSummary>) -> String {
+    // Partition seats and counters sort last.
+    unused.sort_by_key(|summary| (is_seat(&summary.election), Reverse(summary.sighting.revision)));
+    let names = abbreviate_names(unused.iter().map(|summary| &summary.election));
     format!("no candidate contends for {names} (tenure ls --all)")
 }
 
@@ -220,25 +221,28 @@ fn is_seat(election: &ElectionName) -> bool {
     election.as_str().contains("/seat/") || election.as_str().ends_with("/count")
 }
 
-/// One election for machines.
-pub(super) fn machine(line: &ElectionLine) -> serde_json::Value {
-    let more = json!({ "candidates": line.candidates, "paused": line.paused });
+/// One election as JSON.
+pub(super) fn to_json(summary: &ElectionSummary) -> serde_json::Value {
+    let extra = json!({ "candidates": summary.candidates, "paused": summary.paused });
     let now = clock::wall();
-    let more = json::with(more, shared::field(WorkView::of(line, now), now));
-    json::with(json::election(&line.election, &line.sighting), more)
+    let extra = json::with(extra, shared::field(WorkView::of(summary, now), now));
+    json::with(json::election(&summary.election, &summary.sighting), extra)
 }
 
-fn row(line: &ElectionLine) -> Row {
+fn row(summary: &ElectionSummary) -> Row {
     let now = clock::wall();
-    let work = WorkView::of(line, now);
-    let mut cells = held::row(&line.election, &line.sighting, now);
-    cells.extend([line.candidates.to_string(), if line.paused { "paused" } else { "" }.into()]);
+    let work = WorkView::of(summary, now);
+    let mut cells = external_store::row(&summary.election, &summary.sighting, now);
+    cells.extend([
+        summary.candidates.to_string(),
+        if summary.paused { "paused" } else { "" }.into(),
+    ]);
     Row {
-        election: line.election.clone(),
+        election: summary.election.clone(),
         cells,
-        work: work.map(|work| Summary::new(work, now)),
+        work: work.map(|work| WorkSummary::new(work, now)),
         is_job: work.and_then(WorkView::job).is_some(),
-        is_idle: is_unused(line),
+        is_idle: is_unused(summary),
     }
 }
 
@@ -262,9 +266,10 @@ mod tests {
     use std::time::Duration;
     use tenure_core::Revision;
 
-    fn vacant(name: &str, revision: u64, candidates: u32) -> ElectionLine {
-        let (view, revision) = (View::Vacant, Revision::new(revision));
-        ElectionLine {
+    fn vacant(name: &str, revision: u64, candidates: u32) -> ElectionSummary {
+        let view = View::Vacant;
+        let revision = Revision::new(revision);
+        ElectionSummary {
             election: ElectionName::new(name).unwrap(),
             sighting: Sighting { view, revision, age: Duration::ZERO, reason: None },
             candidates,
@@ -275,21 +280,21 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_leads_is_said_in_brackets() {
-        let line = ElectionLine { paused: true, ..vacant("billing", 3, 2) };
-        insta::assert_snapshot!(table(&HEAD, vec![row(&line)], Paint::default()), @r"
+    fn vacant_election_is_shown_in_parentheses() {
+        let line = ElectionSummary { paused: true, ..vacant("billing", 3, 2) };
+        insta::assert_snapshot!(table(&COLUMNS, vec![row(&line)], Paint::default()), @r"
         election  leader    token  for  candidates
         billing   (vacant)  -      -    2           paused
         ");
     }
 
     #[test]
-    fn the_latest_that_lost_everybody_comes_first() {
+    fn unused_elections_are_listed_most_recent_first() {
         let mut unused: Vec<_> =
             (0..9).map(|number| vacant(&format!("o/seat/{number}"), 50 + number, 0)).collect();
         unused.extend([vacant("old", 3, 0), vacant("billing", 40, 0)]);
-        let said = about(unused);
-        assert!(said.starts_with("no candidate contends for billing, old, o/seat/8, "), "{said}");
-        assert!(said.contains("o/seat/3 and 3 more (tenure ls --all"), "{said}");
+        let note = unused_note(unused);
+        assert!(note.starts_with("no candidate contends for billing, old, o/seat/8, "), "{note}");
+        assert!(note.contains("o/seat/3 and 3 more (tenure ls --all"), "{note}");
     }
 }

@@ -34,17 +34,17 @@ pub(crate) fn run(args: &ManArgs, mut tree: Command, output: Output) -> Outcome 
     tree.build();
     if let Some(dir) = &args.dir {
         let written = write_all(&tree, dir).map_err(|error| {
-            let what = format!("cannot write manual pages to {}", dir.display());
-            Failure::io(what, &error, "give another directory with --dir")
+            let message = format!("cannot write manual pages to {}", dir.display());
+            Failure::io(message, &error, "give another directory with --dir")
         })?;
-        output.talk(&format!("wrote {written} pages to {}", dir.display()));
+        output.info(&format!("wrote {written} pages to {}", dir.display()));
         return Ok(Exit::Yes);
     }
     let mut command = &tree;
     for word in &args.command {
         command = command.find_subcommand(word).ok_or_else(|| {
-            let what = format!("there is no command {}", args.command.join(" "));
-            Failure::usage(what, format!("{word:?} is not one"), "tenure --help lists them")
+            let message = format!("there is no command {}", args.command.join(" "));
+            Failure::usage(message, format!("{word:?} is not one"), "tenure --help lists them")
         })?;
     }
     let text = page(command)
@@ -69,7 +69,7 @@ fn file_name(command: &Command) -> String {
     command.get_display_name().unwrap_or_else(|| command.get_name()).replace(' ', "-")
 }
 
-/// One page: what clap knows, then the exit codes as a section of their own.
+/// Renders one page: clap's sections, then the examples and exit codes.
 fn page(command: &Command) -> io::Result<Vec<u8>> {
     let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let examples = help.split("\nExit codes:").next().unwrap_or_default();
@@ -87,14 +87,16 @@ fn page(command: &Command) -> io::Result<Vec<u8>> {
     }
     section("EXAMPLES", &examples, &mut text)?;
     section("EXIT STATUS", &own_exits, &mut text)?;
-    let all: String =
-        ALL_EXITS.iter().map(|(exit, what)| format!("{:>3}  {what}\n", exit.code())).collect();
+    let all: String = ALL_EXITS
+        .iter()
+        .map(|(exit, meaning)| format!("{:>3}  {meaning}\n", exit.code()))
+        .collect();
     section("EXIT CODES OF ALL COMMANDS", &all, &mut text)?;
     man.render_version_section(&mut text)?;
     Ok(text)
 }
 
-/// A section whose lines stay as they are.
+/// Renders a preformatted section.
 fn section(title: &str, lines: &str, text: &mut Vec<u8>) -> io::Result<()> {
     if lines.trim().is_empty() {
         return Ok(());

@@ -12,9 +12,9 @@ pub(crate) mod doctor;
 mod each_node;
 pub(crate) mod evict;
 pub(crate) mod explain;
+mod external_store;
 pub(crate) mod fence;
 pub(crate) mod forget;
-mod held;
 pub(crate) mod history;
 pub(crate) mod install;
 pub(crate) mod jobs;
@@ -38,12 +38,13 @@ use clap::Subcommand;
 use tenure_command::{
     error::{Exit, Outcome},
     global::Global,
-    log, place,
+    log,
     runtime::{StopSignals, block_on},
+    targets,
 };
 use tenure_core::ElectionName;
 
-/// What to do.
+/// A subcommand of `tenure`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Dev(dev::DevArgs),
@@ -81,56 +82,58 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// What is logged unless somebody chooses; none for a command that sets its logging up itself.
-    fn usual_log(&self) -> Option<&'static str> {
+    /// The default log filter, or `None` if the command sets up logging itself.
+    fn default_log_filter(&self) -> Option<&'static str> {
         match self {
             Self::Job(_) | Self::Node(_) | Self::Dev(_) => None,
-            // These end with what the store refuses.
+            // These commands report a store's refusal as their result.
             Self::Check(_) | Self::Leader(_) => Some(log::WITHOUT_REFUSALS),
             _ => Some("warn"),
         }
     }
 }
 
-/// Runs one command. `tree` makes the whole command line, for the commands that describe it.
+/// Runs one command. `tree` builds the command tree for completions and man pages.
 pub(crate) fn run(command: Command, global: &Global, tree: fn() -> clap::Command) -> Outcome<u8> {
-    if let Some(usual) = command.usual_log() {
-        log::start(global, usual);
-        global.warn_of_idle_dir();
+    if let Some(filter) = command.default_log_filter() {
+        log::start(global, filter);
+        global.warn_if_dir_ignored();
     }
     let output = global.output();
     let exit = match command {
-        // A job has the exit codes of what it runs, and a check those of monitoring.
+        // A job returns its child's exit code, and a check returns a Nagios code.
         Command::Job(job) => return tenure_run::run(job, global),
         Command::Check(args) => return block_on(check::run(args, global)),
         Command::Node(args) => node::run(*args, global, output),
         Command::Agent(args) => block_on(agent::run(args, global, output)),
         Command::Dev(args) => dev::run(args, global, output),
         Command::Campaign(args) => block_on(campaign::run(args, global, output)),
-        Command::Leader(args) => client(leader::run(&args, global, output)),
-        Command::Watch(args) => client(watch::run(args, global, output)),
-        Command::Top(args) => client(top::run(args, global, output)),
-        Command::Ls(args) => client(ls::run(&args, global, output)),
-        Command::Status(args) => client(status::run(&args, global, output)),
-        Command::History(args) => client(history::run(&args, global, output)),
-        Command::Jobs(args) => client(jobs::run(&args, global, output)),
+        Command::Leader(args) => run_client_command(leader::run(&args, global, output)),
+        Command::Watch(args) => run_client_command(watch::run(args, global, output)),
+        Command::Top(args) => run_client_command(top::run(args, global, output)),
+        Command::Ls(args) => run_client_command(ls::run(&args, global, output)),
+        Command::Status(args) => run_client_command(status::run(&args, global, output)),
+        Command::History(args) => run_client_command(history::run(&args, global, output)),
+        Command::Jobs(args) => run_client_command(jobs::run(&args, global, output)),
         Command::Resign(args) => {
-            operate(&args.election, global, resign::run(&args, global, output))
+            run_operator_command(&args.election, global, resign::run(&args, global, output))
         }
         Command::Transfer(args) => {
-            operate(&args.election, global, transfer::run(&args, global, output))
+            run_operator_command(&args.election, global, transfer::run(&args, global, output))
         }
-        Command::Evict(args) => operate(&args.election, global, evict::run(&args, global, output)),
-        Command::Unban(args) => client(evict::unban(args, global, output)),
-        Command::Forget(args) => client(forget::run(args, global, output)),
+        Command::Evict(args) => {
+            run_operator_command(&args.election, global, evict::run(&args, global, output))
+        }
+        Command::Unban(args) => run_client_command(evict::unban(args, global, output)),
+        Command::Forget(args) => run_client_command(forget::run(args, global, output)),
         Command::Pause(args) => {
-            operate(&args.election, global, pause::pause(&args, global, output))
+            run_operator_command(&args.election, global, pause::pause(&args, global, output))
         }
         Command::Resume(args) => {
-            operate(&args.election, global, pause::resume(&args, global, output))
+            run_operator_command(&args.election, global, pause::resume(&args, global, output))
         }
         Command::Config(args) => config::run(args, global, output),
-        Command::Cluster(args) => client(cluster::run(args, global, output)),
+        Command::Cluster(args) => run_client_command(cluster::run(args, global, output)),
         Command::Certs(args) => certs::run(args, output),
         Command::Fence(args) => fence::run(args, global, output),
         Command::Doctor(args) => block_on(doctor::run(&args, global, output)),
@@ -144,27 +147,28 @@ pub(crate) fn run(command: Command, global: &Global, tree: fn() -> clap::Command
     exit.map(Exit::code)
 }
 
-/// Runs an operator's word about an election.
-fn operate(
+/// Runs an operator command on an election. On failure, checks whether the election is in local
+/// files instead.
+fn run_operator_command(
     election: &ElectionName,
     global: &Global,
-    word: impl Future<Output = Outcome>,
+    command: impl Future<Output = Outcome>,
 ) -> Outcome {
-    client(async {
-        match word.await {
-            Err(failure) => Err(place::or_in_files(failure, election, global).await),
-            done => done,
+    run_client_command(async {
+        match command.await {
+            Err(failure) => Err(targets::explain_if_in_files(failure, election, global).await),
+            outcome => outcome,
         }
     })
 }
 
-/// Runs a command that asks a cluster; ctrl-C ends it.
-fn client(command: impl Future<Output = Outcome>) -> Outcome {
+/// Runs a client command until it finishes or ctrl-C interrupts it.
+fn run_client_command(command: impl Future<Output = Outcome>) -> Outcome {
     block_on(async {
         let mut stop = StopSignals::listen()?;
         tokio::select! {
             outcome = command => outcome,
-            _ = stop.name() => Ok(Exit::Interrupted),
+            _ = stop.recv() => Ok(Exit::Interrupted),
         }
     })
 }

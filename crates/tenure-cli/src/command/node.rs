@@ -14,14 +14,13 @@ use tenure_command::{
     args,
     dirs::{default_data_dir, unnamed_node_file},
     error::{Exit, Failure, Outcome},
-    given,
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     log,
     name::host_name,
-    node::{EtcdArgs, Timing, peer_here, refuse_open},
+    node::{EtcdArgs, Timing, local_peer, require_loopback},
     output::Output,
-    process, realtime,
+    process, realtime, sanitize,
     web::HttpArgs,
 };
 use tenure_core::{
@@ -36,7 +35,7 @@ use tenure_quorum::{
 
 use crate::{
     limits,
-    serve::{self, Contest, Setup},
+    serve::{self, CandidateConfig, ServeConfig},
 };
 
 /// Run a node of a cluster that holds elections
@@ -52,7 +51,7 @@ use crate::{
         ("tenure node --id n4 --listen 127.0.0.1:7404 --join 127.0.0.1:7401", ""),
         ("tenure node --id n1 --campaign billing --json", "it also contends, as candidate n1"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "stopped by SIGTERM"),
         (Exit::Conflict, "the port or the data directory is in use, or belongs to others"),
         (Exit::Denied, "no permission for the data directory or the address"),
@@ -66,18 +65,18 @@ pub(crate) struct NodeArgs {
     #[arg(long, env = "TENURE_ID", value_name = "NAME")]
     id: Option<NodeName>,
     /// Directory for the node's log [default: ~/.local/state/tenure/nodes/NAME]
-    #[arg(long, env = "TENURE_DATA_DIR", value_name = "DIR", value_parser = given::data_dir())]
+    #[arg(long, env = "TENURE_DATA_DIR", value_name = "DIR", value_parser = sanitize::data_dir())]
     data_dir: Option<PathBuf>,
     /// Address to listen on [default: the node's entry in --peers, else its last address, else port
     /// 7400 on the way to --join or on 127.0.0.1]
-    #[arg(long, env = "TENURE_LISTEN", value_name = "HOST:PORT", value_parser = args::address_of)]
+    #[arg(long, env = "TENURE_LISTEN", value_name = "HOST:PORT", value_parser = args::host_port)]
     listen: Option<String>,
     /// Address at which others reach this node, if it differs from --listen
     #[arg(
         long,
         env = "TENURE_ADVERTISE",
         value_name = "HOST:PORT",
-        value_parser = args::address_of
+        value_parser = args::host_port
     )]
     advertise: Option<String>,
     /// Let other machines connect without certificates, unencrypted and unauthenticated
@@ -90,7 +89,7 @@ pub(crate) struct NodeArgs {
         env = "TENURE_PEERS",
         value_name = "LIST",
         value_delimiter = ',',
-        value_parser = args::node_at
+        value_parser = args::named_address
     )]
     peers: Vec<(NodeName, String)>,
     /// Join the running cluster of these nodes: HOST:PORT,HOST:PORT,...
@@ -124,12 +123,12 @@ pub(crate) struct NodeArgs {
     #[arg(long, env = "TENURE_TTL", value_name = "DUR[..DUR]", value_parser = args::lease)]
     ttl: Option<TtlRange>,
     /// Time between the quorum leader's heartbeats [default: a quarter of the election timeout]
-    #[arg(long, value_name = "DUR", value_parser = args::some_time)]
+    #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     heartbeat: Option<Duration>,
     /// How long a node waits for a silent quorum leader before it asks for votes. A range like
     /// 50ms..500ms adapts, and the heartbeat with it [default: 250ms..500ms, or a quarter of --ttl,
     /// at most 500ms]
-    #[arg(long, value_name = "DUR[..DUR]", value_parser = args::span)]
+    #[arg(long, value_name = "DUR[..DUR]", value_parser = args::duration_range)]
     election_timeout: Option<(Duration, Duration)>,
     /// How much the clocks' rates may differ; use the same value on all nodes
     #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = args::drift)]
@@ -144,7 +143,7 @@ pub(crate) struct NodeArgs {
     witness: bool,
     /// Replace a voter after this much silence, if a node without a vote can take its place
     /// [default: 30s]
-    #[arg(long, value_name = "DUR", value_parser = args::some_time, conflicts_with = "no_replace")]
+    #[arg(long, value_name = "DUR", value_parser = args::positive_duration, conflicts_with = "no_replace")]
     replace_after: Option<Duration>,
     /// Never replace a silent voter
     #[arg(long)]
@@ -158,7 +157,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_enum, value_name = "WHEN", default_value_t = Switch::On)]
     local_proof: Switch,
     /// Reach a node at another address than it advertises: n2=HOST:PORT; repeatable
-    #[arg(long, value_name = "NAME=HOST:PORT", value_parser = args::node_at)]
+    #[arg(long, value_name = "NAME=HOST:PORT", value_parser = args::named_address)]
     dial: Vec<(NodeName, String)>,
     /// Exit when this process exits; it must be the parent
     #[arg(long, value_name = "PID")]
@@ -170,10 +169,10 @@ pub(crate) struct NodeArgs {
     web: HttpArgs,
 }
 
-/// How many nodes vote when nobody chooses.
-const VOTERS: u8 = 5;
-/// Silence after which a voter is replaced when nobody chooses: long enough for a restart.
-const REPLACE_AFTER: Duration = Duration::from_secs(30);
+/// Default for `--voters`.
+const DEFAULT_VOTERS: u8 = 5;
+/// Default for `--replace-after`: long enough for a restart.
+const DEFAULT_REPLACE_AFTER: Duration = Duration::from_secs(30);
 
 /// On or off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -185,13 +184,16 @@ enum Switch {
 }
 
 impl NodeArgs {
-    /// Founding and joining exclude each other. What is typed outweighs what the settings of this machine
-    /// hold; there, whoever is to join is no founder any more.
-    pub(crate) fn settle(&mut self, own: &ArgMatches) -> Result<(), clap::Error> {
-        let typed = |name: &str| own.value_source(name) == Some(ValueSource::CommandLine);
-        let founds = ["peers", "cluster"].into_iter().find(|name| typed(name));
-        match founds {
-            Some(flag) if typed("join") => {
+    /// Founding and joining are mutually exclusive. Explicit flags override the environment; if the
+    /// environment sets both, joining wins.
+    pub(crate) fn resolve_join_conflict(
+        &mut self,
+        matches: &ArgMatches,
+    ) -> Result<(), clap::Error> {
+        let is_explicit = |name: &str| matches.value_source(name) == Some(ValueSource::CommandLine);
+        let founding_flag = ["peers", "cluster"].into_iter().find(|name| is_explicit(name));
+        match founding_flag {
+            Some(flag) if is_explicit("join") => {
                 let text = format!(
                     "--join cannot go with --{flag}\n--join joins an existing cluster, --{flag} \
                      founds a new one"
@@ -208,17 +210,17 @@ impl NodeArgs {
 /// Runs the command.
 pub(crate) fn run(args: NodeArgs, global: &Global, output: Output) -> Outcome {
     if let Some(parent) = args.die_with_parent {
-        end_with(parent)?;
+        exit_with_parent(parent)?;
     }
     limits::raise_open_files();
-    log::start(global, log::OF_NODE);
+    log::start(global, log::NODE_FILTER);
     let setup = setup(args, global.certificates())?;
     tenure_command::runtime::block_on(serve::run(setup, output))
 }
 
-fn end_with(parent: u32) -> Outcome<()> {
+fn exit_with_parent(parent: u32) -> Outcome<()> {
     let next = "start the node without --die-with-parent";
-    process::end_with(parent, Signal::KILL).map_err(|error| match error.kind() {
+    process::die_with_parent(parent, Signal::KILL).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => Failure::new(
             Exit::Conflict,
             "the parent process is gone",
@@ -229,13 +231,13 @@ fn end_with(parent: u32) -> Outcome<()> {
     })
 }
 
-/// The name of a node that is given none. A host may be renamed; its node keeps the name that it has.
-fn own_name(data_dir: Option<&Path>, peers: &[(NodeName, String)]) -> Outcome<NodeName> {
+/// The name of a node without `--id`. A stored name wins, because the host may have been renamed.
+fn default_name(data_dir: Option<&Path>, peers: &[(NodeName, String)]) -> Outcome<NodeName> {
     if let Some(identity) = data_dir.and_then(|dir| identity(dir).ok()) {
         return Ok(identity.name);
     }
     if !peers.is_empty() {
-        return peer_here(peers, "--id");
+        return local_peer(peers, "--id");
     }
     NodeName::new(host_name()).map_err(|error| {
         Failure::usage(
@@ -254,7 +256,7 @@ fn unnamed_node() -> Outcome<NodeName> {
     if let Some(name) = stored {
         return Ok(name);
     }
-    let name = own_name(None, &[])?;
+    let name = default_name(None, &[])?;
     let directory = file.parent().map_or(Ok(()), fs::create_dir_all);
     directory.and_then(|()| fs::write(&file, format!("{name}\n"))).map_err(|error| {
         let what = format!("cannot write {}", file.display());
@@ -263,34 +265,39 @@ fn unnamed_node() -> Outcome<NodeName> {
     Ok(name)
 }
 
-fn setup(args: NodeArgs, certificates: Option<Files>) -> Outcome<Setup> {
+fn setup(args: NodeArgs, certificates: Option<Files>) -> Outcome<ServeConfig> {
     let id = match args.id {
         Some(id) => id,
         None if args.data_dir.is_none() && args.peers.is_empty() && args.join.is_empty() => {
             unnamed_node()?
         }
-        None => own_name(args.data_dir.as_deref(), &args.peers)?,
+        None => default_name(args.data_dir.as_deref(), &args.peers)?,
     };
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&id));
     let web = args.web.bind()?;
-    let realtime = realtime::wanted(args.realtime)?;
+    let realtime = realtime::hook_if_enabled(args.realtime)?;
     let ttl = args.ttl.map(TtlRange::shortest);
     let timing = Timing::choose(ttl, args.election_timeout, args.heartbeat)?;
-    // Nobody chose it, so it is long enough for what was chosen.
-    let least = Ttl::new(timing.election_timeout * Timing::LEASE);
-    let usual = least.unwrap_or(Ttl::USUAL).max(Ttl::USUAL);
+    // The default TTL must be long enough for the chosen election timeout.
+    let min_ttl = Ttl::new(timing.election_timeout * Timing::TIMEOUTS_PER_LEASE);
+    let default_ttl = min_ttl.unwrap_or(Ttl::USUAL).max(Ttl::USUAL);
     let listed = args.peers.iter().find(|(name, _)| *name == id);
     let listed = listed.map(|(_, address)| address.clone());
-    let before = Addresses::remembered(&data_dir);
-    let given = address::Sources { listen: args.listen, advertise: args.advertise, listed, before };
-    let (listen, advertise) = address::choose(given, || address::outward(&args.join));
+    let before = Addresses::load(&data_dir);
+    let sources = address::AddressSources {
+        listen: args.listen,
+        advertise: args.advertise,
+        listed,
+        previous: before,
+    };
+    let (listen, advertise) = address::choose(sources, || address::outbound_ip(&args.join));
     if !args.insecure_listen && certificates.is_none() {
         for address in [Some(&listen), advertise.as_ref()].into_iter().flatten() {
-            refuse_open(address, &id)?;
+            require_loopback(address, &id)?;
         }
     }
     if args.peers.is_empty() && args.join.is_empty() && !data_dir.join("identity.json").exists() {
-        refuse_accident(advertise.as_ref().unwrap_or(&listen), &id)?;
+        refuse_accidental_bootstrap(advertise.as_ref().unwrap_or(&listen), &id)?;
     }
     let knows_its_cluster = args.cluster.is_none() && data_dir.join("identity.json").exists();
     let joins = !args.join.is_empty() || (args.peers.is_empty() && knows_its_cluster);
@@ -313,11 +320,12 @@ fn setup(args: NodeArgs, certificates: Option<Files>) -> Outcome<Setup> {
         founders_missing: args.founders_missing,
         heartbeat: timing.heartbeat,
         election_timeout: timing.election_timeout,
-        election_timeout_least: timing.election_timeout_least,
+        election_timeout_least: timing.min_election_timeout,
         drift: args.drift,
-        voters: usize::from(args.voters.unwrap_or(VOTERS)),
+        voters: usize::from(args.voters.unwrap_or(DEFAULT_VOTERS)),
         witness: args.witness,
-        replace_after: (!args.no_replace).then(|| args.replace_after.unwrap_or(REPLACE_AFTER)),
+        replace_after: (!args.no_replace)
+            .then(|| args.replace_after.unwrap_or(DEFAULT_REPLACE_AFTER)),
         zone: args.zone,
         dial: args.dial.into_iter().collect(),
         local_proof: args.local_proof == Switch::On,
@@ -326,21 +334,22 @@ fn setup(args: NodeArgs, certificates: Option<Files>) -> Outcome<Setup> {
         ..NodeConfig::new(id.clone(), data_dir, listen, start)
     };
     let value = args.value.map_or_else(|| id.to_string(), String::from);
-    let contest = Contest {
+    let contest = CandidateConfig {
         elections: args.campaign,
         candidate: id.to_string(),
         value,
-        ttl: args.ttl.unwrap_or(usual.into()),
+        ttl: args.ttl.unwrap_or(default_ttl.into()),
         drift: args.drift,
         lease_events: args.lease_events,
     };
     let etcd = EtcdArgs { open_to_all: args.insecure_listen, ..args.etcd };
-    Ok(Setup { config, contest, web, etcd })
+    Ok(ServeConfig { config, candidate_config: contest, web, etcd })
 }
 
-/// An empty directory and no word of others: on this machine that is a cluster to try things with. Where others
-/// reach the node, it may as well have been in a cluster until its disk was lost.
-fn refuse_accident(address: &str, name: &NodeName) -> Outcome<()> {
+/// Refuses to found a cluster implicitly, from an empty directory without `--peers` or `--join`,
+/// except on loopback, where it is a test cluster. A reachable node may be a member of an existing
+/// cluster that has lost its disk.
+fn refuse_accidental_bootstrap(address: &str, name: &NodeName) -> Outcome<()> {
     if tenure_quorum::client::is_loopback(address) {
         return Ok(());
     }
@@ -362,13 +371,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_on_this_machine_a_cluster_is_founded_by_leaving_everything_out() {
+    fn implicit_bootstrap_is_allowed_only_on_loopback() {
         let name = NodeName::new("n1").unwrap();
-        assert!(refuse_accident("127.0.0.1:7400", &name).is_ok());
-        let refused = refuse_accident("10.0.0.1:7400", &name).unwrap_err();
+        assert!(refuse_accidental_bootstrap("127.0.0.1:7400", &name).is_ok());
+        let refused = refuse_accidental_bootstrap("10.0.0.1:7400", &name).unwrap_err();
         assert_eq!(refused.exit, Exit::NoCluster);
-        for way in ["--join HOST:PORT", "--peers n1=10.0.0.1:7400"] {
-            assert!(refused.next.contains(way), "{}", refused.next);
+        for hint in ["--join HOST:PORT", "--peers n1=10.0.0.1:7400"] {
+            assert!(refused.next.contains(hint), "{}", refused.next);
         }
     }
 }

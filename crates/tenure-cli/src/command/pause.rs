@@ -1,13 +1,13 @@
-//! `tenure pause` and `tenure resume`: whether new leaders are granted.
+//! `tenure pause` and `tenure resume`: stop and restart the election of new leaders.
 
 use clap::Args;
 use serde_json::json;
 use tenure_command::{
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{Output, json},
-    place,
+    targets,
 };
 use tenure_core::{ElectionName, ledger::Command};
 
@@ -15,7 +15,7 @@ use tenure_core::{ElectionName, ledger::Command};
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[("tenure pause billing", "until tenure resume billing")],
-    &asking(&[(Exit::Yes, "paused, or was already"), (Exit::NotFound, "no such election")]),
+    &client_exits(&[(Exit::Yes, "paused, or was already"), (Exit::NotFound, "no such election")]),
 ))]
 pub(crate) struct PauseArgs {
     /// Name of the election
@@ -26,7 +26,7 @@ pub(crate) struct PauseArgs {
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[("tenure resume billing", "the next in line leads if the election is vacant")],
-    &asking(&[(Exit::Yes, "not paused any more"), (Exit::NotFound, "no such election")]),
+    &client_exits(&[(Exit::Yes, "not paused any more"), (Exit::NotFound, "no such election")]),
 ))]
 pub(crate) struct ResumeArgs {
     /// Name of the election
@@ -37,30 +37,31 @@ pub(crate) struct ResumeArgs {
 pub(crate) async fn pause(args: &PauseArgs, global: &Global, output: Output) -> Outcome {
     let election = &args.election;
     let command = Command::Pause { election: election.clone() };
-    let was_paused = carry_out(election, command, global).await?;
+    let was_paused = execute(election, command, global).await?;
     let already = if was_paused { "was paused already" } else { "is paused" };
     let text = format!("{election} {already}: no new leader until tenure resume {election}");
-    say(election, true, was_paused, &text, output)
+    print_result(election, true, was_paused, &text, output)
 }
 
 /// Runs `tenure resume`.
 pub(crate) async fn resume(args: &ResumeArgs, global: &Global, output: Output) -> Outcome {
     let election = &args.election;
     let command = Command::Resume { election: election.clone() };
-    let was_paused = carry_out(election, command, global).await?;
-    let text = match was_paused {
-        true => format!("{election} goes on: it elects new leaders again"),
-        false => format!("{election} was not paused: nothing to do (tenure leader {election})"),
+    let was_paused = execute(election, command, global).await?;
+    let text = if was_paused {
+        format!("{election} goes on: it elects new leaders again")
+    } else {
+        format!("{election} was not paused: nothing to do (tenure leader {election})")
     };
-    say(election, false, was_paused, &text, output)
+    print_result(election, false, was_paused, &text, output)
 }
 
-/// Gives whether the election was paused before.
-async fn carry_out(election: &ElectionName, command: Command, global: &Global) -> Outcome<bool> {
-    let asker = place::ask(global).await?;
-    asker.confirm().await?;
-    let detail = asker.brief(election).await.map_err(|failure| match failure.exit {
-        // A node of `tenure dev` is paused in another way.
+/// Executes the command and returns whether the election was paused before.
+async fn execute(election: &ElectionName, command: Command, global: &Global) -> Outcome<bool> {
+    let client = targets::connect(global).await?;
+    client.confirm().await?;
+    let detail = client.summary(election).await.map_err(|failure| match failure.exit {
+        // The user may have meant to pause a node of `tenure dev`.
         Exit::NotFound => Failure {
             next: format!("{}; for a node, tenure dev pause or resume", failure.next),
             ..failure
@@ -68,11 +69,11 @@ async fn carry_out(election: &ElectionName, command: Command, global: &Global) -
         _ => failure,
     })?;
     let was_paused = detail.line.paused;
-    asker.command(command).await?;
+    client.command(command).await?;
     Ok(was_paused)
 }
 
-fn say(
+fn print_result(
     election: &ElectionName,
     paused: bool,
     was_paused: bool,
@@ -83,7 +84,7 @@ fn say(
         let line = json!({ "election": election, "paused": paused, "was_paused": was_paused });
         output.data(&json::text(&line))?;
     } else {
-        output.talk(text);
+        output.info(text);
     }
     Ok(Exit::Yes)
 }

@@ -1,15 +1,15 @@
-//! `tenure resign`: the leader steps down for the next candidate.
+//! `tenure resign`: asks the leader to step down for the next candidate.
 
 use clap::Args;
 use tenure_command::{
     error::{Exit, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::Output,
 };
 use tenure_core::{ElectionName, Token};
 
-use super::succession::Request;
+use super::succession::SuccessionRequest;
 
 /// Ask the leader to step down in favour of the next in line
 ///
@@ -21,7 +21,7 @@ use super::succession::Request;
         ("tenure resign billing", "billing: b (token 42) -> c (token 47), after 12 ms"),
         ("tenure resign billing --if-token 42", "only if that tenure still lasts"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "another candidate leads now"),
         (Exit::No, "the election has no leader, or no successor"),
         (Exit::Conflict, "--if-token is stale"),
@@ -38,7 +38,8 @@ pub(crate) struct ResignArgs {
 
 /// Runs the command.
 pub(crate) async fn run(args: &ResignArgs, global: &Global, output: Output) -> Outcome {
-    let request = Request::hand_over(args.election.clone(), None, args.if_token.map(Token::new));
-    request.carry_out(global).await?.show(output)?;
+    let request =
+        SuccessionRequest::hand_over(args.election.clone(), None, args.if_token.map(Token::new));
+    request.execute(global).await?.show(output)?;
     Ok(Exit::Yes)
 }

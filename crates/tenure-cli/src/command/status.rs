@@ -1,18 +1,18 @@
-//! `tenure status`: one election in full, or all in short.
+//! `tenure status`: details of one election, or a summary of all.
 
 use clap::Args;
 use serde_json::json;
 use tenure_command::{
-    ask::Asker,
+    cluster_client::ClusterClient,
     error::{Exit, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{
         Output,
         human::{self, Paint},
         json, time,
     },
-    place::{self, Place},
+    targets::{self, Target},
 };
 use tenure_core::{
     CandidateId, ElectionName, View, WallTime,
@@ -22,11 +22,11 @@ use tenure_core::{
 use tenure_quorum::{clock, wire::ElectionDetail};
 use tenure_serve::work::WorkView;
 
-use super::{held, history, ls};
-use crate::work::{self, Summary};
+use super::{external_store, history, ls};
+use crate::work::{self, WorkSummary};
 
-/// Past tenures that fit on one line.
-const LAST: usize = 3;
+/// The number of past tenures that fit on one line.
+const MAX_RECENT_TENURES: usize = 3;
 
 /// Show an election's leader, waiting candidates and latest tenures
 #[derive(Debug, Args)]
@@ -36,7 +36,7 @@ const LAST: usize = 3;
         ("tenure status", "all elections, one line each"),
         ("tenure status billing --json", ""),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "the election has a leader; without an election: listed"),
         (Exit::No, "the election has no leader"),
         (Exit::NotFound, "no such election"),
@@ -53,24 +53,24 @@ pub(crate) struct StatusArgs {
 /// Runs the command.
 pub(crate) async fn run(args: &StatusArgs, global: &Global, output: Output) -> Outcome {
     let Some(election) = &args.election else {
-        return ls::everywhere("", false, args.local, global, output).await;
+        return ls::list_all_targets("", false, args.local, global, output).await;
     };
-    let place = place::of(election, global).await?;
-    let cluster = match &place {
-        Place::Store(url) => return held::status(url, election, global).await,
-        Place::Cluster(cluster) => cluster,
+    let target = targets::resolve(election, global).await?;
+    let cluster = match &target {
+        Target::Store(url) => return external_store::status(url, election, global).await,
+        Target::Cluster(cluster) => cluster,
     };
-    let asker = Asker::connect(cluster, global.patience()).await?;
+    let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
     if !args.local {
-        asker.confirm().await?;
+        client.confirm().await?;
     }
-    let detail = asker.detail(election).await?;
+    let detail = client.detail(election).await?;
     let text = if output.json {
-        let mut line = machine(&detail);
-        json::put_place(&mut line, place.tag(global).as_deref());
+        let mut line = to_json(&detail);
+        json::insert_target(&mut line, target.tag(global).as_deref());
         json::text(&line)
     } else {
-        person(&detail, clock::wall(), output.paint())
+        to_text(&detail, clock::wall(), output.paint())
     };
     output.data(&text)?;
     Ok(match detail.line.sighting.view {
@@ -80,31 +80,31 @@ pub(crate) async fn run(args: &StatusArgs, global: &Global, output: Output) -> O
     })
 }
 
-fn machine(detail: &ElectionDetail) -> serde_json::Value {
-    let history = json!({ "history": history::machines(detail) });
-    json::with(json::with(ls::machine(&detail.line), json::succession(detail)), history)
+fn to_json(detail: &ElectionDetail) -> serde_json::Value {
+    let history = json!({ "history": history::to_json(detail) });
+    json::with(json::with(ls::to_json(&detail.line), json::succession(detail)), history)
 }
 
-/// One election for people.
-pub(crate) fn person(detail: &ElectionDetail, now: WallTime, paint: Paint) -> String {
-    let line = &detail.line;
+/// One election as text.
+pub(crate) fn to_text(detail: &ElectionDetail, now: WallTime, paint: Paint) -> String {
+    let election = &detail.line;
     let mut first = format!(
         "{}   {}",
-        paint.strong(&line.election),
-        human::sighting(&line.sighting, now, paint)
+        paint.strong(&election.election),
+        human::sighting(&election.sighting, now, paint)
     );
-    if let Some(leader) = line.sighting.view.leader() {
+    if let Some(leader) = election.sighting.view.leader() {
         first.push_str(&format!("   lease {}", time::span(leader.ttl.get())));
     }
     let mut lines = vec![first];
-    match WorkView::of(line, now) {
+    match WorkView::of(election, now) {
         Some(WorkView::Job(job)) => lines.extend(job_lines(job, now, paint)),
         Some(WorkView::Lock) | None => {}
         Some(service) => {
-            lines.push(format!("  service   {}", Summary::new(service, now).paint(paint)));
+            lines.push(format!("  service   {}", WorkSummary::new(service, now).paint(paint)));
         }
     }
-    if line.paused {
+    if election.paused {
         lines.push(format!("  {}", paint.unsure("paused: elects no new leader")));
     }
     if let Some(to) = &detail.handover {
@@ -116,21 +116,26 @@ pub(crate) fn person(detail: &ElectionDetail, now: WallTime, paint: Paint) -> St
     }
     for (index, candidate) in detail.waiting.iter().enumerate() {
         let head = if index == 0 { "waiting" } else { "" };
-        let able = if candidate.eligible { "" } else { "   not eligible" };
+        let eligibility = if candidate.eligible { "" } else { "   not eligible" };
         lines.push(format!(
-            "  {head:<8}  {}   priority {}   rank {}{able}",
+            "  {head:<8}  {}   priority {}   rank {}{eligibility}",
             candidate.id, candidate.priority, candidate.rank
         ));
     }
     if !detail.banned.is_empty() {
         let names = detail.banned.iter().map(|id| {
             let ban = detail.bans.iter().find(|ban| ban.candidate == *id);
-            banned(id, ban, now)
+            format_ban(id, ban, now)
         });
         lines.push(format!("  banned    {}", names.collect::<Vec<_>>().join(", ")));
     }
-    let last: Vec<_> =
-        detail.history.iter().rev().take(LAST).map(|past| brief(past, now)).collect();
+    let last: Vec<_> = detail
+        .history
+        .iter()
+        .rev()
+        .take(MAX_RECENT_TENURES)
+        .map(|past| format_past_tenure(past, now))
+        .collect();
     if !last.is_empty() {
         lines.push(format!("  {}    {}", paint.dim("before"), last.join(&paint.dim("  |  "))));
     }
@@ -140,7 +145,7 @@ pub(crate) fn person(detail: &ElectionDetail, now: WallTime, paint: Paint) -> St
 /// The last run of a job, and its last success if that was another run.
 pub(super) fn job_lines(job: &Job, now: WallTime, paint: Paint) -> Vec<String> {
     let Some(run) = job.last_run() else { return Vec::new() };
-    let summary = Summary::new(WorkView::Job(job), now).paint(paint);
+    let summary = WorkSummary::new(WorkView::Job(job), now).paint(paint);
     let took = run.ended.map(|ended| format!("   took {}", time::span(ended.since(run.started))));
     let mut lines =
         vec![format!("  job       {summary}   on {}{}", run.host, took.unwrap_or_default())];
@@ -154,13 +159,13 @@ pub(super) fn job_lines(job: &Job, now: WallTime, paint: Paint) -> Vec<String> {
     lines
 }
 
-fn banned(id: &CandidateId, ban: Option<&Ban>, now: WallTime) -> String {
+fn format_ban(id: &CandidateId, ban: Option<&Ban>, now: WallTime) -> String {
     let length = ban.map(|ban| format!(" for {}", time::span(ban.length)));
     let since = ban.and_then(|ban| ban.since).map(|at| format!(" since {}", time::clock(at, now)));
     format!("{id}{}{}", length.unwrap_or_default(), since.unwrap_or_default())
 }
 
-fn brief(past: &PastTenure, now: WallTime) -> String {
+fn format_past_tenure(past: &PastTenure, now: WallTime) -> String {
     format!(
         "{} {} until {} {}",
         past.token,
@@ -175,7 +180,7 @@ mod tests {
     use super::*;
     use std::time::Duration;
     use tenure_core::{Leader, Revision, Sighting, Token, Value, ledger::EndReason, timing::Ttl};
-    use tenure_quorum::wire::{ElectionLine, WaitingCandidate};
+    use tenure_quorum::wire::{ElectionSummary, WaitingCandidate};
 
     const NOW: u64 = 1_795_240_990_000_000;
 
@@ -196,7 +201,7 @@ mod tests {
         };
         let election = ElectionName::new("billing").unwrap();
         ElectionDetail {
-            line: ElectionLine {
+            line: ElectionSummary {
                 election,
                 sighting,
                 candidates: 2,
@@ -238,7 +243,7 @@ mod tests {
     #[test]
     fn an_election_fits_on_a_few_lines() {
         let now = WallTime::from_micros(NOW);
-        insta::assert_snapshot!(person(&detail(), now, Paint::default()), @r"
+        insta::assert_snapshot!(to_text(&detail(), now, Paint::default()), @r"
         billing   led by b (10.0.0.2:8080)   token 42   for 3 s   lease 5 s
           waiting   c   priority 0   rank 0
           banned    d for 1h 0m since 06:03:05Z
@@ -247,8 +252,8 @@ mod tests {
     }
 
     #[test]
-    fn machines_get_everything() {
-        let value = machine(&detail());
+    fn json_has_all_fields() {
+        let value = to_json(&detail());
         for key in ["election", "view", "leader", "waiting", "history", "handover", "gap_ms"] {
             assert!(value.get(key).is_some(), "{key}");
         }

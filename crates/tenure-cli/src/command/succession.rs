@@ -1,15 +1,15 @@
-//! What resign, transfer and evict have in common: ask, then watch until the tenure has
-//! changed, and say what was before and after.
+//! Shared by `resign`, `transfer` and `evict`: sends the request, waits for the tenure to end, and
+//! reports the old and new leader.
 
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tenure_command::{
-    ask::{self, Asker, LONG_PATIENCE},
+    cluster_client::{self, ClusterClient, LEADER_ACTION_TIMEOUT},
     error::{Exit, Failure, Outcome},
     global::Global,
     output::{Output, human, json, time},
-    place,
+    targets,
 };
 use tenure_core::{
     CandidateId, ElectionName, Leader, Token, View,
@@ -18,38 +18,38 @@ use tenure_core::{
 };
 use tenure_quorum::client::Watch;
 
-/// A change of the leader that an operator asks for.
+/// An operator's request to change the leader.
 #[derive(Debug)]
-pub(super) struct Request {
+pub(super) struct SuccessionRequest {
     /// The election.
     pub(super) election: ElectionName,
-    /// What is asked of the ledger.
+    /// The ledger command to send.
     pub(super) command: Command,
-    /// An eviction is never taken back, and a vacancy ends it as well as a successor does.
+    /// An eviction is never withdrawn, and either a vacancy or a successor completes it.
     pub(super) is_eviction: bool,
 }
 
-/// What became of it.
+/// The result of a leader change.
 #[derive(Debug, PartialEq)]
 pub(super) struct Succession {
     election: ElectionName,
     before: Option<Leader>,
-    /// Who leads now.
+    /// The new leader.
     pub(super) after: Option<Leader>,
     took: Duration,
 }
 
-/// Has the leader with this token hand over to the next candidate, and says what came of it.
+/// Asks the leader with this token to hand over to the next candidate, and describes the result.
 pub(crate) async fn step_down(
     election: ElectionName,
     token: Token,
     global: &Global,
 ) -> Outcome<String> {
-    Ok(Request::hand_over(election, None, Some(token)).carry_out(global).await?.human())
+    Ok(SuccessionRequest::hand_over(election, None, Some(token)).execute(global).await?.to_text())
 }
 
-impl Request {
-    /// The leader is to hand over, to this candidate or to the next one.
+impl SuccessionRequest {
+    /// A handover to `to`, or else to the next candidate.
     pub(super) fn hand_over(
         election: ElectionName,
         to: Option<CandidateId>,
@@ -59,11 +59,11 @@ impl Request {
         Self { election, command, is_eviction: false }
     }
 
-    /// Asks, and waits until the tenure has changed.
-    pub(super) async fn carry_out(self, global: &Global) -> Outcome<Succession> {
-        let asker = place::ask(global).await?;
-        asker.confirm().await?;
-        if !self.is_eviction && asker.brief(&self.election).await?.line.paused {
+    /// Sends the request and waits until the tenure has ended.
+    pub(super) async fn execute(self, global: &Global) -> Outcome<Succession> {
+        let client = targets::connect(global).await?;
+        client.confirm().await?;
+        if !self.is_eviction && client.summary(&self.election).await?.line.paused {
             return Err(Failure::new(
                 Exit::Conflict,
                 format!("{} is paused", self.election),
@@ -71,44 +71,46 @@ impl Request {
                 format!("tenure resume {}; then ask again", self.election),
             ));
         }
-        let mut watch = asker.watch(vec![self.election.clone()], None).await?;
-        let first = ask::next_push(&mut watch).await?;
+        let mut watch = client.watch(vec![self.election.clone()], None).await?;
+        let first = cluster_client::next_push(&mut watch).await?;
         let before = first.sighting.view.leader().cloned();
-        let begun = Instant::now();
+        let start = Instant::now();
         let interrupted = InterruptNotice { request: &self, output: global.output() };
-        let after = self.ask(&asker, &mut watch, global.timeout).await;
-        // The command was not interrupted, so the notice must not speak.
+        let after = self.send_and_wait(&client, &mut watch, global.timeout).await;
+        // The command was not interrupted, so disarm the notice.
         core::mem::forget(interrupted);
-        let (after, took) = (after?, begun.elapsed());
+        let after = after?;
+        let took = start.elapsed();
         Ok(Succession { election: self.election, before, after, took })
     }
 
-    async fn ask(
+    async fn send_and_wait(
         &self,
-        asker: &Asker,
+        client: &ClusterClient,
         watch: &mut Watch,
         timeout: Option<Duration>,
     ) -> Outcome<Option<Leader>> {
-        let token = match asker.command(self.command.clone()).await? {
+        let token = match client.command(self.command.clone()).await? {
             Done::Asked { token } => token,
-            other => return Err(odd(&other)),
+            other => return Err(unexpected_outcome(&other)),
         };
-        let step = timeout.unwrap_or(LONG_PATIENCE);
+        let step = timeout.unwrap_or(LEADER_ACTION_TIMEOUT);
         let mut waited = Duration::ZERO;
         loop {
-            if let Ok(after) = tokio::time::timeout(step, self.changed(watch, token)).await {
+            if let Ok(after) = tokio::time::timeout(step, self.wait_for_change(watch, token)).await
+            {
                 return after;
             }
             waited += step;
-            if timeout.is_some() || !self.is_draining(asker, token).await {
-                return self.give_up(asker, token, waited).await;
+            if timeout.is_some() || !self.is_draining(client, token).await {
+                return self.give_up(client, token, waited).await;
             }
         }
     }
 
     /// Whether the leader is stopping its command, which may take as long as its `--drain-timeout`.
-    async fn is_draining(&self, asker: &Asker, token: Token) -> bool {
-        let work = asker.brief(&self.election).await.ok().and_then(|detail| {
+    async fn is_draining(&self, client: &ClusterClient, token: Token) -> bool {
+        let work = client.summary(&self.election).await.ok().and_then(|detail| {
             let leader = detail.line.sighting.view.leader()?;
             detail.line.work.filter(|_| leader.token == token)
         });
@@ -117,8 +119,8 @@ impl Request {
             .is_some_and(|status| status.token == token && status.state == ServiceState::Stopping)
     }
 
-    /// Whether the tenure is over, and who leads now.
-    fn end(&self, view: &View, token: Token) -> Option<Option<Leader>> {
+    /// Returns `None` while the request is incomplete, otherwise the new leader, if any.
+    fn ended_with(&self, view: &View, token: Token) -> Option<Option<Leader>> {
         match view {
             View::Led(leader) if leader.token > token => Some(Some(leader.clone())),
             View::Vacant if self.is_eviction => Some(None),
@@ -126,25 +128,26 @@ impl Request {
         }
     }
 
-    async fn changed(&self, watch: &mut Watch, token: Token) -> Outcome<Option<Leader>> {
+    async fn wait_for_change(&self, watch: &mut Watch, token: Token) -> Outcome<Option<Leader>> {
         loop {
-            let push = ask::next_push(watch).await?;
-            if let Some(after) = self.end(&push.sighting.view, token) {
+            let push = cluster_client::next_push(watch).await?;
+            if let Some(after) = self.ended_with(&push.sighting.view, token) {
                 return Ok(after);
             }
         }
     }
 
-    /// Takes the request back, unless it was followed in the last moment.
+    /// Handles a timeout: withdraws a handover request, then checks whether the tenure ended at the
+    /// last moment.
     async fn give_up(
         &self,
-        asker: &Asker,
+        client: &ClusterClient,
         token: Token,
-        patience: Duration,
+        waited: Duration,
     ) -> Outcome<Option<Leader>> {
         let election = self.election.clone();
         let (why, next) = if !self.is_eviction {
-            asker.command(Command::CancelReserve { election }).await?;
+            client.command(Command::CancelReserve { election }).await?;
             (
                 "tenure withdrew the request; the leader stays",
                 "wait longer with --timeout, or revoke its tenure: tenure evict",
@@ -155,46 +158,48 @@ impl Request {
                 "watch it end: tenure watch",
             )
         };
-        let view = asker.confirmed_view(&self.election).await?.view;
-        let patience = time::span(patience);
-        self.end(&view, token).ok_or_else(|| {
+        let view = client.confirmed_view(&self.election).await?.view;
+        let waited = time::span(waited);
+        self.ended_with(&view, token).ok_or_else(|| {
             if view == View::Vacant {
                 return Failure::new(
                     Exit::Unavailable,
-                    format!("the leader stopped, and no successor followed within {patience}"),
+                    format!("the leader stopped, and no successor followed within {waited}"),
                     "its successor died, or the election was paused meanwhile",
                     format!("tenure status {}", self.election),
                 );
             }
-            let what = format!("the leader did not stop within {patience}");
+            let what = format!("the leader did not stop within {waited}");
             Failure::new(Exit::Unavailable, what, why, format!("{next} {}", self.election))
         })
     }
 }
 
-/// Whoever presses ctrl-C ends the command, and not what it has asked for. Dropped, this says so.
+/// Ctrl-C ends the command but does not withdraw its request. This guard says so when it is
+/// dropped.
 struct InterruptNotice<'a> {
-    request: &'a Request,
+    request: &'a SuccessionRequest,
     output: Output,
 }
 
 impl Drop for InterruptNotice<'_> {
     fn drop(&mut self) {
         let election = &self.request.election;
-        self.output.talk(&match !self.request.is_eviction {
-            true => format!(
+        self.output.info(&if !self.request.is_eviction {
+            format!(
                 "interrupted, and the request stays in force: the leader of {election} may still \
                  hand over (tenure status {election})"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "interrupted, and the eviction stays in force: the leader of {election} may still \
                  have to stop (tenure status {election})"
-            ),
+            )
         });
     }
 }
 
-fn odd(outcome: &Done) -> Failure {
+fn unexpected_outcome(outcome: &Done) -> Failure {
     Failure::new(
         Exit::Tool,
         "the ledger gave an answer that does not fit",
@@ -204,12 +209,12 @@ fn odd(outcome: &Done) -> Failure {
 }
 
 impl Succession {
-    /// Nothing had to change.
-    pub(super) fn none(election: ElectionName, leader: Leader) -> Self {
+    /// The result when the requested candidate already leads.
+    pub(super) fn unchanged(election: ElectionName, leader: Leader) -> Self {
         Self { election, before: Some(leader.clone()), after: Some(leader), took: Duration::ZERO }
     }
 
-    /// Prints what was before and what is now.
+    /// Prints the old and the new leader.
     pub(super) fn show(&self, output: Output) -> Outcome<()> {
         if output.json {
             let line = json!({
@@ -220,10 +225,10 @@ impl Succession {
             });
             return output.data(&json::text(&line));
         }
-        output.data(&self.human())
+        output.data(&self.to_text())
     }
 
-    fn human(&self) -> String {
+    fn to_text(&self) -> String {
         let side = |leader: Option<&Leader>| match leader {
             Some(leader) => format!("{} (token {})", human::name(leader), leader.token),
             None => String::from("vacant"),
@@ -253,10 +258,10 @@ mod tests {
         }
     }
 
-    fn request(is_eviction: bool) -> Request {
+    fn request(is_eviction: bool) -> SuccessionRequest {
         let election = ElectionName::new("billing").unwrap();
         let command = Command::Reserve { election: election.clone(), to: None, if_token: None };
-        Request { election, command, is_eviction }
+        SuccessionRequest { election, command, is_eviction }
     }
 
     #[test]
@@ -267,19 +272,19 @@ mod tests {
             after: Some(leader("c", 47)),
             took: Duration::from_millis(12),
         };
-        assert_eq!(succession.human(), "billing: b (token 42) -> c (token 47), after 12 ms");
+        assert_eq!(succession.to_text(), "billing: b (token 42) -> c (token 47), after 12 ms");
         let vacant = Succession { after: None, ..succession };
-        assert_eq!(vacant.human(), "billing: b (token 42) -> vacant, after 12 ms");
+        assert_eq!(vacant.to_text(), "billing: b (token 42) -> vacant, after 12 ms");
     }
 
     #[test]
     fn only_a_higher_token_is_a_successor() {
         let token = Token::new(42);
-        let end = |view, vacancy| request(vacancy).end(&view, token).is_some();
-        assert!(end(View::Led(leader("c", 43)), false));
-        assert!(!end(View::Led(leader("b", 42)), false));
-        assert!(!end(View::Vacant, false));
-        assert!(end(View::Vacant, true));
-        assert!(!end(View::Unknown, true));
+        let has_ended = |view, vacancy| request(vacancy).ended_with(&view, token).is_some();
+        assert!(has_ended(View::Led(leader("c", 43)), false));
+        assert!(!has_ended(View::Led(leader("b", 42)), false));
+        assert!(!has_ended(View::Vacant, false));
+        assert!(has_ended(View::Vacant, true));
+        assert!(!has_ended(View::Unknown, true));
     }
 }

@@ -1,10 +1,10 @@
-//! `tenure top`: elections and nodes, live.
+//! `tenure top`: a live view of elections and nodes.
 
 use clap::Args;
 use tenure_command::{
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::Output,
 };
 
@@ -22,7 +22,7 @@ use crate::top;
         ("tenure top eu/", "elections whose name begins with eu/"),
         ("tenure top --once", "one frame as text, for a mail or a report"),
     ],
-    &asking(&[(Exit::Yes, "you quit"), (Exit::Interrupted, "interrupted")]),
+    &client_exits(&[(Exit::Yes, "you quit"), (Exit::Interrupted, "interrupted")]),
 ))]
 pub(crate) struct TopArgs {
     /// Show only elections whose name starts with this

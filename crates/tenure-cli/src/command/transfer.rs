@@ -2,16 +2,16 @@
 
 use clap::Args;
 use tenure_command::{
-    ask::Asker,
+    cluster_client::ClusterClient,
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::Output,
-    place,
+    targets,
 };
 use tenure_core::{CandidateId, ElectionName, Token};
 
-use super::succession::{Request, Succession};
+use super::succession::{Succession, SuccessionRequest};
 
 /// Ask the leader to hand over to a candidate of your choice
 ///
@@ -23,7 +23,7 @@ use super::succession::{Request, Succession};
         ("tenure transfer billing --to c", "billing: b (token 42) -> c (token 47), after 12 ms"),
         ("tenure transfer billing --to c --if-token 42 --timeout 30s", ""),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "that candidate leads now"),
         (Exit::No, "the election has no leader"),
         (Exit::Conflict, "--if-token is stale, or another candidate won meanwhile"),
@@ -44,19 +44,20 @@ pub(crate) struct TransferArgs {
 /// Runs the command.
 pub(crate) async fn run(args: &TransferArgs, global: &Global, output: Output) -> Outcome {
     let TransferArgs { election, to, if_token } = args;
-    let asker = place::ask(global).await?;
-    let sighting = asker.confirmed_view(election).await?;
+    let client = targets::connect(global).await?;
+    let sighting = client.confirmed_view(election).await?;
     if let Some(leader) = sighting.view.leader().filter(|leader| leader.id == *to) {
-        output.talk(&format!("{to} leads {election} already"));
+        output.info(&format!("{to} leads {election} already"));
         if output.json {
-            Succession::none(election.clone(), leader.clone()).show(output)?;
+            Succession::unchanged(election.clone(), leader.clone()).show(output)?;
         }
         return Ok(Exit::Yes);
     }
-    let request = Request::hand_over(election.clone(), Some(to.clone()), if_token.map(Token::new));
-    let succession = match request.carry_out(global).await {
+    let request =
+        SuccessionRequest::hand_over(election.clone(), Some(to.clone()), if_token.map(Token::new));
+    let succession = match request.execute(global).await {
         Ok(succession) => succession,
-        Err(failure) => return Err(with_suggestion(failure, &asker, args).await),
+        Err(failure) => return Err(with_suggestion(failure, &client, args).await),
     };
     succession.show(output)?;
     match &succession.after {
@@ -70,12 +71,13 @@ pub(crate) async fn run(args: &TransferArgs, global: &Global, output: Output) ->
     }
 }
 
-/// Default ids are HOST-PID-RANDOM, and people type the host.
-async fn with_suggestion(failure: Failure, asker: &Asker, args: &TransferArgs) -> Failure {
+/// Suggests candidates whose id starts with `--to`: default ids are HOST-PID-RANDOM, and users
+/// often type only the host.
+async fn with_suggestion(failure: Failure, client: &ClusterClient, args: &TransferArgs) -> Failure {
     if failure.exit != Exit::NotFound {
         return failure;
     }
-    let Ok(detail) = asker.brief(&args.election).await else { return failure };
+    let Ok(detail) = client.summary(&args.election).await else { return failure };
     let to = args.to.as_str();
     let ids = detail.waiting.iter().map(|candidate| candidate.id.as_str());
     let similar: Vec<_> = ids.filter(|id| id.starts_with(to)).collect();
@@ -83,5 +85,5 @@ async fn with_suggestion(failure: Failure, asker: &Asker, args: &TransferArgs) -
         return failure;
     }
     let why = format!("no candidate is called {to}; did you mean {}?", similar.join(" or "));
-    Failure::new(failure.exit, failure.what, why, failure.next)
+    Failure::new(failure.exit, failure.message, why, failure.next)
 }

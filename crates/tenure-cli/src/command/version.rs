@@ -1,4 +1,4 @@
-//! `tenure version`: what this is.
+//! `tenure version`: prints the program and protocol versions.
 
 use clap::Args;
 use serde_json::json;

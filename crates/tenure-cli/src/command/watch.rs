@@ -1,21 +1,21 @@
-//! `tenure watch`: what changes, as it changes.
+//! `tenure watch`: prints election changes as they happen.
 
 use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 use tenure_command::{
-    ask::{self, Asker},
     cluster::Cluster,
+    cluster_client::{self, ClusterClient},
     error::{Exit, Failure, Outcome},
     global::Global,
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{
         Output,
         human::{self, Paint},
         json, time,
     },
-    place::{self, Place},
     store,
+    targets::{self, Target},
 };
 use tenure_core::{
     ElectionName, Sighting, View,
@@ -24,7 +24,7 @@ use tenure_core::{
 };
 use tenure_quorum::{clock, wire::Push};
 
-use crate::events::{Belief, ViewKind};
+use crate::events::{ElectionView, ViewKind};
 
 /// Follow elections: one line per change
 ///
@@ -38,7 +38,7 @@ use crate::events::{Belief, ViewKind};
         ("tenure watch billing mailer", "two of them"),
         ("tenure watch --prefix eu/ --json", "one JSON object per change"),
     ],
-    &asking(&[(Exit::Interrupted, "interrupted")]),
+    &client_exits(&[(Exit::Interrupted, "interrupted")]),
 ))]
 pub(crate) struct WatchArgs {
     /// Elections to follow [default: all]
@@ -51,7 +51,7 @@ pub(crate) struct WatchArgs {
 /// Runs the command.
 pub(crate) async fn run(args: WatchArgs, global: &Global, output: Output) -> Outcome {
     if args.elections.is_empty() || args.prefix.is_some() {
-        if place::store_url(global).is_some() {
+        if targets::store_url(global).is_some() {
             return Err(Failure::usage(
                 "this store cannot be followed as a whole",
                 "only a quorum of Tenure nodes reports changes of all elections, or of those with \
@@ -63,113 +63,118 @@ pub(crate) async fn run(args: WatchArgs, global: &Global, output: Output) -> Out
             None => Some(String::new()),
             prefix => prefix,
         };
-        let cluster = place::cluster(global)?;
-        return on_quorum(&cluster, args.elections, prefix, global, output).await;
+        let cluster = targets::cluster(global)?;
+        return watch_quorum(&cluster, args.elections, prefix, global, output).await;
     }
-    let Places { files, cluster } = places(args.elections, global).await?;
+    let WatchTargets { files, cluster } = locate_elections(args.elections, global).await?;
     let on_store = async {
         match files {
-            Some((url, elections)) => on_store(&url, elections, global, output).await,
+            Some((url, elections)) => watch_store(&url, elections, global, output).await,
             None => std::future::pending().await,
         }
     };
     let on_quorum = async {
         match cluster {
             Some((cluster, elections)) => {
-                on_quorum(&cluster, elections, None, global, output).await
+                watch_quorum(&cluster, elections, None, global, output).await
             }
             None => std::future::pending().await,
         }
     };
     tokio::select! {
-        ended = on_store => ended,
-        ended = on_quorum => ended,
+        outcome = on_store => outcome,
+        outcome = on_quorum => outcome,
     }
 }
 
-/// What is followed where.
+/// The elections to watch on each target.
 #[derive(Debug, Default)]
-struct Places {
+struct WatchTargets {
     files: Option<(StoreUrl, Vec<ElectionName>)>,
     cluster: Option<(Cluster, Vec<ElectionName>)>,
 }
 
-/// Finds the place of each election. What nobody has contended for yet may begin anywhere.
-async fn places(elections: Vec<ElectionName>, global: &Global) -> Outcome<Places> {
-    let mut places = Places::default();
+/// Finds the target of each election. One that does not exist yet may appear on any of them.
+async fn locate_elections(elections: Vec<ElectionName>, global: &Global) -> Outcome<WatchTargets> {
+    let mut targets = WatchTargets::default();
     for election in elections {
-        let there = match place::present(&election, global).await? {
-            Some(place) => vec![place],
-            None => place::all_to_come(global)?,
+        let found = match targets::find(&election, global).await? {
+            Some(target) => vec![target],
+            None => targets::all_creating_dir(global)?,
         };
-        for place in there {
-            let is_new = match &place {
-                Place::Store(_) => places.files.is_none(),
-                Place::Cluster(_) => places.cluster.is_none(),
+        for target in found {
+            let is_new = match &target {
+                Target::Store(_) => targets.files.is_none(),
+                Target::Cluster(_) => targets.cluster.is_none(),
             };
             if is_new {
-                place.say(global);
+                target.announce(global);
             }
-            let followed = match place {
-                Place::Store(url) => &mut places.files.get_or_insert((url, Vec::new())).1,
-                Place::Cluster(cluster) => {
-                    &mut places.cluster.get_or_insert((cluster, Vec::new())).1
+            let watched = match target {
+                Target::Store(url) => &mut targets.files.get_or_insert((url, Vec::new())).1,
+                Target::Cluster(cluster) => {
+                    &mut targets.cluster.get_or_insert((cluster, Vec::new())).1
                 }
             };
-            followed.push(election.clone());
+            watched.push(election.clone());
         }
     }
-    Ok(places)
+    Ok(targets)
 }
 
-/// Follows elections on a quorum, which tells everything.
-async fn on_quorum(
+/// Watches elections on a quorum, which reports every event.
+async fn watch_quorum(
     cluster: &Cluster,
     elections: Vec<ElectionName>,
     prefix: Option<String>,
     global: &Global,
     output: Output,
 ) -> Outcome {
-    let asker = Asker::connect(cluster, global.patience()).await?;
-    let mut watch = asker.record(elections, prefix).await?;
-    let mut seen = std::collections::BTreeMap::new();
+    let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
+    let mut watch = client.watch_events(elections, prefix).await?;
+    let mut last_seen = std::collections::BTreeMap::new();
     loop {
-        let push = ask::next_push(&mut watch).await?;
-        let before = seen.insert(push.election.clone(), push.sighting.clone());
+        let push = cluster_client::next_push(&mut watch).await?;
+        let before = last_seen.insert(push.election.clone(), push.sighting.clone());
         for change in changes(&push, before.as_ref()) {
-            let line = if output.json { change.json() } else { change.human(output.paint()) };
+            let line = if output.json { change.to_json() } else { change.to_text(output.paint()) };
             output.data(&line)?;
         }
     }
 }
 
-/// Follows elections on a store that says who leads, and nothing else.
-async fn on_store(
+/// Watches elections on a store that reports only the leader.
+async fn watch_store(
     url: &StoreUrl,
     elections: Vec<ElectionName>,
     global: &Global,
     output: Output,
 ) -> Outcome {
-    let mut followed = tokio::task::JoinSet::new();
+    let mut watched = tokio::task::JoinSet::new();
     for election in elections {
         let (elector, mut observer) = store::observe(url, &election, global).await?;
-        followed.spawn(async move {
+        watched.spawn(async move {
             let _open = elector;
             let mut before = None;
             while let Some(sighting) = observer.changed().await {
-                let view = Belief::from(&sighting).view;
-                let change = seen(&election, &sighting, before.replace(view));
-                let line = if output.json { change.json() } else { change.human(output.paint()) };
+                let view = ElectionView::from(&sighting).view;
+                let change = from_sighting(&election, &sighting, before.replace(view));
+                let line =
+                    if output.json { change.to_json() } else { change.to_text(output.paint()) };
                 output.data(&line)?;
             }
-            Err(ask::no_quorum("the store was closed"))
+            Err(cluster_client::no_quorum("the store was closed"))
         });
     }
-    followed.join_next().await.and_then(Result::ok).unwrap_or(Ok(Exit::Tool))
+    watched.join_next().await.and_then(Result::ok).unwrap_or(Ok(Exit::Tool))
 }
 
-/// What changed, as far as two sightings tell.
-fn seen(election: &ElectionName, sighting: &Sighting, before: Option<ViewKind>) -> Change {
+/// Derives an event from a sighting and the previous state.
+fn from_sighting(
+    election: &ElectionName,
+    sighting: &Sighting,
+    before: Option<ViewKind>,
+) -> WatchEvent {
     let push = Push {
         election: election.clone(),
         sighting: sighting.clone(),
@@ -185,15 +190,15 @@ fn seen(election: &ElectionName, sighting: &Sighting, before: Option<ViewKind>) 
     let event = match &sighting.view {
         View::Led(_) if known => "elected",
         View::Vacant if known => "ended",
-        _ => return knowledge(&push, before),
+        _ => return state_event(&push, before),
     };
     let text = human::sighting(sighting, clock::wall(), Paint::default());
-    Change { text, ..bare(&push, event) }
+    WatchEvent { text, ..base_event(&push, event) }
 }
 
-/// One line.
+/// One line of output.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-struct Change {
+struct WatchEvent {
     v: u32,
     event: String,
     at: String,
@@ -205,32 +210,32 @@ struct Change {
     reason: Option<String>,
     gap_ms: Option<u64>,
     candidates: u32,
-    /// What a person reads; machines have the fields.
+    /// The description for text output. JSON has only the other fields.
     #[serde(skip)]
     text: String,
 }
 
-/// The lines that one push makes, given what was believed before it.
-fn changes(push: &Push, before: Option<&Sighting>) -> Vec<Change> {
+/// The output lines for one push, given the previous sighting.
+fn changes(push: &Push, before: Option<&Sighting>) -> Vec<WatchEvent> {
     if push.events.is_empty() {
-        return vec![knowledge(push, before.map(|before| Belief::from(before).view))];
+        return vec![state_event(push, before.map(|before| ElectionView::from(before).view))];
     }
-    let change = |(nth, event)| {
-        let view = tenure_serve::json::view_after(push, nth, before.map(|before| &before.view));
-        happened(push, event, &Sighting { view, ..push.sighting.clone() })
+    let change = |(index, event)| {
+        let view = tenure_serve::json::view_after(push, index, before.map(|before| &before.view));
+        from_ledger_event(push, event, &Sighting { view, ..push.sighting.clone() })
     };
     push.events.iter().enumerate().map(change).collect()
 }
 
-/// A line with what all have.
-fn bare(push: &Push, event: &str) -> Change {
-    Change {
+/// An event with only the common fields set.
+fn base_event(push: &Push, event: &str) -> WatchEvent {
+    WatchEvent {
         v: json::VERSION,
         event: event.to_owned(),
         at: time::rfc3339(clock::wall()),
         election: push.election.clone(),
         revision: push.sighting.revision.get(),
-        view: Belief::from(&push.sighting).view,
+        view: ElectionView::from(&push.sighting).view,
         leader: push.sighting.view.leader().map(json::leader),
         previous: None,
         reason: push.sighting.reason.clone(),
@@ -240,8 +245,8 @@ fn bare(push: &Push, event: &str) -> Change {
     }
 }
 
-/// How an election stands, when it is first seen or when a node begins or ceases to know.
-fn knowledge(push: &Push, before: Option<ViewKind>) -> Change {
+/// Reports the current state: at first sight, or when the node loses or regains its quorum.
+fn state_event(push: &Push, before: Option<ViewKind>) -> WatchEvent {
     let event = match (before, &push.sighting.view) {
         (None, _) => "now",
         (_, View::Unknown) => "quorum_lost",
@@ -249,24 +254,24 @@ fn knowledge(push: &Push, before: Option<ViewKind>) -> Change {
         (Some(_), _) => "now",
     };
     let text = human::sighting(&push.sighting, clock::wall(), Paint::default());
-    Change { text, ..bare(push, event) }
+    WatchEvent { text, ..base_event(push, event) }
 }
 
 /// The line for an event, with the state right after it.
-fn happened(push: &Push, event: &Event, after: &Sighting) -> Change {
+fn from_ledger_event(push: &Push, event: &Event, after: &Sighting) -> WatchEvent {
     let kind = serde_json::to_value(&event.kind).unwrap_or_default();
     let name = kind.get("event").and_then(Value::as_str).unwrap_or_default();
-    let line = Change {
+    let line = WatchEvent {
         at: time::rfc3339(event.at),
         revision: event.revision.get(),
-        view: Belief::from(after).view,
+        view: ElectionView::from(after).view,
         leader: after.view.leader().map(json::leader),
         reason: None,
-        text: sentence(&event.kind),
-        ..bare(push, name)
+        text: describe(&event.kind),
+        ..base_event(push, name)
     };
     match &event.kind {
-        EventKind::Elected { leader, previous, reason, gap, candidates, .. } => Change {
+        EventKind::Elected { leader, previous, reason, gap, candidates, .. } => WatchEvent {
             view: ViewKind::Led,
             leader: Some(json::leader(leader)),
             previous: previous.as_ref().map(|id| serde_json::json!({ "id": id })),
@@ -275,7 +280,7 @@ fn happened(push: &Push, event: &Event, after: &Sighting) -> Change {
             candidates: *candidates,
             ..line
         },
-        EventKind::Ended { candidate, token, reason, .. } => Change {
+        EventKind::Ended { candidate, token, reason, .. } => WatchEvent {
             previous: Some(serde_json::json!({ "id": candidate, "token": token })),
             reason: Some(reason.as_str().to_owned()),
             ..line
@@ -284,7 +289,7 @@ fn happened(push: &Push, event: &Event, after: &Sighting) -> Change {
     }
 }
 
-fn sentence(kind: &EventKind) -> String {
+fn describe(kind: &EventKind) -> String {
     match kind {
         EventKind::Elected { leader, reason, gap, .. } => {
             let mut text = format!("{} leads with token {}", human::name(leader), leader.token);
@@ -320,13 +325,13 @@ fn sentence(kind: &EventKind) -> String {
     }
 }
 
-impl Change {
-    fn json(&self) -> String {
+impl WatchEvent {
+    fn to_json(&self) -> String {
         json::text(self)
     }
 
-    fn human(&self, paint: Paint) -> String {
-        let clock = time::of_day(&self.at);
+    fn to_text(&self, paint: Paint) -> String {
+        let clock = time::time_of_day(&self.at);
         let text = match self.event.as_str() {
             "elected" | "quorum_restored" => paint.good(&self.text),
             "ended" | "revoked" | "quorum_lost" => paint.unsure(&self.text),
@@ -386,10 +391,10 @@ mod tests {
     }
 
     #[test]
-    fn an_election_is_told_in_full() {
+    fn elected_event_has_all_fields() {
         let line = changes(&elected(), None).pop().unwrap();
-        insta::assert_snapshot!(line.json(), @r#"{"v":1,"event":"elected","at":"2026-11-21T06:03:10.214Z","election":"billing","revision":918,"view":"led","leader":{"id":"b","since":"2026-11-21T06:03:10.214Z","token":42,"ttl_ms":5000,"value":"10.0.0.2:8080"},"previous":{"id":"a"},"reason":"expired","gap_ms":5218,"candidates":3}"#);
-        insta::assert_snapshot!(line.human(Paint::default()), @"06:03:10.214  billing  b (10.0.0.2:8080) leads with token 42, expired before, gap 5.2 s");
+        insta::assert_snapshot!(line.to_json(), @r#"{"v":1,"event":"elected","at":"2026-11-21T06:03:10.214Z","election":"billing","revision":918,"view":"led","leader":{"id":"b","since":"2026-11-21T06:03:10.214Z","token":42,"ttl_ms":5000,"value":"10.0.0.2:8080"},"previous":{"id":"a"},"reason":"expired","gap_ms":5218,"candidates":3}"#);
+        insta::assert_snapshot!(line.to_text(Paint::default()), @"06:03:10.214  billing  b (10.0.0.2:8080) leads with token 42, expired before, gap 5.2 s");
     }
 
     #[test]
@@ -414,13 +419,13 @@ mod tests {
             *leader = with_token(new);
             let token = Token::new(old);
             let asked = EventKind::HandoverAsked { election: election.clone(), token, to: None };
-            let ended = EventKind::Ended {
+            let outcome = EventKind::Ended {
                 election: election.clone(),
                 candidate: leader.id.clone(),
                 token,
                 reason: EndReason::Transferred,
             };
-            [asked, ended, elected.kind.clone()].map(|kind| Event { kind, ..elected.clone() })
+            [asked, outcome, elected.kind.clone()].map(|kind| Event { kind, ..elected.clone() })
         };
         let batch = push(View::Led(with_token(76)), [handover(64, 70), handover(70, 76)].concat());
         let tokens = |before: Option<&Sighting>| -> Vec<_> {

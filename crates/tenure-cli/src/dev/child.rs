@@ -1,4 +1,4 @@
-//! The processes of the nodes.
+//! Node processes.
 
 use std::{
     fs::{self, File},
@@ -9,7 +9,7 @@ use std::{
 };
 
 use rustix::process::{PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use tenure_command::{cluster::LocalNode, error::Failure, node::Timing, process::pid_of};
+use tenure_command::{cluster::LocalNode, error::Failure, node::Timing, process::to_pid};
 use tenure_core::NodeName;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -17,10 +17,10 @@ use tokio::{
     sync::mpsc::UnboundedSender,
 };
 
-use super::{home::Home, input::Input};
+use super::{cluster_dir::ClusterDir, input::Input};
 
-/// Environment of this process that must not become settings of every node.
-const NOT_FOR_NODES: [&str; 20] = [
+/// Environment variables that the nodes must not inherit.
+const EXCLUDED_ENV_VARS: [&str; 20] = [
     "TENURE_ADVERTISE",
     "TENURE_CERTS",
     "TENURE_CLUSTER",
@@ -43,100 +43,101 @@ const NOT_FOR_NODES: [&str; 20] = [
     "NOTIFY_SOCKET",
 ];
 
-/// Nodes that a joining one is told of.
-const CONTACTS: usize = 16;
+/// Maximum number of addresses passed in `--join`.
+const MAX_CONTACTS: usize = 16;
 
-/// A process that runs, or has ended and was not looked at yet.
+/// A node process that is running, or whose exit has not been handled yet.
 #[derive(Debug)]
-pub(super) struct Child {
-    /// The number of the process.
+pub(super) struct NodeProcess {
+    /// The process id.
     pub(super) pid: u32,
-    /// The process itself: its number may be given to another one later, this is not.
-    handle: OwnedFd,
+    /// Used for signals: unlike the pid, a pidfd cannot be reused for another process.
+    pidfd: OwnedFd,
 }
 
-impl Child {
+impl NodeProcess {
     /// Starts a node. Must be called on the main thread: the kernel kills the node when the
     /// thread that started it ends.
     pub(super) fn start(
-        home: &Home,
+        cluster_dir: &ClusterDir,
         node: &LocalNode,
-        settings: &Settings,
+        settings: &NodeSettings,
         inputs: &UnboundedSender<Input>,
     ) -> io::Result<Self> {
-        let log = home.log_file(&node.node);
+        let log = cluster_dir.log_file(&node.node);
         let log = File::options().create(true).append(true).open(log)?;
-        // The program of this very process, also when its file was replaced meanwhile.
+        // Runs the same binary as this process, even if the file has been replaced.
         let mut command = Command::new("/proc/self/exe");
         command
             .arg0("tenure")
-            .args(arguments(home, node, settings))
+            .args(node_args(cluster_dir, node, settings))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(log)
-            // Ctrl-C in this terminal is the supervisor's to handle.
+            // Only the supervisor handles Ctrl-C.
             .process_group(0);
-        for variable in NOT_FOR_NODES {
+        for variable in EXCLUDED_ENV_VARS {
             command.env_remove(variable);
         }
         let mut child = command.spawn()?;
         let stdout = child.stdout.take();
-        let number = child.id().unwrap_or(0);
-        let opened = pid_of(number);
-        let opened = opened.ok_or(io::ErrorKind::NotFound)?;
-        // The child was not waited for yet, so its number is still its own.
-        let handle = pidfd_open(opened, PidfdFlags::empty())?;
-        let (name, inputs) = (node.node.clone(), inputs.clone());
+        let pid = child.id().unwrap_or(0);
+        let child_pid = to_pid(pid);
+        let child_pid = child_pid.ok_or(io::ErrorKind::NotFound)?;
+        // The child has not been reaped, so its pid cannot have been reused.
+        let pidfd = pidfd_open(child_pid, PidfdFlags::empty())?;
+        let name = node.node.clone();
+        let inputs = inputs.clone();
         tokio::spawn(async move {
             if let Some(stdout) = stdout {
                 let mut lines = BufReader::new(stdout).lines();
                 while let Ok(Some(line)) = lines.next_line().await {
-                    let _ = inputs.send(Input::Line(line));
+                    let _ = inputs.send(Input::NodeOutput(line));
                 }
             }
-            // The node's last words come before its end.
-            let status = child.wait().await.map_or_else(|error| error.to_string(), describe);
-            let _ = inputs.send(Input::Exited { name, pid: number, status });
+            // Forward all of the node's output before reporting its exit.
+            let status = child.wait().await.map_or_else(|error| error.to_string(), describe_exit);
+            let _ = inputs.send(Input::Exited { name, pid, status });
         });
-        Ok(Self { pid: number, handle })
+        Ok(Self { pid, pidfd })
     }
 
-    /// Sends a signal to this process and no other.
+    /// Sends a signal through the pidfd, so that it cannot hit another process.
     pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
-        Ok(pidfd_send_signal(&self.handle, signal)?)
+        Ok(pidfd_send_signal(&self.pidfd, signal)?)
     }
 }
 
-/// What all nodes have in common.
+/// Settings shared by all nodes.
 #[derive(Debug, Clone)]
-pub(super) struct Settings {
-    /// Length of leases.
+pub(super) struct NodeSettings {
+    /// Lease TTL.
     pub(super) ttl: tenure_core::timing::Ttl,
-    /// How fast a silent quorum leader is noticed.
+    /// Raft election timeout and heartbeat interval.
     pub(super) timing: Timing,
-    /// How many nodes vote at most.
+    /// Maximum number of voters.
     pub(super) voters: u8,
-    /// Whether each renewal is told.
+    /// Whether nodes print an event for each renewal.
     pub(super) lease_events: bool,
-    /// Where the first node serves clients of etcd.
+    /// The etcd port of the first node.
     pub(super) etcd: Option<u16>,
 }
 
-/// Nodes are dealt out to the zones in the order of their numbers.
+/// Assigns nodes to zones round-robin by node number.
 fn zone(node: &NodeName, zones: u8) -> Option<String> {
     let number: u32 = node.as_str().strip_prefix('n')?.parse().ok()?;
     let zone = number.checked_sub(1)?.checked_rem(zones.into())?;
     Some(format!("z{}", zone + 1))
 }
 
-fn arguments(home: &Home, node: &LocalNode, settings: &Settings) -> Vec<String> {
-    let file = &home.file;
-    let micros = |length: std::time::Duration| format!("{}us", length.as_micros());
-    let mut arguments = vec![
+fn node_args(cluster_dir: &ClusterDir, node: &LocalNode, settings: &NodeSettings) -> Vec<String> {
+    let file = &cluster_dir.file;
+    let micros = |duration: std::time::Duration| format!("{}us", duration.as_micros());
+    let mut args = vec![
         String::from("node"),
         String::from("--json"),
         format!("--id={}", node.node),
-        format!("--data-dir={}", home.data_dir(&node.node).display()),
+        format!("--data-dir={}", cluster_dir.data_dir(&node.node).display()),
         format!("--listen={}", node.addr),
         format!("--campaign={}", file.election),
         format!("--ttl={}ms", file.ttl_ms),
@@ -149,27 +150,26 @@ fn arguments(home: &Home, node: &LocalNode, settings: &Settings) -> Vec<String> 
     if founders.iter().any(|founder| founder.node == node.node) {
         let peers: Vec<_> =
             founders.iter().map(|peer| format!("{}={}", peer.node, peer.addr)).collect();
-        arguments.push(format!("--peers={}", peers.join(",")));
-        arguments.push(format!("--cluster={}", file.cluster));
+        args.push(format!("--peers={}", peers.join(",")));
+        args.push(format!("--cluster={}", file.cluster));
     } else {
-        // The founders may be gone, but then not the nodes that came next.
+        // List more than the founders, which may have been removed.
         let others = file.nodes.iter().filter(|other| other.node != node.node);
-        let contacts: Vec<_> = others.map(|other| other.addr.as_str()).take(CONTACTS).collect();
-        arguments.push(format!("--join={}", contacts.join(",")));
+        let contacts: Vec<_> = others.map(|other| other.addr.as_str()).take(MAX_CONTACTS).collect();
+        args.push(format!("--join={}", contacts.join(",")));
     }
-    arguments.extend(zone(&node.node, file.zones).map(|zone| format!("--zone={zone}")));
+    args.extend(zone(&node.node, file.zones).map(|zone| format!("--zone={zone}")));
     let number = node.node.as_str().trim_start_matches('n').parse::<u16>();
     if let (Some(first), Ok(number)) = (settings.etcd, number) {
-        arguments
-            .push(format!("--etcd=127.0.0.1:{}", first.saturating_add(number.saturating_sub(1))));
+        args.push(format!("--etcd=127.0.0.1:{}", first.saturating_add(number.saturating_sub(1))));
     }
     if settings.lease_events {
-        arguments.push(String::from("--lease-events"));
+        args.push(String::from("--lease-events"));
     }
-    arguments
+    args
 }
 
-fn describe(status: ExitStatus) -> String {
+fn describe_exit(status: ExitStatus) -> String {
     use std::os::unix::process::ExitStatusExt;
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),
@@ -180,16 +180,16 @@ fn describe(status: ExitStatus) -> String {
     }
 }
 
-/// What a node said last before it ended, if it said why.
-pub(super) fn last_words(home: &Home, name: &NodeName) -> Option<Failure> {
-    let text = tail(&home.log_file(name))?;
+/// Returns the error that a node logged just before it exited, if any.
+pub(super) fn last_failure(cluster_dir: &ClusterDir, name: &NodeName) -> Option<Failure> {
+    let text = tail(&cluster_dir.log_file(name))?;
     text.lines().rev().take(5).find_map(Failure::from_json)
 }
 
 fn tail(path: &Path) -> Option<String> {
     let bytes = fs::read(path).ok()?;
-    let from = bytes.len().saturating_sub(16 << 10);
-    Some(String::from_utf8_lossy(&bytes[from..]).into_owned())
+    let start = bytes.len().saturating_sub(16 << 10);
+    Some(String::from_utf8_lossy(&bytes[start..]).into_owned())
 }
 
 #[cfg(test)]
@@ -201,11 +201,12 @@ mod tests {
     use crate::command::node::NodeArgs;
 
     #[test]
-    fn no_setting_of_this_process_becomes_one_of_every_node() {
+    fn nodes_inherit_no_settings_from_the_environment() {
         let node = NodeArgs::augment_args(Global::augment_args(clap::Command::new("node")));
         let variables = node.get_arguments().filter_map(clap::Arg::get_env);
-        let taken: Vec<_> =
-            variables.filter(|name| NOT_FOR_NODES.iter().all(|known| name != known)).collect();
-        assert!(taken.is_empty(), "{taken:?}");
+        let inherited: Vec<_> = variables
+            .filter(|name| EXCLUDED_ENV_VARS.iter().all(|excluded| name != excluded))
+            .collect();
+        assert!(inherited.is_empty(), "{inherited:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Requests of other terminals to the supervisor: one line of JSON each way over a unix socket.
+//! The supervisor's control socket: a unix socket that carries one line of JSON in each direction.
 
 use std::{io, os::fd::OwnedFd, path::Path, time::Duration};
 
@@ -18,17 +18,17 @@ use tokio::{
 };
 
 use super::{
-    home::control_socket_of,
+    cluster_dir::control_socket_of,
     input::Input,
-    messages::{Answer, Request},
+    messages::{ControlRequest, ControlResponse},
 };
 
-/// Longest line that is read.
-const LONGEST: u64 = 1 << 20;
+/// Maximum length of a request or response, in bytes.
+const MAX_LINE_LEN: u64 = 1 << 20;
 
-/// Takes requests until the process ends.
+/// Serves requests until the process exits.
 pub(super) fn serve(path: &Path, inputs: UnboundedSender<Input>) -> io::Result<()> {
-    // The directory is locked: the process that made this file is gone.
+    // We hold the directory lock, so an existing socket file is stale.
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -36,28 +36,28 @@ pub(super) fn serve(path: &Path, inputs: UnboundedSender<Input>) -> io::Result<(
     let listener = UnixListener::bind(path)?;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(answer(stream, inputs.clone()));
+            tokio::spawn(handle_connection(stream, inputs.clone()));
         }
     });
     Ok(())
 }
 
-async fn answer(mut stream: UnixStream, inputs: UnboundedSender<Input>) {
+async fn handle_connection(mut stream: UnixStream, inputs: UnboundedSender<Input>) {
     let (read, mut write) = stream.split();
     let mut line = String::new();
-    let read = BufReader::new(read.take(LONGEST)).read_line(&mut line).await;
+    let read = BufReader::new(read.take(MAX_LINE_LEN)).read_line(&mut line).await;
     if read.is_err() {
         return;
     }
-    let answer = match serde_json::from_str(&line) {
+    let response = match serde_json::from_str(&line) {
         Ok(request) => {
-            let (reply, answered) = oneshot::channel();
+            let (reply, reply_rx) = oneshot::channel();
             let _ = inputs.send(Input::Request { request, reply });
-            answered.await.unwrap_or_else(|_| Err(gone()))
+            reply_rx.await.unwrap_or_else(|_| Err(shutting_down()))
         }
         Err(error) => Err(Failure::usage("not a request", error, "use the same version of tenure")),
     };
-    let line = match answer {
+    let line = match response {
         Ok(value) => serde_json::json!({ "ok": value }).to_string(),
         Err(failure) => failure.json(),
     };
@@ -65,19 +65,24 @@ async fn answer(mut stream: UnixStream, inputs: UnboundedSender<Input>) {
     let _ = write.shutdown().await;
 }
 
-fn gone() -> Failure {
+fn shutting_down() -> Failure {
     Failure::new(Exit::Unavailable, "no answer", "the local cluster is ending", "tenure dev")
 }
 
-/// The process that listens at the other end, whatever becomes of its number. Some container engines
-/// forbid to hold it.
-fn supervisor_behind(stream: &UnixStream) -> Option<OwnedFd> {
+/// Opens a pidfd for the peer process, which is safe from pid reuse. Some container engines forbid
+/// this.
+fn peer_pidfd(stream: &UnixStream) -> Option<OwnedFd> {
     let pid = stream.peer_cred().ok()?.pid().and_then(Pid::from_raw)?;
     pidfd_open(pid, PidfdFlags::empty()).ok()
 }
 
-/// Asks the supervisor of a directory. The answer to [`Request::Down`] comes when it has ended.
-pub(crate) async fn call(dir: &Path, request: &Request, timeout: Duration) -> Answer {
+/// Sends a request to the supervisor of `dir`. For [`Request::Down`], waits until the supervisor
+/// has exited.
+pub(crate) async fn call(
+    dir: &Path,
+    request: &ControlRequest,
+    timeout: Duration,
+) -> ControlResponse {
     let not_running = || {
         Failure::new(
             Exit::NotFound,
@@ -89,39 +94,41 @@ pub(crate) async fn call(dir: &Path, request: &Request, timeout: Duration) -> An
     let (path, _handle) = control_socket_of(dir).map_err(|_| not_running())?;
     let exchange = async {
         let mut stream = UnixStream::connect(&path).await?;
-        let ends = if *request == Request::Down { supervisor_behind(&stream) } else { None };
+        let supervisor_pidfd =
+            if *request == ControlRequest::Down { peer_pidfd(&stream) } else { None };
         let line = serde_json::to_string(request)? + "\n";
         stream.write_all(line.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.take(LONGEST).read_to_string(&mut answer).await?;
-        if let Some(supervisor) = ends {
-            // The next one can have the directory and the ports then. Nothing else is to be done here.
-            let longest = Timespec::try_from(timeout).ok();
-            let _ = poll(&mut [PollFd::new(&supervisor, PollFlags::IN)], longest.as_ref());
+        let mut response = String::new();
+        stream.take(MAX_LINE_LEN).read_to_string(&mut response).await?;
+        if let Some(supervisor) = supervisor_pidfd {
+            // Wait until the directory and ports are free for the next supervisor. Blocking is
+            // fine, because nothing else runs here.
+            let poll_timeout = Timespec::try_from(timeout).ok();
+            let _ = poll(&mut [PollFd::new(&supervisor, PollFlags::IN)], poll_timeout.as_ref());
         }
-        Ok::<_, io::Error>(answer)
+        Ok::<_, io::Error>(response)
     };
-    let answer = match tokio::time::timeout(timeout, exchange).await {
-        Ok(Ok(answer)) => answer,
+    let response = match tokio::time::timeout(timeout, exchange).await {
+        Ok(Ok(response)) => response,
         Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
-            let what = "the local cluster belongs to another user";
+            let summary = "the local cluster belongs to another user";
             return Err(Failure::io(
-                what,
+                summary,
                 &error,
                 "use a cluster of your own: tenure dev --dir DIR",
             ));
         }
         Ok(Err(_)) => return Err(not_running()),
         Err(_) => {
-            let what = format!("the local cluster gave no answer within {}", span(timeout));
+            let summary = format!("the local cluster did not respond within {}", span(timeout));
             let next = "look at the terminal of tenure dev, or wait longer with --timeout";
-            return Err(Failure::new(Exit::Unavailable, what, "it is busy or stopped", next));
+            return Err(Failure::new(Exit::Unavailable, summary, "it is busy or stopped", next));
         }
     };
-    if let Some(failure) = Failure::from_json(answer.trim()) {
+    if let Some(failure) = Failure::from_json(response.trim()) {
         return Err(failure);
     }
-    let mut value: Value = serde_json::from_str(&answer).map_err(|_| gone())?;
+    let mut value: Value = serde_json::from_str(&response).map_err(|_| shutting_down())?;
     Ok(value.get_mut("ok").map(Value::take).unwrap_or_default())
 }
 
@@ -130,28 +137,28 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn nobody_there_is_said_so() {
+    async fn call_without_supervisor_fails_with_not_found() {
         let dir = tempfile::tempdir().unwrap();
-        let answer = call(dir.path(), &Request::Status, Duration::from_secs(1)).await;
-        assert_eq!(answer.unwrap_err().exit, Exit::NotFound);
+        let response = call(dir.path(), &ControlRequest::Status, Duration::from_secs(1)).await;
+        assert_eq!(response.unwrap_err().exit, Exit::NotFound);
     }
 
     #[tokio::test]
-    async fn a_request_is_answered_over_the_socket() {
+    async fn request_and_response_cross_the_socket() {
         let dir = tempfile::tempdir().unwrap();
         let (path, _handle) = control_socket_of(dir.path()).unwrap();
-        let (inputs, mut arrived) = tokio::sync::mpsc::unbounded_channel();
+        let (inputs, mut inputs_rx) = tokio::sync::mpsc::unbounded_channel();
         serve(&path, inputs).unwrap();
-        let ask = call(dir.path(), &Request::Resign, Duration::from_secs(1));
+        let client = call(dir.path(), &ControlRequest::Resign, Duration::from_secs(1));
         let serve = async {
-            match arrived.recv().await {
-                Some(Input::Request { request: Request::Resign, reply }) => {
+            match inputs_rx.recv().await {
+                Some(Input::Request { request: ControlRequest::Resign, reply }) => {
                     reply.send(Err(Failure::new(Exit::No, "a", "b", "c"))).unwrap();
                 }
                 other => panic!("{other:?}"),
             }
         };
-        let (answer, ()) = tokio::join!(ask, serve);
-        assert_eq!(answer.unwrap_err(), Failure::new(Exit::No, "a", "b", "c"));
+        let (response, ()) = tokio::join!(client, serve);
+        assert_eq!(response.unwrap_err(), Failure::new(Exit::No, "a", "b", "c"));
     }
 }

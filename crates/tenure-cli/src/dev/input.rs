@@ -1,4 +1,4 @@
-//! The closed set of things that the supervisor hears.
+//! Inputs to the supervisor's event loop.
 
 use ratatui::crossterm::event::Event as TerminalEvent;
 use tenure_command::error::Outcome;
@@ -6,32 +6,32 @@ use tenure_core::NodeName;
 use tokio::sync::oneshot;
 
 use super::{
-    messages::{Answer, Request},
-    pending::Pending,
+    messages::{ControlRequest, ControlResponse},
+    pending::PendingAction,
 };
 
-/// Everything that can happen to the supervisor.
+/// An input to the supervisor.
 #[derive(Debug)]
 pub(super) enum Input {
-    /// A node said something.
-    Line(String),
-    /// A process ended.
+    /// A node printed a line.
+    NodeOutput(String),
+    /// A node process exited.
     Exited { name: NodeName, pid: u32, status: String },
-    /// Another terminal asks for something.
-    Request { request: Request, reply: oneshot::Sender<Answer> },
-    /// The cluster answered what the supervisor asked for a request.
-    Asked { pending: Box<Pending>, result: Outcome<FollowUp> },
-    /// What became of a key.
-    Noted(Answer),
-    /// A key was pressed, or the terminal changed its size.
+    /// A request arrived on the control socket.
+    Request { request: ControlRequest, reply: oneshot::Sender<ControlResponse> },
+    /// The cluster responded to a write that the supervisor sent for a pending request.
+    ClusterResponse { pending: Box<PendingAction>, result: Outcome<FollowUp> },
+    /// The result of a request triggered by a key press.
+    KeyResult(ControlResponse),
+    /// A key was pressed, or the terminal was resized.
     Terminal(TerminalEvent),
 }
 
-/// What is left to do when the cluster has said yes.
+/// What to do after the cluster has accepted a write.
 #[derive(Debug)]
 pub(super) enum FollowUp {
-    /// Nothing but to wait.
+    /// Wait for its effect.
     Wait,
-    /// End the process of a node that is not a member any more.
-    Bury(NodeName),
+    /// Stop the process of a node that was removed from the cluster.
+    StopNode(NodeName),
 }

@@ -1,4 +1,4 @@
-//! What another terminal asks of the supervisor, and what it is answered.
+//! Requests and responses of the supervisor's control socket.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -7,7 +7,7 @@ use tenure_core::{CandidateId, NodeName, Token};
 
 use crate::events::LeaderTag;
 
-/// Which node is meant.
+/// The node that a request applies to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Target {
@@ -19,31 +19,31 @@ pub(crate) enum Target {
     Node(NodeName),
 }
 
-/// `leader`, `quorum-leader`, `n3` or just `3`.
-pub(crate) fn target(text: &str) -> Result<Target, String> {
+/// Parses `leader`, `quorum-leader`, `n3` or just `3`.
+pub(crate) fn parse_target(text: &str) -> Result<Target, String> {
     match text {
         "leader" => Ok(Target::Leader),
         "quorum-leader" => Ok(Target::QuorumLeader),
-        other => node(other).map(Target::Node),
+        other => parse_node(other).map(Target::Node),
     }
 }
 
-/// `n3` or just `3`.
-pub(crate) fn node(text: &str) -> Result<NodeName, String> {
-    let number = text.chars().all(|c| c.is_ascii_digit()) && !text.is_empty();
-    let name = if number { format!("n{text}") } else { text.to_owned() };
+/// Parses `n3` or just `3`.
+pub(crate) fn parse_node(text: &str) -> Result<NodeName, String> {
+    let is_number = text.chars().all(|c| c.is_ascii_digit()) && !text.is_empty();
+    let name = if is_number { format!("n{text}") } else { text.to_owned() };
     NodeName::new(name).map_err(|error| error.to_string())
 }
 
-/// What is asked of the supervisor.
+/// A request to the supervisor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
-pub(crate) enum Request {
-    /// How things stand.
+pub(crate) enum ControlRequest {
+    /// Report the cluster's status.
     Status,
-    /// One more node.
+    /// Add a node.
     Add,
-    /// A node leaves for good.
+    /// Remove a node permanently.
     Remove {
         /// The node.
         node: NodeName,
@@ -63,51 +63,52 @@ pub(crate) enum Request {
         /// The node.
         node: NodeName,
     },
-    /// Start a node that is down; one that runs is killed first.
+    /// Start a node. If it is running, kill it first.
     Restart {
-        /// The node; without a name, all that are down.
+        /// The node, or `None` for all nodes that are down.
         node: Option<NodeName>,
     },
     /// The leader steps down.
     Resign,
     /// The leader hands over.
     Transfer {
-        /// The successor; without a name, the next node that runs.
+        /// The successor, or `None` for the next running node.
         to: Option<CandidateId>,
     },
-    /// All nodes end, and the supervisor, too.
+    /// Stop all nodes and the supervisor.
     Down,
 }
 
-/// What a request did.
+/// The result of a request that changes the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Change {
-    /// What was done, in one word.
+pub(crate) struct ActionReport {
+    /// The action, as a past participle such as `killed`.
     pub(crate) did: String,
-    /// To which node.
+    /// The affected node.
     pub(crate) node: Option<NodeName>,
-    /// To which process.
+    /// The affected process.
     pub(crate) pid: Option<u32>,
-    /// Who leads the election now.
+    /// The current leader of the election.
     pub(crate) leader: Option<LeaderTag>,
-    /// Who leads the quorum now.
+    /// The current quorum leader.
     pub(crate) quorum_leader: Option<NodeName>,
-    /// Milliseconds until the first node showed the new leader; none when it did not change.
+    /// Milliseconds until the first node reported the new leader. `None` if the leader did not
+    /// change.
     pub(crate) took_ms: Option<f64>,
-    /// Milliseconds until the last live node showed it.
+    /// Milliseconds until the last live node reported it.
     pub(crate) all_ms: Option<f64>,
-    /// Milliseconds until the quorum had a new leader; none when it did not change.
+    /// Milliseconds until the quorum had a new leader. `None` if it did not change.
     pub(crate) quorum_ms: Option<f64>,
-    /// Why something did not happen that might be expected.
+    /// Explains why an expected effect did not happen.
     pub(crate) note: Option<String>,
 }
 
-/// One node in a status.
+/// The status of one node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct NodeReport {
     /// The node's name.
     pub(crate) node: NodeName,
-    /// The node's process.
+    /// The node's process id.
     pub(crate) pid: Option<u32>,
     /// `starting`, `running`, `paused` or `down`.
     pub(crate) state: String,
@@ -117,75 +118,75 @@ pub(crate) struct NodeReport {
     pub(crate) addr: String,
     /// The node's unix socket.
     pub(crate) socket: Option<String>,
-    /// The node's part in the Raft group.
+    /// The node's Raft role.
     pub(crate) role: Option<String>,
     /// The node's view of the election.
     pub(crate) view: Option<String>,
-    /// The leader that the node shows.
+    /// The leader that the node reports.
     pub(crate) leader: Option<LeaderTag>,
 }
 
-/// One past hand-over in a status.
+/// A past leader change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct HandoverReport {
-    /// Who led before.
+    /// The previous leader.
     pub(crate) from: Option<CandidateId>,
-    /// Who led after.
+    /// The new leader.
     pub(crate) to: CandidateId,
-    /// With which token.
+    /// The new leader's token.
     pub(crate) token: Token,
-    /// Why.
+    /// The cause of the change.
     pub(crate) cause: String,
-    /// Milliseconds until the first node showed it.
+    /// Milliseconds until the first node reported it.
     pub(crate) took_ms: Option<f64>,
-    /// Milliseconds until the last live node showed it.
+    /// Milliseconds until the last live node reported it.
     pub(crate) all_ms: Option<f64>,
 }
 
-/// How things stand.
+/// The status of the local cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Status {
-    /// The supervisor.
+pub(crate) struct DevStatus {
+    /// The supervisor's process id.
     pub(crate) pid: u32,
     /// The directory.
     pub(crate) dir: String,
     /// The election.
     pub(crate) election: String,
-    /// Length of leases.
+    /// Lease TTL in milliseconds.
     pub(crate) ttl_ms: u64,
-    /// Who leads the election.
+    /// The leader of the election.
     pub(crate) leader: Option<LeaderTag>,
-    /// Who leads the quorum.
+    /// The quorum leader.
     pub(crate) quorum_leader: Option<NodeName>,
     /// The nodes.
     pub(crate) nodes: Vec<NodeReport>,
-    /// Past hand-overs, the latest last.
+    /// Past leader changes, oldest first.
     pub(crate) handovers: Vec<HandoverReport>,
 }
 
-/// What the supervisor answers.
-pub(crate) type Answer = Outcome<Value>;
+/// The supervisor's response.
+pub(crate) type ControlResponse = Outcome<Value>;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn targets_are_names_numbers_or_parts() {
-        assert_eq!(target("leader"), Ok(Target::Leader));
-        assert_eq!(target("quorum-leader"), Ok(Target::QuorumLeader));
+    fn target_parses_names_numbers_and_roles() {
+        assert_eq!(parse_target("leader"), Ok(Target::Leader));
+        assert_eq!(parse_target("quorum-leader"), Ok(Target::QuorumLeader));
         let n3 = NodeName::new("n3").unwrap();
-        assert_eq!(target("n3"), Ok(Target::Node(n3.clone())));
-        assert_eq!(target("3"), Ok(Target::Node(n3)));
-        assert!(target("").is_err());
-        assert!(target("n 3").is_err());
+        assert_eq!(parse_target("n3"), Ok(Target::Node(n3.clone())));
+        assert_eq!(parse_target("3"), Ok(Target::Node(n3)));
+        assert!(parse_target("").is_err());
+        assert!(parse_target("n 3").is_err());
     }
 
     #[test]
-    fn requests_are_one_line() {
-        let request = Request::Kill { target: Target::Leader };
+    fn request_round_trips_as_one_line_of_json() {
+        let request = ControlRequest::Kill { target: Target::Leader };
         let line = serde_json::to_string(&request).unwrap();
         assert_eq!(line, r#"{"do":"kill","target":"leader"}"#);
-        assert_eq!(serde_json::from_str::<Request>(&line).unwrap(), request);
+        assert_eq!(serde_json::from_str::<ControlRequest>(&line).unwrap(), request);
     }
 }

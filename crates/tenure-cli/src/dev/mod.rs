@@ -1,63 +1,63 @@
-//! `tenure dev`: a local cluster of real processes, and the process that looks after it.
+//! `tenure dev`: a local cluster of real processes, and its supervisor.
 //!
-//! The supervisor owns the nodes: it starts them from its main thread (the kernel kills a node
-//! when the thread that started it ends), reads what they say, keeps a [`model`] of it, shows
-//! that, and takes requests from other terminals over a unix socket in the directory.
+//! The supervisor starts the nodes from its main thread, because the kernel kills a node when the
+//! thread that started it exits. It reads their events into a [`model`], displays that model, and
+//! serves requests from other terminals on a unix socket in the cluster directory.
 
 mod child;
+mod cluster_dir;
 pub(crate) mod control;
-mod ending;
-mod home;
+mod heights;
 mod input;
 pub(crate) mod messages;
 mod model;
 mod note;
+mod overload;
 mod pending;
+mod printer;
 mod requests;
-mod room;
 mod screen;
-mod strain;
+mod shutdown;
 mod supervisor;
 mod view;
-mod voice;
 
 use std::path::PathBuf;
 
 use tenure_command::{error::Outcome, global::Global, output::Output, web::HttpArgs};
 use tenure_core::{ElectionName, timing::Ttl};
 
-/// The election that all nodes contend for when none is named.
-pub(crate) const ELECTION: &str = "demo";
-/// Nodes of a new cluster when no number is given.
-pub(crate) const NODES: u16 = 5;
-/// Nodes that found a cluster at most, and that vote at most.
-pub(crate) const VOTERS: u8 = 5;
-/// From here on there are many nodes.
-pub(crate) const MANY: u16 = 50;
+/// The election that all nodes contend for by default.
+pub(crate) const DEFAULT_ELECTION: &str = "demo";
+/// Default number of nodes in a new cluster.
+pub(crate) const DEFAULT_NODES: u16 = 5;
+/// Maximum number of founding nodes, and of voters.
+pub(crate) const MAX_VOTERS: u8 = 5;
+/// Clusters of at least this many nodes count as large.
+pub(crate) const LARGE_CLUSTER_NODES: u16 = 50;
 
-/// What was asked for.
+/// Options of `tenure dev`.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
+pub(crate) struct DevConfig {
     /// The directory of the cluster.
     pub(crate) dir: PathBuf,
-    /// How many nodes; without a number, as many as there were, or five.
+    /// Number of nodes. Defaults to the previous count, or five.
     pub(crate) nodes: Option<u16>,
-    /// How many vote at most.
+    /// Maximum number of voters.
     pub(crate) voters: u8,
-    /// Over how many zones; without a number, as it was, or none.
+    /// Number of zones. Defaults to the previous value, or none.
     pub(crate) zones: Option<u8>,
-    /// Length of leases; without one, as it was, or 1 s, and 3 s with many nodes: here they share
-    /// one machine's processors.
+    /// Lease TTL. Defaults to the previous value, or 1 s. Large clusters default to 3 s, because
+    /// all nodes share one host's CPUs.
     pub(crate) ttl: Option<Ttl>,
-    /// The election; without one, as it was, or `demo`.
+    /// The election. Defaults to the previous one, or `demo`.
     pub(crate) election: Option<ElectionName>,
-    /// Where HTTP is answered; without an address, at the usual port or any.
+    /// The HTTP listener. Without an address it uses the default port, or any free one.
     pub(crate) web: HttpArgs,
-    /// Where the first node serves clients of etcd; each further one a port higher.
+    /// The etcd port of the first node. Each further node uses the next port.
     pub(crate) etcd: Option<u16>,
 }
 
-/// Runs a local cluster until it is told to stop.
-pub(crate) async fn run(plan: Plan, global: &Global, output: Output) -> Outcome {
-    supervisor::run(plan, global, output).await
+/// Runs a local cluster until it is stopped.
+pub(crate) async fn run(config: DevConfig, global: &Global, output: Output) -> Outcome {
+    supervisor::run(config, global, output).await
 }

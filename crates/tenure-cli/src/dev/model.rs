@@ -1,51 +1,51 @@
-//! What the supervisor knows about its nodes, from what they say and what it did to them. No
-//! clock, no process: stamps are arguments.
+//! The supervisor's model of its nodes, built from their events and from its own actions. Pure:
+//! timestamps are arguments.
 
 use std::{collections::VecDeque, time::Duration};
 
-use tenure_command::ask::RaftRole;
+use tenure_command::cluster_client::RaftRole;
 use tenure_core::{CandidateId, ElectionName, NodeName, Token};
 
-use crate::events::{Belief, LeaderTag, NodeEvent, NodeLine, ViewKind};
+use crate::events::{ElectionView, LeaderTag, NodeEvent, NodeRecord, ViewKind};
 
-/// Hand-overs that are remembered.
-const REMEMBERED: usize = 32;
+/// Number of past handovers to keep.
+const MAX_HANDOVERS: usize = 32;
 
-/// Where a process stands.
+/// The state of a node's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Phase {
-    /// The process was started and has not said anything yet.
+pub(super) enum ProcessState {
+    /// The process was started and has not reported anything yet.
     Starting,
-    /// The process runs.
+    /// The process is running.
     Running,
     /// The process is stopped with SIGSTOP.
     Paused,
-    /// The process is not there; how it ended.
+    /// The process is not running. Holds its exit status.
     Down(String),
 }
 
-/// One node.
+/// The state of one node.
 #[derive(Debug, Clone)]
 pub(super) struct NodeState {
     pub(super) name: NodeName,
     pub(super) addr: String,
     pub(super) socket: Option<String>,
-    /// The node's number in the cluster.
+    /// The node's id in the cluster.
     pub(super) id: Option<u64>,
     pub(super) pid: Option<u32>,
-    pub(super) phase: Phase,
+    pub(super) phase: ProcessState,
     pub(super) role: Option<RaftRole>,
-    /// Whether the node had a vote when it last said what it is. Its death does not change that.
-    votes: bool,
+    /// Whether the node was a voter when it last reported its role. Kept after the process exits.
+    is_voter: bool,
     pub(super) term: u64,
-    /// The node's own view of the election, and when it had that.
-    pub(super) belief: Option<(u64, Belief)>,
-    /// The end of its own lease by CLOCK_MONOTONIC, in nanoseconds.
+    /// The node's own view of the election, with its timestamp.
+    pub(super) view: Option<(u64, ElectionView)>,
+    /// The node's lease deadline, in nanoseconds of CLOCK_MONOTONIC.
     pub(super) lease_until: Option<u64>,
 }
 
 impl NodeState {
-    /// A node that is not there.
+    /// Creates a node that has not been started.
     pub(super) fn down(name: NodeName, addr: String) -> Self {
         Self {
             name,
@@ -53,95 +53,95 @@ impl NodeState {
             socket: None,
             id: None,
             pid: None,
-            phase: Phase::Down(String::from("not started")),
+            phase: ProcessState::Down(String::from("not started")),
             role: None,
-            votes: false,
+            is_voter: false,
             term: 0,
-            belief: None,
+            view: None,
             lease_until: None,
         }
     }
 
-    /// Whether the node can say anything at all.
+    /// Whether the node is running and can report events.
     pub(super) fn is_live(&self) -> bool {
-        self.phase == Phase::Running
+        self.phase == ProcessState::Running
     }
 
     fn token(&self) -> Option<Token> {
-        self.belief.as_ref()?.1.leader.as_ref().map(|leader| leader.token)
+        self.view.as_ref()?.1.leader.as_ref().map(|leader| leader.token)
     }
 
-    fn forget(&mut self) {
+    fn clear_view(&mut self) {
         self.role = None;
-        self.belief = None;
+        self.view = None;
         self.lease_until = None;
     }
 }
 
-/// Why a leader changed, and when that began.
+/// The cause of a leader change, and when it occurred.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Cause {
+struct HandoverCause {
     node: NodeName,
-    at: u64,
-    word: &'static str,
+    at_ns: u64,
+    reason: &'static str,
 }
 
-/// One leader after another.
+/// A leader change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Handover {
-    /// Who led before.
+    /// The previous leader.
     pub(super) from: Option<CandidateId>,
-    /// Who leads after it.
+    /// The new leader.
     pub(super) to: CandidateId,
-    /// With which token.
+    /// The new leader's token.
     pub(super) token: Token,
-    /// Why.
+    /// The cause of the change.
     pub(super) cause: &'static str,
-    /// When the change began; none when that is not known.
-    pub(super) begun: Option<u64>,
-    /// When the successor knew that it leads.
-    pub(super) granted: Option<u64>,
-    /// When the first node showed it.
-    pub(super) shown: Option<u64>,
-    /// When the last live node showed it.
-    pub(super) shown_by_all: Option<u64>,
+    /// When the change began, if known.
+    pub(super) started_at: Option<u64>,
+    /// When the successor learned that it leads.
+    pub(super) granted_at: Option<u64>,
+    /// When the first node reported the successor.
+    pub(super) first_seen_at: Option<u64>,
+    /// When the last live node reported the successor.
+    pub(super) all_seen_at: Option<u64>,
 }
 
 impl Handover {
-    /// How long it took until the first node showed the successor.
-    pub(super) fn took(&self) -> Option<Duration> {
-        self.since_begun(self.shown)
+    /// Time until the first node reported the successor.
+    pub(super) fn first_seen_after(&self) -> Option<Duration> {
+        self.since_start(self.first_seen_at)
     }
 
-    /// How long it took until the last live node showed the successor.
-    pub(super) fn took_all(&self) -> Option<Duration> {
-        self.since_begun(self.shown_by_all)
+    /// Time until the last live node reported the successor.
+    pub(super) fn all_seen_after(&self) -> Option<Duration> {
+        self.since_start(self.all_seen_at)
     }
 
-    fn since_begun(&self, at: Option<u64>) -> Option<Duration> {
-        Some(Duration::from_nanos(at?.saturating_sub(self.begun?)))
+    fn since_start(&self, end: Option<u64>) -> Option<Duration> {
+        Some(Duration::from_nanos(end?.saturating_sub(self.started_at?)))
     }
 }
 
-/// Everything that is known.
+/// The supervisor's view of the cluster.
 #[derive(Debug, Clone)]
-pub(super) struct Model {
+pub(super) struct ClusterModel {
     pub(super) election: ElectionName,
     pub(super) ttl: Duration,
     pub(super) nodes: Vec<NodeState>,
-    /// The latest last.
+    /// Oldest first.
     pub(super) handovers: VecDeque<Handover>,
-    /// Who leads the quorum, with which term.
+    /// The quorum leader and its term.
     quorum: Option<(NodeName, u64)>,
-    /// The latest term for which a quorum stood behind its leader, and since when.
-    proved: Option<(u64, u64)>,
-    /// The latest leader that anybody showed.
+    /// The latest term whose leader was confirmed by a quorum, and when.
+    confirmed: Option<(u64, u64)>,
+    /// The latest leader that any node reported.
     leader: Option<LeaderTag>,
-    cause: Option<Cause>,
+    cause: Option<HandoverCause>,
 }
 
-impl Model {
-    /// No node runs yet.
+impl ClusterModel {
+    /// Creates a model in which no node is running yet.
     pub(super) fn new(election: ElectionName, ttl: Duration, nodes: Vec<NodeState>) -> Self {
         let handovers = VecDeque::new();
         Self {
@@ -150,13 +150,13 @@ impl Model {
             nodes,
             handovers,
             quorum: None,
-            proved: None,
+            confirmed: None,
             leader: None,
             cause: None,
         }
     }
 
-    /// One node.
+    /// Looks up a node by name.
     pub(super) fn node(&self, name: &NodeName) -> Option<&NodeState> {
         self.nodes.iter().find(|node| node.name == *name)
     }
@@ -165,23 +165,23 @@ impl Model {
         self.nodes.iter_mut().find(|node| node.name == *name)
     }
 
-    /// Nodes that can say something.
+    /// The running nodes.
     pub(super) fn live(&self) -> impl Iterator<Item = &NodeState> {
         self.nodes.iter().filter(|node| node.is_live())
     }
 
-    /// The leader with the highest token that a live node shows.
+    /// The leader with the highest token that a live node reports.
     pub(super) fn leader(&self) -> Option<&LeaderTag> {
-        let shown = self.live().filter_map(|node| node.belief.as_ref()?.1.leader.as_ref());
-        shown.max_by_key(|leader| leader.token)
+        let reported = self.live().filter_map(|node| node.view.as_ref()?.1.leader.as_ref());
+        reported.max_by_key(|leader| leader.token)
     }
 
-    /// The highest token anybody ever showed.
+    /// The highest token that any node has reported.
     pub(super) fn token(&self) -> Token {
         self.leader.as_ref().map_or(Token::new(0), |leader| leader.token)
     }
 
-    /// The node that leads the election, when it is one of ours.
+    /// The node that leads the election, if the leader is one of our nodes.
     pub(super) fn leader_node(&self) -> Option<&NodeState> {
         let leader = self.leader()?;
         self.nodes.iter().find(|node| node.name.as_str() == leader.id.as_str())
@@ -189,141 +189,144 @@ impl Model {
 
     /// The node that leads the quorum, with its term.
     pub(super) fn quorum_leader(&self) -> Option<(&NodeState, u64)> {
-        let proved = self.quorum.as_ref().and_then(|(name, term)| Some((self.node(name)?, *term)));
+        let confirmed =
+            self.quorum.as_ref().and_then(|(name, term)| Some((self.node(name)?, *term)));
         let claims = self.nodes.iter().filter(|node| node.role == Some(RaftRole::Leader));
         let claimed = claims.map(|node| (node, node.term)).max_by_key(|(_, term)| *term);
-        // A node that is paused still leads, until somebody else proves that it does not.
-        proved.or(claimed)
+        // A paused node counts as the leader until another one is confirmed.
+        confirmed.or(claimed)
     }
 
-    /// Since when the quorum has a leader with a higher term than this; none when it has not.
+    /// When a quorum leader with a term above `term` was confirmed, if there is one.
     pub(super) fn quorum_since(&self, term: u64) -> Option<u64> {
         self.quorum.as_ref()?;
-        self.proved.filter(|(proved, _)| *proved > term).map(|(_, at)| at)
+        self.confirmed.filter(|(confirmed, _)| *confirmed > term).map(|(_, since)| since)
     }
 
-    /// The leader that every live node shows, when all of them show the same.
-    pub(super) fn agreed(&self) -> Option<&LeaderTag> {
+    /// The leader, if all live nodes report the same one.
+    pub(super) fn agreed_leader(&self) -> Option<&LeaderTag> {
         let mut live = self.live().peekable();
-        let first = live.peek()?.belief.as_ref()?.1.leader.as_ref()?;
+        let first = live.peek()?.view.as_ref()?.1.leader.as_ref()?;
         live.all(|node| node.token() == Some(first.token)).then_some(first)
     }
 
-    /// The leader that every live node shows and that knows of it itself. After a restart of all
-    /// nodes, a session of a process that is gone may still be shown for a while.
-    pub(super) fn settled(&self) -> Option<&LeaderTag> {
-        let leader = self.agreed()?;
-        let ours = self.nodes.iter().any(|node| node.name.as_str() == leader.id.as_str());
-        let granted = self.handovers.iter().rev().find(|handover| handover.token == leader.token);
-        let knows = granted.is_some_and(|handover| handover.granted.is_some());
-        (knows || !ours).then_some(leader)
+    /// The agreed leader, if it also knows that it leads. After all nodes restart, the session of a
+    /// dead process may be reported as the leader for a while.
+    pub(super) fn settled_leader(&self) -> Option<&LeaderTag> {
+        let leader = self.agreed_leader()?;
+        let is_local = self.nodes.iter().any(|node| node.name.as_str() == leader.id.as_str());
+        let handover_to_leader =
+            self.handovers.iter().rev().find(|handover| handover.token == leader.token);
+        let leader_knows = handover_to_leader.is_some_and(|handover| handover.granted_at.is_some());
+        (leader_knows || !is_local).then_some(leader)
     }
 
-    /// Whether a node shows something, and knows who leads if any other live node does.
-    pub(super) fn knows_as_much_as_the_others(&self, name: &NodeName) -> bool {
-        let knows = |node: &NodeState| {
-            let belief = node.belief.as_ref().map(|(_, belief)| belief.view);
-            belief.map(|view| view != ViewKind::Unknown)
+    /// Whether the node has a view, and knows the leader if any other live node does.
+    pub(super) fn is_caught_up(&self, name: &NodeName) -> bool {
+        let knows_leader = |node: &NodeState| {
+            let view = node.view.as_ref().map(|(_, view)| view.view);
+            view.map(|view| view != ViewKind::Unknown)
         };
-        match self.node(name).and_then(knows) {
+        match self.node(name).and_then(knows_leader) {
             Some(true) => true,
-            Some(false) => !self.live().any(|node| knows(node) == Some(true)),
+            Some(false) => !self.live().any(|node| knows_leader(node) == Some(true)),
             None => false,
         }
     }
 
-    /// Why a live node does not know the leader, if there is such a node.
-    pub(super) fn why_unknown(&self) -> Option<String> {
+    /// If a live node does not know the leader, returns the reason.
+    pub(super) fn unknown_leader_reason(&self) -> Option<String> {
         let unknown = |node: &&NodeState| {
-            node.belief.as_ref().is_some_and(|(_, belief)| belief.view == ViewKind::Unknown)
+            node.view.as_ref().is_some_and(|(_, view)| view.view == ViewKind::Unknown)
         };
-        let belief = &self.live().find(unknown)?.belief.as_ref()?.1;
-        // A node gives its reason once, and may not have missed the last voter that went by then.
-        let Some(missing) = self.missing_for_quorum() else { return belief.reason.clone() };
+        let view = &self.live().find(unknown)?.view.as_ref()?.1;
+        // A node reports its reason only once, possibly before it noticed that the last voter
+        // failed.
+        let Some(missing) = self.missing_for_quorum() else { return view.reason.clone() };
         let verb = if missing.len() == 1 { "is" } else { "are" };
         Some(format!("no quorum: {} {verb} dead or paused", missing.join(", ")))
     }
 
-    /// The voters that are dead or paused, when the others are no majority.
+    /// The dead or paused voters, if the remaining ones are not a majority.
     pub(super) fn missing_for_quorum(&self) -> Option<Vec<&str>> {
-        let voters = self.nodes.iter().filter(|node| node.votes);
-        let (gone, there): (Vec<_>, Vec<_>) =
-            voters.partition(|node| matches!(node.phase, Phase::Down(_) | Phase::Paused));
-        let is_lost = !gone.is_empty() && there.len() <= gone.len();
-        is_lost.then(|| gone.iter().map(|node| node.name.as_str()).collect())
+        let voters = self.nodes.iter().filter(|node| node.is_voter);
+        let (unavailable, available): (Vec<_>, Vec<_>) = voters
+            .partition(|node| matches!(node.phase, ProcessState::Down(_) | ProcessState::Paused));
+        let is_lost = !unavailable.is_empty() && available.len() <= unavailable.len();
+        is_lost.then(|| unavailable.iter().map(|node| node.name.as_str()).collect())
     }
 
-    // What the supervisor did
+    // Supervisor actions
 
-    /// A process was started for a node.
-    pub(super) fn started(&mut self, name: &NodeName, pid: u32) {
+    /// Records that a node's process was started.
+    pub(super) fn on_started(&mut self, name: &NodeName, pid: u32) {
         if let Some(node) = self.node_mut(name) {
-            node.forget();
+            node.clear_view();
             node.id = None;
             node.pid = Some(pid);
-            node.phase = Phase::Starting;
+            node.phase = ProcessState::Starting;
         }
     }
 
-    /// A process ended by itself or was killed.
-    pub(super) fn exited(&mut self, name: &NodeName, status: String, at: u64) {
-        self.struck(name, "died", at);
+    /// Records that a node's process exited or was killed.
+    pub(super) fn on_exited(&mut self, name: &NodeName, status: String, now_ns: u64) {
+        self.record_cause(name, "died", now_ns);
         if self.quorum.as_ref().is_some_and(|(leader, _)| leader == name) {
             self.quorum = None;
         }
         if let Some(node) = self.node_mut(name) {
-            node.forget();
+            node.clear_view();
             node.pid = None;
             node.socket = None;
-            node.phase = Phase::Down(status);
+            node.phase = ProcessState::Down(status);
         }
-        self.look_for_end();
+        self.check_handover_complete();
     }
 
-    /// A process is about to end; what it still says does not count.
-    pub(super) fn doomed(&mut self, name: &NodeName) {
+    /// Records that a node is about to be killed for a restart, so its view no longer counts.
+    pub(super) fn on_restarting(&mut self, name: &NodeName) {
         if let Some(node) = self.node_mut(name) {
-            node.forget();
+            node.clear_view();
             node.id = None;
-            node.phase = Phase::Starting;
+            node.phase = ProcessState::Starting;
         }
     }
 
-    /// A process was stopped with SIGSTOP.
-    pub(super) fn paused(&mut self, name: &NodeName, at: u64) {
-        self.struck(name, "paused", at);
+    /// Records that a node was stopped with SIGSTOP.
+    pub(super) fn on_paused(&mut self, name: &NodeName, now_ns: u64) {
+        self.record_cause(name, "paused", now_ns);
         if let Some(node) = self.node_mut(name) {
-            node.phase = Phase::Paused;
+            node.phase = ProcessState::Paused;
         }
-        self.look_for_end();
+        self.check_handover_complete();
     }
 
-    /// A process goes on after SIGCONT. What it showed before is old.
-    pub(super) fn resumed(&mut self, name: &NodeName) {
+    /// Records that a node was resumed with SIGCONT. Its view is stale.
+    pub(super) fn on_resumed(&mut self, name: &NodeName) {
         if let Some(node) = self.node_mut(name) {
-            node.phase = Phase::Running;
+            node.phase = ProcessState::Running;
         }
     }
 
-    /// Something happened to a node that may cost it leadership; the first cause counts.
-    pub(super) fn struck(&mut self, name: &NodeName, word: &'static str, at: u64) {
+    /// Records an event that may cost the node its leadership. Only the first cause is kept.
+    pub(super) fn record_cause(&mut self, name: &NodeName, reason: &'static str, now_ns: u64) {
         let leads = self.leader.as_ref().is_some_and(|leader| leader.id.as_str() == name.as_str());
         let known = self.cause.as_ref().is_some_and(|cause| cause.node == *name);
         if leads && !known {
-            self.cause = Some(Cause { node: name.clone(), at, word });
+            self.cause = Some(HandoverCause { node: name.clone(), at_ns: now_ns, reason });
         }
     }
 
-    // What the nodes say
+    // Node events
 
-    /// One line of one node.
-    pub(super) fn heard(&mut self, line: &NodeLine) {
-        let NodeLine { stamp, event } = line;
-        let at = stamp.mono_ns;
+    /// Applies one event from a node.
+    pub(super) fn on_event(&mut self, line: &NodeRecord) {
+        let NodeRecord { stamp, event } = line;
+        let now_ns = stamp.mono_ns;
         let election = self.election.clone();
         let Some(node) = self.node_mut(&stamp.node) else { return };
         if node.pid != Some(stamp.pid) {
-            // The last words of a process that is gone.
+            // Late output from an earlier process of this node.
             return;
         }
         match event {
@@ -331,11 +334,11 @@ impl Model {
                 node.id = Some(*id);
                 node.addr.clone_from(addr);
                 node.socket.clone_from(socket);
-                node.phase = Phase::Running;
+                node.phase = ProcessState::Running;
             }
             NodeEvent::Role { role, term, .. } => {
                 node.role = Some(*role);
-                node.votes = !matches!(role, RaftRole::Learner | RaftRole::Relay);
+                node.is_voter = !matches!(role, RaftRole::Learner | RaftRole::Relay);
                 node.term = *term;
                 let name = node.name.clone();
                 if *role != RaftRole::Leader
@@ -346,103 +349,113 @@ impl Model {
             }
             NodeEvent::QuorumLeader { term } => {
                 let name = node.name.clone();
-                if self.proved.is_none_or(|(known, _)| *term > known) {
+                if self.confirmed.is_none_or(|(known, _)| *term > known) {
                     self.quorum = Some((name, *term));
-                    self.proved = Some((*term, at));
+                    self.confirmed = Some((*term, now_ns));
                 }
             }
-            NodeEvent::View { election: of, belief } if *of == election => {
-                node.belief = Some((at, belief.clone()));
-                if let Some(leader) = &belief.leader {
-                    self.shown(leader, at);
+            NodeEvent::View { election: event_election, belief: view }
+                if *event_election == election =>
+            {
+                node.view = Some((now_ns, view.clone()));
+                if let Some(leader) = &view.leader {
+                    self.record_seen(leader, now_ns);
                 }
-                self.look_for_end();
+                self.check_handover_complete();
             }
-            NodeEvent::Elected { election: of, token } if *of == election => {
+            NodeEvent::Elected { election: event_election, token }
+                if *event_election == election =>
+            {
                 let name = node.name.as_str().to_owned();
                 if let Ok(id) = CandidateId::new(name) {
-                    self.granted(&LeaderTag { id, token: *token }, at);
+                    self.record_granted(&LeaderTag { id, token: *token }, now_ns);
                 }
             }
-            NodeEvent::HandOver { election: of, .. } if *of == election => {
+            NodeEvent::HandOver { election: event_election, .. } if *event_election == election => {
                 let name = node.name.clone();
-                self.struck(&name, "handed over", at);
+                self.record_cause(&name, "handed over", now_ns);
             }
-            NodeEvent::Lost { election: of, reason, .. } if *of == election => {
+            NodeEvent::Lost { election: event_election, reason, .. }
+                if *event_election == election =>
+            {
                 node.lease_until = None;
                 let name = node.name.clone();
-                if let Some(word) = loss_word(reason) {
-                    self.struck(&name, word, at);
+                if let Some(cause) = loss_cause(reason) {
+                    self.record_cause(&name, cause, now_ns);
                 }
             }
-            NodeEvent::Lease { election: of, remaining_ms, .. } if *of == election => {
-                node.lease_until = Some(at + remaining_ms * 1_000_000);
+            NodeEvent::Lease { election: event_election, remaining_ms, .. }
+                if *event_election == election =>
+            {
+                node.lease_until = Some(now_ns + remaining_ms * 1_000_000);
             }
             _ => {}
         }
     }
 
-    /// The hand-over to this leader; begun when it is a new one.
-    fn handover(&mut self, leader: &LeaderTag) -> Option<&mut Handover> {
+    /// Returns the handover to this leader, creating it if the leader is new.
+    fn handover_to(&mut self, leader: &LeaderTag) -> Option<&mut Handover> {
         if leader.token > self.token() {
             let before = self.leader.replace(leader.clone());
             let from = before.map(|before| before.id);
             let cause = self.cause.take();
-            let ours = |cause: &Cause| {
+            let is_about_previous_leader = |cause: &HandoverCause| {
                 from.as_ref().is_some_and(|from| from.as_str() == cause.node.as_str())
             };
-            let cause = cause.filter(ours);
+            let cause = cause.filter(is_about_previous_leader);
             self.handovers.push_back(Handover {
                 cause: match (&cause, &from) {
-                    (Some(cause), _) => cause.word,
+                    (Some(cause), _) => cause.reason,
                     (None, Some(_)) => "changed",
                     (None, None) => "first leader",
                 },
-                begun: cause.map(|cause| cause.at),
+                started_at: cause.map(|cause| cause.at_ns),
                 from,
                 to: leader.id.clone(),
                 token: leader.token,
-                granted: None,
-                shown: None,
-                shown_by_all: None,
+                granted_at: None,
+                first_seen_at: None,
+                all_seen_at: None,
             });
-            if self.handovers.len() > REMEMBERED {
+            if self.handovers.len() > MAX_HANDOVERS {
                 self.handovers.pop_front();
             }
         }
         self.handovers.iter_mut().rev().find(|handover| handover.token == leader.token)
     }
 
-    fn granted(&mut self, leader: &LeaderTag, at: u64) {
-        if let Some(handover) = self.handover(leader) {
-            handover.granted.get_or_insert(at);
+    fn record_granted(&mut self, leader: &LeaderTag, now_ns: u64) {
+        if let Some(handover) = self.handover_to(leader) {
+            handover.granted_at.get_or_insert(now_ns);
         }
     }
 
-    /// Lines of several nodes do not arrive in the order of their stamps.
-    fn shown(&mut self, leader: &LeaderTag, at: u64) {
-        if let Some(handover) = self.handover(leader)
-            && handover.shown_by_all.is_none()
+    /// Keeps the earliest timestamp, because events of different nodes arrive out of order.
+    fn record_seen(&mut self, leader: &LeaderTag, now_ns: u64) {
+        if let Some(handover) = self.handover_to(leader)
+            && handover.all_seen_at.is_none()
         {
-            handover.shown = Some(handover.shown.map_or(at, |first| first.min(at)));
+            handover.first_seen_at =
+                Some(handover.first_seen_at.map_or(now_ns, |first| first.min(now_ns)));
         }
     }
 
-    /// Whether the last hand-over is now shown by every live node.
-    fn look_for_end(&mut self) {
-        let Some(token) = self.agreed().map(|leader| leader.token) else { return };
-        let last = self.live().filter_map(|node| Some(node.belief.as_ref()?.0)).max();
+    /// Marks the latest handover complete once every live node reports it.
+    fn check_handover_complete(&mut self) {
+        let Some(token) = self.agreed_leader().map(|leader| leader.token) else { return };
+        let last = self.live().filter_map(|node| Some(node.view.as_ref()?.0)).max();
         let current = self.handovers.back_mut().filter(|handover| handover.token == token);
         if let Some(handover) = current
-            && handover.shown_by_all.is_none()
+            && handover.all_seen_at.is_none()
         {
-            handover.shown_by_all = last;
+            handover.all_seen_at = last;
         }
     }
 }
 
-/// A loss that nothing else explains, in the words of the hand-overs.
-fn loss_word(reason: &str) -> Option<&'static str> {
+/// Maps the reason of a `Lost` event to a handover cause, for losses that the supervisor did not
+/// trigger.
+fn loss_cause(reason: &str) -> Option<&'static str> {
     match reason {
         "evicted" => Some("evicted"),
         "resigned" => Some("resigned"),

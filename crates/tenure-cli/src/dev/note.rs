@@ -1,6 +1,6 @@
-//! The line below the live view that says why a key press had no effect.
+//! The status line below the live view, which explains why a key press had no effect.
 
-use super::model::Model;
+use super::model::ClusterModel;
 
 /// A note, and whether it describes an outage.
 #[derive(Debug)]
@@ -10,8 +10,8 @@ pub(super) struct Note {
 }
 
 impl Note {
-    pub(super) fn new(text: String, model: &Model) -> Self {
-        Self { text, during_outage: model.settled().is_none() }
+    pub(super) fn new(text: String, model: &ClusterModel) -> Self {
+        Self { text, during_outage: model.settled_leader().is_none() }
     }
 
     /// Advice that stays until the next key press.
@@ -20,34 +20,34 @@ impl Note {
     }
 
     /// A note from an outage is wrong once all live nodes agree on a leader again.
-    pub(super) fn is_stale(&self, model: &Model) -> bool {
-        self.during_outage && model.settled().is_some()
+    pub(super) fn is_stale(&self, model: &ClusterModel) -> bool {
+        self.during_outage && model.settled_leader().is_some()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{
-        super::model::tests::{say, three, view},
+        super::model::tests::{emit, emit_view, three_nodes},
         *,
     };
 
     /// Regression: "no new leader: no quorum" stayed below a healthy cluster.
     #[test]
-    fn note_from_an_outage_ends_with_the_outage() {
-        let mut model = three();
+    fn outage_note_is_stale_after_recovery() {
+        let mut model = three_nodes();
         let refusal = Note::new(String::from("n1 leads already"), &model);
         let unknown = r#""event":"view","election":"demo","view":"unknown","leader":null,"revision":5,"reason":"no quorum""#;
         for node in ["n1", "n2", "n3"] {
-            say(&mut model, node, 1_000_000_000, unknown);
+            emit(&mut model, node, 1_000_000_000, unknown);
         }
         let outage = Note::new(String::from("no new leader: no quorum"), &model);
         assert!(!outage.is_stale(&model));
 
         for node in ["n1", "n2", "n3"] {
-            view(&mut model, node, 2_000_000_000, "n2", 9);
+            emit_view(&mut model, node, 2_000_000_000, "n2", 9);
         }
-        say(&mut model, "n2", 2_000_000_000, r#""event":"elected","election":"demo","token":9"#);
+        emit(&mut model, "n2", 2_000_000_000, r#""event":"elected","election":"demo","token":9"#);
         assert!(outage.is_stale(&model));
         assert!(!refusal.is_stale(&model));
     }

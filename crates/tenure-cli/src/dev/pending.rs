@@ -1,4 +1,4 @@
-//! Requests that are answered when something has happened.
+//! Control requests whose response waits for a change in the cluster.
 
 use std::time::Duration;
 
@@ -10,94 +10,97 @@ use tenure_core::{NodeName, Token};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
-    messages::{Answer, Change},
-    model::{Model, Phase},
+    messages::{ActionReport, ControlResponse},
+    model::{ClusterModel, ProcessState},
 };
 
-/// What has to happen.
+/// A condition that a pending request waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Wait {
-    /// A process is gone.
+pub(super) enum Condition {
+    /// The node's process has exited.
     Exited(NodeName),
-    /// A process says that it listens.
+    /// The node reports that it is listening.
     Started(NodeName),
-    /// A node shows something about the election, and knows who leads if the others do.
-    Sees(NodeName),
-    /// All live nodes show a leader with a higher token than this.
+    /// The node has a view of the election, and knows the leader if the others do.
+    CaughtUp(NodeName),
+    /// All live nodes report a leader with a higher token than this.
     Successor(Token),
     /// The quorum has a leader with a higher term than this.
     QuorumLeader(u64),
 }
 
-/// A request that waits.
+/// A request that is waiting for its effect.
 #[derive(Debug)]
-pub(super) struct Pending {
-    /// What was done so far.
-    pub(super) change: Change,
-    /// What has to happen.
-    pub(super) waits: Vec<Wait>,
+pub(super) struct PendingAction {
+    /// The response, as far as it is known.
+    pub(super) report: ActionReport,
+    /// All of these must be met.
+    pub(super) conditions: Vec<Condition>,
     /// When the request began, by `CLOCK_MONOTONIC` in nanoseconds.
-    pub(super) begun: u64,
-    /// Until when to wait.
-    pub(super) until: Instant,
-    /// Whether the request fails when the time is over.
-    pub(super) must: bool,
-    /// Where the answer goes.
-    pub(super) reply: Option<oneshot::Sender<Answer>>,
+    pub(super) started_at: u64,
+    /// When to stop waiting.
+    pub(super) deadline: Instant,
+    /// Whether a timeout is an error. Otherwise the response carries a note.
+    pub(super) fail_on_timeout: bool,
+    /// The channel for the response.
+    pub(super) reply: Option<oneshot::Sender<ControlResponse>>,
 }
 
-impl Pending {
-    /// Whether everything has happened.
-    pub(super) fn is_done(&self, model: &Model) -> bool {
-        self.waits.iter().all(|wait| happened(wait, model))
+impl PendingAction {
+    /// Whether all conditions are met.
+    pub(super) fn is_done(&self, model: &ClusterModel) -> bool {
+        self.conditions.iter().all(|condition| is_met(condition, model))
     }
 
-    /// Whether to give up.
-    pub(super) fn is_late(&self) -> bool {
-        Instant::now() >= self.until
+    /// Whether the deadline has passed.
+    pub(super) fn is_expired(&self) -> bool {
+        Instant::now() >= self.deadline
     }
 
-    /// Sends the answer, if somebody waits for it.
-    pub(super) fn answer(mut self, model: &Model) {
+    /// Sends the response, if a client is waiting for it.
+    pub(super) fn respond(mut self, model: &ClusterModel) {
         let done = self.is_done(model);
-        let answer = if done || !self.must {
-            let nobody_can = model.why_unknown().is_some() || model.live().next().is_none();
-            if (!done || nobody_can) && self.change.note.is_none() {
-                self.change.note = Some(what_is_missing(model));
+        let response = if done || !self.fail_on_timeout {
+            let no_leader_possible =
+                model.unknown_leader_reason().is_some() || model.live().next().is_none();
+            if (!done || no_leader_possible) && self.report.note.is_none() {
+                self.report.note = Some(describe_progress(model));
             }
-            self.fill_in(model);
-            Ok(serde_json::to_value(&self.change).unwrap_or_default())
+            self.fill_report(model);
+            Ok(serde_json::to_value(&self.report).unwrap_or_default())
         } else {
             Err(Failure::new(
                 Exit::Unavailable,
-                format!("not {} in time", self.change.did),
-                what_is_missing(model),
+                format!("not {} in time", self.report.did),
+                describe_progress(model),
                 "tenure dev status; the logs of the nodes are in the directory of the cluster",
             ))
         };
         if let Some(reply) = self.reply {
-            let _ = reply.send(answer);
+            let _ = reply.send(response);
         }
     }
 
-    fn fill_in(&mut self, model: &Model) {
-        self.change.leader = model.leader().cloned();
-        self.change.quorum_leader = model.quorum_leader().map(|(node, _)| node.name.clone());
-        for wait in &self.waits {
-            let since = |at: Option<u64>, begun| {
-                Some(precise_millis(Duration::from_nanos(at?.checked_sub(begun)?)))
+    fn fill_report(&mut self, model: &ClusterModel) {
+        self.report.leader = model.leader().cloned();
+        self.report.quorum_leader = model.quorum_leader().map(|(node, _)| node.name.clone());
+        for condition in &self.conditions {
+            let since = |at: Option<u64>, started_at| {
+                Some(precise_millis(Duration::from_nanos(at?.checked_sub(started_at)?)))
             };
-            match wait {
-                Wait::Successor(old) => {
+            match condition {
+                Condition::Successor(old) => {
                     let next = model.handovers.iter().find(|handover| handover.token > *old);
                     let Some(next) = next else { continue };
-                    // A leader that is asked begins when it takes that up.
-                    let begun = next.begun.map_or(self.begun, |begun| begun.max(self.begun));
-                    self.change.took_ms = since(next.shown, begun);
-                    self.change.all_ms = since(next.shown_by_all, begun);
+                    // A requested handover is timed from when the leader starts it.
+                    let started_at = next
+                        .started_at
+                        .map_or(self.started_at, |started_at| started_at.max(self.started_at));
+                    self.report.took_ms = since(next.first_seen_at, started_at);
+                    self.report.all_ms = since(next.all_seen_at, started_at);
                 }
-                Wait::QuorumLeader(term) if happened(wait, model) => {
-                    self.change.quorum_ms = since(model.quorum_since(*term), self.begun);
+                Condition::QuorumLeader(term) if is_met(condition, model) => {
+                    self.report.quorum_ms = since(model.quorum_since(*term), self.started_at);
                 }
                 _ => {}
             }
@@ -105,23 +108,25 @@ impl Pending {
     }
 }
 
-fn happened(wait: &Wait, model: &Model) -> bool {
-    match wait {
-        Wait::Exited(name) => {
-            model.node(name).is_none_or(|node| matches!(node.phase, Phase::Down(_)))
+fn is_met(condition: &Condition, model: &ClusterModel) -> bool {
+    match condition {
+        Condition::Exited(name) => {
+            model.node(name).is_none_or(|node| matches!(node.phase, ProcessState::Down(_)))
         }
-        Wait::Started(name) => {
-            model.node(name).is_some_and(|node| node.phase == Phase::Running && node.id.is_some())
+        Condition::Started(name) => model
+            .node(name)
+            .is_some_and(|node| node.phase == ProcessState::Running && node.id.is_some()),
+        Condition::CaughtUp(name) => model.is_caught_up(name),
+        Condition::Successor(old) => {
+            model.settled_leader().is_some_and(|leader| leader.token > *old)
         }
-        Wait::Sees(name) => model.knows_as_much_as_the_others(name),
-        Wait::Successor(old) => model.settled().is_some_and(|leader| leader.token > *old),
-        Wait::QuorumLeader(term) => model.quorum_since(*term).is_some(),
+        Condition::QuorumLeader(term) => model.quorum_since(*term).is_some(),
     }
 }
 
-fn what_is_missing(model: &Model) -> String {
-    match (model.why_unknown(), model.agreed()) {
-        (Some(why), _) => format!("no new leader: {why}"),
+fn describe_progress(model: &ClusterModel) -> String {
+    match (model.unknown_leader_reason(), model.agreed_leader()) {
+        (Some(reason), _) => format!("no new leader: {reason}"),
         (None, None) if model.live().next().is_none() => {
             String::from("no new leader: no node runs")
         }
@@ -132,65 +137,79 @@ fn what_is_missing(model: &Model) -> String {
     }
 }
 
-/// How long a request waits for what follows from it.
-pub(super) fn patience(ttl: Duration) -> Duration {
+/// How long a request waits for its effect.
+pub(super) fn action_timeout(ttl: Duration) -> Duration {
     (ttl * 3).max(Duration::from_secs(5))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::model::tests::{name, say, three, view};
+    use super::super::model::tests::{emit, emit_view, name, three_nodes};
     use super::*;
 
     const MS: u64 = 1_000_000;
 
-    fn pending(waits: Vec<Wait>, must: bool) -> (Pending, oneshot::Receiver<Answer>) {
-        let (reply, answered) = oneshot::channel();
-        let change = Change { did: "killed".into(), ..Change::default() };
-        let until = Instant::now();
-        (Pending { change, waits, begun: 100 * MS, until, must, reply: Some(reply) }, answered)
+    fn pending(
+        conditions: Vec<Condition>,
+        fail_on_timeout: bool,
+    ) -> (PendingAction, oneshot::Receiver<ControlResponse>) {
+        let (reply, reply_rx) = oneshot::channel();
+        let report = ActionReport { did: "killed".into(), ..ActionReport::default() };
+        let deadline = Instant::now();
+        (
+            PendingAction {
+                report,
+                conditions,
+                started_at: 100 * MS,
+                deadline,
+                fail_on_timeout,
+                reply: Some(reply),
+            },
+            reply_rx,
+        )
     }
 
     #[test]
-    fn a_kill_is_answered_with_the_successor_and_its_time() {
-        let mut model = three();
-        let waits = vec![Wait::Exited(name("n1")), Wait::Successor(Token::new(5))];
-        let (pending, mut answered) = pending(waits, false);
+    fn kill_response_reports_successor_and_timing() {
+        let mut model = three_nodes();
+        let conditions = vec![Condition::Exited(name("n1")), Condition::Successor(Token::new(5))];
+        let (pending, mut reply_rx) = pending(conditions, false);
         assert!(!pending.is_done(&model));
-        model.struck(&name("n1"), "killed", 100 * MS);
-        model.exited(&name("n1"), "killed".into(), 101 * MS);
-        view(&mut model, "n2", 104 * MS, "n2", 9);
-        view(&mut model, "n3", 106 * MS, "n2", 9);
+        model.record_cause(&name("n1"), "killed", 100 * MS);
+        model.on_exited(&name("n1"), "killed".into(), 101 * MS);
+        emit_view(&mut model, "n2", 104 * MS, "n2", 9);
+        emit_view(&mut model, "n3", 106 * MS, "n2", 9);
         assert!(!pending.is_done(&model), "n2 does not know yet that it leads");
-        say(&mut model, "n2", 105 * MS, r#""event":"elected","election":"demo","token":9"#);
+        emit(&mut model, "n2", 105 * MS, r#""event":"elected","election":"demo","token":9"#);
         assert!(pending.is_done(&model));
-        pending.answer(&model);
-        let answer = answered.try_recv().unwrap().unwrap();
-        assert_eq!(answer["leader"]["id"], "n2");
-        assert_eq!(answer["took_ms"], 4.0);
-        assert_eq!(answer["all_ms"], 6.0);
-        assert_eq!(answer["note"], serde_json::Value::Null);
+        pending.respond(&model);
+        let response = reply_rx.try_recv().unwrap().unwrap();
+        assert_eq!(response["leader"]["id"], "n2");
+        assert_eq!(response["took_ms"], 4.0);
+        assert_eq!(response["all_ms"], 6.0);
+        assert_eq!(response["note"], serde_json::Value::Null);
     }
 
     #[test]
-    fn without_a_quorum_the_reason_is_told() {
-        let mut model = three();
-        model.exited(&name("n1"), "killed".into(), 101 * MS);
+    fn response_reports_missing_quorum() {
+        let mut model = three_nodes();
+        model.on_exited(&name("n1"), "killed".into(), 101 * MS);
         for node in ["n2", "n3"] {
-            say(
+            emit(
                 &mut model,
                 node,
                 700 * MS,
                 r#""event":"view","election":"demo","view":"unknown","leader":null,"revision":5,"reason":"no quorum""#,
             );
         }
-        let (late, mut answered) = pending(vec![Wait::Successor(Token::new(5))], false);
-        assert!(late.is_late());
-        late.answer(&model);
-        let answer = answered.try_recv().unwrap().unwrap();
-        assert_eq!(answer["note"], "no new leader: no quorum");
-        let (must, mut answered) = pending(vec![Wait::Successor(Token::new(5))], true);
-        must.answer(&model);
-        assert_eq!(answered.try_recv().unwrap().unwrap_err().exit, Exit::Unavailable);
+        let (late, mut reply_rx) = pending(vec![Condition::Successor(Token::new(5))], false);
+        assert!(late.is_expired());
+        late.respond(&model);
+        let response = reply_rx.try_recv().unwrap().unwrap();
+        assert_eq!(response["note"], "no new leader: no quorum");
+        let (fail_on_timeout, mut reply_rx) =
+            pending(vec![Condition::Successor(Token::new(5))], true);
+        fail_on_timeout.respond(&model);
+        assert_eq!(reply_rx.try_recv().unwrap().unwrap_err().exit, Exit::Unavailable);
     }
 }

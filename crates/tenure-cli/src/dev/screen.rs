@@ -1,4 +1,4 @@
-//! The terminal: what keys mean, and when to draw.
+//! Terminal handling for `tenure dev`: key bindings and frame rate limiting.
 
 use std::time::{Duration, Instant};
 
@@ -11,34 +11,37 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::{
     input::Input,
-    messages::{Request, Target},
-    model::{Model, Phase},
-    view::{self, Scene},
+    messages::{ControlRequest, Target},
+    model::{ClusterModel, ProcessState},
+    view::{self, RenderContext},
 };
-use crate::look::Look;
+use crate::theme::Theme;
 
-/// Shortest time between two frames.
-const FRAME: Duration = Duration::from_millis(30);
+/// Minimum time between two frames.
+const MIN_FRAME_INTERVAL: Duration = Duration::from_millis(30);
 
-/// The terminal, until this value is dropped.
+/// Owns the terminal, and restores it on drop.
 #[derive(Debug)]
 pub(super) struct Screen {
     terminal: DefaultTerminal,
-    drawn: Option<Instant>,
-    look: Look,
+    last_draw: Option<Instant>,
+    theme: Theme,
 }
 
 impl Screen {
     /// Takes over the terminal.
     pub(super) fn open(inputs: &UnboundedSender<Input>, color: Color) -> Result<Self, Failure> {
-        let cannot = |error: &std::io::Error| {
+        let terminal_error = |error: &std::io::Error| {
             Failure::io("cannot draw on this terminal", error, "tenure dev | cat, or --json")
         };
-        let terminal = ratatui::try_init().map_err(|error| cannot(&error))?;
-        let screen =
-            Self { terminal, drawn: None, look: Look { colour: color.on(&std::io::stdout()) } };
+        let terminal = ratatui::try_init().map_err(|error| terminal_error(&error))?;
+        let screen = Self {
+            terminal,
+            last_draw: None,
+            theme: Theme { colour: color.on(&std::io::stdout()) },
+        };
         let inputs = inputs.clone();
-        // Reading a terminal blocks, so it has a thread; it ends with the process.
+        // Reading the terminal blocks, so use a thread. It runs until the process exits.
         std::thread::Builder::new()
             .name(String::from("tenure-keys"))
             .spawn(move || {
@@ -48,30 +51,30 @@ impl Screen {
                     }
                 }
             })
-            .map_err(|error| cannot(&error))?;
+            .map_err(|error| terminal_error(&error))?;
         Ok(screen)
     }
 
-    /// What a key asks for.
-    pub(super) fn key(&mut self, event: &Event, model: &Model) -> Vec<Request> {
+    /// Returns the requests that a terminal event triggers.
+    pub(super) fn on_event(&mut self, event: &Event, model: &ClusterModel) -> Vec<ControlRequest> {
         match event {
-            Event::Key(key) if key.kind == KeyEventKind::Press => requests(*key, model),
+            Event::Key(key) if key.kind == KeyEventKind::Press => requests_for_key(*key, model),
             _ => {
-                self.drawn = None;
+                self.last_draw = None;
                 Vec::new()
             }
         }
     }
 
-    /// Draws, unless that was done a moment ago: the next tick will.
-    pub(super) fn draw(&mut self, model: &Model, scene: Scene<'_>) {
-        if self.drawn.is_some_and(|drawn| drawn.elapsed() < FRAME) {
+    /// Draws a frame, unless the last one is too recent. In that case the next tick draws it.
+    pub(super) fn draw(&mut self, model: &ClusterModel, context: RenderContext<'_>) {
+        if self.last_draw.is_some_and(|last_draw| last_draw.elapsed() < MIN_FRAME_INTERVAL) {
             return;
         }
-        self.drawn = Some(Instant::now());
-        let look = self.look;
-        // A frame that cannot be drawn is followed by one that perhaps can.
-        let _ = self.terminal.draw(|frame| view::draw(frame, model, scene, look));
+        self.last_draw = Some(Instant::now());
+        let theme = self.theme;
+        // Ignore errors: the next frame may succeed.
+        let _ = self.terminal.draw(|frame| view::draw(frame, model, context, theme));
     }
 }
 
@@ -81,53 +84,56 @@ impl Drop for Screen {
     }
 }
 
-fn requests(key: KeyEvent, model: &Model) -> Vec<Request> {
-    let interrupt = key.modifiers.contains(KeyModifiers::CONTROL);
+fn requests_for_key(key: KeyEvent, model: &ClusterModel) -> Vec<ControlRequest> {
+    let ctrl = key.modifiers.contains(KeyModifiers::CONTROL);
     match key.code {
-        KeyCode::Char('c') if interrupt => vec![Request::Down],
-        KeyCode::Char('q') => vec![Request::Down],
-        KeyCode::Char('k') => vec![Request::Kill { target: Target::Leader }],
-        KeyCode::Char('K') => vec![Request::Kill { target: Target::QuorumLeader }],
-        KeyCode::Char('p') => vec![Request::Pause { target: Target::Leader }],
-        KeyCode::Char('t') => vec![Request::Transfer { to: None }],
-        KeyCode::Char('a') => vec![Request::Add],
-        KeyCode::Char('r') => wake(model),
+        KeyCode::Char('c') if ctrl => vec![ControlRequest::Down],
+        KeyCode::Char('q') => vec![ControlRequest::Down],
+        KeyCode::Char('k') => vec![ControlRequest::Kill { target: Target::Leader }],
+        KeyCode::Char('K') => vec![ControlRequest::Kill { target: Target::QuorumLeader }],
+        KeyCode::Char('p') => vec![ControlRequest::Pause { target: Target::Leader }],
+        KeyCode::Char('t') => vec![ControlRequest::Transfer { to: None }],
+        KeyCode::Char('a') => vec![ControlRequest::Add],
+        KeyCode::Char('r') => recovery_requests(model),
         _ => Vec::new(),
     }
 }
 
-/// Whatever is down is started, whatever is paused goes on.
-fn wake(model: &Model) -> Vec<Request> {
-    let wake = |node: &super::model::NodeState| match node.phase {
-        Phase::Down(_) => Some(Request::Restart { node: Some(node.name.clone()) }),
-        Phase::Paused => Some(Request::Resume { node: node.name.clone() }),
-        Phase::Starting | Phase::Running => None,
+/// Requests that restart all stopped nodes and resume all paused ones.
+fn recovery_requests(model: &ClusterModel) -> Vec<ControlRequest> {
+    let recover = |node: &super::model::NodeState| match node.phase {
+        ProcessState::Down(_) => Some(ControlRequest::Restart { node: Some(node.name.clone()) }),
+        ProcessState::Paused => Some(ControlRequest::Resume { node: node.name.clone() }),
+        ProcessState::Starting | ProcessState::Running => None,
     };
-    model.nodes.iter().filter_map(wake).collect()
+    model.nodes.iter().filter_map(recover).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::model::tests::{name, three};
+    use super::super::model::tests::{name, three_nodes};
     use super::*;
 
-    fn press(c: char, model: &Model) -> Vec<Request> {
-        requests(KeyEvent::new(KeyCode::Char(c), KeyModifiers::NONE), model)
+    fn press(c: char, model: &ClusterModel) -> Vec<ControlRequest> {
+        requests_for_key(KeyEvent::new(KeyCode::Char(c), KeyModifiers::NONE), model)
     }
 
     #[test]
-    fn keys_ask_for_what_the_last_line_says() {
-        let mut model = three();
-        assert_eq!(press('k', &model), [Request::Kill { target: Target::Leader }]);
-        assert_eq!(press('K', &model), [Request::Kill { target: Target::QuorumLeader }]);
-        assert_eq!(press('q', &model), [Request::Down]);
+    fn keys_map_to_the_requests_in_the_legend() {
+        let mut model = three_nodes();
+        assert_eq!(press('k', &model), [ControlRequest::Kill { target: Target::Leader }]);
+        assert_eq!(press('K', &model), [ControlRequest::Kill { target: Target::QuorumLeader }]);
+        assert_eq!(press('q', &model), [ControlRequest::Down]);
         assert_eq!(press('r', &model), []);
         assert_eq!(press('x', &model), []);
-        model.exited(&name("n1"), "killed".into(), 1);
-        model.paused(&name("n2"), 2);
+        model.on_exited(&name("n1"), "killed".into(), 1);
+        model.on_paused(&name("n2"), 2);
         assert_eq!(
             press('r', &model),
-            [Request::Restart { node: Some(name("n1")) }, Request::Resume { node: name("n2") }]
+            [
+                ControlRequest::Restart { node: Some(name("n1")) },
+                ControlRequest::Resume { node: name("n2") }
+            ]
         );
     }
 }

@@ -1,4 +1,4 @@
-//! One task, one closed set of inputs, one loop: the process that looks after the nodes.
+//! The supervisor of `tenure dev`: a single-task event loop that manages the nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -15,8 +15,8 @@ use tenure_command::{
     log,
     node::Timing,
     output::Output,
-    place::dev::{dir_hint, in_dir},
     runtime::StopSignals,
+    targets::dev::{dir_hint, insert_dir_hint},
     web::{self, HttpArgs},
 };
 use tenure_core::{
@@ -24,7 +24,7 @@ use tenure_core::{
     timing::{Drift, Ttl},
 };
 use tenure_quorum::clock;
-use tenure_serve::http::{Bound, Leads, Reach};
+use tenure_serve::http::{BoundServer, Leads, StoreAccess};
 use tokio::{
     sync::{
         mpsc::{self, UnboundedSender},
@@ -34,184 +34,188 @@ use tokio::{
 };
 
 use super::{
-    Plan, VOTERS,
-    child::{Child, Settings, last_words},
+    DevConfig, MAX_VOTERS,
+    child::{NodeProcess, NodeSettings, last_failure},
+    cluster_dir::ClusterDir,
     control,
-    home::Home,
     input::Input,
-    messages::Answer,
-    model::{Model, NodeState, Phase},
+    messages::ControlResponse,
+    model::{ClusterModel, NodeState, ProcessState},
     note::Note,
-    pending::{Pending, Wait},
+    overload::OverloadDetector,
+    pending::{Condition, PendingAction},
+    printer::{DevEvent, EventPrinter, ReadyNode},
     screen::Screen,
-    strain::Strain,
-    view::Scene,
-    voice::{DevEvent, ReadyNode, Voice},
+    view::RenderContext,
 };
-use crate::events::NodeLine;
+use crate::events::NodeRecord;
 
-/// Nodes that may be on their way into the cluster at the same time.
-const JOIN_AT_ONCE: usize = 16;
+/// Maximum number of nodes that join the cluster at the same time.
+const MAX_CONCURRENT_JOINS: usize = 16;
 
-/// Nodes through which HTTP is answered.
-const CONTACTS: usize = 16;
+/// Maximum number of nodes that the HTTP server connects to.
+const MAX_HTTP_BACKENDS: usize = 16;
 
-/// How often the clock is looked at: for late requests and for the screen.
-const TICK: Duration = Duration::from_millis(100);
+/// How often to check request deadlines and redraw the screen.
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The state of the loop.
+/// The state of the event loop.
 pub(super) struct Supervisor {
-    pub(super) home: Home,
-    pub(super) settings: Settings,
-    pub(super) model: Model,
-    pub(super) children: BTreeMap<NodeName, Child>,
+    pub(super) cluster_dir: ClusterDir,
+    pub(super) settings: NodeSettings,
+    pub(super) model: ClusterModel,
+    pub(super) children: BTreeMap<NodeName, NodeProcess>,
     pub(super) inputs: UnboundedSender<Input>,
-    pub(super) pending: Vec<Pending>,
-    /// Nodes that have not joined yet, in the order of their turns.
-    joining: VecDeque<NodeName>,
-    /// The joining nodes whose process runs.
-    on_their_way: BTreeSet<NodeName>,
-    /// Nodes that are to be started again as soon as their old process is gone.
-    pub(super) again: Vec<NodeName>,
-    pub(super) voice: Voice,
+    pub(super) pending: Vec<PendingAction>,
+    /// Nodes that are waiting for their turn to join.
+    join_queue: VecDeque<NodeName>,
+    /// Nodes that have been started and are still joining.
+    joining: BTreeSet<NodeName>,
+    /// Nodes to restart as soon as their old process has exited.
+    pub(super) restart_queue: Vec<NodeName>,
+    pub(super) printer: EventPrinter,
     pub(super) screen: Option<Screen>,
     pub(super) note: Option<Note>,
-    strain: Strain,
-    /// What commands in other terminals need to find this cluster.
+    overload: OverloadDetector,
+    /// The flags that commands in other terminals need to find this cluster.
     pub(super) hint: String,
     ready: bool,
-    /// The file for other processes is not up to date.
-    unwritten: bool,
+    /// Whether `cluster.json` is out of date.
+    dirty: bool,
     pub(super) stop: Option<Outcome>,
-    /// Where HTTP is answered once the cluster is ready, and what a browser opens then.
-    web: Bound,
-    page: Option<String>,
-    /// Told when everything has ended.
-    pub(super) farewell: Vec<oneshot::Sender<Answer>>,
+    /// The HTTP listener, which is served once the cluster is ready, and the URL of its page.
+    web: BoundServer,
+    page_url: Option<String>,
+    /// Clients to notify when shutdown is complete.
+    pub(super) shutdown_waiters: Vec<oneshot::Sender<ControlResponse>>,
 }
 
-/// Runs a local cluster until it is told to stop.
-pub(super) async fn run(plan: Plan, global: &Global, output: Output) -> Outcome {
+/// Runs a local cluster until it is stopped.
+pub(super) async fn run(config: DevConfig, global: &Global, output: Output) -> Outcome {
     let mut signals = StopSignals::listen()?;
-    let draws = io::stdout().is_terminal() && !output.json;
-    log::start(global, if draws { "off" } else { "warn" });
-    let home = Home::open(&plan)?;
-    let (inputs, mut arrived) = mpsc::unbounded_channel();
-    let mut supervisor = Supervisor::new(&plan, home, inputs, output, draws)?;
+    let interactive = io::stdout().is_terminal() && !output.json;
+    log::start(global, if interactive { "off" } else { "warn" });
+    let cluster_dir = ClusterDir::open(&config)?;
+    let (inputs, mut inputs_rx) = mpsc::unbounded_channel();
+    let mut supervisor = Supervisor::new(&config, cluster_dir, inputs, output, interactive)?;
     supervisor.hint = dir_hint(global);
     supervisor.listen()?;
     supervisor.start_all()?;
-    if draws {
+    if interactive {
         supervisor.screen = Some(Screen::open(&supervisor.inputs, global.color)?);
     } else {
-        let dir = supervisor.home.dir.display();
-        output.talk(&format!("a cluster of {} starts in {dir}", supervisor.model.nodes.len()));
-        let (election, hint) = (&supervisor.model.election, &supervisor.hint);
-        output.talk(&format!(
+        let dir = supervisor.cluster_dir.dir.display();
+        output.info(&format!("a cluster of {} starts in {dir}", supervisor.model.nodes.len()));
+        let election = &supervisor.model.election;
+        let hint = &supervisor.hint;
+        output.info(&format!(
             "try from another terminal: tenure leader {election} --all{hint}, tenure dev{hint} kill \
              leader"
         ));
     }
-    let mut tick = interval(TICK);
+    let mut tick = interval(TICK_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while supervisor.stop.is_none() {
         tokio::select! {
-            Some(input) = arrived.recv() => {
-                supervisor.take_in(input);
-                while let Ok(input) = arrived.try_recv() {
-                    supervisor.take_in(input);
+            Some(input) = inputs_rx.recv() => {
+                supervisor.handle_input(input);
+                while let Ok(input) = inputs_rx.try_recv() {
+                    supervisor.handle_input(input);
                 }
             }
             due = tick.tick() => {
-                supervisor.write_if_needed();
-                supervisor.watch_strain(due.elapsed());
+                supervisor.save_if_dirty();
+                supervisor.check_overload(due.elapsed());
             }
-            name = signals.name() => supervisor.stop = Some(Ok(Exit::of_signal(name))),
+            name = signals.recv() => supervisor.stop = Some(Ok(Exit::from_signal(name))),
         }
-        supervisor.after_each();
+        supervisor.after_input();
     }
-    supervisor.end(arrived, &mut signals).await
+    supervisor.shut_down(inputs_rx, &mut signals).await
 }
 
-/// Takes the address that was asked for; without one the usual, or any when somebody has that.
-fn bind(web: &HttpArgs) -> Outcome<Bound> {
+/// Binds the requested address. Without one, tries the default port and then any free port.
+fn bind(web: &HttpArgs) -> Outcome<BoundServer> {
     if web.http.is_some() {
         return web.bind();
     }
-    let at = |address: &str| HttpArgs { http: Some(address.to_owned()), ..web.clone() }.bind();
-    at("127.0.0.1:7480").or_else(|_| at("127.0.0.1:0"))
+    let bind_to = |address: &str| HttpArgs { http: Some(address.to_owned()), ..web.clone() }.bind();
+    bind_to("127.0.0.1:7480").or_else(|_| bind_to("127.0.0.1:0"))
 }
 
 impl Supervisor {
     fn new(
-        plan: &Plan,
-        home: Home,
+        config: &DevConfig,
+        cluster_dir: ClusterDir,
         inputs: UnboundedSender<Input>,
         output: Output,
-        draws: bool,
+        interactive: bool,
     ) -> Outcome<Self> {
-        let broken = |why: String| {
+        let invalid_file = |reason: String| {
             Failure::new(
                 Exit::Tool,
-                format!("{} cannot be used", home.dir.join("cluster.json").display()),
-                why,
+                format!("{} cannot be used", cluster_dir.dir.join("cluster.json").display()),
+                reason,
                 "start afresh in another directory: tenure dev --dir DIR",
             )
         };
-        let ttl = Ttl::new(Duration::from_millis(home.file.ttl_ms));
-        let ttl = ttl.map_err(|error| broken(error.to_string()))?;
-        let election = ElectionName::new(home.file.election.as_str());
-        let election = election.map_err(|error| broken(error.to_string()))?;
+        let ttl = Ttl::new(Duration::from_millis(cluster_dir.file.ttl_ms));
+        let ttl = ttl.map_err(|error| invalid_file(error.to_string()))?;
+        let election = ElectionName::new(cluster_dir.file.election.as_str());
+        let election = election.map_err(|error| invalid_file(error.to_string()))?;
         let timing = Timing::choose(Some(ttl), None, None)?;
-        let voters = plan.voters.min(VOTERS);
-        let settings = Settings { ttl, timing, voters, lease_events: draws, etcd: plan.etcd };
-        let nodes = home.file.nodes.iter();
+        let voters = config.voters.min(MAX_VOTERS);
+        let settings =
+            NodeSettings { ttl, timing, voters, lease_events: interactive, etcd: config.etcd };
+        let nodes = cluster_dir.file.nodes.iter();
         let nodes = nodes.map(|node| NodeState::down(node.node.clone(), node.addr.clone()));
-        let model = Model::new(election, settings.ttl.get(), nodes.collect());
+        let model = ClusterModel::new(election, settings.ttl.get(), nodes.collect());
         Ok(Self {
-            home,
+            cluster_dir,
             settings,
             model,
             children: BTreeMap::new(),
             inputs,
             pending: Vec::new(),
-            joining: VecDeque::new(),
-            on_their_way: BTreeSet::new(),
-            again: Vec::new(),
-            voice: Voice { output, draws },
+            join_queue: VecDeque::new(),
+            joining: BTreeSet::new(),
+            restart_queue: Vec::new(),
+            printer: EventPrinter { output, interactive },
             screen: None,
             note: None,
-            strain: Strain::default(),
+            overload: OverloadDetector::default(),
             hint: String::new(),
             ready: false,
-            unwritten: false,
+            dirty: false,
             stop: None,
-            web: bind(&plan.web)?,
-            page: None,
-            farewell: Vec::new(),
+            web: bind(&config.web)?,
+            page_url: None,
+            shutdown_waiters: Vec::new(),
         })
     }
 
     fn listen(&self) -> Outcome<()> {
-        let path = self.home.control_socket();
+        let path = self.cluster_dir.control_socket();
         control::serve(&path, self.inputs.clone()).map_err(|error| {
-            let what = format!("cannot take requests at {}", path.display());
-            Failure::io(what, &error, "give another directory: tenure dev --dir DIR")
+            let summary = format!("cannot take requests at {}", path.display());
+            Failure::io(summary, &error, "give another directory: tenure dev --dir DIR")
         })
     }
 
-    /// Starts the founders at once, and has the others join some at a time.
+    /// Starts the founders and existing members at once, and queues the other nodes to join.
     fn start_all(&mut self) -> Outcome<()> {
-        self.home.file.pid = Some(std::process::id());
-        // First: nodes of a cluster that nobody remembers would keep the next one from starting here.
-        self.home.save()?;
-        let names: Vec<_> = self.home.file.nodes.iter().map(|node| node.node.clone()).collect();
+        self.cluster_dir.file.pid = Some(std::process::id());
+        // Save first: data directories without a `cluster.json` would prevent the next start here.
+        self.cluster_dir.save()?;
+        let names: Vec<_> =
+            self.cluster_dir.file.nodes.iter().map(|node| node.node.clone()).collect();
         for name in names {
-            let founds = self.home.file.founders.iter().any(|founder| founder.node == name);
-            if founds || self.home.data_dir(&name).join("identity.json").exists() {
+            let is_founder =
+                self.cluster_dir.file.founders.iter().any(|founder| founder.node == name);
+            if is_founder || self.cluster_dir.data_dir(&name).join("identity.json").exists() {
                 self.start(&name)?;
             } else {
-                self.joining.push_back(name);
+                self.join_queue.push_back(name);
             }
         }
         Ok(())
@@ -219,15 +223,15 @@ impl Supervisor {
 
     /// Starts the process of one node.
     pub(super) fn start(&mut self, name: &NodeName) -> Outcome<()> {
-        let Some(node) = self.home.file.nodes.iter().find(|node| node.node == *name) else {
+        let Some(node) = self.cluster_dir.file.nodes.iter().find(|node| node.node == *name) else {
             return Ok(());
         };
-        let child = Child::start(&self.home, node, &self.settings, &self.inputs);
+        let child = NodeProcess::start(&self.cluster_dir, node, &self.settings, &self.inputs);
         let child = child.map_err(|error| {
-            let what = format!("cannot start {name}");
-            Failure::io(what, &error, "check the user's resource limits and at free memory")
+            let summary = format!("cannot start {name}");
+            Failure::io(summary, &error, "check the user's resource limits and free memory")
         })?;
-        self.model.started(name, child.pid);
+        self.model.on_started(name, child.pid);
         self.children.insert(name.clone(), child);
         Ok(())
     }
@@ -235,39 +239,41 @@ impl Supervisor {
     /// Sends a signal to the process of one node.
     pub(super) fn signal(&self, name: &NodeName, signal: Signal) {
         if let Some(child) = self.children.get(name) {
-            // The process may have ended a moment ago; then its end is on its way here.
+            // The process may just have exited, in which case its exit event is about to arrive.
             let _ = child.signal(signal);
         }
     }
 
-    fn take_in(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         match input {
-            Input::Line(line) => self.on_line(&line),
+            Input::NodeOutput(line) => self.on_line(&line),
             Input::Exited { name, pid, status } => self.on_exit(&name, pid, &status),
             Input::Request { request, reply } => self.on_request(request, reply),
-            Input::Asked { pending, result } => self.on_asked(*pending, result),
-            Input::Noted(answer) => self.on_noted(answer),
+            Input::ClusterResponse { pending, result } => {
+                self.on_cluster_response(*pending, result);
+            }
+            Input::KeyResult(response) => self.on_key_result(response),
             Input::Terminal(event) => self.on_terminal(&event),
         }
     }
 
     pub(super) fn on_line(&mut self, line: &str) {
-        let Some(line_of_node) = NodeLine::parse(line) else { return };
-        let noise = matches!(line_of_node.event, crate::events::NodeEvent::Lease { .. });
-        self.model.heard(&line_of_node);
-        if matches!(line_of_node.event, crate::events::NodeEvent::NodeStarted { .. }) {
-            self.unwritten = true;
-            self.on_their_way.remove(&line_of_node.stamp.node);
+        let Some(parsed) = NodeRecord::parse(line) else { return };
+        let is_lease_event = matches!(parsed.event, crate::events::NodeEvent::Lease { .. });
+        self.model.on_event(&parsed);
+        if matches!(parsed.event, crate::events::NodeEvent::NodeStarted { .. }) {
+            self.dirty = true;
+            self.joining.remove(&parsed.stamp.node);
         }
-        if noise || self.voice.draws {
+        if is_lease_event || self.printer.interactive {
             return;
         }
-        let text = if self.voice.output.json {
+        let text = if self.printer.output.json {
             Some(line.to_owned())
         } else {
-            NodeLine::human(&line_of_node.stamp, &line_of_node.event)
+            NodeRecord::human(&parsed.stamp, &parsed.event)
         };
-        self.voice.print(text);
+        self.printer.print(text);
     }
 
     pub(super) fn on_exit(&mut self, name: &NodeName, pid: u32, status: &str) {
@@ -275,49 +281,49 @@ impl Supervisor {
             return;
         }
         self.children.remove(name);
-        self.on_their_way.remove(name);
-        self.model.exited(name, status.to_owned(), clock::monotonic_nanos());
-        // Not now: the disk is busy with what the survivors must write to elect the next leader.
-        self.unwritten = true;
-        self.voice.say(&DevEvent::NodeExited { node: name, pid, status }, || {
+        self.joining.remove(name);
+        self.model.on_exited(name, status.to_owned(), clock::monotonic_nanos());
+        // Save later: the survivors need the disk to elect the next leader.
+        self.dirty = true;
+        self.printer.emit(&DevEvent::NodeExited { node: name, pid, status }, || {
             format!("{name} ended ({status})")
         });
-        if let Some(index) = self.again.iter().position(|again| again == name) {
-            self.again.remove(index);
+        if let Some(index) = self.restart_queue.iter().position(|queued| queued == name) {
+            self.restart_queue.remove(index);
             if let Err(failure) = self.start(name) {
                 self.stop = Some(Err(failure));
             }
         } else if !self.ready && self.stop.is_none() {
-            self.stop = Some(Err(self.stillborn(name, status)));
+            self.stop = Some(Err(self.startup_failure(name, status)));
         } else {
-            self.fail_starts(name, status);
+            self.fail_pending_starts(name, status);
         }
     }
 
-    /// Requests that wait for the start of this node need not wait any longer.
-    fn fail_starts(&mut self, name: &NodeName, status: &str) {
-        let start = Wait::Started(name.clone());
-        let waits = |pending: &mut Pending| pending.waits.contains(&start);
-        let failed: Vec<_> = self.pending.extract_if(.., waits).collect();
+    /// Fails the requests that are waiting for this node to start.
+    fn fail_pending_starts(&mut self, name: &NodeName, status: &str) {
+        let start = Condition::Started(name.clone());
+        let waits_for_start = |pending: &mut PendingAction| pending.conditions.contains(&start);
+        let failed: Vec<_> = self.pending.extract_if(.., waits_for_start).collect();
         for reply in failed.into_iter().filter_map(|pending| pending.reply) {
-            let _ = reply.send(Err(self.stillborn(name, status)));
+            let _ = reply.send(Err(self.startup_failure(name, status)));
         }
     }
 
-    /// A node that ended before the cluster was ready.
-    fn stillborn(&self, name: &NodeName, status: &str) -> Failure {
-        let log = self.home.log_file(name);
-        match last_words(&self.home, name) {
+    /// Builds the error for a node that exited during startup.
+    fn startup_failure(&self, name: &NodeName, status: &str) -> Failure {
+        let log = self.cluster_dir.log_file(name);
+        match last_failure(&self.cluster_dir, name) {
             Some(failure) => {
                 let next = match failure.exit {
-                    // A node by itself could listen elsewhere; here the others know its port, but
-                    // not the one for clients of etcd.
+                    // The node's advice to pick another port does not apply, because its peers know
+                    // this one. That does not hold for the etcd port.
                     Exit::Conflict if !failure.next.contains("--etcd") => String::from(
                         "stop what uses it, or start another cluster: tenure dev --dir DIR",
                     ),
                     _ => failure.next,
                 };
-                Failure { what: format!("{name}: {}", failure.what), next, ..failure }
+                Failure { message: format!("{name}: {}", failure.message), next, ..failure }
             }
             None => Failure::new(
                 Exit::Tool,
@@ -330,14 +336,14 @@ impl Supervisor {
 
     fn on_terminal(&mut self, event: &TerminalEvent) {
         let Some(mut screen) = self.screen.take() else { return };
-        let requests = screen.key(event, &self.model);
+        let requests = screen.on_event(event, &self.model);
         self.screen = Some(screen);
         for request in requests {
-            let (reply, answered) = oneshot::channel();
+            let (reply, reply_rx) = oneshot::channel();
             let inputs = self.inputs.clone();
             tokio::spawn(async move {
-                if let Ok(answer) = answered.await {
-                    let _ = inputs.send(Input::Noted(answer));
+                if let Ok(response) = reply_rx.await {
+                    let _ = inputs.send(Input::KeyResult(response));
                 }
             });
             self.note = None;
@@ -345,84 +351,86 @@ impl Supervisor {
         }
     }
 
-    /// A person at the keys is told what did not work; what did can be seen.
-    fn on_noted(&mut self, answer: Answer) {
-        let text = match answer {
-            Err(failure) => Some(format!("{}: {}", failure.what, failure.why)),
-            Ok(change) => change.get("note").and_then(|note| note.as_str()).map(str::to_owned),
+    /// Shows errors and notes from a key press. Success is visible in the view anyway.
+    fn on_key_result(&mut self, response: ControlResponse) {
+        let text = match response {
+            Err(failure) => Some(format!("{}: {}", failure.message, failure.why)),
+            Ok(report) => report.get("note").and_then(|note| note.as_str()).map(str::to_owned),
         };
         self.note = text.map(|text| Note::new(text, &self.model));
     }
 
-    /// What follows from any input: requests that are done, the first readiness, the screen.
-    fn after_each(&mut self) {
-        self.let_join();
-        let settled =
-            |pending: &mut Pending, model: &Model| pending.is_done(model) || pending.is_late();
+    /// Runs after each input: completes pending requests, checks readiness and redraws.
+    fn after_input(&mut self) {
+        self.start_queued_joins();
+        let is_finished = |pending: &mut PendingAction, model: &ClusterModel| {
+            pending.is_done(model) || pending.is_expired()
+        };
         let model = &self.model;
-        let settled: Vec<_> =
-            self.pending.extract_if(.., |pending| settled(pending, model)).collect();
-        if !settled.is_empty() {
-            // Commands that waited look into the file next.
-            self.write_if_needed();
+        let finished: Vec<_> =
+            self.pending.extract_if(.., |pending| is_finished(pending, model)).collect();
+        if !finished.is_empty() {
+            // Save before responding, because the client may read the file next.
+            self.save_if_dirty();
         }
-        for pending in settled {
-            pending.answer(&self.model);
+        for pending in finished {
+            pending.respond(&self.model);
         }
-        self.look_whether_ready();
+        self.check_ready();
         if let Some(mut screen) = self.screen.take() {
             self.note.take_if(|note| note.is_stale(&self.model));
             let note = self.note.as_ref().map(|note| note.text.as_str());
             let now = clock::monotonic_nanos();
-            let http = self.page.as_deref();
-            let scene = Scene { dir: &self.home.dir, hint: &self.hint, now, note, http };
-            screen.draw(&self.model, scene);
+            let http = self.page_url.as_deref();
+            let context =
+                RenderContext { dir: &self.cluster_dir.dir, hint: &self.hint, now, note, http };
+            screen.draw(&self.model, context);
             self.screen = Some(screen);
         }
     }
 
-    /// Starts the next nodes that are to join, once there is a cluster.
-    fn let_join(&mut self) {
-        while self.on_their_way.len() < JOIN_AT_ONCE
-            && !self.joining.is_empty()
-            && (!self.on_their_way.is_empty() || self.model.agreed().is_some())
+    /// Starts the next queued nodes, once the cluster is up.
+    fn start_queued_joins(&mut self) {
+        while self.joining.len() < MAX_CONCURRENT_JOINS
+            && !self.join_queue.is_empty()
+            && (!self.joining.is_empty() || self.model.agreed_leader().is_some())
         {
-            let Some(name) = self.joining.pop_front() else { return };
+            let Some(name) = self.join_queue.pop_front() else { return };
             match self.start(&name) {
-                Ok(()) => _ = self.on_their_way.insert(name),
+                Ok(()) => _ = self.joining.insert(name),
                 Err(failure) => self.stop = Some(Err(failure)),
             }
         }
     }
 
-    fn look_whether_ready(&mut self) {
-        if self.ready || !self.joining.is_empty() || !self.on_their_way.is_empty() {
+    fn check_ready(&mut self) {
+        if self.ready || !self.join_queue.is_empty() || !self.joining.is_empty() {
             return;
         }
-        let all = self.model.nodes.iter().all(|node| node.phase == Phase::Running);
-        if !all {
+        let all_running = self.model.nodes.iter().all(|node| node.phase == ProcessState::Running);
+        if !all_running {
             return;
         }
-        let Some(leader) = self.model.settled().cloned() else { return };
+        let Some(leader) = self.model.settled_leader().cloned() else { return };
         self.ready = true;
-        self.write_if_needed();
-        self.answer_browsers();
+        self.save_if_dirty();
+        self.start_http();
         let nodes = self.model.nodes.iter().filter_map(|node| {
             let socket = node.socket.as_deref();
             Some(ReadyNode { node: &node.name, pid: node.pid?, addr: &node.addr, socket })
         });
-        let http = self.page.as_deref();
-        self.voice.say(&DevEvent::Ready { nodes: nodes.collect(), http }, || {
-            let page = http.map(|page| format!("; see {page}")).unwrap_or_default();
-            format!("ready: {} leads with token {}{page}", leader.id, leader.token)
+        let http = self.page_url.as_deref();
+        self.printer.emit(&DevEvent::Ready { nodes: nodes.collect(), http }, || {
+            let page_url = http.map(|page_url| format!("; see {page_url}")).unwrap_or_default();
+            format!("ready: {} leads with token {}{page_url}", leader.id, leader.token)
         });
     }
 
-    /// Answers HTTP from now on, through whichever node runs.
-    fn answer_browsers(&mut self) {
-        let nodes = self.home.file.nodes.iter().take(CONTACTS);
-        let setup = web::Setup {
-            reach: Reach::Nodes {
+    /// Starts the HTTP server, which uses any running node.
+    fn start_http(&mut self) {
+        let nodes = self.cluster_dir.file.nodes.iter().take(MAX_HTTP_BACKENDS);
+        let setup = web::ServerSetup {
+            reach: StoreAccess::Nodes {
                 endpoints: nodes.flat_map(LocalNode::endpoints).collect(),
                 certificates: None,
                 cluster: None,
@@ -433,35 +441,35 @@ impl Supervisor {
             contends: Vec::new(),
         };
         let web = std::mem::take(&mut self.web);
-        self.page = web.url();
+        self.page_url = web.url();
         if let Err(failure) = web::serve(web, setup) {
             self.stop = Some(Err(failure));
         }
     }
 
-    /// Called with each tick, which came so late.
-    fn watch_strain(&mut self, late: Duration) {
-        if let Some((event, advice)) = self.strain.look(&self.model, late) {
-            let text = in_dir(&advice, &self.hint);
+    /// Called on each tick with the tick's lag.
+    fn check_overload(&mut self, timer_lag: Duration) {
+        if let Some((event, advice)) = self.overload.check(&self.model, timer_lag) {
+            let text = insert_dir_hint(&advice, &self.hint);
             self.note = Some(Note::advice(text.clone()));
-            self.voice.say(&event, || text);
+            self.printer.emit(&event, || text);
         }
     }
 
-    fn write_if_needed(&mut self) {
-        if std::mem::take(&mut self.unwritten) {
-            self.write_down();
+    fn save_if_dirty(&mut self) {
+        if std::mem::take(&mut self.dirty) {
+            self.save();
         }
     }
 
-    /// Keeps the file for other processes up to date.
-    pub(super) fn write_down(&mut self) {
-        for entry in &mut self.home.file.nodes {
+    /// Updates `cluster.json`, which other processes read.
+    pub(super) fn save(&mut self) {
+        for entry in &mut self.cluster_dir.file.nodes {
             let node = self.model.nodes.iter().find(|node| node.name == entry.node);
             entry.pid = node.and_then(|node| node.pid);
             entry.socket = node.and_then(|node| node.socket.clone());
         }
-        if let Err(failure) = self.home.save() {
+        if let Err(failure) = self.cluster_dir.save() {
             tracing::warn!(why = %failure.why, "cannot write cluster.json");
         }
     }

@@ -1,21 +1,21 @@
-//! What the program says, explained. Metrics and alerts bring their own words with them; for
-//! everything else that it prints there is one text, which tests compare with the code. `words.txt`
-//! begins with its rules.
+//! The glossary behind `tenure explain`. Metrics and alerts carry their own descriptions.
+//! Everything else is in `words.txt`, which documents its format at the top and which tests check
+//! against the code.
 
 use serde::Serialize;
 use tenure_serve::metrics;
 
 const TEXT: &str = include_str!("words.txt");
 
-/// One thing that the program says.
+/// A glossary entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Entry {
     /// `word`, `exit`, `event`, `reason`, `refusal`, `answer`, `http`, `metric`, `alert` or `error`.
     pub(crate) kind: &'static str,
-    /// The word; several that mean the same; of an error, parts of its first line.
+    /// The term and its synonyms. For an error, fragments of the message's first line.
     pub(crate) words: Vec<String>,
     pub(crate) means: String,
-    /// What to do about it, when there is something to do.
+    /// The suggested action, if any.
     pub(crate) next: Option<String>,
 }
 
@@ -23,37 +23,37 @@ impl Entry {
     fn parse(block: &'static str) -> Option<Self> {
         let (first, rest) = block.trim().split_once('\n')?;
         let (kind, words) = first.split_once(' ')?;
-        let between = if kind == "error" { " | " } else { ", " };
+        let separator = if kind == "error" { " | " } else { ", " };
         let (next, means): (Vec<_>, Vec<_>) = rest.lines().partition(|line| line.starts_with("> "));
         let next: Vec<_> = next.into_iter().filter_map(|line| line.strip_prefix("> ")).collect();
         Some(Self {
             kind,
-            words: words.split(between).map(str::to_owned).collect(),
+            words: words.split(separator).map(str::to_owned).collect(),
             means: means.join("\n"),
             next: (!next.is_empty()).then(|| next.join("\n")),
         })
     }
 }
 
-/// Everything, in the order of the text.
+/// All entries, in file order.
 pub(crate) fn all() -> impl Iterator<Item = Entry> {
     let blocks = TEXT.split("\n\n").filter(|block| !block.trim_start().starts_with('#'));
-    blocks.filter_map(Entry::parse).chain(of_metrics()).chain(of_alerts())
+    blocks.filter_map(Entry::parse).chain(metric_entries()).chain(alert_entries())
 }
 
-fn of_metrics() -> impl Iterator<Item = Entry> {
+fn metric_entries() -> impl Iterator<Item = Entry> {
     let entry = |(name, means): (String, String)| {
         let means = format!("{}.", means.trim_end_matches('.'));
         Entry { kind: "metric", words: vec![name], means, next: None }
     };
-    metrics::meanings().into_iter().map(entry)
+    metrics::descriptions().into_iter().map(entry)
 }
 
-/// What the rules for Prometheus say, with a word for everything that they fill in.
-fn of_alerts() -> impl Iterator<Item = Entry> {
+/// Entries for the Prometheus alerting rules, with placeholders in place of template variables.
+fn alert_entries() -> impl Iterator<Item = Entry> {
     let text = |rule: &str, field: &str| {
         let line = rule.lines().find_map(|line| line.trim_start().strip_prefix(field))?;
-        Some(filled_in(line.trim().trim_matches('"')))
+        Some(fill_placeholders(line.trim().trim_matches('"')))
     };
     metrics::ALERTS.split("- alert: ").skip(1).filter_map(move |rule| {
         let words = vec![rule.lines().next()?.trim().to_owned()];
@@ -63,7 +63,7 @@ fn of_alerts() -> impl Iterator<Item = Entry> {
 }
 
 /// `Nobody leads {{ $labels.election }}` becomes `Nobody leads ELECTION`.
-fn filled_in(template: &str) -> String {
+fn fill_placeholders(template: &str) -> String {
     let mut pieces = template.split("{{");
     let mut text = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
@@ -78,60 +78,59 @@ fn filled_in(template: &str) -> String {
     text
 }
 
-/// As the program writes a word that somebody says with blanks, hyphens or capitals.
-fn written(said: &str) -> String {
-    let parts = said.split(|c: char| c == '-' || c == '_' || c.is_whitespace());
+/// Converts spaces, hyphens and capitals to the snake_case that the program prints.
+fn normalize(query: &str) -> String {
+    let parts = query.split(|c: char| c == '-' || c == '_' || c.is_whitespace());
     parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join("_").to_lowercase()
 }
 
-/// What somebody may mean by these words: a word as the program prints it, an exit code, or a
-/// message.
-pub(crate) fn find(said: &str) -> Vec<Entry> {
-    let said = said.trim().trim_start_matches("error: ").to_lowercase();
+/// Looks up a term, an exit code or an error message.
+pub(crate) fn find(query: &str) -> Vec<Entry> {
+    let query = query.trim().trim_start_matches("error: ").to_lowercase();
     let word =
-        said.strip_prefix("exit code ").or_else(|| said.strip_prefix("exit ")).unwrap_or(&said);
+        query.strip_prefix("exit code ").or_else(|| query.strip_prefix("exit ")).unwrap_or(&query);
     let is_signal = word.parse().is_ok_and(|code: u16| (129..160).contains(&code) && code != 130);
-    let word = if is_signal { String::from("128+n") } else { written(word) };
-    let exactly = |entry: &Entry| entry.words.iter().any(|it| it.to_lowercase() == word);
-    let found: Vec<_> = all().filter(exactly).collect();
+    let word = if is_signal { String::from("128+n") } else { normalize(word) };
+    let is_exact_match = |entry: &Entry| entry.words.iter().any(|term| term.to_lowercase() == word);
+    let found: Vec<_> = all().filter(is_exact_match).collect();
     if !found.is_empty() {
         return found;
     }
-    // Everyday words come in the plural, too.
-    let is_plural = |it: &String| word.strip_suffix('s') == Some(it);
+    // Accept plurals of general terms.
+    let is_plural = |term: &String| word.strip_suffix('s') == Some(term);
     let found = all().filter(|entry| entry.kind == "word" && entry.words.iter().any(is_plural));
     let found: Vec<_> = found.collect();
     if !found.is_empty() {
         return found;
     }
-    // Of a histogram, Prometheus shows these.
+    // Prometheus appends these suffixes to the name of a histogram.
     for part in ["_bucket", "_count", "_sum"] {
-        let is_ours = |name: &&str| name.starts_with("tenure_") || name.starts_with("etcd_");
-        if let Some(name) = word.strip_suffix(part).filter(is_ours) {
+        let is_our_metric = |name: &&str| name.starts_with("tenure_") || name.starts_with("etcd_");
+        if let Some(name) = word.strip_suffix(part).filter(is_our_metric) {
             return find(name);
         }
     }
-    all().filter(|entry| entry.kind == "error" && entry.covers(&said)).collect()
+    all().filter(|entry| entry.kind == "error" && entry.matches_message(&query)).collect()
 }
 
 impl Entry {
-    /// Whether a message has one of these parts.
-    fn covers(&self, said: &str) -> bool {
-        self.words.iter().any(|part| said.contains(&part.to_lowercase()))
+    /// Whether the message contains one of this entry's fragments.
+    fn matches_message(&self, query: &str) -> bool {
+        self.words.iter().any(|part| query.contains(&part.to_lowercase()))
     }
 }
 
-/// Words that are written nearly like this one.
-pub(crate) fn near(said: &str) -> Vec<String> {
-    let said = written(said);
-    let shares = |word: &String| {
+/// Returns terms that resemble the query.
+pub(crate) fn similar_words(query: &str) -> Vec<String> {
+    let query = normalize(query);
+    let is_similar = |word: &String| {
         let word = word.to_lowercase();
-        !said.is_empty() && (word.contains(&said) || said.contains(&word) && word.len() > 3)
+        !query.is_empty() && (word.contains(&query) || query.contains(&word) && word.len() > 3)
     };
     all()
         .filter(|entry| entry.kind != "error")
         .flat_map(|entry| entry.words)
-        .filter(shares)
+        .filter(is_similar)
         .collect()
 }
 

@@ -1,4 +1,4 @@
-//! Nothing that the program prints is missing: its own sources say what that is.
+//! Scans the source code to check that the glossary covers everything the program prints.
 
 use std::{
     collections::BTreeSet,
@@ -20,7 +20,7 @@ fn source(path: &str) -> String {
     text.split("#[cfg(test)]\nmod tests").next().unwrap().to_owned()
 }
 
-/// The variants of an enum, as serde writes them.
+/// The variants of an enum, under their serde names.
 fn variants(path: &str, name: &str) -> Vec<String> {
     let text = source(path);
     let from = text.find(&format!("enum {name}")).unwrap_or_else(|| panic!("{name} in {path}"));
@@ -31,10 +31,10 @@ fn variants(path: &str, name: &str) -> Vec<String> {
             line.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default().to_owned()
         })
     });
-    names.map(|name| snake(&name)).filter(|name| name != "other").collect()
+    names.map(|name| snake_case(&name)).filter(|name| name != "other").collect()
 }
 
-fn snake(name: &str) -> String {
+fn snake_case(name: &str) -> String {
     let mut text = String::new();
     for c in name.chars() {
         if c.is_ascii_uppercase() && !text.is_empty() {
@@ -46,16 +46,16 @@ fn snake(name: &str) -> String {
 }
 
 #[track_caller]
-fn all_are_explained(kind: &str, said: impl IntoIterator<Item = impl AsRef<str>>) {
+fn assert_explained(kind: &str, terms: impl IntoIterator<Item = impl AsRef<str>>) {
     let known = words(kind);
-    let said: Vec<_> = said.into_iter().map(|word| word.as_ref().to_owned()).collect();
-    assert!(!said.is_empty(), "no {kind} was found in the sources");
-    let missing: Vec<_> = said.iter().filter(|word| !known.contains(*word)).collect();
+    let terms: Vec<_> = terms.into_iter().map(|word| word.as_ref().to_owned()).collect();
+    assert!(!terms.is_empty(), "no {kind} was found in the sources");
+    let missing: Vec<_> = terms.iter().filter(|word| !known.contains(*word)).collect();
     assert!(missing.is_empty(), "{kind} {missing:?}: explain them in src/explain/words.txt");
 }
 
 #[test]
-fn the_text_is_sound() {
+fn glossary_is_well_formed() {
     let kinds = [
         "word", "exit", "event", "reason", "refusal", "answer", "http", "metric", "alert", "error",
     ];
@@ -64,32 +64,32 @@ fn the_text_is_sound() {
         assert!(!entry.means.is_empty(), "{entry:?}");
     }
     let blocks = TEXT.split("\n\n").filter(|block| !block.starts_with('#')).count();
-    let elsewhere = of_metrics().count() + of_alerts().count();
-    assert_eq!(all().count(), blocks + elsewhere, "a block cannot be read");
+    let generated = metric_entries().count() + alert_entries().count();
+    assert_eq!(all().count(), blocks + generated, "a block cannot be read");
 }
 
-/// Regression: of "leads with token 4", `tenure explain` said that tenure does not say "token".
+/// Regression: `tenure explain` did not know "token", although "leads with token 4" is printed.
 #[test]
-fn what_stands_in_every_line_is_explained() {
+fn basic_terms_are_explained() {
     let everyday = ["election", "candidate", "leader", "token", "lease", "quorum", "voter", "term"];
-    all_are_explained("word", everyday);
+    assert_explained("word", everyday);
 }
 
-/// Regression: `tenure explain` said that tenure does not say "fence".
+/// Regression: `tenure explain` did not know "fence".
 #[test]
-fn what_newcomers_ask_for_is_explained() {
-    let asked = "fence, fencing token, split-brain, Leases, failover, idle, --once-per, hand-over, node, \
+fn common_queries_are_explained() {
+    let queries = "fence, fencing token, split-brain, Leases, failover, idle, --once-per, hand-over, node, \
                  quorum leader, store, drift, deadline, partition, certificates, standby, raft, zone";
-    let unexplained = |said: &&str| find(said).iter().all(|entry| entry.kind != "word");
-    let missing: Vec<_> = asked.split(", ").filter(unexplained).collect();
+    let unexplained = |query: &&str| find(query).iter().all(|entry| entry.kind != "word");
+    let missing: Vec<_> = queries.split(", ").filter(unexplained).collect();
     assert!(missing.is_empty(), "explain {missing:?} in src/explain/words.txt");
 }
 
 #[test]
 fn every_exit_code_is_explained() {
-    all_are_explained("exit", ALL_EXITS.map(|(exit, _)| exit.code().to_string()));
-    let of_run = tenure_run::EXITS.map(|(code, _)| code);
-    all_are_explained("exit", of_run.into_iter().filter(|code| *code != "any"));
+    assert_explained("exit", ALL_EXITS.map(|(exit, _)| exit.code().to_string()));
+    let run_codes = tenure_run::EXITS.map(|(code, _)| code);
+    assert_explained("exit", run_codes.into_iter().filter(|code| *code != "any"));
 }
 
 #[test]
@@ -98,58 +98,58 @@ fn every_event_is_explained() {
         ("../tenure-run/src/report.rs", "Event"),
         ("src/command/campaign.rs", "Event"),
         ("src/events.rs", "NodeEvent"),
-        ("src/dev/voice.rs", "DevEvent"),
+        ("src/dev/printer.rs", "DevEvent"),
         ("../tenure-core/src/ledger/event.rs", "EventKind"),
     ] {
-        all_are_explained("event", variants(path, name));
+        assert_explained("event", variants(path, name));
     }
-    all_are_explained("event", ["now", "quorum_lost", "quorum_restored", "listening"]);
-    let texts = of_http();
+    assert_explained("event", ["now", "quorum_lost", "quorum_restored", "listening"]);
+    let texts = http_sources();
     let written = texts.iter().flat_map(|text| text.split("\"event\": \"").skip(1));
-    all_are_explained("event", written.filter_map(|rest| rest.split('"').next()));
+    assert_explained("event", written.filter_map(|rest| rest.split('"').next()));
 }
 
-/// Sources of the port for HTTP.
-fn of_http() -> Vec<String> {
+/// The source files of the HTTP server.
+fn http_sources() -> Vec<String> {
     let paths = sources().into_iter().filter(|path| path.to_string_lossy().contains("/src/http/"));
     paths.map(|path| fs::read_to_string(path).unwrap()).collect()
 }
 
 #[test]
-fn every_code_of_an_answer_over_http_is_explained() {
-    // A code stands behind a status: `StatusCode::CONFLICT, "duplicate"`.
+fn every_http_error_code_is_explained() {
+    // The code follows the status: `StatusCode::CONFLICT, "duplicate"`.
     let code = |rest: &str| {
         let rest = rest.trim_start_matches(|c: char| c.is_ascii_uppercase() || c == '_');
         let word = rest.strip_prefix(',')?.trim_start().strip_prefix('"')?.split('"').next()?;
-        // What has a slash is the type of an answer.
+        // A string with a slash is a content type.
         (!word.contains('/')).then(|| word.to_owned())
     };
-    let texts = of_http();
-    let behind = texts.iter().flat_map(|text| text.split("StatusCode::").skip(1));
-    all_are_explained("http", behind.filter_map(code));
+    let texts = http_sources();
+    let after_status = texts.iter().flat_map(|text| text.split("StatusCode::").skip(1));
+    assert_explained("http", after_status.filter_map(code));
 }
 
 #[test]
 fn every_reason_is_explained() {
-    all_are_explained("reason", variants("../tenure-core/src/ledger/history.rs", "EndReason"));
-    all_are_explained("reason", variants("../tenure-core/src/candidate/contest.rs", "Loss"));
+    assert_explained("reason", variants("../tenure-core/src/ledger/history.rs", "EndReason"));
+    assert_explained("reason", variants("../tenure-core/src/candidate/contest.rs", "Loss"));
 }
 
 #[test]
-fn every_refusal_of_a_connection_is_explained() {
+fn every_connection_refusal_is_explained() {
     let text = source("../tenure-quorum/src/transport/refusals.rs");
     let names = text.split(" = \"").skip(1).filter_map(|rest| rest.split('"').next());
-    all_are_explained("refusal", names);
+    assert_explained("refusal", names);
 }
 
 #[test]
-fn every_answer_of_the_fence_is_explained() {
-    let text = source("src/proxy/answer.rs");
+fn every_proxy_error_code_is_explained() {
+    let text = source("src/proxy/rejection.rs");
     let codes = text.split("fn code").nth(1).unwrap().split("fn status").next().unwrap();
-    all_are_explained("answer", codes.split('"').skip(1).step_by(2));
+    assert_explained("answer", codes.split('"').skip(1).step_by(2));
 }
 
-/// Sources of this program and of what serves HTTP for it.
+/// The source files of the CLI and of the crates that print messages for it.
 fn sources() -> Vec<PathBuf> {
     fn walk(dir: &Path, found: &mut Vec<PathBuf>) {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -176,12 +176,12 @@ fn every_metric_is_explained() {
         let named = text.split("# TYPE ").skip(1).filter_map(|rest| rest.split(' ').next());
         named.filter(|name| name.starts_with("tenure_")).map(str::to_owned).collect::<Vec<_>>()
     });
-    all_are_explained("metric", types.collect::<BTreeSet<_>>());
+    assert_explained("metric", types.collect::<BTreeSet<_>>());
 }
 
 #[test]
-fn alerts_say_what_is_wrong_and_what_to_do() {
-    assert_eq!(of_alerts().count(), metrics::ALERTS.matches("- alert:").count());
+fn alerts_have_a_meaning_and_a_next_step() {
+    assert_eq!(alert_entries().count(), metrics::ALERTS.matches("- alert:").count());
     let alert = &find("ElectionLeaderless")[0];
     assert_eq!((alert.kind, alert.means.as_str()), ("alert", "Nobody leads ELECTION."));
     assert!(alert.next.as_ref().unwrap().contains("tenure status ELECTION"), "{alert:?}");
@@ -190,11 +190,18 @@ fn alerts_say_what_is_wrong_and_what_to_do() {
     }
 }
 
-/// First lines of messages, as they stand in the sources, with `{}` for what changes.
+/// Extracts the first line of each error message from source text, with its format placeholders.
 fn messages(text: &str) -> Vec<String> {
     let mut found = Vec::new();
-    let ours = ["Failure::new(", "Failure::usage(", "Failure::io(", "let what = "];
-    for start in ours.into_iter().chain(["Problem::new(", "Problem::bad("]) {
+    let patterns = [
+        "Failure::new(",
+        "Failure::usage(",
+        "Failure::io(",
+        "let what = ",
+        "let summary = ",
+        "let message = ",
+    ];
+    for start in patterns.into_iter().chain(["Problem::new(", "Problem::bad("]) {
         for rest in text.split(start).skip(1) {
             let rest = rest.trim_start();
             let rest = match rest.strip_prefix("Exit::") {
@@ -202,12 +209,16 @@ fn messages(text: &str) -> Vec<String> {
                 None => rest,
             };
             let rest = match rest.strip_prefix("StatusCode::") {
-                // Behind the status comes a word for programs.
+                // Skip the status and the error code.
                 Some(rest) => rest.splitn(3, ',').nth(2).unwrap_or_default().trim_start(),
                 None => rest,
             };
             let rest = rest.strip_prefix("format!(").unwrap_or(rest).trim_start();
             let Some(rest) = rest.strip_prefix('"') else { continue };
+            // gRPC statuses go to etcd clients, and are not in the glossary.
+            if rest.starts_with("tenure: ") || rest.starts_with("etcdserver: ") {
+                continue;
+            }
             found.push(rest.split('"').next().unwrap_or_default().to_owned());
         }
     }
@@ -230,17 +241,17 @@ fn every_message_is_explained() {
 }
 
 #[test]
-fn words_are_found_as_people_write_them() {
-    let kinds = |said: &str| find(said).into_iter().map(|entry| entry.kind).collect::<Vec<_>>();
+fn lookup_ignores_case_and_separators() {
+    let kinds = |query: &str| find(query).into_iter().map(|entry| entry.kind).collect::<Vec<_>>();
     assert_eq!(kinds("elected"), ["event"]);
     assert_eq!(kinds("resigned"), ["event", "reason"]);
-    for said in ["renew failed", "Renew-Failed", " RENEW_FAILED "] {
-        assert_eq!(kinds(said), ["event"], "{said}");
+    for query in ["renew failed", "Renew-Failed", " RENEW_FAILED "] {
+        assert_eq!(kinds(query), ["event"], "{query}");
     }
     for code in ["122", "exit 122", "exit code 122", "137"] {
         assert_eq!(kinds(code), ["exit"], "{code}");
     }
-    assert_eq!(kinds("error: no quorum stands behind an answer"), ["error"]);
+    assert_eq!(kinds("error: no quorum is reachable"), ["error"]);
     assert!(kinds("rubbish").is_empty());
-    assert!(near("slot").iter().any(|word| word == "slot_taken"));
+    assert!(similar_words("slot").iter().any(|word| word == "slot_taken"));
 }

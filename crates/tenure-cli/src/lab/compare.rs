@@ -1,4 +1,4 @@
-//! `tenure lab compare`: the same faults for every election, as a table.
+//! `tenure lab compare`: runs each election algorithm under the same faults, and prints a table.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -9,7 +9,7 @@ use tenure_command::{
     output::{Output, human, json, time},
 };
 use tenure_lab::{
-    Way,
+    Algorithm,
     compare::{Fault, Row, row},
     picture,
 };
@@ -45,10 +45,10 @@ pub(crate) struct CompareArgs {
     nodes: Vec<u16>,
     /// Faults: kill, pause, cut, mute, lose, slow, clock, deploy, or all
     #[arg(long, value_delimiter = ',', default_value = "kill,pause,cut,clock")]
-    faults: Vec<Faults>,
+    faults: Vec<FaultSelection>,
     /// Elections: bully, ring, ephemeral, raft, adaptive, lease, fence [default: all]
     #[arg(long, value_delimiter = ',', value_name = "WAY")]
-    ways: Vec<Way>,
+    ways: Vec<Algorithm>,
     /// Number of seeds to run
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=1000))]
     seeds: u64,
@@ -59,9 +59,9 @@ pub(crate) struct CompareArgs {
 
 /// One fault, or all.
 #[derive(Debug, Clone)]
-struct Faults(Vec<Fault>);
+struct FaultSelection(Vec<Fault>);
 
-impl std::str::FromStr for Faults {
+impl std::str::FromStr for FaultSelection {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
@@ -71,23 +71,28 @@ impl std::str::FromStr for Faults {
 
 /// Runs the command.
 pub(crate) fn run(args: &CompareArgs, output: Output) -> Outcome {
-    let ways = if args.ways.is_empty() { Way::ALL.to_vec() } else { args.ways.clone() };
+    let algorithms = if args.ways.is_empty() { Algorithm::ALL.to_vec() } else { args.ways.clone() };
     let faults: Vec<Fault> = args.faults.iter().flat_map(|faults| faults.0.clone()).collect();
     let mut rows = Vec::new();
     for nodes in args.nodes.iter().map(|nodes| usize::from(*nodes)) {
         for fault in &faults {
-            let of: Vec<Row> =
-                ways.iter().filter_map(|way| row(*way, nodes, *fault, args.seeds)).collect();
-            if !output.json && !of.is_empty() {
-                output.data(&group(nodes, *fault, &of, output))?;
+            let fault_rows: Vec<Row> = algorithms
+                .iter()
+                .filter_map(|algorithm| row(*algorithm, nodes, *fault, args.seeds))
+                .collect();
+            if !output.json && !fault_rows.is_empty() {
+                output.data(&format_group(nodes, *fault, &fault_rows, output))?;
             }
-            rows.extend(of);
+            rows.extend(fault_rows);
         }
-        let left_out = ways.iter().filter(|way| nodes > way.most_nodes()).map(|way| way.name());
-        let left_out = left_out.collect::<Vec<_>>().join(", ");
-        if !left_out.is_empty() {
-            output.talk(&format!(
-                "not run with {nodes} nodes, where all voters would speak with each other: {left_out}. \
+        let skipped = algorithms
+            .iter()
+            .filter(|algorithm| nodes > algorithm.max_nodes())
+            .map(|algorithm| algorithm.name());
+        let skipped = skipped.collect::<Vec<_>>().join(", ");
+        if !skipped.is_empty() {
+            output.info(&format!(
+                "not run with {nodes} nodes, where all voters would speak with each other: {skipped}. \
                  Few vote, and the others hold leases, as in the rows of the lease",
             ));
         }
@@ -96,15 +101,15 @@ pub(crate) fn run(args: &CompareArgs, output: Output) -> Outcome {
         output.data(&json::text(&rows))?;
     }
     if let Some(path) = &args.svg {
-        super::draw(path, &picture::bars(&rows))?;
+        super::write_svg(path, &picture::bars(&rows))?;
     }
     Ok(Exit::Yes)
 }
 
-fn group(nodes: usize, fault: Fault, rows: &[Row], output: Output) -> String {
+fn format_group(nodes: usize, fault: Fault, rows: &[Row], output: Output) -> String {
     let paint = output.paint();
     let title = paint.strong(format!("{nodes} nodes: {}", fault.title()));
-    let head = [
+    let header = [
         "election",
         "agree",
         "messages",
@@ -116,24 +121,24 @@ fn group(nodes: usize, fault: Fault, rows: &[Row], output: Output) -> String {
         "agree again",
     ];
     let cells = rows.iter().map(|row| {
-        let way = row.way.parse::<Way>().map_or("", Way::title).to_owned();
-        let two = match row.two_leaders {
+        let algorithm = row.way.parse::<Algorithm>().map_or("", Algorithm::title).to_owned();
+        let overlap = match row.two_leaders {
             0 => String::from("no"),
             times => format!("{times}x, {}", span(row.two_leaders_ms)),
         };
         vec![
-            way,
+            algorithm,
             row.agree_ms.map_or_else(|| String::from("not yet"), span),
             row.agree_messages.to_string(),
             format!("{}/s", row.rest_messages),
             span(row.leaderless_ms),
-            two,
+            overlap,
             row.overwrote.to_string(),
             row.refused.to_string(),
             format!("{} of {}", row.agreed_again, row.seeds),
         ]
     });
-    format!("{title}\n{}\n", human::table(&head, &cells.collect::<Vec<_>>(), paint))
+    format!("{title}\n{}\n", human::table(&header, &cells.collect::<Vec<_>>(), paint))
 }
 
 fn span(ms: u64) -> String {

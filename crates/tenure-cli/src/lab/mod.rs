@@ -1,4 +1,4 @@
-//! The lab in a terminal and in a browser: what runs is the crate `tenure-lab`.
+//! Terminal and browser front ends for the `tenure-lab` crate.
 
 pub(crate) mod compare;
 pub(crate) mod page;
@@ -8,10 +8,10 @@ use std::path::Path;
 
 use tenure_command::error::{Failure, Outcome};
 
-/// Writes a picture.
-fn draw(path: &Path, svg: &str) -> Outcome<()> {
+/// Writes an SVG file.
+fn write_svg(path: &Path, svg: &str) -> Outcome<()> {
     std::fs::write(path, svg).map_err(|error| {
-        let what = format!("the picture cannot be written to {}", path.display());
-        Failure::io(what, &error, "give another file with --svg")
+        let summary = format!("the picture cannot be written to {}", path.display());
+        Failure::io(summary, &error, "give another file with --svg")
     })
 }

@@ -1,4 +1,4 @@
-//! `tenure lab play`: one run, as lines.
+//! `tenure lab play`: runs one simulation and prints its events.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -8,7 +8,7 @@ use tenure_command::{
     help::epilogue,
     output::{Output, json, time::span},
 };
-use tenure_lab::{Setup, Story, Timed, Verdict, Way, picture, run as play};
+use tenure_lab::{Algorithm, RunConfig, TimedAction, Trace, WriteOutcome, picture, run as play};
 
 /// Run one election in this terminal
 ///
@@ -28,8 +28,8 @@ use tenure_lab::{Setup, Story, Timed, Verdict, Way, picture, run as play};
 ))]
 pub(crate) struct PlayArgs {
     /// Which election: bully, ring, ephemeral, raft, adaptive, lease or fence
-    #[arg(long, default_value_t = Way::Fence)]
-    way: Way,
+    #[arg(long, default_value_t = Algorithm::Fence)]
+    way: Algorithm,
     /// Number of nodes
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(2..=1000))]
     nodes: u16,
@@ -38,7 +38,7 @@ pub(crate) struct PlayArgs {
     seed: u64,
     /// What to do to the nodes, like kill.leader@3000
     #[arg(long = "do", value_delimiter = ',', value_name = "DEED@MS")]
-    deeds: Vec<Timed>,
+    deeds: Vec<TimedAction>,
     /// Length of the run, in simulated milliseconds
     #[arg(long, default_value_t = 12_000, value_name = "MS",
         value_parser = clap::value_parser!(u64).range(1..=600_000))]
@@ -54,79 +54,85 @@ pub(crate) struct PlayArgs {
 /// Runs the command.
 pub(crate) fn run(args: PlayArgs, output: Output) -> Outcome {
     let nodes = usize::from(args.nodes);
-    if nodes > args.way.most_nodes() {
-        let most = args.way.most_nodes();
+    if nodes > args.way.max_nodes() {
+        let max_nodes = args.way.max_nodes();
         return Err(Failure::usage(
             format!("{} is not run with {nodes} nodes", args.way.title()),
             "its voters all speak with each other",
-            format!("--nodes {most}, or --way lease"),
+            format!("--nodes {max_nodes}, or --way lease"),
         ));
     }
-    let mut deeds = args.deeds;
-    deeds.sort_by_key(|deed| deed.at);
-    let setup = Setup { deeds, recorded: Some(0), ..Setup::new(nodes, args.seed, args.length) };
-    let story = play(args.way, setup);
+    let mut actions = args.deeds;
+    actions.sort_by_key(|action| action.at);
+    let setup = RunConfig {
+        deeds: actions,
+        recorded: Some(0),
+        ..RunConfig::new(nodes, args.seed, args.length)
+    };
+    let trace = play(args.way, setup);
     if output.json {
-        output.data(&json::text(&story))?;
+        output.data(&json::text(&trace))?;
     } else {
-        for line in lines(&story) {
+        for line in format_trace(&trace) {
             output.data(&line)?;
         }
     }
     if let Some(path) = &args.svg {
-        super::draw(path, &picture::timeline(&story, nodes, args.from, args.length))?;
+        super::write_svg(path, &picture::timeline(&trace, nodes, args.from, args.length))?;
     }
     Ok(Exit::Yes)
 }
 
-/// What a person would tell of it: deeds, who begins and ceases to lead, and writes that went
-/// wrong.
-fn lines(story: &Story) -> Vec<String> {
-    let mut told: Vec<(u64, String)> = story
+/// Summarizes a run: actions, leadership changes, and stale writes.
+fn format_trace(trace: &Trace) -> Vec<String> {
+    let mut events: Vec<(u64, String)> = trace
         .deeds
         .iter()
-        .map(|(at, deed)| (*at, format!("> {}", deed.replace('.', " "))))
+        .map(|(at, action)| (*at, format!("> {}", action.replace('.', " "))))
         .collect();
-    let nodes = story.changes.iter().map(|change| change.node + 1).max().unwrap_or(0);
-    let mut led = vec![false; nodes];
-    for change in &story.changes {
+    let nodes = trace.changes.iter().map(|change| change.node + 1).max().unwrap_or(0);
+    let mut was_leader = vec![false; nodes];
+    for change in &trace.changes {
         let leads = change.leads && change.life != "down";
-        if std::mem::replace(&mut led[change.node], leads) != leads {
+        if std::mem::replace(&mut was_leader[change.node], leads) != leads {
             let node = change.node + 1;
             let token = change.token.map(|token| format!(", token {token}")).unwrap_or_default();
-            let what = match leads {
-                true => format!("node {node} leads{token}"),
-                false => format!("node {node} does not lead any more"),
+            let text = if leads {
+                format!("node {node} leads{token}")
+            } else {
+                format!("node {node} does not lead any more")
             };
-            told.push((change.at, what));
+            events.push((change.at, text));
         }
     }
-    // A leader that nobody stops goes on with it: the first time says it.
-    let mut last = vec![Verdict::Kept; nodes];
-    for write in &story.writes {
+    // An old leader may keep writing, so report only the first of a series.
+    let mut last_outcome = vec![WriteOutcome::Kept; nodes];
+    for write in &trace.writes {
         let node = write.node + 1;
-        if std::mem::replace(&mut last[write.node], write.verdict) == write.verdict {
+        if std::mem::replace(&mut last_outcome[write.node], write.verdict) == write.verdict {
             continue;
         }
-        let what = match write.verdict {
-            Verdict::Kept => continue,
-            Verdict::Overwrote => format!("node {node} writes over the work of a later leader"),
-            Verdict::Refused => format!("the fence refuses a write of node {node}"),
+        let text = match write.verdict {
+            WriteOutcome::Kept => continue,
+            WriteOutcome::Overwrote => {
+                format!("node {node} writes over the work of a later leader")
+            }
+            WriteOutcome::Refused => format!("the fence refuses a write of node {node}"),
         };
-        told.push((write.arrived, what));
+        events.push((write.arrived, text));
     }
-    told.sort_by_key(|(at, _)| *at);
+    events.sort_by_key(|(at, _)| *at);
     let time = |at: u64| format!("{:>6}.{:03} s", at / 1_000_000, at / 1000 % 1000);
     let mut lines: Vec<_> =
-        told.into_iter().map(|(at, what)| format!("{}  {what}", time(at))).collect();
-    let tally = &story.tally;
+        events.into_iter().map(|(at, text)| format!("{}  {text}", time(at))).collect();
+    let stats = &trace.tally;
     lines.push(format!(
         "{} messages; nobody led for {}, two for {}; {} writes went over later work, {} were refused",
-        tally.messages,
-        span(Duration::from_micros(tally.leaderless)),
-        span(Duration::from_micros(tally.doubled)),
-        tally.overwrote,
-        tally.refused,
+        stats.messages,
+        span(Duration::from_micros(stats.leaderless)),
+        span(Duration::from_micros(stats.doubled)),
+        stats.overwrote,
+        stats.refused,
     ));
     lines
 }

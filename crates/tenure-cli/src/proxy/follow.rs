@@ -1,5 +1,5 @@
-//! Raises the marks as soon as somebody is elected: a former leader is shut out before the new
-//! one has sent anything.
+//! Raises the high-water marks as soon as a leader is elected. This fences off the old leader
+//! before the new one sends its first request.
 
 use std::sync::Arc;
 
@@ -8,49 +8,51 @@ use tenure_command::{
     error::{Failure, Outcome},
     global::Global,
     output::Output,
-    place::{self, Place},
     store,
+    targets::{self, Target},
 };
 
 use super::gate::Gate;
 
-/// Follows the elections of the gates; gives the connection, which must be kept.
+/// Starts observing the gates' elections. The caller must keep the returned elector alive.
 pub(crate) async fn start(
     gates: &[Arc<Gate>],
     global: &Global,
     output: Output,
 ) -> Outcome<Elector> {
-    let patience = global.patience();
-    let how = store::elector(global).only_looks(true);
-    let elector = place(gates, global).await?.reach(how).await?;
+    let timeout = global.request_timeout();
+    let builder = store::elector(global).only_looks(true);
+    let elector = find_target(gates, global).await?.connect(builder).await?;
     for gate in gates {
         let observer = elector.observe(gate.election().as_str()).await;
         let mut observer = observer.map_err(|error| store::failed(&error))?;
-        // Before the first request, if that can be had.
-        let known = tokio::time::timeout(patience, known(&mut observer, gate)).await;
-        if known.is_err() {
-            output.talk(&format!(
+        // Try to learn the current leader before serving the first request.
+        let initial_view =
+            tokio::time::timeout(timeout, wait_until_known(&mut observer, gate)).await;
+        if initial_view.is_err() {
+            output.info(&format!(
                 "who leads {} is not known yet; until it is, only the tokens that were presented \
                  count",
                 gate.election()
             ));
         }
         let gate = Arc::clone(gate);
-        tokio::spawn(async move { while seen(&mut observer, &gate).await.is_some() {} });
+        tokio::spawn(async move { while next_update(&mut observer, &gate).await.is_some() {} });
     }
     Ok(elector)
 }
 
-/// Where the elections are. One that nobody has led yet will be led where `tenure run` elects:
-/// tokens of another place would shut its leaders out.
-async fn place(gates: &[Arc<Gate>], global: &Global) -> Outcome<Place> {
+/// Finds the store or cluster that holds the elections. If none exists yet, uses the default of
+/// `tenure run`: tokens from any other store would lock out its future leaders.
+async fn find_target(gates: &[Arc<Gate>], global: &Global) -> Outcome<Target> {
     let mut found = None;
     for gate in gates {
-        match place::present(gate.election(), global).await? {
-            Some(place) if found.is_none() => found = Some((gate.election(), place)),
-            Some(place) => {
-                let differs = found.as_ref().filter(|(_, it)| it.tag(global) != place.tag(global));
-                if let Some((election, _)) = differs {
+        match targets::find(gate.election(), global).await? {
+            Some(target) if found.is_none() => found = Some((gate.election(), target)),
+            Some(target) => {
+                let conflict =
+                    found.as_ref().filter(|(_, first)| first.tag(global) != target.tag(global));
+                if let Some((election, _)) = conflict {
                     return Err(Failure::usage(
                         format!("{election} and {} are not in one place", gate.election()),
                         "one proxy follows the elections of one place",
@@ -61,28 +63,28 @@ async fn place(gates: &[Arc<Gate>], global: &Global) -> Outcome<Place> {
             None => {}
         }
     }
-    let place = match found {
+    let target = match found {
         Some((_, place)) => place,
-        None => Place::Store(place::files::made()?),
+        None => Target::Store(targets::files::create()?),
     };
-    place.say(global);
-    Ok(place)
+    target.announce(global);
+    Ok(target)
 }
 
-async fn known(observer: &mut Observer, gate: &Gate) {
-    while let Some(sighting) = seen(observer, gate).await {
+async fn wait_until_known(observer: &mut Observer, gate: &Gate) {
+    while let Some(sighting) = next_update(observer, gate).await {
         if sighting.view != tenure_core::View::Unknown {
             return;
         }
     }
 }
 
-async fn seen(observer: &mut Observer, gate: &Gate) -> Option<Sighting> {
+async fn next_update(observer: &mut Observer, gate: &Gate) -> Option<Sighting> {
     let sighting = observer.changed().await?;
     if let Some(leader) = sighting.view.leader()
         && leader.token > gate.newest()
     {
-        // A mark that cannot be kept lets nobody in; that was said where it happened.
+        // On failure the gate rejects all requests, and `raise` has logged the error.
         let _ = gate.raise(leader.token).await;
     }
     Some(sighting)

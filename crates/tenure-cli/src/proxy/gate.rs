@@ -1,4 +1,5 @@
-//! One guard: the decisions of [`Passage`], a mark on the disk, and the requests that wait.
+//! The gate of one election. Combines [`Admission`] with a high-water mark on disk, and makes
+//! requests wait.
 
 use std::{
     io,
@@ -15,41 +16,45 @@ use tokio::{
 };
 
 use super::{
-    answer::Refusal,
-    passage::{Passage, Stage, Verdict},
+    admission::{Admission, Decision, Stage},
+    rejection::Rejection,
 };
 
-/// The guard of one resource.
+/// Admission control for one resource.
 #[derive(Debug)]
 pub(crate) struct Gate {
     election: ElectionName,
     mark: Arc<FileMark>,
-    passage: Mutex<Passage>,
+    admission: Mutex<Admission>,
     newest: watch::Sender<Token>,
-    ended: Notify,
-    drain: Duration,
+    progress: Notify,
+    drain_timeout: Duration,
 }
 
-/// A request that was let in. No newer one is before this is dropped.
+/// An admitted request. Requests with a newer token wait until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Pass {
+pub(crate) struct Permit {
     gate: Arc<Gate>,
-    number: u64,
+    id: u64,
     token: Token,
 }
 
 impl Gate {
-    /// Reads the mark; makes it when it is not there.
-    pub(crate) fn open(path: PathBuf, election: ElectionName, drain: Duration) -> io::Result<Self> {
+    /// Loads the high-water mark, creating the file if needed.
+    pub(crate) fn open(
+        path: PathBuf,
+        election: ElectionName,
+        drain_timeout: Duration,
+    ) -> io::Result<Self> {
         let mark = FileMark::open(path)?;
         let newest = mark.raise(Token::default())?;
         Ok(Self {
             election,
             mark: Arc::new(mark),
-            passage: Mutex::new(Passage::new(newest)),
+            admission: Mutex::new(Admission::new(newest)),
             newest: watch::Sender::new(newest),
-            ended: Notify::new(),
-            drain,
+            progress: Notify::new(),
+            drain_timeout,
         })
     }
 
@@ -58,117 +63,119 @@ impl Gate {
     }
 
     pub(crate) fn newest(&self) -> Token {
-        self.passage().newest()
+        self.admission().newest()
     }
 
-    /// How many requests are under way.
-    pub(crate) fn under_way(&self) -> usize {
-        self.passage().under_way()
+    /// The number of requests in flight.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.admission().in_flight()
     }
 
-    fn passage(&self) -> MutexGuard<'_, Passage> {
-        self.passage.lock().unwrap_or_else(PoisonError::into_inner)
+    fn admission(&self) -> MutexGuard<'_, Admission> {
+        self.admission.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets a request in, once nothing older can be overtaken by it.
-    pub(crate) async fn enter(self: &Arc<Self>, token: Token) -> Result<Pass, Refusal> {
-        let patient_until = Instant::now() + self.drain;
+    /// Admits a request, once no request with an older token can take effect after it.
+    pub(crate) async fn enter(self: &Arc<Self>, token: Token) -> Result<Permit, Rejection> {
+        let drain_deadline = Instant::now() + self.drain_timeout;
         let mut newest = self.newest.subscribe();
         loop {
-            // Registered before it is asked, so that no end is missed in between.
-            let ended = self.ended.notified();
-            let mut ended = std::pin::pin!(ended);
-            ended.as_mut().enable();
+            // Register before checking, so that no wakeup is missed.
+            let progress = self.progress.notified();
+            let mut progress = std::pin::pin!(progress);
+            progress.as_mut().enable();
             newest.borrow_and_update();
-            let patient = Instant::now() < patient_until;
-            let verdict = self.passage().ask(token, patient);
-            match verdict {
-                Verdict::Pass(number) => {
-                    return Ok(Pass { gate: Arc::clone(self), number, token });
+            let draining = Instant::now() < drain_deadline;
+            let decision = self.admission().admit(token, draining);
+            match decision {
+                Decision::Admit(id) => {
+                    return Ok(Permit { gate: Arc::clone(self), id, token });
                 }
-                Verdict::Stale(newest) => return Err(Refusal::Stale { presented: token, newest }),
-                Verdict::Raise => self.raise(token).await?,
-                Verdict::Wait if !patient => return Err(Refusal::Busy { presented: token }),
-                Verdict::Wait => tokio::select! {
-                    () = ended => {}
+                Decision::Stale(newest) => {
+                    return Err(Rejection::Stale { presented: token, newest });
+                }
+                Decision::RaiseMark => self.raise(token).await?,
+                Decision::Wait if !draining => return Err(Rejection::Busy { presented: token }),
+                Decision::Wait => tokio::select! {
+                    () = progress => {}
                     _ = newest.changed() => {}
-                    () = sleep_until(patient_until) => {}
+                    () = sleep_until(drain_deadline) => {}
                 },
             }
         }
     }
 
-    /// From now on nobody is let in under an older token, also after a crash.
-    pub(crate) async fn raise(&self, token: Token) -> Result<(), Refusal> {
+    /// Persists the high-water mark. Older tokens are rejected from then on, even after a crash.
+    pub(crate) async fn raise(&self, token: Token) -> Result<(), Rejection> {
         let mark = Arc::clone(&self.mark);
         let raised = tokio::task::spawn_blocking(move || mark.raise(token)).await;
         let newest =
             raised.map_err(io::Error::from).and_then(|raised| raised).map_err(|error| {
                 if error.kind() == io::ErrorKind::TimedOut {
-                    return Refusal::Busy { presented: token };
+                    return Rejection::Busy { presented: token };
                 }
-                tracing::error!(election = %self.election, %error, "the mark cannot be kept");
-                Refusal::Mark { why: error.to_string() }
+                tracing::error!(election = %self.election, %error, "cannot store the high-water mark");
+                Rejection::MarkStorage { reason: error.to_string() }
             })?;
-        self.passage().raised(newest);
-        self.newest.send_if_modified(|present| {
-            let raised = newest > *present;
-            *present = newest.max(*present);
+        self.admission().on_mark_raised(newest);
+        self.newest.send_if_modified(|current| {
+            let raised = newest > *current;
+            *current = newest.max(*current);
             raised
         });
         Ok(())
     }
 }
 
-impl Pass {
-    /// The request has come so far.
-    pub(crate) fn reach(&self, stage: Stage) {
-        self.gate.passage().reach(self.number, stage);
-        // An answered request is in nobody's way once the patience of a waiting one is over.
-        self.gate.ended.notify_waiters();
+impl Permit {
+    /// Records that the request has reached `stage`.
+    pub(crate) fn advance(&self, stage: Stage) {
+        self.gate.admission().advance(self.id, stage);
+        // Wake waiters: after their drain timeout, an answered request no longer blocks them.
+        self.gate.progress.notify_waiters();
     }
 
-    /// Waits until the request is to be cut because somebody else leads; gives the answer to it.
-    pub(crate) async fn cut(&self) -> Refusal {
-        let newest = self.overtaken().await;
-        if !self.gate.passage().is_cut(self.number) {
-            // The upstream has all of the request, which can only be waited for.
+    /// Completes when a newer token requires this request to be aborted, and returns the rejection.
+    pub(crate) async fn aborted(&self) -> Rejection {
+        let newest = self.superseded().await;
+        if !self.gate.admission().should_abort(self.id) {
+            // The upstream has the complete request, so it can no longer be aborted.
             std::future::pending::<()>().await;
         }
-        Refusal::Overtaken { presented: self.token, newest }
+        Rejection::Superseded { presented: self.token, newest }
     }
 
-    /// Waits until the delivery of the answer has to end, because somebody else leads.
+    /// Completes when a newer token requires the response delivery to be aborted.
     pub(crate) async fn drained(&self) {
-        self.overtaken().await;
-        sleep(self.gate.drain).await;
+        self.superseded().await;
+        sleep(self.gate.drain_timeout).await;
         loop {
-            let moved = self.gate.ended.notified();
-            let mut moved = std::pin::pin!(moved);
-            moved.as_mut().enable();
-            if self.gate.passage().is_answered(self.number) {
+            let progress = self.gate.progress.notified();
+            let mut progress = std::pin::pin!(progress);
+            progress.as_mut().enable();
+            if self.gate.admission().is_answered(self.id) {
                 return;
             }
-            moved.await;
+            progress.await;
         }
     }
 
-    async fn overtaken(&self) -> Token {
+    async fn superseded(&self) -> Token {
         let mut newest = self.gate.newest.subscribe();
-        let overtaken = newest.wait_for(|newest| *newest > self.token).await;
-        let newest = overtaken.ok().map(|newest| *newest);
+        let superseded = newest.wait_for(|newest| *newest > self.token).await;
+        let newest = superseded.ok().map(|newest| *newest);
         match newest {
             Some(newest) => newest,
-            // The gate lives as long as this does.
+            // Unreachable: `self` keeps the gate, and so the sender, alive.
             None => std::future::pending().await,
         }
     }
 }
 
-impl Drop for Pass {
+impl Drop for Permit {
     fn drop(&mut self) {
-        self.gate.passage().end(self.number);
-        self.gate.ended.notify_waiters();
+        self.gate.admission().finish(self.id);
+        self.gate.progress.notify_waiters();
     }
 }
 
@@ -176,49 +183,49 @@ impl Drop for Pass {
 mod tests {
     use super::*;
 
-    fn gate(dir: &tempfile::TempDir, drain: Duration) -> Arc<Gate> {
+    fn gate(dir: &tempfile::TempDir, drain_timeout: Duration) -> Arc<Gate> {
         let election = ElectionName::new("e").unwrap();
-        Arc::new(Gate::open(dir.path().join("mark"), election, drain).unwrap())
+        Arc::new(Gate::open(dir.path().join("mark"), election, drain_timeout).unwrap())
     }
 
     #[tokio::test]
-    async fn a_newer_token_waits_and_keeps_older_ones_out_meanwhile() {
+    async fn newer_token_waits_for_in_flight_request_and_blocks_older_ones() {
         let dir = tempfile::tempdir().unwrap();
         let gate = gate(&dir, Duration::from_secs(60));
         let old = gate.enter(Token::new(1)).await.unwrap();
-        old.reach(Stage::Sent);
+        old.advance(Stage::Sent);
         let newer = tokio::spawn({
             let gate = Arc::clone(&gate);
-            async move { gate.enter(Token::new(2)).await.map(|pass| pass.token) }
+            async move { gate.enter(Token::new(2)).await.map(|permit| permit.token) }
         });
-        // Told by the mark itself, which is on the disk by then.
-        assert_eq!(old.overtaken().await, Token::new(2));
-        assert!(matches!(gate.enter(Token::new(1)).await, Err(Refusal::Stale { .. })));
+        // This completes only after the new mark is on disk.
+        assert_eq!(old.superseded().await, Token::new(2));
+        assert!(matches!(gate.enter(Token::new(1)).await, Err(Rejection::Stale { .. })));
         assert!(!newer.is_finished());
         drop(old);
         assert_eq!(newer.await.unwrap().unwrap(), Token::new(2));
     }
 
     #[tokio::test]
-    async fn who_waits_in_vain_is_told_to_come_again() {
+    async fn drain_timeout_returns_busy() {
         let dir = tempfile::tempdir().unwrap();
         let gate = gate(&dir, Duration::from_millis(1));
         let old = gate.enter(Token::new(1)).await.unwrap();
-        old.reach(Stage::Sent);
-        assert!(matches!(gate.enter(Token::new(2)).await, Err(Refusal::Busy { .. })));
-        // An answer that nobody fetches is not waited for.
-        old.reach(Stage::Answered);
+        old.advance(Stage::Sent);
+        assert!(matches!(gate.enter(Token::new(2)).await, Err(Rejection::Busy { .. })));
+        // A response that the client does not read must not block the newer token.
+        old.advance(Stage::Answered);
         gate.enter(Token::new(2)).await.unwrap();
         old.drained().await;
     }
 
     #[tokio::test]
-    async fn the_mark_outlives_the_gate() {
+    async fn high_water_mark_survives_reopen() {
         let dir = tempfile::tempdir().unwrap();
         let first = gate(&dir, Duration::ZERO);
         first.enter(Token::new(7)).await.unwrap();
-        let again = gate(&dir, Duration::ZERO);
-        assert_eq!(again.newest(), Token::new(7));
-        assert!(matches!(again.enter(Token::new(6)).await, Err(Refusal::Stale { .. })));
+        let reopened = gate(&dir, Duration::ZERO);
+        assert_eq!(reopened.newest(), Token::new(7));
+        assert!(matches!(reopened.enter(Token::new(6)).await, Err(Rejection::Stale { .. })));
     }
 }

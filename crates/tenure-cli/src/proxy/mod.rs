@@ -1,25 +1,25 @@
-//! A reverse proxy as the guard of a resource that speaks HTTP and knows nothing of tokens.
+//! A reverse proxy that enforces fencing tokens for an HTTP service that knows nothing about them.
 //!
-//! `rules.rs` says which guard a request belongs to and which token it brings, `passage.rs` who
-//! may pass; neither does I/O. `gate.rs` keeps the mark on the disk, `exchange.rs` carries one
-//! request to the upstream and its answer back, `server.rs` listens.
+//! `rules.rs` finds a request's election and token, and `admission.rs` decides whether to admit it.
+//! Neither does I/O. `gate.rs` persists the high-water mark, `forward.rs` proxies one request, and
+//! `server.rs` accepts connections.
 //!
-//! What happens to requests that are under way when a newer token comes:
-//! - none under an older token begins any more;
-//! - those that have not arrived in full are cut, because their sender leads no more. The
-//!   upstream sees a request that breaks off;
-//! - for those that the upstream has in full the newer request waits until they are answered,
-//!   for a bounded time, then it is told to come again (503). An upstream that does not answer
-//!   is cut off after its own time limit, so this ends;
-//! - answers that are being delivered have the same time, then they are cut.
+//! When a newer token arrives while requests are in flight:
+//! - No new request with an older token is admitted.
+//! - Requests that have not been received completely are aborted, because their sender no longer
+//!   leads. The upstream sees a truncated request.
+//! - If the upstream already has a complete request, the newer request waits for its response, up
+//!   to the drain timeout, and then gets a 503. An unresponsive upstream is disconnected after the
+//!   idle timeout, so this cannot go on forever.
+//! - Responses that are still being delivered are aborted after the drain timeout.
 
-mod answer;
-mod body;
-mod exchange;
+mod admission;
 mod follow;
+mod forward;
 mod gate;
-mod passage;
+mod max_body_len;
 mod path;
+mod rejection;
 mod rules;
 mod server;
 mod status;
@@ -46,104 +46,109 @@ use tenure_core::ElectionName;
 use tokio::sync::Semaphore;
 
 use gate::Gate;
-pub(crate) use rules::{Route, Rules};
-use status::Counts;
+pub(crate) use rules::{Route, RoutingRules};
+use status::RequestCounters;
 pub(crate) use upstream::Upstream;
 
-/// What the command line says.
+/// The proxy's command-line options.
 #[derive(Debug)]
-pub(crate) struct Settings {
+pub(crate) struct ProxyConfig {
     pub(crate) upstream: Upstream,
     pub(crate) listen: String,
-    /// Where to answer for probes and metrics.
+    /// The listen address for probes and metrics.
     pub(crate) status: Option<String>,
-    pub(crate) rules: Rules,
-    /// Directory of the marks.
+    pub(crate) rules: RoutingRules,
+    /// The directory that holds the high-water marks.
     pub(crate) state: Option<PathBuf>,
     pub(crate) follow: bool,
     pub(crate) limits: Limits,
 }
 
-/// What is bounded.
+/// Timeouts and size limits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
-    /// Longest wait for effects under an older token.
-    pub(crate) drain: Duration,
-    /// Longest silence of the upstream, and of a client in the middle of a request.
-    pub(crate) patience: Duration,
-    /// Longest body of a request, in bytes.
-    pub(crate) body: u64,
-    /// Connections at once; more wait.
-    pub(crate) connections: usize,
+    /// How long to wait for in-flight requests with an older token.
+    pub(crate) drain_timeout: Duration,
+    /// How long the upstream, or a client in the middle of a request, may be idle.
+    pub(crate) idle_timeout: Duration,
+    /// Maximum size of a request body, in bytes.
+    pub(crate) max_body_len: u64,
+    /// Maximum number of concurrent connections. Further clients wait.
+    pub(crate) max_connections: usize,
 }
 
-/// Everything that a request needs.
+/// State shared by all requests.
 #[derive(Debug)]
 struct Proxy {
     upstream: Upstream,
-    rules: Rules,
+    rules: RoutingRules,
     gates: Vec<Arc<Gate>>,
     limits: Limits,
-    counts: Counts,
-    /// Requests at once. One whose client has gone away keeps its place until it is answered.
-    places: Arc<Semaphore>,
+    counts: RequestCounters,
+    /// Limits concurrent requests. A request keeps its permit until the upstream responds, even if
+    /// its client disconnects.
+    request_permits: Arc<Semaphore>,
 }
 
-/// Guards until it is asked to end.
-pub(crate) async fn run(settings: Settings, global: &Global, output: Output) -> Outcome {
+/// Runs the proxy until it receives a stop signal.
+pub(crate) async fn run(config: ProxyConfig, global: &Global, output: Output) -> Outcome {
     let mut signals = StopSignals::listen()?;
-    let dir = settings.state.unwrap_or_else(|| default_dir(&settings.upstream));
-    let _ours = claim(&dir)?;
-    let gates: Outcome<Vec<_>> = settings
+    let dir = config.state.unwrap_or_else(|| default_dir(&config.upstream));
+    let _dir_lock = lock_dir(&dir)?;
+    let gates: Outcome<Vec<_>> = config
         .rules
         .elections()
-        .map(|election| open(&dir, election, settings.limits.drain))
+        .map(|election| open_gate(&dir, election, config.limits.drain_timeout))
         .collect();
     let proxy = Arc::new(Proxy {
-        upstream: settings.upstream,
-        rules: settings.rules,
+        upstream: config.upstream,
+        rules: config.rules,
         gates: gates?,
-        limits: settings.limits,
-        counts: Counts::default(),
-        places: Arc::new(Semaphore::new(settings.limits.connections)),
+        limits: config.limits,
+        counts: RequestCounters::default(),
+        request_permits: Arc::new(Semaphore::new(config.limits.max_connections)),
     });
-    let listener = server::bind(&settings.listen, "--listen").await?;
-    let at = listener.local_addr().map_err(|error| cannot_listen(&settings.listen, &error))?;
-    if let Some(address) = &settings.status {
+    let listener = server::bind(&config.listen, "--listen").await?;
+    let local_addr = listener.local_addr().map_err(|error| listen_error(&config.listen, &error))?;
+    if let Some(address) = &config.status {
         status::start(server::bind(address, "--status").await?, Arc::clone(&proxy));
     }
-    let _elector = match settings.follow {
-        true => Some(follow::start(&proxy.gates, global, output).await?),
-        false => None,
-    };
-    say_ready(&proxy, at, &dir, output)?;
-    let ends = tokio::select! {
-        why = signals.name() => why,
+    let _elector =
+        if config.follow { Some(follow::start(&proxy.gates, global, output).await?) } else { None };
+    print_ready(&proxy, local_addr, &dir, output)?;
+    let signal = tokio::select! {
+        name = signals.recv() => name,
         never = server::serve(listener, &proxy) => match never {},
     };
-    output.talk(&format!("{ends}: the proxy takes no more requests, and lets running ones finish"));
+    output
+        .info(&format!("{signal}: the proxy takes no more requests, and lets running ones finish"));
     tokio::select! {
-        () = server::emptied(&proxy) => {}
-        _ = signals.name() => {}
-        () = tokio::time::sleep(settings.limits.drain) => {}
+        () = server::wait_until_drained(&proxy) => {}
+        _ = signals.recv() => {}
+        () = tokio::time::sleep(config.limits.drain_timeout) => {}
     }
     Ok(Exit::Yes)
 }
 
-fn say_ready(proxy: &Proxy, at: std::net::SocketAddr, dir: &Path, output: Output) -> Outcome<()> {
+fn print_ready(
+    proxy: &Proxy,
+    local_addr: std::net::SocketAddr,
+    dir: &Path,
+    output: Output,
+) -> Outcome<()> {
     let newest = proxy.gates.iter().map(|gate| (gate.election().as_str(), gate.newest().get()));
     if output.json {
         let newest: serde_json::Map<_, _> =
             newest.map(|(name, token)| (name.to_owned(), token.into())).collect();
         let line = json!({
-            "v": json::VERSION, "event": "listening", "listen": at.to_string(),
+            "v": json::VERSION, "event": "listening", "listen": local_addr.to_string(),
             "upstream": proxy.upstream.to_string(), "state": dir, "newest": newest,
         });
         return output.data(&json::text(&line));
     }
-    output.talk(&format!("guarding {} at http://{at}", proxy.upstream));
+    output.info(&format!("guarding {} at http://{local_addr}", proxy.upstream));
     for (name, token) in newest {
-        output.talk(&match token {
+        output.info(&match token {
             0 => format!("  {name}: no token was presented yet"),
             token => format!("  {name}: newest token {token}"),
         });
@@ -151,16 +156,17 @@ fn say_ready(proxy: &Proxy, at: std::net::SocketAddr, dir: &Path, output: Output
     Ok(())
 }
 
-/// Two proxies with one mark would each let requests pass that the other keeps out.
-fn claim(dir: &Path) -> Outcome<File> {
-    let unusable = |error: &io::Error| {
-        let what = format!("the marks in {} cannot be used", dir.display());
-        Failure::io(what, error, "give another directory with --state, on a local file system")
+/// Locks the state directory. If two proxies shared a mark, each would admit requests that the
+/// other rejects.
+fn lock_dir(dir: &Path) -> Outcome<File> {
+    let dir_error = |error: &io::Error| {
+        let summary = format!("the marks in {} cannot be used", dir.display());
+        Failure::io(summary, error, "give another directory with --state, on a local file system")
     };
-    fs::create_dir_all(dir).map_err(|error| unusable(&error))?;
+    fs::create_dir_all(dir).map_err(|error| dir_error(&error))?;
     let mut options = File::options();
     let lock = options.create(true).truncate(false).write(true).open(dir.join("lock"));
-    let lock = lock.map_err(|error| unusable(&error))?;
+    let lock = lock.map_err(|error| dir_error(&error))?;
     match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(lock),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(Failure::new(
@@ -169,20 +175,20 @@ fn claim(dir: &Path) -> Outcome<File> {
             "another proxy uses them, and neither could keep out what the other lets in",
             "send all requests through that one, or guard another resource with another --state",
         )),
-        Err(error) => Err(unusable(&error.into())),
+        Err(error) => Err(dir_error(&error.into())),
     }
 }
 
-fn open(dir: &Path, election: &ElectionName, drain: Duration) -> Outcome<Arc<Gate>> {
+fn open_gate(dir: &Path, election: &ElectionName, drain_timeout: Duration) -> Outcome<Arc<Gate>> {
     let path = dir.join(file_name(election));
-    let gate = Gate::open(path, election.clone(), drain);
+    let gate = Gate::open(path, election.clone(), drain_timeout);
     gate.map(Arc::new).map_err(|error| {
-        let what = format!("the mark of {election} cannot be used");
-        Failure::new(Exit::Tool, what, error, "fix that, or give another directory with --state")
+        let summary = format!("the mark of {election} cannot be used");
+        Failure::new(Exit::Tool, summary, error, "fix that, or give another directory with --state")
     })
 }
 
-/// Letters, digits, dots, dashes and underlines as they are, anything else as %XX.
+/// Percent-encodes everything except letters, digits, dots, dashes and underscores.
 fn file_name(election: &ElectionName) -> String {
     let mut name = String::from("mark-");
     for byte in election.as_str().bytes() {
@@ -197,18 +203,17 @@ fn file_name(election: &ElectionName) -> String {
 }
 
 fn default_dir(upstream: &Upstream) -> PathBuf {
-    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '_' };
-    let name: String = upstream.to_string().chars().map(plain).collect();
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '_' };
+    let name: String = upstream.to_string().chars().map(sanitize).collect();
     dirs::elections_dir().with_file_name("fences").join(name)
 }
 
-fn cannot_listen(address: &str, error: &io::Error) -> Failure {
-    let exit = Exit::of_listening(error);
-    let next = match address.contains(":7480 ") {
-        true => {
-            "the web page of tenure dev or of a node may be there: give another port, like --listen 127.0.0.1:7481"
-        }
-        false => "stop what listens there, or give another place",
+fn listen_error(address: &str, error: &io::Error) -> Failure {
+    let exit = Exit::from_bind_error(error);
+    let next = if address.contains(":7480 ") {
+        "the web page of tenure dev or of a node may be there: give another port, like --listen 127.0.0.1:7481"
+    } else {
+        "stop what listens there, or give another address"
     };
     Failure::new(exit, format!("cannot listen on {address}"), error, next)
 }

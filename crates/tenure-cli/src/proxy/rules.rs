@@ -1,169 +1,179 @@
-//! What a request is about: which guard it belongs to, and under which token it comes. Pure.
+//! Maps a request to its election and token. Pure.
 
 use hyper::{HeaderMap, Method, Uri, header::HeaderName};
 use tenure_core::{ElectionName, Token};
 
 use super::{
-    answer::{ELECTION, Refusal},
-    path::reading,
+    path::canonical_path,
+    rejection::{ELECTION_HEADER, Rejection},
 };
 
-/// By these an upstream may take a request for one to another path.
-const OTHER_PATH: [&str; 2] = ["x-original-url", "x-rewrite-url"];
-/// A copy is written there (WebDAV), and not only where the path says.
-const DESTINATION: &str = "destination";
-/// By these it may take a method that needs no token for one that does.
-const OTHER_METHOD: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
+/// Headers that can make an upstream use a different path.
+const PATH_OVERRIDE_HEADERS: [&str; 2] = ["x-original-url", "x-rewrite-url"];
+/// WebDAV writes a copy to the path in this header, in addition to the request path.
+const DESTINATION_HEADER: &str = "destination";
+/// Headers that can turn a method that needs no token into one that does.
+const METHOD_OVERRIDE_HEADERS: [&str; 3] =
+    ["x-http-method-override", "x-http-method", "x-method-override"];
 
-/// A part of the upstream, and the election whose leader may write to it.
+/// A path prefix, and the election whose leader may write under it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Route {
-    /// Beginning of its paths.
+    /// The path prefix.
     pub(crate) prefix: String,
     pub(crate) election: ElectionName,
 }
 
-/// What is guarded, and how tokens come.
+/// The guarded routes, and the header that carries the token.
 #[derive(Debug, Clone)]
-pub(crate) struct Rules {
-    pub(crate) guarded: Vec<Route>,
+pub(crate) struct RoutingRules {
+    pub(crate) routes: Vec<Route>,
     pub(crate) header: HeaderName,
-    /// Methods that pass without a token.
-    pub(crate) open: Vec<Method>,
+    /// Methods that are allowed without a token.
+    pub(crate) open_methods: Vec<Method>,
 }
 
-/// What a request asks for.
+/// The kind of access that a request claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Claim {
-    /// To be let through under a token, by the guard with this number.
+    /// Access with a token, to the route with this index.
     Token(usize, Token),
-    /// A method that needs none.
+    /// Access without a token, to the route with this index.
     Open(usize),
 }
 
 impl Route {
-    /// `NAME`, or `/PREFIX=NAME`.
+    /// Parses `COMM_PATH` or `/PREFIX=NAME`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let (prefix, name) = match text.split_once('=') {
             Some((prefix, name)) => (prefix, name),
             None => ("/", text),
         };
-        let prefix = reading(prefix, usize::MAX)
+        let prefix = canonical_path(prefix, usize::MAX)
             .ok_or_else(|| format!("{prefix:?} is not the beginning of a path, like /billing"))?;
         let election = ElectionName::new(name).map_err(|error| error.to_string())?;
         Ok(Self { prefix, election })
     }
 
-    /// Whether a path is below the prefix. Some servers ignore case, which is in `same`.
-    fn covers(&self, path: &str, same: fn(&str, &str) -> bool) -> bool {
+    /// Whether `path` is under the prefix. The comparison is a parameter because some servers
+    /// ignore case.
+    fn covers(&self, path: &str, eq: fn(&str, &str) -> bool) -> bool {
         let prefix = self.prefix.trim_end_matches('/');
         let below = path.split_at_checked(prefix.len());
         below.is_some_and(|(start, rest)| {
-            same(start, prefix) && (rest.is_empty() || rest.starts_with('/'))
+            eq(start, prefix) && (rest.is_empty() || rest.starts_with('/'))
         })
     }
 }
 
-impl Rules {
+impl RoutingRules {
     pub(crate) fn elections(&self) -> impl Iterator<Item = &ElectionName> {
-        self.guarded.iter().map(|guarded| &guarded.election)
+        self.routes.iter().map(|route| &route.election)
     }
 
-    /// What a request asks for, or why nobody can tell.
+    /// Determines the request's route and token, or why it must be rejected.
     pub(crate) fn claim(
         &self,
         method: &Method,
         uri: &Uri,
         headers: &HeaderMap,
-    ) -> Result<Claim, Refusal> {
+    ) -> Result<Claim, Rejection> {
         if method == Method::CONNECT {
-            return Err(Refusal::NotForwarded);
+            return Err(Rejection::UnsupportedMethod);
         }
-        let at = self.guard_of(uri.path())?;
-        if !self.guards_one() && OTHER_PATH.iter().any(|name| headers.contains_key(*name)) {
-            return Err(Refusal::AmbiguousPath);
+        let index = self.route_for(uri.path())?;
+        if !self.has_single_route()
+            && PATH_OVERRIDE_HEADERS.iter().any(|name| headers.contains_key(*name))
+        {
+            return Err(Rejection::AmbiguousPath);
         }
-        if let Some(to) = single(headers, DESTINATION)?.filter(|_| !self.guards_one()) {
-            let to: Uri = to.parse().map_err(|_| Refusal::AmbiguousPath)?;
-            let other = self.guard_of(to.path())?;
-            if other != at {
-                return Err(Refusal::OtherPath { election: self.guarded[other].election.clone() });
+        if let Some(to) =
+            single_header(headers, DESTINATION_HEADER)?.filter(|_| !self.has_single_route())
+        {
+            let to: Uri = to.parse().map_err(|_| Rejection::AmbiguousPath)?;
+            let other = self.route_for(to.path())?;
+            if other != index {
+                return Err(Rejection::OtherPath { election: self.routes[other].election.clone() });
             }
         }
-        let election = &self.guarded[at].election;
-        if let Some(other) = single(headers, ELECTION)?
+        let election = &self.routes[index].election;
+        if let Some(other) = single_header(headers, ELECTION_HEADER)?
             && other != election.as_str()
         {
-            let (presented, expected) = (other.to_owned(), election.clone());
-            return Err(Refusal::OtherElection { presented, expected });
+            let presented = other.to_owned();
+            let expected = election.clone();
+            return Err(Rejection::OtherElection { presented, expected });
         }
-        match single(headers, self.header.as_str())? {
-            Some(text) => Ok(Claim::Token(at, number(text, &self.header)?)),
-            None if self.open.contains(method) && !is_overridden(headers) => Ok(Claim::Open(at)),
-            None => Err(Refusal::Missing { header: self.header.clone() }),
+        match single_header(headers, self.header.as_str())? {
+            Some(text) => Ok(Claim::Token(index, parse_token(text, &self.header)?)),
+            None if self.open_methods.contains(method) && !has_method_override(headers) => {
+                Ok(Claim::Open(index))
+            }
+            None => Err(Rejection::MissingToken { header: self.header.clone() }),
         }
     }
 
-    /// Where everything is one resource it does not matter how the upstream reads a path.
-    fn guards_one(&self) -> bool {
-        self.guarded.len() == 1 && self.guarded[0].prefix == "/"
+    /// With a single route for `/`, it does not matter how the upstream interprets a path.
+    fn has_single_route(&self) -> bool {
+        self.routes.len() == 1 && self.routes[0].prefix == "/"
     }
 
-    /// The guard with the longest prefix.
-    pub(crate) fn guard_of(&self, path: &str) -> Result<usize, Refusal> {
-        if self.guards_one() {
+    /// Returns the index of the route with the longest matching prefix.
+    pub(crate) fn route_for(&self, path: &str) -> Result<usize, Rejection> {
+        if self.has_single_route() {
             return Ok(0);
         }
-        let depth = |guarded: &Route| guarded.prefix.trim_end_matches('/').matches('/').count();
-        let depth = self.guarded.iter().map(depth).max().unwrap_or(0);
-        let path = reading(path, depth).ok_or(Refusal::AmbiguousPath)?;
-        let exactly = self.longest(&path, |one, other| one == other);
-        if exactly != self.longest(&path, str::eq_ignore_ascii_case) {
-            return Err(Refusal::AmbiguousPath);
+        let depth = |route: &Route| route.prefix.trim_end_matches('/').matches('/').count();
+        let depth = self.routes.iter().map(depth).max().unwrap_or(0);
+        let path = canonical_path(path, depth).ok_or(Rejection::AmbiguousPath)?;
+        let exact_match = self.longest_match(&path, |a, b| a == b);
+        if exact_match != self.longest_match(&path, str::eq_ignore_ascii_case) {
+            return Err(Rejection::AmbiguousPath);
         }
-        exactly.ok_or(Refusal::Unguarded)
+        exact_match.ok_or(Rejection::Unguarded)
     }
 
-    fn longest(&self, path: &str, same: fn(&str, &str) -> bool) -> Option<usize> {
-        let guards = self.guarded.iter().enumerate();
-        let covering = guards.filter(|(_, guarded)| guarded.covers(path, same));
-        covering.max_by_key(|(_, guarded)| guarded.prefix.len()).map(|(at, _)| at)
+    fn longest_match(&self, path: &str, eq: fn(&str, &str) -> bool) -> Option<usize> {
+        let routes = self.routes.iter().enumerate();
+        let route_ignoring_case = routes.filter(|(_, route)| route.covers(path, eq));
+        route_ignoring_case.max_by_key(|(_, route)| route.prefix.len()).map(|(index, _)| index)
     }
 }
 
-/// Whether the upstream may carry out another method than the one that was checked.
-fn is_overridden(headers: &HeaderMap) -> bool {
-    OTHER_METHOD.iter().any(|name| headers.contains_key(*name))
+/// Whether the upstream might execute a different method from the one that was checked.
+fn has_method_override(headers: &HeaderMap) -> bool {
+    METHOD_OVERRIDE_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
-/// The value of a header that may be there once.
-fn single<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Refusal> {
+/// Returns the value of a header that may appear at most once.
+fn single_header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Rejection> {
     let mut values = headers.get_all(name).iter();
     let Some(value) = values.next() else { return Ok(None) };
     let text = value.to_str().ok().filter(|_| values.next().is_none());
-    text.map(|text| Some(text.trim())).ok_or_else(|| Refusal::Malformed { header: name.to_owned() })
+    text.map(|text| Some(text.trim()))
+        .ok_or_else(|| Rejection::MalformedHeader { header: name.to_owned() })
 }
 
-/// A token as every guard takes it: digits, no zero in front.
-fn number(text: &str, header: &HeaderName) -> Result<Token, Refusal> {
-    let digits = text.bytes().all(|byte| byte.is_ascii_digit()) && !text.starts_with('0');
-    let number = text.parse().ok().filter(|_| digits);
-    number.map(Token::new).ok_or_else(|| Refusal::Malformed { header: header.to_string() })
+/// Parses a token as all fences do: digits only, without a leading zero.
+fn parse_token(text: &str, header: &HeaderName) -> Result<Token, Rejection> {
+    let is_canonical = text.bytes().all(|byte| byte.is_ascii_digit()) && !text.starts_with('0');
+    let value = text.parse().ok().filter(|_| is_canonical);
+    value.map(Token::new).ok_or_else(|| Rejection::MalformedHeader { header: header.to_string() })
 }
 
 #[cfg(test)]
-impl Rules {
-    pub(super) fn guarding(guarded: &[&str]) -> Self {
+impl RoutingRules {
+    pub(super) fn from_routes(routes: &[&str]) -> Self {
         Self {
-            guarded: guarded.iter().map(|text| Route::parse(text).unwrap()).collect(),
+            routes: routes.iter().map(|text| Route::parse(text).unwrap()).collect(),
             header: HeaderName::from_static("tenure-token"),
-            open: vec![Method::GET],
+            open_methods: vec![Method::GET],
         }
     }
 
-    /// Whose a path is for a server that ignores case, when it is read like this.
-    pub(super) fn covering(&self, path: &str) -> Option<usize> {
-        self.longest(path, str::eq_ignore_ascii_case)
+    /// The route of an already normalized path, on a server that ignores case.
+    pub(super) fn route_ignoring_case(&self, path: &str) -> Option<usize> {
+        self.longest_match(path, str::eq_ignore_ascii_case)
     }
 }
 
@@ -171,25 +181,25 @@ impl Rules {
 mod tests {
     use super::*;
 
-    fn rules(guarded: &[&str]) -> Rules {
-        Rules::guarding(guarded)
+    fn rules(routes: &[&str]) -> RoutingRules {
+        RoutingRules::from_routes(routes)
     }
 
-    fn claim(rules: &Rules, method: &str, path: &str, headers: &[(&str, &str)]) -> String {
+    fn claim(rules: &RoutingRules, method: &str, path: &str, headers: &[(&str, &str)]) -> String {
         let mut map = HeaderMap::new();
         for (name, value) in headers {
             map.append(HeaderName::try_from(*name).unwrap(), value.parse().unwrap());
         }
         let claim = rules.claim(&method.parse().unwrap(), &path.parse().unwrap(), &map);
         match claim {
-            Ok(Claim::Token(at, token)) => format!("{at} {token}"),
-            Ok(Claim::Open(at)) => format!("{at} open"),
-            Err(refusal) => refusal.code().to_owned(),
+            Ok(Claim::Token(index, token)) => format!("{index} {token}"),
+            Ok(Claim::Open(index)) => format!("{index} open"),
+            Err(rejection) => rejection.code().to_owned(),
         }
     }
 
     #[test]
-    fn a_write_needs_one_sound_token() {
+    fn write_needs_exactly_one_valid_token() {
         let rules = rules(&["billing"]);
         let put = |headers: &[(&str, &str)]| claim(&rules, "PUT", "/a//../b", headers);
         assert_eq!(put(&[("Tenure-Token", "42")]), "0 42");
@@ -205,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn methods_that_were_opened_need_none_but_are_held_to_one_they_bring() {
+    fn open_methods_need_no_token_but_a_given_one_is_checked() {
         let rules = rules(&["billing"]);
         assert_eq!(claim(&rules, "GET", "/a", &[]), "0 open");
         assert_eq!(claim(&rules, "GET", "/a", &[("tenure-token", "7")]), "0 7");
@@ -215,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_prefix_of_whole_segments_guards() {
+    fn longest_whole_segment_prefix_selects_the_route() {
         let rules = rules(&["/a=one", "/a/b=two", "/a/bc/=three"]);
         let put = |path: &str| claim(&rules, "PUT", path, &[("tenure-token", "1")]);
         for (path, guard) in [
@@ -243,7 +253,7 @@ mod tests {
         }
         let elsewhere = [("tenure-token", "1"), ("X-Original-URL", "/a/b")];
         assert_eq!(claim(&rules, "PUT", "/a/x", &elsewhere), "ambiguous_path");
-        for (to, answer) in [
+        for (to, expected) in [
             ("http://h/a/y", "0 1"),
             ("/a/y", "0 1"),
             ("http://h/a/b/y", "other_path"),
@@ -251,12 +261,12 @@ mod tests {
             ("/elsewhere", "unguarded"),
         ] {
             let copies = [("tenure-token", "1"), ("Destination", to)];
-            assert_eq!(claim(&rules, "COPY", "/a/x", &copies), answer, "{to}");
+            assert_eq!(claim(&rules, "COPY", "/a/x", &copies), expected, "{to}");
         }
     }
 
     #[test]
-    fn what_is_guarded_is_a_path_and_an_election() {
+    fn invalid_routes_are_rejected() {
         for bad in ["a=one", "=one", "/a/../b=one", "/a?b=one", "/a=", ""] {
             assert!(Route::parse(bad).is_err(), "{bad}");
         }

@@ -1,4 +1,4 @@
-//! Listens, and takes as many connections as it may.
+//! The proxy's accept loop, with a limit on concurrent connections.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -7,61 +7,61 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tenure_command::error::Outcome;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{Proxy, cannot_listen, exchange};
+use super::{Proxy, forward, listen_error};
 
-/// Longest time for the head of a request, also the first one of a connection.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
-/// Longest head of a request.
-const HEAD: usize = 64 * 1024;
-/// Before a connection is asked for again when the system has none to give.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Timeout for reading request headers, including those of a connection's first request.
+pub(crate) const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum size of the request headers, in bytes.
+const MAX_HEADER_LEN: usize = 64 * 1024;
+/// Delay after a failed `accept`.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) async fn bind(address: &str, option: &str) -> Outcome<TcpListener> {
     let listener = TcpListener::bind(address).await;
-    listener.map_err(|error| cannot_listen(&format!("{address} ({option})"), &error))
+    listener.map_err(|error| listen_error(&format!("{address} ({option})"), &error))
 }
 
-/// Answers until it is dropped.
+/// Serves connections until the future is dropped.
 pub(crate) async fn serve(listener: TcpListener, proxy: &Arc<Proxy>) -> Infallible {
-    let connections = Arc::new(tokio::sync::Semaphore::new(proxy.limits.connections));
+    let connections = Arc::new(tokio::sync::Semaphore::new(proxy.limits.max_connections));
     loop {
-        // A client that comes when there is no place waits in the queue of the kernel.
-        let place = Arc::clone(&connections).acquire_owned().await;
+        // At the limit, new clients wait in the kernel's listen backlog.
+        let permit = Arc::clone(&connections).acquire_owned().await;
         match listener.accept().await {
             Ok((stream, _)) => {
                 let proxy = Arc::clone(proxy);
                 tokio::spawn(async move {
-                    converse(stream, proxy).await;
-                    drop(place);
+                    serve_connection(stream, proxy).await;
+                    drop(permit);
                 });
             }
-            // Out of files, for example: no reason to spin.
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            // For example EMFILE. Sleep to avoid a busy loop.
+            Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
         }
     }
 }
 
-async fn converse(stream: TcpStream, proxy: Arc<Proxy>) {
-    // A client that does not read is given up after the same time as one that does not send.
-    let patience = u32::try_from(proxy.limits.patience.as_millis()).unwrap_or(u32::MAX);
-    let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, patience);
+async fn serve_connection(stream: TcpStream, proxy: Arc<Proxy>) {
+    // Apply the idle timeout to a client that stops reading, too.
+    let timeout_ms = u32::try_from(proxy.limits.idle_timeout.as_millis()).unwrap_or(u32::MAX);
+    let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, timeout_ms);
     let _ = stream.set_nodelay(true);
     let service = service_fn(move |request| {
         let proxy = Arc::clone(&proxy);
-        async move { Ok::<_, Infallible>(exchange::answer(&proxy, request).await) }
+        async move { Ok::<_, Infallible>(forward::handle_request(&proxy, request).await) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(PATIENCE)
-        .max_buf_size(HEAD)
-        .max_header_size(HEAD)
+        .header_read_timeout(HEADER_READ_TIMEOUT)
+        .max_buf_size(MAX_HEADER_LEN)
+        .max_header_size(MAX_HEADER_LEN)
         .serve_connection(TokioIo::new(stream), service);
-    // The client has gone, or has said nothing that could be understood.
+    // Ignore errors: the client disconnected or sent invalid HTTP.
     let _ = connection.await;
 }
 
-/// When no request is under way.
-pub(crate) async fn emptied(proxy: &Proxy) {
-    let all = u32::try_from(proxy.limits.connections).unwrap_or(u32::MAX);
-    let _ = proxy.places.acquire_many(all).await;
+/// Waits until no request is in flight.
+pub(crate) async fn wait_until_drained(proxy: &Proxy) {
+    let all_permits = u32::try_from(proxy.limits.max_connections).unwrap_or(u32::MAX);
+    let _ = proxy.request_permits.acquire_many(all_permits).await;
 }

@@ -1,4 +1,5 @@
-//! For probes and for Prometheus, on a port of its own: the other one belongs to the upstream.
+//! Probes and Prometheus metrics. They need their own port, because every path on the main port
+//! belongs to the upstream.
 
 use std::{
     collections::BTreeMap,
@@ -7,39 +8,39 @@ use std::{
 };
 
 use hyper::StatusCode;
-use tenure_command::http::{Listening, Page, TEXT};
+use tenure_command::http::{HttpListener, Page, TEXT};
 use tenure_core::ElectionName;
 use tokio::net::TcpListener;
 
 use super::Proxy;
 
-/// What became of requests, by election and code.
+/// Request counts by election and outcome.
 #[derive(Debug, Default)]
-pub(crate) struct Counts(Mutex<BTreeMap<(String, &'static str), u64>>);
+pub(crate) struct RequestCounters(Mutex<BTreeMap<(String, &'static str), u64>>);
 
-impl Counts {
-    pub(crate) fn count(&self, election: Option<&ElectionName>, outcome: &'static str) {
+impl RequestCounters {
+    pub(crate) fn increment(&self, election: Option<&ElectionName>, outcome: &'static str) {
         let election = election.map(ToString::to_string).unwrap_or_default();
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *counts.entry((election, outcome)).or_default() += 1;
     }
 
-    /// Whether a mark could not be kept: nobody is let in any more.
-    fn is_broken(&self) -> bool {
+    /// Whether storing a high-water mark has failed, after which all requests are rejected.
+    fn has_storage_failure(&self) -> bool {
         let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         counts.keys().any(|(_, outcome)| *outcome == "mark")
     }
 }
 
-/// Answers from now on.
+/// Spawns the status server.
 pub(crate) fn start(listener: TcpListener, proxy: Arc<Proxy>) {
-    tokio::spawn(Listening::Tcp(listener).show(move |path| page(path, &proxy)));
+    tokio::spawn(HttpListener::Tcp(listener).serve(move |path| page(path, &proxy)));
 }
 
 fn page(path: &str, proxy: &Proxy) -> Page {
     let (code, text) = match path {
         "/livez" => (StatusCode::OK, String::from("alive\n")),
-        "/readyz" if proxy.counts.is_broken() => (
+        "/readyz" if proxy.counts.has_storage_failure() => (
             StatusCode::SERVICE_UNAVAILABLE,
             String::from(
                 "the proxy cannot store a mark, and rejects all requests until you restart it\n",
@@ -49,10 +50,10 @@ fn page(path: &str, proxy: &Proxy) -> Page {
         "/metrics" => (StatusCode::OK, metrics(proxy)),
         _ => (StatusCode::NOT_FOUND, String::from("/livez /readyz /metrics\n")),
     };
-    Page { code, kind: TEXT, text }
+    Page { code, content_type: TEXT, text }
 }
 
-/// Names of elections need no escape: they have neither quotes nor backslashes.
+/// Election names need no escaping: they contain neither quotes nor backslashes.
 fn metrics(proxy: &Proxy) -> String {
     let mut text = String::from(
         "# HELP tenure_fence_requests_total What became of requests.\n\
@@ -82,7 +83,8 @@ fn metrics(proxy: &Proxy) -> String {
          # TYPE tenure_fence_newest_token gauge\n",
     );
     for gate in &proxy.gates {
-        let (election, token) = (gate.election(), gate.newest());
+        let election = gate.election();
+        let token = gate.newest();
         let _ = writeln!(text, "tenure_fence_newest_token{{election=\"{election}\"}} {token}");
     }
     text.push_str(
@@ -90,7 +92,8 @@ fn metrics(proxy: &Proxy) -> String {
          ended.\n# TYPE tenure_fence_under_way gauge\n",
     );
     for gate in &proxy.gates {
-        let (election, count) = (gate.election(), gate.under_way());
+        let election = gate.election();
+        let count = gate.in_flight();
         let _ = writeln!(text, "tenure_fence_under_way{{election=\"{election}\"}} {count}");
     }
     text

@@ -1,4 +1,4 @@
-//! Where the resource is, and a connection to it.
+//! The upstream's address, and connections to it.
 
 use std::{fmt, io, path::PathBuf, pin::Pin, time::Duration};
 
@@ -9,10 +9,9 @@ use tokio::{
     net::{TcpStream, UnixStream},
 };
 
-/// Longest time for a connection to be made.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where the resource listens.
+/// The address of the upstream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Upstream {
     /// A host with a port.
@@ -20,24 +19,25 @@ pub(crate) enum Upstream {
     Unix(PathBuf),
 }
 
-/// Both directions.
+/// A bidirectional byte stream.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Send> Stream for T {}
 
 impl Upstream {
-    /// `http://HOST[:PORT]` or `unix:PATH`.
+    /// Parses `http://HOST[:PORT]` or `unix:PATH`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if let Some(path) = text.strip_prefix("unix:") {
-            return match path.is_empty() {
-                true => Err(String::from("unix: needs the path of a socket")),
-                false => Ok(Self::Unix(PathBuf::from(path))),
+            return if path.is_empty() {
+                Err(String::from("unix: needs the path of a socket"))
+            } else {
+                Ok(Self::Unix(PathBuf::from(path)))
             };
         }
-        // A `StoreUrl` shows no password that may stand in the text.
+        // `StoreUrl` redacts any password when it is printed.
         let url = StoreUrl::from(text);
-        let wrong = || format!("{url:?} is not http://HOST:PORT or unix:PATH");
-        let parts = url.parts().map_err(|_| wrong())?;
+        let invalid = || format!("{url:?} is not http://HOST:PORT or unix:PATH");
+        let parts = url.parts().map_err(|_| invalid())?;
         match parts.scheme.as_str() {
             "http" => {}
             "https" => {
@@ -46,7 +46,7 @@ impl Upstream {
                      terminates TLS"
                 ));
             }
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         }
         if parts.login.is_some() {
             return Err(format!("leave the login out of {url:?}: clients send their own"));
@@ -59,7 +59,7 @@ impl Upstream {
         }
     }
 
-    /// For requests that name no host.
+    /// The `Host` header for requests that have none.
     pub(crate) fn host(&self) -> &str {
         match self {
             Self::Tcp(address) => address,
@@ -67,8 +67,8 @@ impl Upstream {
         }
     }
 
-    /// A new connection. One for each request: so that cutting it cuts that request and no
-    /// other, and none is sent on a connection that the upstream is just giving up.
+    /// Opens a connection. Each request gets its own, so that closing it aborts only that request,
+    /// and so that no request is sent on a connection that the upstream is about to close.
     pub(crate) async fn connect(&self) -> io::Result<Pin<Box<dyn Stream>>> {
         let connect = async {
             let stream: Pin<Box<dyn Stream>> = match self {
@@ -81,11 +81,11 @@ impl Upstream {
             };
             Ok(stream)
         };
-        match tokio::time::timeout(PATIENCE, connect).await {
+        match tokio::time::timeout(CONNECT_TIMEOUT, connect).await {
             Ok(connected) => connected,
             Err(_) => {
-                let why = format!("no connection within {}", span(PATIENCE));
-                Err(io::Error::new(io::ErrorKind::TimedOut, why))
+                let reason = format!("no connection within {}", span(CONNECT_TIMEOUT));
+                Err(io::Error::new(io::ErrorKind::TimedOut, reason))
             }
         }
     }
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_upstream_is_a_host_or_a_socket() {
+    fn upstream_parses_host_or_socket_and_hides_passwords() {
         for (text, expected) in [
             ("http://127.0.0.1:9000", "http://127.0.0.1:9000"),
             ("http://host/", "http://host:80"),
@@ -119,13 +119,13 @@ mod tests {
         {
             assert!(Upstream::parse(bad).is_err(), "{bad}");
         }
-        // Port 80 and a host called joe are not what was meant.
+        // An invalid port must not fall back to port 80.
         for bad in ["http://h:99999", "http://joe:W7zk"] {
             assert!(Upstream::parse(bad).is_err(), "{bad}");
         }
         for secret in ["http://joe:W7zk@h", "http://joe:W7/zk@h", "https://joe:W7zk@h"] {
-            let why = Upstream::parse(secret).unwrap_err();
-            assert!(!why.contains("W7") && !why.contains("zk"), "{why}");
+            let reason = Upstream::parse(secret).unwrap_err();
+            assert!(!reason.contains("W7") && !reason.contains("zk"), "{reason}");
         }
     }
 }

@@ -8,42 +8,42 @@ use tenure_quorum::clock;
 use tenure_serve::http::Leads;
 use tokio::sync::{mpsc::UnboundedSender, watch};
 
-use super::{Contest, FAREWELL, TimedEvent};
+use super::{CandidateConfig, RESIGN_TIMEOUT, TimedEvent};
 use crate::events::NodeEvent;
 
-/// Pause before contending again after a refusal, for example while the session of this node's
-/// earlier process is not over yet.
-const AGAIN: Duration = Duration::from_millis(50);
+/// Initial delay before campaigning again after a rejection, for example while the session of this
+/// node's previous process is still alive.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Contends until asked to stop.
 pub(super) async fn contend(
     elector: Elector,
-    contest: Contest,
+    config: CandidateConfig,
     election: ElectionName,
-    (tell, leads): (UnboundedSender<TimedEvent>, Leads),
+    (events_tx, leads): (UnboundedSender<TimedEvent>, Leads),
     mut stop: watch::Receiver<bool>,
 ) {
-    let mut candidate = Candidate { contest, election, tell, leads };
-    let mut pause = AGAIN;
+    let mut candidate = Candidate { config, election, events_tx, leads };
+    let mut backoff = RETRY_DELAY;
     while !*stop.borrow() {
         let campaign = elector
-            .campaign(candidate.election.as_str(), &candidate.contest.candidate)
-            .value(candidate.contest.value.as_str())
+            .campaign(candidate.election.as_str(), &candidate.config.candidate)
+            .value(candidate.config.value.as_str())
             .start();
-        let ended = match campaign {
-            Ok(campaign) => candidate.lead(campaign, &mut stop).await,
+        let result = match campaign {
+            Ok(campaign) => candidate.run_campaign(campaign, &mut stop).await,
             Err(error) => Err(error),
         };
-        match ended {
+        match result {
             Ok(()) => return,
-            Err(Error::Left) => pause = AGAIN,
+            Err(Error::Left) => backoff = RETRY_DELAY,
             Err(error) => {
-                tracing::info!(election = %candidate.election, %error, "does not contend for now");
-                pause = (pause * 2).min(AGAIN * 10);
+                tracing::info!(election = %candidate.election, %error, "campaign failed; retrying");
+                backoff = (backoff * 2).min(RETRY_DELAY * 10);
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(backoff) => {}
             () = stopped(&mut stop) => {}
         }
     }
@@ -55,32 +55,32 @@ async fn stopped(stop: &mut watch::Receiver<bool>) {
 }
 
 struct Candidate {
-    contest: Contest,
+    config: CandidateConfig,
     election: ElectionName,
-    tell: UnboundedSender<TimedEvent>,
+    events_tx: UnboundedSender<TimedEvent>,
     leads: Leads,
 }
 
-/// How one leadership went on.
-enum Sequel {
-    /// The leadership is over, and the campaign goes on.
-    Again,
-    /// The process stops.
+/// What to do after a tenure ends.
+enum NextStep {
+    /// Continue the campaign.
+    Continue,
+    /// The process is stopping.
     Stop,
 }
 
 impl Candidate {
-    fn tell(&self, event: NodeEvent) {
-        let _ = self.tell.send((clock::monotonic_nanos(), event));
+    fn emit(&self, event: NodeEvent) {
+        let _ = self.events_tx.send((clock::monotonic_nanos(), event));
     }
 
-    fn lost(&self, token: Token, reason: &str) {
+    fn emit_lost(&self, token: Token, reason: &str) {
         let reason = reason.to_owned();
-        self.tell(NodeEvent::Lost { election: self.election.clone(), token, reason });
+        self.emit(NodeEvent::Lost { election: self.election.clone(), token, reason });
     }
 
-    /// One campaign, tenure after tenure.
-    async fn lead(
+    /// Runs one campaign, which may span many tenures.
+    async fn run_campaign(
         &mut self,
         mut campaign: Campaign,
         stop: &mut watch::Receiver<bool>,
@@ -89,52 +89,56 @@ impl Candidate {
             let leadership = tokio::select! {
                 elected = campaign.elected() => elected?,
                 () = stopped(stop) => {
-                    campaign.withdraw(FAREWELL).await;
+                    campaign.withdraw(RESIGN_TIMEOUT).await;
                     return Ok(());
                 }
             };
             let token = leadership.token();
-            self.leads.add(&self.contest.candidate, leadership.lead());
-            self.tell(NodeEvent::Elected { election: self.election.clone(), token });
-            match self.hold(leadership, stop).await {
-                Sequel::Again => {}
-                Sequel::Stop => {
-                    // The release is under way; it is done when the campaign says so.
-                    let _ = tokio::time::timeout(FAREWELL, campaign.elected()).await;
+            self.leads.add(&self.config.candidate, leadership.lead());
+            self.emit(NodeEvent::Elected { election: self.election.clone(), token });
+            match self.hold_leadership(leadership, stop).await {
+                NextStep::Continue => {}
+                NextStep::Stop => {
+                    // The release is in flight. The campaign returns once it has completed.
+                    let _ = tokio::time::timeout(RESIGN_TIMEOUT, campaign.elected()).await;
                     return Ok(());
                 }
             }
         }
     }
 
-    /// One leadership. This process has no other work, so it can stop at once.
-    async fn hold(&mut self, leadership: Leadership, stop: &mut watch::Receiver<bool>) -> Sequel {
+    /// Holds one tenure. The process does no work as leader, so it can step down immediately.
+    async fn hold_leadership(
+        &mut self,
+        leadership: Leadership,
+        stop: &mut watch::Receiver<bool>,
+    ) -> NextStep {
         let token = leadership.token();
-        let mut renewals = tokio::time::interval(self.contest.ttl.shortest().renew_interval());
+        let mut renewals = tokio::time::interval(self.config.ttl.shortest().renew_interval());
         loop {
             tokio::select! {
                 lost = leadership.lost() => {
-                    self.lost(token, lost.loss.as_str());
-                    return Sequel::Again;
+                    self.emit_lost(token, lost.loss.as_str());
+                    return NextStep::Continue;
                 }
                 () = leadership.handover_asked() => {
                     let election = self.election.clone();
-                    self.tell(NodeEvent::HandOver { election, token });
-                    // Said before it is given up: the successor's word cannot come earlier.
-                    self.lost(token, "handed_over");
+                    self.emit(NodeEvent::HandOver { election, token });
+                    // Emit this before releasing, so that it precedes the successor's event.
+                    self.emit_lost(token, "handed_over");
                     leadership.hand_over();
-                    return Sequel::Again;
+                    return NextStep::Continue;
                 }
                 () = stopped(stop) => {
-                    self.lost(token, "resigned");
+                    self.emit_lost(token, "resigned");
                     leadership.resign();
-                    return Sequel::Stop;
+                    return NextStep::Stop;
                 }
-                _ = renewals.tick(), if self.contest.lease_events => {
+                _ = renewals.tick(), if self.config.lease_events => {
                     let remaining = leadership.remaining().unwrap_or_default();
                     let remaining_ms = tenure_command::output::time::millis(remaining);
                     let election = self.election.clone();
-                    self.tell(NodeEvent::Lease { election, token, remaining_ms });
+                    self.emit(NodeEvent::Lease { election, token, remaining_ms });
                 }
             }
         }

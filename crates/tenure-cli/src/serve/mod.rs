@@ -1,8 +1,7 @@
-//! A node process: the node, its own candidates, and the line it prints for each thing that
-//! happens.
+//! The `tenure node` process: runs the node and its own candidates, and prints their events.
 
 mod contend;
-mod others;
+mod founders;
 mod ready;
 
 use std::{path::Path, time::Duration};
@@ -10,9 +9,9 @@ use std::{path::Path, time::Duration};
 use tenure::Elector;
 use tenure_command::{
     args::bounds,
-    ask,
+    cluster_client,
     error::{Exit, Failure, Outcome},
-    node::{EtcdArgs, cannot_start},
+    node::{EtcdArgs, start_failure},
     output::Output,
     realtime,
     runtime::StopSignals,
@@ -30,7 +29,7 @@ use tenure_quorum::{
     tls::Files,
     wire::Push,
 };
-use tenure_serve::http::{Bound, Leads, Reach};
+use tenure_serve::http::{BoundServer, Leads, StoreAccess};
 use tokio::{
     sync::{
         mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
@@ -39,149 +38,157 @@ use tokio::{
     task::JoinSet,
 };
 
-use crate::events::{Belief, NodeEvent, NodeLine, Stamp};
+use crate::events::{ElectionView, EventHeader, NodeEvent, NodeRecord};
 
-/// Longest wait for a leader to resign before its node stops.
-const FAREWELL: Duration = Duration::from_millis(500);
+/// How long to wait for a leader to resign before its node stops.
+const RESIGN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A start that takes longer than this is reported.
-const LONG: Duration = Duration::from_secs(3);
+/// Log a warning if startup takes longer than this.
+const SLOW_START_THRESHOLD: Duration = Duration::from_secs(3);
 
-/// A node that stopped by itself takes no resignation any more: its candidates only say that
-/// they lead no longer. The sooner the process ends, the sooner its death is proved.
-const LAST_WORDS: Duration = Duration::from_millis(20);
+/// A failed node cannot process resignations, so its candidates only need time to report their
+/// loss. Exiting sooner gives the other nodes proof of death sooner.
+const FAILURE_EXIT_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// What a node process is to be.
+/// The configuration of a node process.
 #[derive(Debug)]
-pub(crate) struct Setup {
+pub(crate) struct ServeConfig {
     /// The node.
     pub(crate) config: NodeConfig,
     /// The node's own candidates.
-    pub(crate) contest: Contest,
-    /// Where the node answers HTTP.
-    pub(crate) web: Bound,
-    /// The node's port for clients of etcd.
+    pub(crate) candidate_config: CandidateConfig,
+    /// The node's HTTP listener.
+    pub(crate) web: BoundServer,
+    /// The node's etcd listener.
     pub(crate) etcd: EtcdArgs,
 }
 
-/// What a node process contends for.
+/// The configuration of a node's own candidates.
 #[derive(Debug, Clone)]
-pub(crate) struct Contest {
-    /// For which elections.
+pub(crate) struct CandidateConfig {
+    /// The elections to contend for.
     pub(crate) elections: Vec<ElectionName>,
-    /// Under which name.
+    /// The candidate id.
     pub(crate) candidate: String,
-    /// What observers are told.
+    /// The value published to observers.
     pub(crate) value: String,
-    /// Length of the lease.
+    /// Lease TTL.
     pub(crate) ttl: TtlRange,
-    /// Bound on clock rates.
+    /// Bound on clock drift.
     pub(crate) drift: Drift,
-    /// Whether renewals are told, too.
+    /// Whether to print an event for each renewal.
     pub(crate) lease_events: bool,
 }
 
-/// Something that happened, and when.
+/// An event with its CLOCK_MONOTONIC timestamp in nanoseconds.
 type TimedEvent = (u64, NodeEvent);
 
-/// Runs a node until it is asked to stop, or cannot go on.
-pub(crate) async fn run(setup: Setup, output: Output) -> Outcome {
+/// Runs a node until it receives a stop signal or fails.
+pub(crate) async fn run(setup: ServeConfig, output: Output) -> Outcome {
     let mut stop = StopSignals::listen()?;
-    let Setup { config, contest, mut web, etcd } = setup;
-    // A cluster may take long to be founded: the port says so meanwhile.
-    web::begin(&mut web)?;
+    let ServeConfig { config, candidate_config, mut web, etcd } = setup;
+    // Founding a cluster can take a long time. Start HTTP early, so that it can report this.
+    web::serve_probes(&mut web)?;
     let certificates = config.certificates.clone();
-    let (name, first) = (config.name.clone(), config.on_thread_start);
+    let name = config.name.clone();
+    let on_thread_start = config.on_thread_start;
     let directory = config.data_dir.clone();
     let alone = matches!(&config.start, Start::Found { peers, .. } if peers.len() == 1);
     let founders = match &config.start {
         Start::Found { peers, .. } => peers.len(),
-        // The node may have been told of founders at an earlier start, and wait for them still.
-        Start::Join { .. } => Peers::remembered(&directory).map_or(0, |it| it.peers.len()),
+        // The node may still be waiting for founders that it was given at an earlier start.
+        Start::Join { .. } => Peers::load(&directory).map_or(0, |entry| entry.peers.len()),
     };
-    let awaited = awaited(&config);
+    let delay_reason = slow_start_reason(&config);
     let starting = Node::start(config);
     tokio::pin!(starting);
-    let mut patience = LONG;
+    let mut warn_after = SLOW_START_THRESHOLD;
     let mut node = loop {
         tokio::select! {
-            started = &mut starting => break started.map_err(|error| cannot_start(&error))?,
-            _ = stop.name() => return Ok(Exit::Interrupted),
-            () = tokio::time::sleep(patience) => {
-                patience *= 4;
-                tracing::warn!("{name} is not ready yet: {awaited}");
+            started = &mut starting => break started.map_err(|error| start_failure(&error))?,
+            _ = stop.recv() => return Ok(Exit::Interrupted),
+            () = tokio::time::sleep(warn_after) => {
+                warn_after *= 4;
+                tracing::warn!("{name} is not ready yet: {delay_reason}");
             }
         }
     };
     let etcd = etcd.open(&node, &name)?;
     let printer = Printer { name, output };
-    printer.print(clock::monotonic_nanos(), &started(&node, &web, alone));
+    printer.print(clock::monotonic_nanos(), &started_event(&node, &web, alone));
     if let Some(url) = etcd {
         printer.print(clock::monotonic_nanos(), &NodeEvent::EtcdStarted { url });
     }
     let leads = Leads::default();
-    let last_word = web.farewell();
-    web::serve(web, for_browsers(&node, certificates, &contest, &leads))?;
-    let (tell, mut told) = unbounded_channel();
+    let http_shutdown = web.shutdown_handle();
+    web::serve(web, web_setup(&node, certificates, &candidate_config, &leads))?;
+    let (events_tx, mut events_rx) = unbounded_channel();
     let (stopping, stopped) = watch::channel(false);
     let mut candidates = JoinSet::new();
-    if !contest.elections.is_empty() {
-        let elector = Elector::builder().adaptive_ttl(bounds(contest.ttl));
-        let elector = realtime::elector(elector, first).drift(contest.drift);
+    if !candidate_config.elections.is_empty() {
+        let elector = Elector::builder().adaptive_ttl(bounds(candidate_config.ttl));
+        let elector = realtime::with_hook(elector, on_thread_start).drift(candidate_config.drift);
         let elector = elector.on_node(&node).await.map_err(|error| {
             Failure::new(Exit::Tool, "cannot contend", error, "check the user's resource limits")
         })?;
-        for election in &contest.elections {
+        for election in &candidate_config.elections {
             let task = contend::contend(
                 elector.clone(),
-                contest.clone(),
+                candidate_config.clone(),
                 election.clone(),
-                (tell.clone(), leads.clone()),
+                (events_tx.clone(), leads.clone()),
                 stopped.clone(),
             );
             candidates.spawn(task);
         }
     }
     if founders > 1 {
-        tokio::spawn(others::follow(node.client(), tell.clone()));
+        tokio::spawn(founders::report_missing_peers(node.client(), events_tx.clone()));
     }
-    tokio::spawn(follow(node.client(), contest.elections, tell));
-    tokio::spawn(ready::tell(node.client()));
+    tokio::spawn(watch_views(node.client(), candidate_config.elections, events_tx));
+    tokio::spawn(ready::notify_when_ready(node.client()));
     let (Some(mut notices), Some(mut commits)) = (node.notices(), node.commits()) else {
         return Ok(Exit::Yes);
     };
     let exit =
-        watch_over(&printer, &directory, &mut stop, &mut notices, &mut commits, &mut told).await;
-    let exit = exit.map_err(|failure| match node.is_outside() {
-        true => Failure {
-            exit: Exit::NoCluster,
-            next: format!("{}. To keep it out: systemctl disable --now tenure-node", failure.next),
-            ..failure
-        },
-        false => failure,
+        print_events(&printer, &directory, &mut stop, &mut notices, &mut commits, &mut events_rx)
+            .await;
+    let exit = exit.map_err(|failure| {
+        if node.is_outside() {
+            Failure {
+                exit: Exit::NoCluster,
+                next: format!(
+                    "{}. To keep it out: systemctl disable --now tenure-node",
+                    failure.next
+                ),
+                ..failure
+            }
+        } else {
+            failure
+        }
     });
     let _ = stopping.send(true);
-    let farewell = async {
-        last_word.say().await;
+    let shutdown = async {
+        http_shutdown.withdraw_waiting().await;
         while candidates.join_next().await.is_some() {}
     };
     let node_stopped =
         async { while !matches!(notices.recv().await, Some(Notice::Stopped { .. }) | None) {} };
     tokio::select! {
-        () = farewell => {}
-        // Without the node, nobody can be told of a resignation.
+        () = shutdown => {}
+        // Resigning is impossible once the node has stopped.
         () = node_stopped, if exit.is_ok() => {}
-        () = tokio::time::sleep(if exit.is_ok() { FAREWELL } else { LAST_WORDS }) => {}
+        () = tokio::time::sleep(if exit.is_ok() { RESIGN_TIMEOUT } else { FAILURE_EXIT_TIMEOUT }) => {}
     }
-    while let Ok((at, event)) = told.try_recv() {
-        printer.print(at, &event);
+    while let Ok((mono_ns, event)) = events_rx.try_recv() {
+        printer.print(mono_ns, &event);
     }
     node.stop();
     exit
 }
 
-/// What a node waits for that does not start at once. A member asks nobody to let it in.
-fn awaited(config: &NodeConfig) -> String {
+/// Explains a slow start. Only a new node has to be admitted to the cluster.
+fn slow_start_reason(config: &NodeConfig) -> String {
     match &config.start {
         Start::Join { contacts } if identity(&config.data_dir).is_err() => format!(
             "the cluster at {} has not let it in, which takes a majority of its voters; it goes on \
@@ -192,7 +199,7 @@ fn awaited(config: &NodeConfig) -> String {
     }
 }
 
-fn started(node: &Node, web: &Bound, alone: bool) -> NodeEvent {
+fn started_event(node: &Node, web: &BoundServer, alone: bool) -> NodeEvent {
     NodeEvent::NodeStarted {
         id: node.id().get(),
         addr: node.address().to_owned(),
@@ -203,48 +210,48 @@ fn started(node: &Node, web: &Bound, alone: bool) -> NodeEvent {
     }
 }
 
-/// What the port for HTTP is to know. Candidates there must outlive this process, so they come over
-/// its socket like those of any other process.
-fn for_browsers(
+/// Builds the HTTP server's configuration. HTTP candidates must outlive this process, so they
+/// connect through the node's socket like any other client.
+fn web_setup(
     node: &Node,
     certificates: Option<Files>,
-    contest: &Contest,
+    candidate_config: &CandidateConfig,
     leads: &Leads,
-) -> web::Setup {
+) -> web::ServerSetup {
     let endpoint = match node.socket() {
         Some(path) => Endpoint::Unix(path.into()),
         None => Endpoint::Tcp(node.address().to_owned()),
     };
-    web::Setup {
-        reach: Reach::Node {
+    web::ServerSetup {
+        reach: StoreAccess::Node {
             end: node.local_end(),
             endpoint,
             certificates,
             cluster: node.cluster(),
             is_kept: false,
         },
-        drift: contest.drift,
+        drift: candidate_config.drift,
         leads: leads.clone(),
-        contends: contest
+        contends: candidate_config
             .elections
             .iter()
-            .map(|it| (it.clone(), contest.candidate.clone()))
+            .map(|election| (election.clone(), candidate_config.candidate.clone()))
             .collect(),
     }
 }
 
-/// Prints what happens, until the end.
-async fn watch_over(
+/// Prints events until the node stops.
+async fn print_events(
     printer: &Printer,
     directory: &Path,
     stop: &mut StopSignals,
     notices: &mut UnboundedReceiver<Notice>,
     commits: &mut UnboundedReceiver<u64>,
-    told: &mut UnboundedReceiver<TimedEvent>,
+    events_rx: &mut UnboundedReceiver<TimedEvent>,
 ) -> Outcome {
     loop {
         tokio::select! {
-            Some((at, event)) = told.recv() => printer.print(at, &event),
+            Some((mono_ns, event)) = events_rx.recv() => printer.print(mono_ns, &event),
             Some(term) = commits.recv() => {
                 printer.print(clock::monotonic_nanos(), &NodeEvent::QuorumLeader { term });
             }
@@ -254,45 +261,49 @@ async fn watch_over(
                     let event = NodeEvent::Role { role, term, leader };
                     printer.print(clock::monotonic_nanos(), &event);
                 }
-                Some(Notice::Stopped { why: Some(why) }) => {
-                    // People are told by the error that follows.
+                Some(Notice::Stopped { why: Some(reason) }) => {
+                    // In text mode, the returned error reports this.
                     if printer.output.json {
-                        let event = NodeEvent::Stopping { reason: why.clone() };
+                        let event = NodeEvent::Stopping { reason: reason.clone() };
                         printer.print(clock::monotonic_nanos(), &event);
                     }
-                    return Err(stopped_itself(&why, directory));
+                    return Err(node_failure(&reason, directory));
                 }
-                // Later versions may say more.
+                // Later versions may add variants.
                 #[allow(unreachable_patterns)]
                 Some(Notice::Stopped { why: None }) | None => return Ok(Exit::Yes),
             },
-            signal = stop.name() => {
+            signal = stop.recv() => {
                 let reason = signal.to_owned();
                 printer.print(clock::monotonic_nanos(), &NodeEvent::Stopping { reason });
-                return Ok(Exit::of_signal(signal));
+                return Ok(Exit::from_signal(signal));
             }
         }
     }
 }
 
-/// Tells each change of this node's own view.
-async fn follow(client: Client, elections: Vec<ElectionName>, tell: UnboundedSender<TimedEvent>) {
+/// Emits an event whenever this node's view of an election changes.
+async fn watch_views(
+    client: Client,
+    elections: Vec<ElectionName>,
+    events_tx: UnboundedSender<TimedEvent>,
+) {
     if elections.is_empty() {
         return;
     }
     let Ok(mut watch) = client.watch(elections, None).await else { return };
     let mut last = std::collections::BTreeMap::new();
-    while let Ok(push) = ask::next_push(&mut watch).await {
+    while let Ok(push) = cluster_client::next_push(&mut watch).await {
         let Push { election, sighting, mono_ns, .. } = push;
-        let belief = Belief::from(&sighting);
-        let same = last.insert(election.clone(), (belief.view, belief.leader.clone()));
-        if same.as_ref() != last.get(&election) {
-            let _ = tell.send((mono_ns, NodeEvent::View { election, belief }));
+        let view = ElectionView::from(&sighting);
+        let previous = last.insert(election.clone(), (view.view, view.leader.clone()));
+        if previous.as_ref() != last.get(&election) {
+            let _ = events_tx.send((mono_ns, NodeEvent::View { election, belief: view }));
         }
     }
 }
 
-/// Prints lines of one node.
+/// Prints a node's events.
 #[derive(Debug)]
 struct Printer {
     name: NodeName,
@@ -300,24 +311,24 @@ struct Printer {
 }
 
 impl Printer {
-    fn print(&self, at: u64, event: &NodeEvent) {
-        let stamp = Stamp::at(&self.name, at);
+    fn print(&self, mono_ns: u64, event: &NodeEvent) {
+        let header = EventHeader::at(&self.name, mono_ns);
         let line = if self.output.json {
-            Some(NodeLine::print(&stamp, event))
+            Some(NodeRecord::format_json(&header, event))
         } else {
-            NodeLine::human(&stamp, event)
+            NodeRecord::human(&header, event)
         };
-        // A node goes on when nobody reads what it says.
+        // Keep running if stdout is closed.
         let _ = line.map(|line| self.output.data(&line));
     }
 }
 
-fn stopped_itself(why: &str, directory: &Path) -> Failure {
+fn node_failure(reason: &str, directory: &Path) -> Failure {
     let next = format!(
         "fix that cause, then start the node again; its data directory is {}",
         directory.display()
     );
-    Failure::new(Exit::Tool, "the node stopped", why, next)
+    Failure::new(Exit::Tool, "the node stopped", reason, next)
 }
 
 #[cfg(test)]
@@ -327,15 +338,17 @@ mod tests {
 
     use super::*;
 
-    /// Members were said to wait for a majority that was to let them in.
+    /// Regression: existing members were reported as waiting for a majority to admit them.
     #[test]
-    fn only_a_new_node_waits_to_be_let_in() {
-        let (root, name) = (tempfile::tempdir().unwrap(), NodeName::new("n4").unwrap());
+    fn only_a_new_node_reports_waiting_to_join() {
+        let root = tempfile::tempdir().unwrap();
+        let name = NodeName::new("n4").unwrap();
         let start = Start::Join { contacts: vec![String::from("n1:7400")] };
         let config = NodeConfig::new(name.clone(), root.path().to_owned(), String::new(), start);
-        assert!(awaited(&config).contains("n1:7400 has not let it in"));
-        let (cluster, id) = (ClusterId::new(1), NodeId::new(4).unwrap());
+        assert!(slow_start_reason(&config).contains("n1:7400 has not let it in"));
+        let cluster = ClusterId::new(1);
+        let id = NodeId::new(4).unwrap();
         DataDir::open(root.path(), None).unwrap().create_identity(cluster, id, name, 7).unwrap();
-        assert!(!awaited(&config).contains("let it in"));
+        assert!(!slow_start_reason(&config).contains("let it in"));
     }
 }

@@ -1,31 +1,31 @@
-//! When the service manager hears that this node is ready: a script that restarts one node after the other must not
-//! go on before that.
+//! Notifies the service manager when this node is ready, so that a rolling restart does not move on
+//! too early.
 
 use std::time::Duration;
 
 use tenure_quorum::client::Client;
-use tenure_run::{Manager, Notify};
+use tenure_run::{Notify, ServiceManager};
 use tokio::time::{sleep, timeout};
 
-/// How often it looks.
-const LOOK: Duration = Duration::from_millis(50);
-/// Without a quorum, others may have to be started first, and whoever starts them may wait for this node.
-const PATIENCE: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Report readiness after this long even without a quorum: the other nodes may be started only once
+/// this one is ready.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Says it when the node follows a quorum, or after a while.
-pub(super) async fn tell(client: Client) {
-    let manager = match Manager::find(Notify::Auto) {
-        Ok(manager) if manager.is_there() => manager,
+/// Sends `READY=1` when the node knows a quorum leader, or after a timeout.
+pub(super) async fn notify_when_ready(client: Client) {
+    let manager = match ServiceManager::find(Notify::Auto) {
+        Ok(manager) if manager.is_present() => manager,
         Ok(_) => return,
-        Err(failure) => return tracing::warn!("{}: {}", failure.what, failure.why),
+        Err(failure) => return tracing::warn!("{}: {}", failure.message, failure.why),
     };
-    let follows = async {
+    let has_leader = async {
         while !client.cluster().await.is_ok_and(|view| view.status.leader.is_some()) {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
-    if timeout(PATIENCE, follows).await.is_ok() {
-        return manager.tell("READY=1\nSTATUS=follows a quorum");
+    if timeout(QUORUM_TIMEOUT, has_leader).await.is_ok() {
+        return manager.notify("READY=1\nSTATUS=follows a quorum");
     }
-    manager.tell("READY=1\nSTATUS=waits for a quorum");
+    manager.notify("READY=1\nSTATUS=waits for a quorum");
 }

@@ -1,19 +1,19 @@
-//! What an operator does from the table.
+//! Operator actions in `tenure top`.
 
 use tenure_core::{ElectionName, Token};
 
-/// Something that an operator can do.
+/// An action on an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Only the tenure with this token: its leader was shown when it was asked about.
+    /// Applies only to the tenure with this token, which is the one shown at the prompt.
     HandOver(ElectionName, Token),
     Pause(ElectionName),
     Resume(ElectionName),
 }
 
 impl Action {
-    /// As a question.
-    pub(super) fn question(&self) -> String {
+    /// The confirmation prompt.
+    pub(super) fn prompt(&self) -> String {
         match self {
             Self::HandOver(election, _) => format!("Ask the leader of {election} to hand over?"),
             Self::Pause(election) => format!("Stop electing new leaders of {election}?"),
@@ -21,7 +21,7 @@ impl Action {
         }
     }
 
-    /// The action as a command line, to copy.
+    /// The equivalent command line.
     pub(super) fn command(&self) -> String {
         match self {
             Self::HandOver(election, token) => {

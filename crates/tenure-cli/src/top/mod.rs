@@ -1,7 +1,7 @@
-//! `tenure top`: who leads what, live in a terminal.
+//! `tenure top`: a live view of elections in the terminal.
 //!
-//! `state.rs` decides what keys mean, `view.rs` draws, `source.rs` asks; this is the loop around
-//! them.
+//! `state.rs` handles keys, `view.rs` renders and `source.rs` fetches data. This module is the
+//! event loop.
 
 mod action;
 mod source;
@@ -28,55 +28,57 @@ use tenure_core::ElectionName;
 use tenure_quorum::wire::ElectionDetail;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use crate::look::Look;
+use crate::theme::Theme;
 use action::Action;
-use source::{Snapshot, Source};
-use state::{State, Wish};
+use source::{DataSource, Snapshot};
+use state::{KeyEffect, UiState};
 
-/// Pause between two looks.
-const EVERY: Duration = Duration::from_secs(1);
-/// Size of a single frame when nothing says how large the terminal is, and its most lines.
-const WIDTH: u16 = 100;
-const MOST_LINES: usize = 200;
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// For `--once`: the width if the terminal size is unknown, and the maximum height.
+const DEFAULT_WIDTH: u16 = 100;
+const MAX_HEIGHT: usize = 200;
 
-/// Shows elections until somebody has seen enough.
+/// Shows the elections until the user quits.
 pub(crate) async fn run(prefix: String, once: bool, global: &Global, output: Output) -> Outcome {
-    let source = Source::open(prefix, global).await?;
+    let source = DataSource::open(prefix, global).await?;
     if once || !io::stdout().is_terminal() {
-        let seen = source.look().await?;
-        output.data(&frame(&seen, output))?;
+        let snapshot = source.fetch().await?;
+        output.data(&render_once(&snapshot, output))?;
         return Ok(Exit::Yes);
     }
-    let look = Look { colour: output.color.on(&io::stdout()) };
-    let mut keys = keys()?;
+    let theme = Theme { colour: output.color.on(&io::stdout()) };
+    let mut keys = spawn_key_reader()?;
     let mut terminal = ratatui::try_init()
         .map_err(|error| Failure::io("cannot draw on this terminal", &error, "add --once"))?;
-    let (said, mut words) = unbounded_channel();
-    let carry_out = |act: Action| {
-        let (source, said) = (source.clone(), said.clone());
+    let (results_tx, mut results_rx) = unbounded_channel();
+    let execute = |action: Action| {
+        let source = source.clone();
+        let results_tx = results_tx.clone();
         tokio::spawn(async move {
-            let _ = said.send(source.carry_out(act).await);
+            let _ = results_tx.send(source.execute(action).await);
         });
     };
-    let looks = |open| look_at(&source, open);
-    let ended = live(looks, carry_out, &mut keys, &mut words, |seen, state| {
-        // A frame that cannot be drawn is followed by one that perhaps can.
-        let _ = terminal.draw(|frame| view::draw(frame, seen, state, look));
+    let refresh = |open| fetch(&source, open);
+    let result = event_loop(refresh, execute, &mut keys, &mut results_rx, |snapshot, state| {
+        // Ignore errors: the next frame may succeed.
+        let _ = terminal.draw(|frame| view::draw(frame, snapshot, state, theme));
     });
-    let ended = ended.await;
+    let result = result.await;
     ratatui::restore();
-    ended
+    result
 }
 
-/// One frame as text, as wide as the terminal and as high as it must be.
-fn frame(seen: &Snapshot, output: Output) -> String {
+/// Renders one frame as text, as wide as the terminal and as tall as needed.
+fn render_once(snapshot: &Snapshot, output: Output) -> String {
     let width = output.paint().columns.and_then(|columns| u16::try_from(columns).ok());
-    let height = (seen.rows.len() + seen.members() + view::AROUND).min(MOST_LINES);
-    let (width, height) = (width.unwrap_or(WIDTH), u16::try_from(height).unwrap_or(u16::MAX));
+    let height = (snapshot.rows.len() + snapshot.members() + view::CHROME_HEIGHT).min(MAX_HEIGHT);
+    let width = width.unwrap_or(DEFAULT_WIDTH);
+    let height = u16::try_from(height).unwrap_or(u16::MAX);
     // This terminal draws into memory, which never fails.
     let Ok(mut terminal) = Terminal::new(TestBackend::new(width, height));
-    let (state, look) = (State::default(), Look { colour: false });
-    let Ok(_) = terminal.draw(|frame| view::draw(frame, seen, &state, look));
+    let state = UiState::default();
+    let theme = Theme { colour: false };
+    let Ok(_) = terminal.draw(|frame| view::draw(frame, snapshot, &state, theme));
     let buffer = terminal.backend().buffer();
     let lines = buffer.content().chunks(usize::from(width)).map(|cells| {
         let line: String = cells.iter().map(ratatui::buffer::Cell::symbol).collect();
@@ -85,12 +87,12 @@ fn frame(seen: &Snapshot, output: Output) -> String {
     lines.collect::<Vec<_>>().join("\n").trim_end().to_owned()
 }
 
-/// Reading a terminal blocks, so it has a thread; it ends with the process.
-fn keys() -> Outcome<UnboundedReceiver<Event>> {
-    let (pressed, keys) = unbounded_channel();
+/// Reading the terminal blocks, so use a thread. It runs until the process exits.
+fn spawn_key_reader() -> Outcome<UnboundedReceiver<Event>> {
+    let (keys_tx, keys) = unbounded_channel();
     let thread = std::thread::Builder::new().name(String::from("tenure-keys")).spawn(move || {
         while let Ok(event) = event::read() {
-            if pressed.send(event).is_err() {
+            if keys_tx.send(event).is_err() {
                 break;
             }
         }
@@ -99,59 +101,62 @@ fn keys() -> Outcome<UnboundedReceiver<Event>> {
     Ok(keys)
 }
 
-/// What a look brings: everything, and the election that is open in full.
+/// The result of a refresh: a snapshot, and the details of the open election.
 type Refresh = (Outcome<Snapshot>, Option<Box<ElectionDetail>>);
 
-async fn look_at(source: &Source, open: Option<ElectionName>) -> Refresh {
-    (source.look().await, source.detail(open.as_ref()).await)
+async fn fetch(source: &DataSource, open: Option<ElectionName>) -> Refresh {
+    (source.fetch().await, source.detail(open.as_ref()).await)
 }
 
-/// What came of a look, if one is under way.
-async fn done<L: Future<Output = Refresh>>(looking: &mut Option<Pin<Box<L>>>) -> Refresh {
-    match looking {
-        Some(looking) => looking.await,
+/// Waits for the refresh in flight. Never completes if there is none.
+async fn await_refresh<L: Future<Output = Refresh>>(
+    in_flight: &mut Option<Pin<Box<L>>>,
+) -> Refresh {
+    match in_flight {
+        Some(in_flight) => in_flight.await,
         None => std::future::pending().await,
     }
 }
 
-/// Looks, draws, and does what the keys ask for. A look that takes long holds up no key.
-async fn live<L: Future<Output = Refresh>>(
-    look: impl Fn(Option<ElectionName>) -> L,
-    carry_out: impl Fn(Action),
+/// Refreshes, draws and handles keys. A slow refresh does not block key handling.
+async fn event_loop<L: Future<Output = Refresh>>(
+    refresh: impl Fn(Option<ElectionName>) -> L,
+    execute: impl Fn(Action),
     keys: &mut UnboundedReceiver<Event>,
-    words: &mut UnboundedReceiver<String>,
-    mut draw: impl FnMut(&Snapshot, &State),
+    results_rx: &mut UnboundedReceiver<String>,
+    mut draw: impl FnMut(&Snapshot, &UiState),
 ) -> Outcome {
-    let (mut state, mut seen) = (State::default(), look(None).await.0?);
-    let mut ticks = tokio::time::interval(EVERY);
+    let mut state = UiState::default();
+    let mut snapshot = refresh(None).await.0?;
+    let mut ticks = tokio::time::interval(REFRESH_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut looking = None;
+    let mut in_flight = None;
     loop {
-        state.follow(&seen);
-        draw(&seen, &state);
+        state.fix_selection(&snapshot);
+        draw(&snapshot, &state);
         tokio::select! {
             event = keys.recv() => {
                 let Some(event) = event else { return Ok(Exit::Yes) };
-                match state.key(&event, &seen) {
-                    Some(Wish::Quit) => return Ok(Exit::Yes),
-                    Some(Wish::Do(act)) => carry_out(act),
-                    Some(Wish::Look) => looking = Some(Box::pin(look(state.wanted().cloned()))),
+                match state.on_event(&event, &snapshot) {
+                    Some(KeyEffect::Quit) => return Ok(Exit::Yes),
+                    Some(KeyEffect::Execute(action)) => execute(action),
+                    Some(KeyEffect::Refresh) => in_flight = Some(Box::pin(refresh(state.detail_election().cloned()))),
                     None => {}
                 }
             }
-            Some(word) = words.recv() => state.note = Some(word),
-            (now, detail) = done(&mut looking) => {
-                looking = None;
-                match now {
-                    Ok(now) => seen = now,
-                    // What was seen last stays, and is said to be old.
-                    Err(failure) => seen.trouble = Some(format!("{}: {}", failure.what, failure.why)),
+            Some(message) = results_rx.recv() => state.note = Some(message),
+            (refreshed, detail) = await_refresh(&mut in_flight) => {
+                in_flight = None;
+                match refreshed {
+                    Ok(refreshed) => snapshot = refreshed,
+                    // Keep the last snapshot, and mark it as stale.
+                    Err(failure) => snapshot.error = Some(format!("{}: {}", failure.message, failure.why)),
                 }
-                // The detail may have been closed meanwhile.
-                state.detail = detail.filter(|it| Some(&it.line.election) == state.wanted());
+                // The detail pane may have been closed in the meantime.
+                state.detail = detail.filter(|fetched| Some(&fetched.line.election) == state.detail_election());
             }
-            _ = ticks.tick(), if looking.is_none() => {
-                looking = Some(Box::pin(look(state.wanted().cloned())));
+            _ = ticks.tick(), if in_flight.is_none() => {
+                in_flight = Some(Box::pin(refresh(state.detail_election().cloned())));
             }
         }
     }
@@ -163,28 +168,28 @@ mod tests {
 
     use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
-    use super::{view::tests::three, *};
+    use super::{view::tests::three_elections, *};
 
-    /// Regression: keys, ctrl-C among them, waited for as long as a node said nothing.
+    /// Regression: keys, including Ctrl-C, were blocked while a node did not respond.
     #[tokio::test]
-    async fn keys_are_heard_while_nobody_answers() {
-        let (pressed, mut keys) = unbounded_channel();
-        let (_said, mut words) = unbounded_channel();
+    async fn keys_are_handled_while_a_refresh_hangs() {
+        let (keys_tx, mut keys) = unbounded_channel();
+        let (_results_tx, mut results_rx) = unbounded_channel();
         for code in [KeyCode::Enter, KeyCode::Char('q')] {
-            pressed.send(Event::Key(KeyEvent::new(code, KeyModifiers::NONE))).unwrap();
+            keys_tx.send(Event::Key(KeyEvent::new(code, KeyModifiers::NONE))).unwrap();
         }
-        let looks = Cell::new(0);
-        let look = |_: Option<ElectionName>| {
-            let before = looks.replace(looks.get() + 1);
+        let refresh_count = Cell::new(0);
+        let refresh = |_: Option<ElectionName>| {
+            let before = refresh_count.replace(refresh_count.get() + 1);
             async move {
-                let now: Refresh = (Ok(three()), None);
+                let refreshed: Refresh = (Ok(three_elections()), None);
                 if before > 0 {
                     std::future::pending::<()>().await;
                 }
-                now
+                refreshed
             }
         };
-        let ended = live(look, |_| {}, &mut keys, &mut words, |_, _| {}).await;
-        assert_eq!(ended, Ok(Exit::Yes));
+        let result = event_loop(refresh, |_| {}, &mut keys, &mut results_rx, |_, _| {}).await;
+        assert_eq!(result, Ok(Exit::Yes));
     }
 }

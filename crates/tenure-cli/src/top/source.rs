@@ -1,57 +1,57 @@
-//! What is shown: asked of the quorum, and of the store of this user's own processes.
+//! Fetches the data for `tenure top` from the cluster and from the user's store.
 
 use std::{sync::Arc, time::Duration};
 
 use tenure::Elector;
 use tenure_command::{
-    ask::Asker,
+    cluster_client::ClusterClient,
     error::Outcome,
     global::Global,
-    place::{self, Place},
     store,
+    targets::{self, Target},
 };
 use tenure_core::{ElectionName, Leader, Sighting, View, ledger::Command};
 use tenure_quorum::{
-    client::ToLeader,
+    client::LeaderConnector,
     clock,
-    wire::{ClusterView, ElectionDetail, ElectionLine},
+    wire::{ClusterView, ElectionDetail, ElectionSummary},
 };
 use tenure_serve::work::WorkView;
 
 use super::action::Action;
 use crate::{
     command::succession,
-    work::{self, Summary},
+    work::{self, WorkSummary},
 };
 
-/// With more elections than this, the quorum leader is not asked for them each second.
-const FEW: u64 = 500;
+/// With more elections than this, do not query the quorum leader every second.
+const MAX_LEADER_QUERY_ELECTIONS: u64 = 500;
 
 /// One election.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Row {
     pub(super) election: ElectionName,
     pub(super) sighting: Sighting,
-    /// None from a store that does not know.
+    /// `None` if the store does not report it.
     pub(super) candidates: Option<u32>,
     pub(super) paused: bool,
-    /// How long the lease of its leader lasts if it is not renewed; none when nobody says.
-    pub(super) left: Option<Duration>,
-    /// Whether an operator can do anything about it from here.
-    pub(super) steered: bool,
-    pub(super) work: Option<Summary>,
+    /// Time until the leader's lease expires, if known.
+    pub(super) lease_remaining: Option<Duration>,
+    /// Whether operator actions are available for this election.
+    pub(super) controllable: bool,
+    pub(super) work: Option<WorkSummary>,
 }
 
-/// Which row is meant: two places may have an election of one name.
+/// Identifies a row. The name alone is not enough, because a store and a cluster may both have it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct RowKey {
     pub(super) election: ElectionName,
-    pub(super) steered: bool,
+    pub(super) controllable: bool,
 }
 
-/// How an election is, in the order of the list: what is ill comes first, what is over last.
+/// The health of an election, in sort order: problems first, idle elections last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Condition {
+pub(super) enum Health {
     /// Candidates wait, and none leads.
     Leaderless,
     /// A service is restarting or stopped, or a job has failed or is overdue.
@@ -61,45 +61,48 @@ pub(super) enum Condition {
     Paused,
     Unknown,
     Led,
-    /// No candidate contends, as far as its store says.
+    /// The store reports no candidates.
     Idle,
 }
 
 impl Row {
-    pub(super) fn condition(&self) -> Condition {
-        // Holders renew before a third of the lease is gone.
-        let is_late = |leader: &Leader| self.left.is_some_and(|left| left < leader.ttl.get() / 3);
+    pub(super) fn health(&self) -> Health {
+        // Leaders renew before a third of the TTL has elapsed.
+        let is_late = |leader: &Leader| {
+            self.lease_remaining
+                .is_some_and(|lease_remaining| lease_remaining < leader.ttl.get() / 3)
+        };
         match &self.sighting.view {
-            _ if self.work.as_ref().is_some_and(|work| work.is_problem) => Condition::Failing,
-            View::Led(leader) if is_late(leader) => Condition::Late,
-            View::Unknown if self.candidates == Some(0) => Condition::Idle,
-            View::Unknown => Condition::Unknown,
-            _ if self.paused => Condition::Paused,
-            View::Led(_) => Condition::Led,
-            View::Vacant if self.candidates.unwrap_or(0) > 0 => Condition::Leaderless,
-            View::Vacant => Condition::Idle,
+            _ if self.work.as_ref().is_some_and(|work| work.is_problem) => Health::Failing,
+            View::Led(leader) if is_late(leader) => Health::Late,
+            View::Unknown if self.candidates == Some(0) => Health::Idle,
+            View::Unknown => Health::Unknown,
+            _ if self.paused => Health::Paused,
+            View::Led(_) => Health::Led,
+            View::Vacant if self.candidates.unwrap_or(0) > 0 => Health::Leaderless,
+            View::Vacant => Health::Idle,
         }
     }
 
-    pub(super) fn mark(&self) -> Mark {
-        Mark { election: self.election.clone(), steered: self.steered }
+    pub(super) fn key(&self) -> RowKey {
+        RowKey { election: self.election.clone(), controllable: self.controllable }
     }
 }
 
-/// What one look has shown.
+/// The data from one refresh.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Snapshot {
     pub(super) rows: Vec<Row>,
     /// There are more elections than are shown.
-    pub(super) more: bool,
+    pub(super) truncated: bool,
     pub(super) cluster: Option<Box<ClusterView>>,
-    /// Where it was looked.
-    pub(super) places: Vec<String>,
-    /// What a command in another terminal needs to reach the same cluster.
+    /// Descriptions of the queried stores and clusters.
+    pub(super) targets: Vec<String>,
+    /// The flags that a command in another terminal needs to reach the same cluster.
     pub(super) flags: String,
     pub(super) at: tenure_core::WallTime,
-    /// Why the last look has failed: what is shown is older.
-    pub(super) trouble: Option<String>,
+    /// Why the last refresh failed. If set, the data is stale.
+    pub(super) error: Option<String>,
 }
 
 impl Snapshot {
@@ -108,135 +111,144 @@ impl Snapshot {
     }
 }
 
-/// Where to look.
+/// The connections that `tenure top` reads from.
 #[derive(Debug, Clone)]
-pub(super) struct Source {
+pub(super) struct DataSource {
     prefix: String,
     global: Global,
-    places: Vec<String>,
-    asker: Option<Arc<Asker>>,
-    leader: Arc<ToLeader>,
+    targets: Vec<String>,
+    client: Option<Arc<ClusterClient>>,
+    leader: Arc<LeaderConnector>,
     store: Option<Elector>,
 }
 
-impl Source {
-    /// Connects with every place that the command line means.
+impl DataSource {
+    /// Connects to every store and cluster that the command line selects.
     pub(super) async fn open(prefix: String, global: &Global) -> Outcome<Self> {
-        let places = place::all(global)?;
+        let targets = targets::all(global)?;
         let mut source = Self {
             prefix,
-            // A command that draws on the terminal does not write lines into it.
+            // Log lines would corrupt the full-screen view.
             global: Global { quiet: true, ..global.clone() },
-            places: places.iter().filter_map(|place| place.describe(global)).collect(),
-            asker: None,
+            targets: targets.iter().filter_map(|target| target.describe(global)).collect(),
+            client: None,
             leader: Arc::default(),
             store: None,
         };
-        for place in places {
-            match place {
-                Place::Store(url) => {
+        for target in targets {
+            match target {
+                Target::Store(url) => {
                     let elector =
                         store::elector(global).only_looks(true).connect(url.expose()).await;
                     source.store = Some(elector.map_err(|error| store::failed(&error))?);
                 }
-                Place::Cluster(cluster) => {
-                    let patience = global.patience();
-                    let asker = Asker::connect(&cluster, patience).await?;
-                    source.leader = Arc::new(ToLeader::new(cluster.certificates.clone()));
-                    source.asker = Some(Arc::new(asker));
+                Target::Cluster(cluster) => {
+                    let timeout = global.request_timeout();
+                    let client = ClusterClient::connect(&cluster, timeout).await?;
+                    source.leader = Arc::new(LeaderConnector::new(cluster.certificates.clone()));
+                    source.client = Some(Arc::new(client));
                 }
             }
         }
         Ok(source)
     }
 
-    pub(super) async fn look(&self) -> Outcome<Snapshot> {
-        let mut seen =
-            Snapshot { places: self.places.clone(), at: clock::wall(), ..Snapshot::default() };
-        seen.flags = match (&self.global.url, &self.global.dir) {
+    pub(super) async fn fetch(&self) -> Outcome<Snapshot> {
+        let mut snapshot =
+            Snapshot { targets: self.targets.clone(), at: clock::wall(), ..Snapshot::default() };
+        snapshot.flags = match (&self.global.url, &self.global.dir) {
             (Some(url), _) => format!(" --url '{url}'"),
             (None, Some(dir)) => format!(" --dir '{}'", dir.display()),
             (None, None) => String::new(),
         };
         if let Some(store) = &self.store {
-            let held = store.elections(&self.prefix).await;
-            let held = held.map_err(|error| store::failed(&error))?;
+            let elections = store.elections(&self.prefix).await;
+            let elections = elections.map_err(|error| store::failed(&error))?;
             let jobs = work::list_with(store, &self.prefix).await?;
-            seen.rows.extend(held.into_iter().map(|(election, sighting)| {
-                Row {
-                    work: jobs
-                        .get(&election)
-                        .and_then(|record| Summary::of_record(record, &sighting.view, seen.at)),
-                    election,
-                    sighting,
-                    candidates: None,
-                    paused: false,
-                    left: None,
-                    steered: false,
-                }
+            snapshot.rows.extend(elections.into_iter().map(|(election, sighting)| Row {
+                work: jobs.get(&election).and_then(|record| {
+                    WorkSummary::from_record(record, &sighting.view, snapshot.at)
+                }),
+                election,
+                sighting,
+                candidates: None,
+                paused: false,
+                lease_remaining: None,
+                controllable: false,
             }));
         }
-        if let Some(asker) = &self.asker {
-            let cluster = asker.cluster().await?;
-            let (lines, more) = match self.of_leader(asker, &cluster).await {
+        if let Some(client) = &self.client {
+            let cluster = client.cluster().await?;
+            let (summaries, truncated) = match self.fetch_from_leader(client, &cluster).await {
                 Some(page) => page,
-                None => asker.page(&self.prefix, None).await?,
+                None => client.page(&self.prefix, None).await?,
             };
-            seen.more = more;
-            seen.rows.extend(lines.into_iter().map(Row::from));
-            seen.cluster = Some(Box::new(cluster));
+            snapshot.truncated = truncated;
+            snapshot.rows.extend(summaries.into_iter().map(Row::from));
+            snapshot.cluster = Some(Box::new(cluster));
         }
-        seen.rows.sort_by_key(|row| (row.condition(), row.election.clone()));
-        Ok(seen)
+        snapshot.rows.sort_by_key(|row| (row.health(), row.election.clone()));
+        Ok(snapshot)
     }
 
-    /// What the quorum leader says: it alone knows how long each lease lasts.
-    async fn of_leader(
+    /// Queries the quorum leader, which is the only node that knows the remaining lease times.
+    async fn fetch_from_leader(
         &self,
-        asker: &Asker,
+        client: &ClusterClient,
         cluster: &ClusterView,
-    ) -> Option<(Vec<ElectionLine>, bool)> {
-        if cluster.elections > FEW {
+    ) -> Option<(Vec<ElectionSummary>, bool)> {
+        if cluster.elections > MAX_LEADER_QUERY_ELECTIONS {
             return None;
         }
-        let leader = self.leader.reach(asker.client()).await?;
+        let leader = self.leader.reach(client.client()).await?;
         leader.page(&self.prefix, None).await.ok()
     }
 
-    /// One election in full, from a quorum.
+    /// Fetches the details of one election from the cluster.
     pub(super) async fn detail(
         &self,
         election: Option<&ElectionName>,
     ) -> Option<Box<ElectionDetail>> {
-        let (asker, election) = (self.asker.as_ref()?, election?);
-        asker.brief(election).await.ok().map(Box::new)
+        let client = self.client.as_ref()?;
+        let election = election?;
+        client.summary(election).await.ok().map(Box::new)
     }
 
-    /// Does what an operator asks for, and says what came of it.
-    pub(super) async fn carry_out(&self, act: Action) -> String {
-        let done = match act {
+    /// Executes an action, and returns a message for the status line.
+    pub(super) async fn execute(&self, action: Action) -> String {
+        let result = match action {
             Action::HandOver(election, token) => {
                 succession::step_down(election, token, &self.global).await
             }
             Action::Pause(election) => self.command(Command::Pause { election }, "paused").await,
             Action::Resume(election) => self.command(Command::Resume { election }, "resumed").await,
         };
-        done.unwrap_or_else(|failure| format!("{}: {}", failure.what, failure.why))
+        result.unwrap_or_else(|failure| format!("{}: {}", failure.message, failure.why))
     }
 
-    async fn command(&self, command: Command, done: &str) -> Outcome<String> {
-        if let Some(asker) = &self.asker {
-            asker.command(command).await?;
+    async fn command(&self, command: Command, success_message: &str) -> Outcome<String> {
+        if let Some(client) = &self.client {
+            client.command(command).await?;
         }
-        Ok(done.to_owned())
+        Ok(success_message.to_owned())
     }
 }
 
-impl From<ElectionLine> for Row {
-    fn from(line: ElectionLine) -> Self {
+impl From<ElectionSummary> for Row {
+    fn from(summary: ElectionSummary) -> Self {
         let now = clock::wall();
-        let work = WorkView::of(&line, now).map(|work| Summary::new(work, now));
-        let ElectionLine { election, sighting, candidates, paused, left, .. } = line;
-        Self { election, sighting, candidates: Some(candidates), paused, left, steered: true, work }
+        let work = WorkView::of(&summary, now).map(|work| WorkSummary::new(work, now));
+        let ElectionSummary {
+            election, sighting, candidates, paused, left: lease_remaining, ..
+        } = summary;
+        Self {
+            election,
+            sighting,
+            candidates: Some(candidates),
+            paused,
+            lease_remaining,
+            controllable: true,
+            work,
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! What is selected, asked and typed, and what a key means then. Pure.
+//! The UI state and key handling of `tenure top`. Pure.
 
 use ratatui::crossterm::event::{Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use tenure_core::ElectionName;
@@ -6,137 +6,143 @@ use tenure_quorum::wire::ElectionDetail;
 
 use super::{
     action::Action,
-    source::{Mark, Row, Snapshot},
+    source::{Row, RowKey, Snapshot},
 };
 
-/// What a key asks the loop for.
+/// What the event loop must do after a key press.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum KeyEffect {
     Quit,
-    /// Something was confirmed.
-    Do(Action),
-    /// The details of another election are wanted.
-    Look,
+    /// The user confirmed an action.
+    Execute(Action),
+    /// Fetch the details of another election.
+    Refresh,
 }
 
-/// What the person at the keys has done so far.
+/// The state of the user interface.
 #[derive(Debug, Default)]
-pub(super) struct State {
-    /// The election that is marked.
-    pub(super) marked: Option<Mark>,
-    /// Parts of names to show.
+pub(super) struct UiState {
+    /// The selected row.
+    pub(super) selected: Option<RowKey>,
+    /// Show only elections whose name contains this.
     pub(super) filter: String,
     /// The filter is being typed.
-    pub(super) types: bool,
+    pub(super) editing_filter: bool,
     /// The election whose details are shown.
-    pub(super) open: Option<Mark>,
+    pub(super) open: Option<RowKey>,
     pub(super) detail: Option<Box<ElectionDetail>>,
-    /// What waits for a yes.
-    pub(super) asks: Option<Action>,
+    /// The action that awaits confirmation.
+    pub(super) pending_action: Option<Action>,
     pub(super) help: bool,
-    /// What became of the last wish.
+    /// The result of the last action.
     pub(super) note: Option<String>,
 }
 
-impl State {
-    /// Rows that the filter lets through.
-    pub(super) fn shown<'a>(&self, seen: &'a Snapshot) -> Vec<&'a Row> {
-        let wanted = |row: &&Row| row.election.as_str().contains(&self.filter);
-        seen.rows.iter().filter(wanted).collect()
+impl UiState {
+    /// The rows that match the filter.
+    pub(super) fn visible_rows<'a>(&self, snapshot: &'a Snapshot) -> Vec<&'a Row> {
+        let matches_filter = |row: &&Row| row.election.as_str().contains(&self.filter);
+        snapshot.rows.iter().filter(matches_filter).collect()
     }
 
-    pub(super) fn place_of_mark(&self, shown: &[&Row]) -> Option<usize> {
-        let marked = self.marked.as_ref()?;
-        shown.iter().position(|row| row.mark() == *marked)
+    pub(super) fn selected_index(&self, visible: &[&Row]) -> Option<usize> {
+        let selected = self.selected.as_ref()?;
+        visible.iter().position(|row| row.key() == *selected)
     }
 
-    /// The election whose details a quorum has.
-    pub(super) fn wanted(&self) -> Option<&ElectionName> {
-        self.open.as_ref().filter(|open| open.steered).map(|open| &open.election)
+    /// The open election, if its details can be fetched from the cluster.
+    pub(super) fn detail_election(&self) -> Option<&ElectionName> {
+        self.open.as_ref().filter(|open| open.controllable).map(|open| &open.election)
     }
 
-    /// Something is marked as long as there is anything.
-    pub(super) fn follow(&mut self, seen: &Snapshot) {
-        let shown = self.shown(seen);
-        if self.place_of_mark(&shown).is_none() {
-            self.marked = shown.first().map(|row| row.mark());
+    /// Selects the first visible row if the selected one is not visible.
+    pub(super) fn fix_selection(&mut self, snapshot: &Snapshot) {
+        let visible = self.visible_rows(snapshot);
+        if self.selected_index(&visible).is_none() {
+            self.selected = visible.first().map(|row| row.key());
         }
     }
 
-    pub(super) fn key(&mut self, event: &Event, seen: &Snapshot) -> Option<Wish> {
+    pub(super) fn on_event(&mut self, event: &Event, snapshot: &Snapshot) -> Option<KeyEffect> {
         let Event::Key(key) = event else { return None };
         if key.kind != KeyEventKind::Press {
             return None;
         }
         self.note = None;
         if key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL) {
-            return Some(Wish::Quit);
+            return Some(KeyEffect::Quit);
         }
-        if let Some(act) = self.asks.take() {
-            return matches!(key.code, KeyCode::Char('y' | 'Y')).then_some(Wish::Do(act));
+        if let Some(action) = self.pending_action.take() {
+            return matches!(key.code, KeyCode::Char('y' | 'Y'))
+                .then_some(KeyEffect::Execute(action));
         }
-        if self.types {
-            self.on_typed(*key);
-            self.follow(seen);
+        if self.editing_filter {
+            self.on_filter_key(*key);
+            self.fix_selection(snapshot);
             return None;
         }
-        self.on_command(key.code, seen)
+        self.on_command(key.code, snapshot)
     }
 
-    fn on_typed(&mut self, key: KeyEvent) {
+    fn on_filter_key(&mut self, key: KeyEvent) {
         match key.code {
-            KeyCode::Enter => self.types = false,
-            KeyCode::Esc => (self.types, self.filter) = (false, String::new()),
+            KeyCode::Enter => self.editing_filter = false,
+            KeyCode::Esc => (self.editing_filter, self.filter) = (false, String::new()),
             KeyCode::Backspace => _ = self.filter.pop(),
             KeyCode::Char(c) => self.filter.push(c),
             _ => {}
         }
     }
 
-    fn on_command(&mut self, code: KeyCode, seen: &Snapshot) -> Option<Wish> {
+    fn on_command(&mut self, code: KeyCode, snapshot: &Snapshot) -> Option<KeyEffect> {
         match code {
-            KeyCode::Char('q') => return Some(Wish::Quit),
+            KeyCode::Char('q') => return Some(KeyEffect::Quit),
             KeyCode::Char('?') => self.help = !self.help,
-            KeyCode::Char('/') => self.types = true,
-            KeyCode::Down | KeyCode::Char('j') => self.step(seen, 1),
-            KeyCode::Up | KeyCode::Char('k') => self.step(seen, -1),
-            KeyCode::PageDown => self.step(seen, 10),
-            KeyCode::PageUp => self.step(seen, -10),
+            KeyCode::Char('/') => self.editing_filter = true,
+            KeyCode::Down | KeyCode::Char('j') => self.move_selection(snapshot, 1),
+            KeyCode::Up | KeyCode::Char('k') => self.move_selection(snapshot, -1),
+            KeyCode::PageDown => self.move_selection(snapshot, 10),
+            KeyCode::PageUp => self.move_selection(snapshot, -10),
             KeyCode::Enter => {
-                self.open = if self.open == self.marked { None } else { self.marked.clone() };
+                self.open = if self.open == self.selected { None } else { self.selected.clone() };
                 self.detail = None;
-                return Some(Wish::Look);
+                return Some(KeyEffect::Refresh);
             }
             KeyCode::Esc => (self.open, self.detail, self.help) = (None, None, false),
-            KeyCode::Char('t') => self.ask(seen, |row| {
+            KeyCode::Char('t') => self.prompt(snapshot, |row| {
                 let token = row.sighting.view.leader()?.token;
                 Some(Action::HandOver(row.election.clone(), token))
             }),
-            KeyCode::Char('p') => self.ask(seen, |row| match row.paused {
-                true => Some(Action::Resume(row.election.clone())),
-                false => Some(Action::Pause(row.election.clone())),
+            KeyCode::Char('p') => self.prompt(snapshot, |row| {
+                if row.paused {
+                    Some(Action::Resume(row.election.clone()))
+                } else {
+                    Some(Action::Pause(row.election.clone()))
+                }
             }),
             _ => {}
         }
         None
     }
 
-    fn step(&mut self, seen: &Snapshot, by: isize) {
-        let shown = self.shown(seen);
-        let Some(last) = shown.len().checked_sub(1) else { return };
-        let now = self.place_of_mark(&shown).unwrap_or(0);
-        let next = now.saturating_add_signed(by).min(last);
-        self.marked = Some(shown[next].mark());
+    fn move_selection(&mut self, snapshot: &Snapshot, delta: isize) {
+        let visible = self.visible_rows(snapshot);
+        let Some(last) = visible.len().checked_sub(1) else { return };
+        let current = self.selected_index(&visible).unwrap_or(0);
+        let next = current.saturating_add_signed(delta).min(last);
+        self.selected = Some(visible[next].key());
     }
 
-    /// Asks whether to do something; none when nobody leads who could do it.
-    fn ask(&mut self, seen: &Snapshot, act: impl FnOnce(&Row) -> Option<Action>) {
-        let shown = self.shown(seen);
-        let Some(row) = self.place_of_mark(&shown).map(|at| shown[at]) else { return };
+    /// Prompts for an action on the selected row. `action` returns `None` if it needs a leader and
+    /// there is none.
+    fn prompt(&mut self, snapshot: &Snapshot, action: impl FnOnce(&Row) -> Option<Action>) {
+        let visible = self.visible_rows(snapshot);
+        let Some(row) = self.selected_index(&visible).map(|index| visible[index]) else { return };
         let election = &row.election;
-        if row.steered {
-            self.asks = act(row);
-            self.note = self.asks.is_none().then(|| format!("{election} has no known leader"));
+        if row.controllable {
+            self.pending_action = action(row);
+            self.note =
+                self.pending_action.is_none().then(|| format!("{election} has no known leader"));
         } else {
             self.note = Some(format!("the store of {election} cannot do that"));
         }
@@ -147,78 +153,89 @@ impl State {
 mod tests {
     use tenure_core::Token;
 
-    use super::super::view::tests::{name, three};
+    use super::super::view::tests::{name, three_elections};
     use super::*;
 
-    fn press(state: &mut State, seen: &Snapshot, code: KeyCode) -> Option<Wish> {
-        state.key(&Event::Key(KeyEvent::new(code, KeyModifiers::NONE)), seen)
+    fn press(state: &mut UiState, snapshot: &Snapshot, code: KeyCode) -> Option<KeyEffect> {
+        state.on_event(&Event::Key(KeyEvent::new(code, KeyModifiers::NONE)), snapshot)
     }
 
-    fn marked(state: &State) -> Option<&str> {
-        state.marked.as_ref().map(|mark| mark.election.as_str())
-    }
-
-    #[test]
-    fn nothing_is_changed_without_a_yes() {
-        let (mut state, seen) = (State::default(), three());
-        state.follow(&seen);
-        assert_eq!(marked(&state), Some("billing"));
-        assert_eq!(press(&mut state, &seen, KeyCode::Char('t')), None);
-        let act = Action::HandOver(name("billing"), Token::new(42));
-        assert_eq!(state.asks, Some(act.clone()));
-        assert_eq!(press(&mut state, &seen, KeyCode::Char('n')), None);
-        press(&mut state, &seen, KeyCode::Char('t'));
-        assert_eq!(press(&mut state, &seen, KeyCode::Char('y')), Some(Wish::Do(act)));
-        assert_eq!(state.asks, None);
-        // What a store of leases keeps cannot be steered.
-        press(&mut state, &seen, KeyCode::PageDown);
-        assert_eq!(press(&mut state, &seen, KeyCode::Char('p')), None);
-        assert!(state.asks.is_none() && state.note.is_some(), "{state:?}");
-    }
-
-    /// Whoever led at the "y" was asked to hand over.
-    #[test]
-    fn only_the_leader_that_was_shown_hands_over() {
-        let (mut state, mut seen) = (State::default(), three());
-        state.follow(&seen);
-        press(&mut state, &seen, KeyCode::Char('t'));
-        // Another one is elected while somebody thinks about it.
-        seen.rows[0].sighting = seen.rows[2].sighting.clone();
-        let act = Action::HandOver(name("billing"), Token::new(42));
-        assert_eq!(act.command(), "tenure resign billing --if-token 42");
-        assert_eq!(press(&mut state, &seen, KeyCode::Char('y')), Some(Wish::Do(act)));
-        press(&mut state, &seen, KeyCode::Down);
-        assert_eq!(press(&mut state, &seen, KeyCode::Char('t')), None);
-        assert!(state.asks.is_none() && state.note.is_some(), "nobody leads: {state:?}");
-    }
-
-    /// The second was out of reach, and all behind it; its details were shown for the first.
-    #[test]
-    fn two_elections_of_one_name_are_two() {
-        let (mut state, mut seen) = (State::default(), three());
-        seen.rows[1] = Row { steered: false, ..seen.rows[0].clone() };
-        state.follow(&seen);
-        press(&mut state, &seen, KeyCode::Enter);
-        assert_eq!(state.wanted(), Some(&name("billing")));
-        press(&mut state, &seen, KeyCode::Down);
-        assert_eq!(press(&mut state, &seen, KeyCode::Enter), Some(Wish::Look));
-        assert_eq!((marked(&state), state.wanted()), (Some("billing"), None));
-        press(&mut state, &seen, KeyCode::Down);
-        assert_eq!(marked(&state), Some("nightly"));
+    fn selected(state: &UiState) -> Option<&str> {
+        state.selected.as_ref().map(|key| key.election.as_str())
     }
 
     #[test]
-    fn a_filter_keeps_the_mark_in_sight() {
-        let (mut state, seen) = (State::default(), three());
-        state.follow(&seen);
-        press(&mut state, &seen, KeyCode::Char('/'));
+    fn actions_require_confirmation() {
+        let mut state = UiState::default();
+        let snapshot = three_elections();
+        state.fix_selection(&snapshot);
+        assert_eq!(selected(&state), Some("billing"));
+        assert_eq!(press(&mut state, &snapshot, KeyCode::Char('t')), None);
+        let action = Action::HandOver(name("billing"), Token::new(42));
+        assert_eq!(state.pending_action, Some(action.clone()));
+        assert_eq!(press(&mut state, &snapshot, KeyCode::Char('n')), None);
+        press(&mut state, &snapshot, KeyCode::Char('t'));
+        assert_eq!(
+            press(&mut state, &snapshot, KeyCode::Char('y')),
+            Some(KeyEffect::Execute(action))
+        );
+        assert_eq!(state.pending_action, None);
+        // Elections in an external store do not support actions.
+        press(&mut state, &snapshot, KeyCode::PageDown);
+        assert_eq!(press(&mut state, &snapshot, KeyCode::Char('p')), None);
+        assert!(state.pending_action.is_none() && state.note.is_some(), "{state:?}");
+    }
+
+    /// Regression: the handover applied to whichever leader was current at confirmation.
+    #[test]
+    fn handover_targets_the_token_shown_at_the_prompt() {
+        let mut state = UiState::default();
+        let mut snapshot = three_elections();
+        state.fix_selection(&snapshot);
+        press(&mut state, &snapshot, KeyCode::Char('t'));
+        // The leader changes while the prompt is open.
+        snapshot.rows[0].sighting = snapshot.rows[2].sighting.clone();
+        let action = Action::HandOver(name("billing"), Token::new(42));
+        assert_eq!(action.command(), "tenure resign billing --if-token 42");
+        assert_eq!(
+            press(&mut state, &snapshot, KeyCode::Char('y')),
+            Some(KeyEffect::Execute(action))
+        );
+        press(&mut state, &snapshot, KeyCode::Down);
+        assert_eq!(press(&mut state, &snapshot, KeyCode::Char('t')), None);
+        assert!(state.pending_action.is_none() && state.note.is_some(), "nobody leads: {state:?}");
+    }
+
+    /// Regression: the second row and all rows after it could not be selected, and the details were
+    /// shown for the wrong one.
+    #[test]
+    fn elections_with_the_same_name_are_separate_rows() {
+        let mut state = UiState::default();
+        let mut snapshot = three_elections();
+        snapshot.rows[1] = Row { controllable: false, ..snapshot.rows[0].clone() };
+        state.fix_selection(&snapshot);
+        press(&mut state, &snapshot, KeyCode::Enter);
+        assert_eq!(state.detail_election(), Some(&name("billing")));
+        press(&mut state, &snapshot, KeyCode::Down);
+        assert_eq!(press(&mut state, &snapshot, KeyCode::Enter), Some(KeyEffect::Refresh));
+        assert_eq!((selected(&state), state.detail_election()), (Some("billing"), None));
+        press(&mut state, &snapshot, KeyCode::Down);
+        assert_eq!(selected(&state), Some("nightly"));
+    }
+
+    #[test]
+    fn selection_stays_visible_when_filtering() {
+        let mut state = UiState::default();
+        let snapshot = three_elections();
+        state.fix_selection(&snapshot);
+        press(&mut state, &snapshot, KeyCode::Char('/'));
         for c in ['m', 'a', 'q'] {
-            press(&mut state, &seen, KeyCode::Char(c));
+            press(&mut state, &snapshot, KeyCode::Char(c));
         }
-        assert!(state.shown(&seen).is_empty() && state.marked.is_none());
-        press(&mut state, &seen, KeyCode::Backspace);
-        assert_eq!(marked(&state), Some("mailer"));
-        press(&mut state, &seen, KeyCode::Enter);
-        assert_eq!(press(&mut state, &seen, KeyCode::Char('q')), Some(Wish::Quit));
+        assert!(state.visible_rows(&snapshot).is_empty() && state.selected.is_none());
+        press(&mut state, &snapshot, KeyCode::Backspace);
+        assert_eq!(selected(&state), Some("mailer"));
+        press(&mut state, &snapshot, KeyCode::Enter);
+        assert_eq!(press(&mut state, &snapshot, KeyCode::Char('q')), Some(KeyEffect::Quit));
     }
 }

@@ -1,4 +1,4 @@
-//! What `tenure top` shows.
+//! Rendering of `tenure top`.
 
 use ratatui::{
     Frame,
@@ -8,7 +8,7 @@ use ratatui::{
     widgets::{Cell, Paragraph, Row as Lines, Table, TableState},
 };
 use tenure_command::{
-    ask::RaftRole,
+    cluster_client::RaftRole,
     output::{
         human::{self, Paint},
         time,
@@ -18,19 +18,19 @@ use tenure_core::{View, ledger::Role};
 use tenure_quorum::wire::ClusterView;
 
 use super::{
-    source::{Condition, Mark, Row, Snapshot},
-    state::State,
+    source::{Health, Row, RowKey, Snapshot},
+    state::UiState,
 };
 use crate::{
     command::{check, status},
-    look::Look,
+    theme::Theme,
 };
 
-/// Lines beside the rows of both tables.
-pub(super) const AROUND: usize = 9;
-/// Lines for the details of an election.
-const DETAIL: u16 = 7;
-/// Keys, as the last line shows them.
+/// Lines needed in addition to the rows of both tables.
+pub(super) const CHROME_HEIGHT: usize = 9;
+/// Height of the detail pane.
+const DETAIL_HEIGHT: u16 = 7;
+/// The key legend.
 const KEYS: [(&str, &str); 7] = [
     ("↑↓", "choose"),
     ("Enter", "details"),
@@ -40,121 +40,131 @@ const KEYS: [(&str, &str); 7] = [
     ("?", "help"),
     ("q", "quit"),
 ];
-/// What help says.
+/// The help text.
 const HELP: &str = "An election has at most one leader. Each new leader gets a higher token.
 (no leader) candidates wait in vain   (idle) none contends   (unknown) no quorum answers
 t asks the leader to hand over to the next in line. p stops electing new leaders.
 Both keys ask first, and show the command that does the same.";
 
-/// Draws everything.
-pub(super) fn draw(frame: &mut Frame<'_>, seen: &Snapshot, state: &State, look: Look) {
+/// Draws one frame.
+pub(super) fn draw(frame: &mut Frame<'_>, snapshot: &Snapshot, state: &UiState, theme: Theme) {
     let area = frame.area().inner(Margin::new(u16::from(frame.area().width > 60), 0));
-    let members = u16::try_from(seen.members()).unwrap_or(u16::MAX);
-    let below = match (&state.open, state.help) {
+    let members = u16::try_from(snapshot.members()).unwrap_or(u16::MAX);
+    let detail_height = match (&state.open, state.help) {
         (_, true) => u16::try_from(HELP.lines().count()).unwrap_or(0) + 1,
-        (Some(_), _) => DETAIL,
+        (Some(_), _) => DETAIL_HEIGHT,
         (None, _) => 0,
     };
-    // Elections come first: nodes have what is left, and at most a third.
+    // Elections take priority. The node table gets at most a third of the height.
     let nodes = if members == 0 { 0 } else { (members + 2).min(area.height / 3) };
     let nodes = if area.height < 14 { 0 } else { nodes };
-    let [title, quorum, table, detail, nodes_at, line, keys] = Layout::vertical([
+    let [title, quorum, table, detail, nodes_area, line, keys] = Layout::vertical([
         Constraint::Length(1),
         Constraint::Length(2),
         Constraint::Fill(1),
-        Constraint::Length(below),
+        Constraint::Length(detail_height),
         Constraint::Length(nodes),
-        Constraint::Length(1 + u16::from(state.asks.is_some())),
+        Constraint::Length(1 + u16::from(state.pending_action.is_some())),
         Constraint::Length(1),
     ])
     .areas(area);
-    frame.render_widget(title_line(seen), title);
-    frame.render_widget(Paragraph::new(quorum_lines(seen, look)), quorum);
-    draw_elections(frame, seen, state, look, table);
+    frame.render_widget(title_line(snapshot), title);
+    frame.render_widget(Paragraph::new(quorum_lines(snapshot, theme)), quorum);
+    draw_elections(frame, snapshot, state, theme, table);
     if state.help {
         frame.render_widget(Paragraph::new(HELP), detail);
     } else if state.open.is_some() {
         frame.render_widget(Paragraph::new(details(state)), detail);
     }
-    if let Some(cluster) = &seen.cluster {
-        frame.render_widget(nodes_table(cluster, look), nodes_at);
+    if let Some(cluster) = &snapshot.cluster {
+        frame.render_widget(nodes_table(cluster, theme), nodes_area);
     }
-    if seen.trouble.is_some() {
-        // What is old is grey, also what was ill then.
-        frame.buffer_mut().set_style(table.union(nodes_at), Style::reset().patch(Look::dim()));
+    if snapshot.error.is_some() {
+        // Dim stale data, including rows that showed a problem.
+        frame.buffer_mut().set_style(table.union(nodes_area), Style::reset().patch(Theme::dim()));
     }
-    frame.render_widget(Paragraph::new(status_lines(seen, state, look)), line);
+    frame.render_widget(Paragraph::new(status_lines(snapshot, state, theme)), line);
     frame.render_widget(keys_line(keys.width), keys);
 }
 
-fn title_line(seen: &Snapshot) -> Line<'static> {
-    let clock = time::rfc3339(seen.at);
+fn title_line(snapshot: &Snapshot) -> Line<'static> {
+    let clock = time::rfc3339(snapshot.at);
     let clock = clock.get(11..19).unwrap_or_default().to_owned();
-    let cluster = seen.cluster.as_ref().map(|it| format!("   cluster {}", it.cluster));
+    let cluster = snapshot.cluster.as_ref().map(|view| format!("   cluster {}", view.cluster));
     Line::from(vec![
-        Span::styled("tenure top", Look::strong()),
+        Span::styled("tenure top", Theme::strong()),
         Span::raw(cluster.unwrap_or_default()),
-        Span::styled(format!("   {clock}Z   {}", seen.places.join("; and ")), Look::dim()),
+        Span::styled(format!("   {clock}Z   {}", snapshot.targets.join("; and ")), Theme::dim()),
     ])
 }
 
-/// How the quorum is; when it is ill, which nodes are missing and the next step.
-fn quorum_lines(seen: &Snapshot, look: Look) -> Vec<Line<'static>> {
-    if let Some(trouble) = &seen.trouble {
-        return vec![Line::styled(format!("old: {}", trouble.replace('\n', "; ")), look.bad())];
+/// The quorum's health. If it is degraded, also the missing nodes and the next step.
+fn quorum_lines(snapshot: &Snapshot, theme: Theme) -> Vec<Line<'static>> {
+    if let Some(error) = &snapshot.error {
+        return vec![Line::styled(format!("old: {}", error.replace('\n', "; ")), theme.bad())];
     }
-    let Some(cluster) = &seen.cluster else { return Vec::new() };
-    let (voters, spare, silent) = check::votes(cluster);
-    let leader = cluster.members.iter().find(|it| Some(it.id) == cluster.status.leader);
-    let (heard, missing) = (voters - silent.len(), silent.join(", "));
-    let counted = format!("{heard} of {voters} voters heard");
-    let mend = format!("start {missing}, or check the network");
+    let Some(cluster) = &snapshot.cluster else { return Vec::new() };
+    let (voters, spare, unreachable) = check::voter_health(cluster);
+    let leader = cluster.members.iter().find(|member| Some(member.id) == cluster.status.leader);
+    let reachable = voters - unreachable.len();
+    let missing = unreachable.join(", ");
+    let counted = format!("{reachable} of {voters} voters heard");
+    let advice = format!("start {missing}, or check the network");
     let (text, style, next) = match leader {
-        // A learner hears the quorum leader and nobody else.
+        // A learner is in contact with the quorum leader only.
         Some(leader) if cluster.status.role == RaftRole::Learner => {
-            (format!("quorum led by {}", leader.name), Look::dim(), String::new())
+            (format!("quorum led by {}", leader.name), Theme::dim(), String::new())
         }
-        _ if heard <= voters / 2 => (
+        _ if reachable <= voters / 2 => (
             format!("no quorum: {counted} (not {missing})"),
-            look.bad(),
-            format!("{mend}; if they are gone for good: tenure cluster recover --help"),
+            theme.bad(),
+            format!("{advice}; if they are gone for good: tenure cluster recover --help"),
         ),
-        None => (format!("no quorum leader yet: {counted}"), look.bad(), String::new()),
+        None => (format!("no quorum leader yet: {counted}"), theme.bad(), String::new()),
         Some(leader) => {
             let led = format!("quorum led by {}, {counted}", leader.name);
             let spare = match spare {
                 0 => String::from("one failure from losing the quorum"),
                 _ => format!("can still lose {spare}"),
             };
-            match silent.is_empty() {
-                true => (format!("{led}, {spare}"), Look::dim(), String::new()),
-                false => (format!("{led} (not {missing}), {spare}"), look.unsure(), mend),
+            if unreachable.is_empty() {
+                (format!("{led}, {spare}"), Theme::dim(), String::new())
+            } else {
+                (format!("{led} (not {missing}), {spare}"), theme.warning(), advice)
             }
         }
     };
     vec![Line::styled(text, style), Line::raw(next)]
 }
 
-fn draw_elections(frame: &mut Frame<'_>, seen: &Snapshot, state: &State, look: Look, area: Rect) {
-    let shown = state.shown(seen);
-    if shown.is_empty() {
-        let text = match state.filter.is_empty() {
-            true => String::from("no elections yet"),
-            false => format!("no election has {:?} in its name", state.filter),
+fn draw_elections(
+    frame: &mut Frame<'_>,
+    snapshot: &Snapshot,
+    state: &UiState,
+    theme: Theme,
+    area: Rect,
+) {
+    let visible = state.visible_rows(snapshot);
+    if visible.is_empty() {
+        let text = if state.filter.is_empty() {
+            String::from("no elections yet")
+        } else {
+            format!("no election has {:?} in its name", state.filter)
         };
-        return frame.render_widget(Line::styled(text, Look::dim()), area);
+        return frame.render_widget(Line::styled(text, Theme::dim()), area);
     }
     let widest = |length: fn(&Row) -> Option<usize>| {
-        let widest = shown.iter().filter_map(|row| length(row)).max();
+        let widest = visible.iter().filter_map(|row| length(row)).max();
         widest.map(|widest| u16::try_from(widest).unwrap_or(u16::MAX))
     };
-    // A token that is cut would read as another number.
+    // A truncated token would look like a different number.
     let token = widest(|row| Some(row.sighting.view.leader()?.token.to_string().len()));
     let token = token.unwrap_or(0).max(5);
     let work = widest(|row| Some(row.work.as_ref()?.text.chars().count()));
     let work = work.map(|work| work.clamp(4, (area.width * 2 / 5).max(4)));
-    let paused = shown.iter().any(|row| row.paused);
-    // The last number is the width from which the column is shown. The work comes before details.
+    let paused = visible.iter().any(|row| row.paused);
+    // The last number is the minimum terminal width for the column. The work column takes priority
+    // over the detail columns.
     let taken = work.unwrap_or(0) + token - 5;
     let columns = [
         ("election", Constraint::Fill(3), 0),
@@ -166,34 +176,34 @@ fn draw_elections(frame: &mut Frame<'_>, seen: &Snapshot, state: &State, look: L
         ("candidates", Constraint::Length(10), 70 + taken),
         ("", Constraint::Length(6), if paused { 50 + taken } else { u16::MAX }),
     ];
-    let fits = |at: &usize| area.width >= columns[*at].2;
-    let present = || (0..columns.len()).filter(fits).map(move |at| columns[at]);
-    let mut place = TableState::default().with_selected(state.place_of_mark(&shown));
-    let beside_mark = area.width.saturating_sub(if place.selected().is_some() { 2 } else { 0 });
-    let widths = Layout::horizontal(present().map(|(_, width, _)| width)).spacing(2);
-    let widths = widths.split(Rect { width: beside_mark, ..area });
-    let rows = shown.iter().map(|row| {
-        let cells = cells(row, seen, [widths[0].width, widths[1].width, work.unwrap_or(0)]);
-        let cells = cells.into_iter().enumerate().filter(|(at, _)| fits(at));
-        Lines::new(cells.map(|(_, cell)| cell)).style(match row.condition() {
-            Condition::Leaderless | Condition::Failing | Condition::Late => look.bad(),
-            Condition::Paused => look.unsure(),
-            Condition::Led => Style::new(),
-            // The line about the quorum says why, once for all rows.
-            Condition::Unknown | Condition::Idle => Look::dim(),
+    let fits = |index: &usize| area.width >= columns[*index].2;
+    let visible_columns = || (0..columns.len()).filter(fits).map(move |index| columns[index]);
+    let mut table_state = TableState::default().with_selected(state.selected_index(&visible));
+    let row_width = area.width.saturating_sub(if table_state.selected().is_some() { 2 } else { 0 });
+    let widths = Layout::horizontal(visible_columns().map(|(_, width, _)| width)).spacing(2);
+    let widths = widths.split(Rect { width: row_width, ..area });
+    let rows = visible.iter().map(|row| {
+        let cells = cells(row, snapshot, [widths[0].width, widths[1].width, work.unwrap_or(0)]);
+        let cells = cells.into_iter().enumerate().filter(|(index, _)| fits(index));
+        Lines::new(cells.map(|(_, cell)| cell)).style(match row.health() {
+            Health::Leaderless | Health::Failing | Health::Late => theme.bad(),
+            Health::Paused => theme.warning(),
+            Health::Led => Style::new(),
+            // The quorum line already gives the reason.
+            Health::Unknown | Health::Idle => Theme::dim(),
         })
     });
-    let head = Lines::new(present().map(|(head, ..)| head)).style(Look::dim());
-    let table = Table::new(rows, present().map(|(_, width, _)| width)).header(head);
-    let table = table.column_spacing(2).highlight_symbol("▸ ").row_highlight_style(Look::strong());
-    frame.render_stateful_widget(table, area, &mut place);
+    let header = Lines::new(visible_columns().map(|(header, ..)| header)).style(Theme::dim());
+    let table = Table::new(rows, visible_columns().map(|(_, width, _)| width)).header(header);
+    let table = table.column_spacing(2).highlight_symbol("▸ ").row_highlight_style(Theme::strong());
+    frame.render_stateful_widget(table, area, &mut table_state);
 }
 
-/// `widths` are those of the columns for the election, its leader and its work.
-fn cells(row: &Row, seen: &Snapshot, widths: [u16; 3]) -> [Cell<'static>; 8] {
+/// `widths` are the widths of the election, leader and work columns.
+fn cells(row: &Row, snapshot: &Snapshot, widths: [u16; 3]) -> [Cell<'static>; 8] {
     let leader = row.sighting.view.leader();
     let dash = || String::from("-");
-    let who = match &row.sighting.view {
+    let leader_text = match &row.sighting.view {
         View::Led(leader) => human::name(leader),
         View::Vacant if row.candidates.is_some_and(|count| count > 0) => {
             String::from("(no leader)")
@@ -202,37 +212,41 @@ fn cells(row: &Row, seen: &Snapshot, widths: [u16; 3]) -> [Cell<'static>; 8] {
         View::Vacant => String::from("(idle)"),
         View::Unknown => String::from("(unknown)"),
     };
-    let lease = match row.left.filter(|_| leader.is_some()) {
-        Some(left) if row.condition() == Condition::Late => {
-            Cell::from(format!("late: {}", time::span(left)))
+    let lease = match row.lease_remaining.filter(|_| leader.is_some()) {
+        Some(remaining) if row.health() == Health::Late => {
+            Cell::from(format!("late: {}", time::span(remaining)))
         }
-        Some(_) => Cell::from("renewed in time").style(Look::dim()),
+        Some(_) => Cell::from("renewed in time").style(Theme::dim()),
         None => Cell::from(dash()),
     };
     [
-        Cell::from(fitted(row.election.as_str(), widths[0])),
-        Cell::from(fitted(&who, widths[1])),
-        Cell::from(row.work.as_ref().map(|work| cut(&work.text, widths[2])).unwrap_or_default()),
+        Cell::from(elide_middle(row.election.as_str(), widths[0])),
+        Cell::from(elide_middle(&leader_text, widths[1])),
+        Cell::from(
+            row.work.as_ref().map(|work| truncate(&work.text, widths[2])).unwrap_or_default(),
+        ),
         Cell::from(leader.map_or_else(dash, |leader| leader.token.to_string())),
-        Cell::from(leader.map_or_else(dash, |leader| time::span(seen.at.since(leader.since)))),
+        Cell::from(leader.map_or_else(dash, |leader| time::span(snapshot.at.since(leader.since)))),
         lease,
         Cell::from(row.candidates.map_or_else(dash, |count| count.to_string())),
         Cell::from(if row.paused { "paused" } else { "" }),
     ]
 }
 
-/// A name that is too long loses its middle: names of one family differ at their ends.
-fn fitted(name: &str, width: u16) -> String {
-    let (letters, width) = (name.chars().collect::<Vec<_>>(), usize::from(width));
-    if letters.len() <= width {
+/// Shortens a name in the middle, because related names differ at their ends.
+fn elide_middle(name: &str, width: u16) -> String {
+    let chars = name.chars().collect::<Vec<_>>();
+    let width = usize::from(width);
+    if chars.len() <= width {
         return name.to_owned();
     }
-    let (head, tail) = (width / 2, width.saturating_sub(1) / 2);
-    letters[..head].iter().chain(&['…']).chain(&letters[letters.len() - tail..]).collect()
+    let head = width / 2;
+    let tail = width.saturating_sub(1) / 2;
+    chars[..head].iter().chain(&['…']).chain(&chars[chars.len() - tail..]).collect()
 }
 
-/// A phrase that is too long loses its end.
-fn cut(text: &str, width: u16) -> String {
+/// Shortens a phrase at the end.
+fn truncate(text: &str, width: u16) -> String {
     let width = usize::from(width);
     if text.chars().count() <= width {
         return text.to_owned();
@@ -240,11 +254,15 @@ fn cut(text: &str, width: u16) -> String {
     text.chars().take(width.saturating_sub(1)).chain(['…']).collect()
 }
 
-fn details(state: &State) -> String {
+fn details(state: &UiState) -> String {
     match (&state.detail, &state.open) {
-        (Some(detail), _) => status::person(detail, tenure_quorum::clock::wall(), Paint::default()),
-        (None, Some(Mark { election, steered: true })) => format!("{election}\n  not known yet"),
-        (None, Some(Mark { election, .. })) => {
+        (Some(detail), _) => {
+            status::to_text(detail, tenure_quorum::clock::wall(), Paint::default())
+        }
+        (None, Some(RowKey { election, controllable: true })) => {
+            format!("{election}\n  not known yet")
+        }
+        (None, Some(RowKey { election, .. })) => {
             format!(
                 "{election}\n  its store keeps no history; a job's runs: tenure jobs {election}"
             )
@@ -253,19 +271,19 @@ fn details(state: &State) -> String {
     }
 }
 
-fn nodes_table(cluster: &ClusterView, look: Look) -> Table<'static> {
+fn nodes_table(cluster: &ClusterView, theme: Theme) -> Table<'static> {
     let rows = cluster.members.iter().map(|member| {
-        let asked = member.id == cluster.status.id;
+        let is_queried_node = member.id == cluster.status.id;
         let peer = cluster.status.peers.iter().find(|peer| peer.id == member.id);
-        let heard = match peer {
-            _ if asked => Cell::from("this node").style(Look::dim()),
-            Some(peer) if peer.reachable => Cell::from("heard").style(Look::dim()),
+        let reachability = match peer {
+            _ if is_queried_node => Cell::from("this node").style(Theme::dim()),
+            Some(peer) if peer.reachable => Cell::from("heard").style(Theme::dim()),
             _ if member.role != Role::Voter || cluster.status.role == RaftRole::Learner => {
                 Cell::from("-")
             }
-            // A relay shows what this one says.
-            None => Cell::from("heard").style(Look::dim()),
-            Some(_) => Cell::from("not heard").style(look.bad()),
+            // A relay shows the data that it gets from this voter.
+            None => Cell::from("heard").style(Theme::dim()),
+            Some(_) => Cell::from("not heard").style(theme.bad()),
         };
         let role = match member.role {
             Role::Voter if Some(member.id) == cluster.status.leader => "voter, leads the quorum",
@@ -276,46 +294,48 @@ fn nodes_table(cluster: &ClusterView, look: Look) -> Table<'static> {
         Lines::new([
             Cell::from(member.name.to_string()),
             Cell::from(role),
-            heard,
-            Cell::from(member.address.clone()).style(Look::dim()),
+            reachability,
+            Cell::from(member.address.clone()).style(Theme::dim()),
         ])
     });
     let widths =
         [Constraint::Max(16), Constraint::Length(23), Constraint::Length(9), Constraint::Fill(1)];
-    let head = Lines::new(["node", "role", "", "address"]).style(Look::dim());
-    Table::new(rows, widths).header(head.top_margin(1)).column_spacing(2)
+    let header = Lines::new(["node", "role", "", "address"]).style(Theme::dim());
+    Table::new(rows, widths).header(header.top_margin(1)).column_spacing(2)
 }
 
-fn status_lines(seen: &Snapshot, state: &State, look: Look) -> Vec<Line<'static>> {
-    if let Some(act) = &state.asks {
+fn status_lines(snapshot: &Snapshot, state: &UiState, theme: Theme) -> Vec<Line<'static>> {
+    if let Some(action) = &state.pending_action {
         return vec![
-            Line::styled(format!("{} [y/N]", act.question()), look.unsure()),
-            Line::styled(act.command() + &seen.flags, Look::dim()),
+            Line::styled(format!("{} [y/N]", action.prompt()), theme.warning()),
+            Line::styled(action.command() + &snapshot.flags, Theme::dim()),
         ];
     }
-    if state.types || !state.filter.is_empty() {
-        let cursor = if state.types { "▏" } else { "" };
+    if state.editing_filter || !state.filter.is_empty() {
+        let cursor = if state.editing_filter { "▏" } else { "" };
         return vec![Line::raw(format!("/{}{cursor}", state.filter))];
     }
     vec![match &state.note {
-        Some(note) => Line::styled(note.replace('\n', "; "), look.unsure()),
-        None if seen.more => Line::styled("there are more: tenure top PREFIX", Look::dim()),
+        Some(note) => Line::styled(note.replace('\n', "; "), theme.warning()),
+        None if snapshot.truncated => {
+            Line::styled("there are more: tenure top PREFIX", Theme::dim())
+        }
         None => Line::default(),
     }]
 }
 
-/// As many keys as fit, the way out always.
+/// Shows as many keys as fit, and always the quit key.
 fn keys_line(width: u16) -> Line<'static> {
-    let length = |(key, what): &(&str, &str)| key.chars().count() + what.len() + 4;
-    let mut left = usize::from(width).saturating_sub(length(&KEYS[KEYS.len() - 1]));
+    let length = |(key, label): &(&str, &str)| key.chars().count() + label.len() + 4;
+    let mut remaining = usize::from(width).saturating_sub(length(&KEYS[KEYS.len() - 1]));
     let last = KEYS.len() - 1;
-    let fits = KEYS.iter().enumerate().filter(|(at, key)| {
-        let fits = *at == last || left >= length(key);
-        left = left.saturating_sub(if *at == last { 0 } else { length(key) });
+    let fits = KEYS.iter().enumerate().filter(|(index, key)| {
+        let fits = *index == last || remaining >= length(key);
+        remaining = remaining.saturating_sub(if *index == last { 0 } else { length(key) });
         fits
     });
-    let spans = fits.flat_map(|(_, (key, what))| {
-        [Span::styled(*key, Look::strong()), Span::styled(format!(" {what}   "), Look::dim())]
+    let spans = fits.flat_map(|(_, (key, label))| {
+        [Span::styled(*key, Theme::strong()), Span::styled(format!(" {label}   "), Theme::dim())]
     });
     Line::from(spans.collect::<Vec<_>>())
 }
@@ -330,7 +350,7 @@ pub(super) mod tests {
     };
 
     use super::*;
-    use crate::work::Summary;
+    use crate::work::WorkSummary;
 
     pub(in super::super) fn name(name: &str) -> ElectionName {
         ElectionName::new(name).unwrap()
@@ -343,13 +363,13 @@ pub(super) mod tests {
             sighting: Sighting { view, revision, age: Duration::ZERO, reason: None },
             candidates,
             paused: false,
-            left: candidates.map(|_| Duration::from_millis(4200)),
-            steered: candidates.is_some(),
+            lease_remaining: candidates.map(|_| Duration::from_millis(4200)),
+            controllable: candidates.is_some(),
             work: None,
         }
     }
 
-    pub(in super::super) fn three() -> Snapshot {
+    pub(in super::super) fn three_elections() -> Snapshot {
         let led = |id: &str, token| {
             View::Led(Leader {
                 id: CandidateId::new(id).unwrap(),
@@ -365,26 +385,26 @@ pub(super) mod tests {
                 row("mailer", View::Vacant, Some(1)),
                 row("nightly", led("host-17", 5), None),
             ],
-            places: vec![String::from("in the local cluster")],
+            targets: vec![String::from("in the local cluster")],
             at: WallTime::from_micros(192_000_000),
             ..Snapshot::default()
         }
     }
 
-    fn shown(state: &State, width: u16, height: u16) -> String {
-        render(&three(), state, width, height)
+    fn render_default(state: &UiState, width: u16, height: u16) -> String {
+        render(&three_elections(), state, width, height)
     }
 
-    fn render(seen: &Snapshot, state: &State, width: u16, height: u16) -> String {
+    fn render(snapshot: &Snapshot, state: &UiState, width: u16, height: u16) -> String {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
-        let look = Look { colour: true };
-        terminal.draw(|frame| draw(frame, seen, state, look)).unwrap();
+        let theme = Theme { colour: true };
+        terminal.draw(|frame| draw(frame, snapshot, state, theme)).unwrap();
         let text = terminal.backend().to_string();
         let lines = text.lines().map(|line| line.trim_matches('"').trim_end());
         lines.collect::<Vec<_>>().join("\n")
     }
 
-    /// The words of the line that begins with this one.
+    /// Returns the words of the line that starts with `first`.
     fn words<'a>(text: &'a str, first: &str) -> Vec<&'a str> {
         let mut lines = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
         let line = lines.find(|words| words.first().is_some_and(|word| *word == first));
@@ -392,14 +412,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn elections_fill_the_terminal() {
-        let text = shown(&State::default(), 100, 10);
+    fn wide_terminal_shows_all_columns() {
+        let text = render_default(&UiState::default(), 100, 10);
         let heads = ["election", "leader", "token", "for", "lease", "candidates"];
         assert_eq!(words(&text, "election"), heads);
         let led = ["billing", "b", "42", "3m", "12s", "renewed", "in", "time", "3"];
         assert_eq!(words(&text, "billing"), led);
         assert_eq!(words(&text, "mailer"), ["mailer", "(no", "leader)", "-", "-", "-", "1"]);
-        // The store of `nightly` knows neither of renewals nor of candidates.
+        // The store of `nightly` reports neither renewals nor candidates.
         assert_eq!(words(&text, "nightly"), ["nightly", "host-17", "5", "3m", "12s", "-", "-"]);
         assert!(text.contains("q quit"), "{text}");
     }
@@ -407,16 +427,16 @@ pub(super) mod tests {
     /// Regression: the token of a file store was cut to 8 digits, and its idle elections were
     /// shown as "(no leader)".
     #[test]
-    fn long_token_is_shown_whole_and_a_vacancy_in_files_is_idle() {
-        let mut seen = three();
-        let View::Led(leader) = &mut seen.rows[2].sighting.view else { panic!() };
+    fn long_token_is_not_truncated_and_vacant_file_election_is_idle() {
+        let mut snapshot = three_elections();
+        let View::Led(leader) = &mut snapshot.rows[2].sighting.view else { panic!() };
         leader.token = Token::new(1_798_264_217_125_865);
-        seen.rows.push(row("done", View::Vacant, None));
-        let work = Summary { text: String::from("timed out, 3 s ago"), is_problem: true };
-        seen.rows.push(Row { work: Some(work), ..row("backup", View::Vacant, None) });
-        assert_eq!(seen.rows[4].condition(), Condition::Failing);
+        snapshot.rows.push(row("done", View::Vacant, None));
+        let work = WorkSummary { text: String::from("timed out, 3 s ago"), is_problem: true };
+        snapshot.rows.push(Row { work: Some(work), ..row("backup", View::Vacant, None) });
+        assert_eq!(snapshot.rows[4].health(), Health::Failing);
         for width in [40, 80, 140] {
-            let text = render(&seen, &State::default(), width, 12);
+            let text = render(&snapshot, &UiState::default(), width, 12);
             assert!(words(&text, "nightly").contains(&"1798264217125865"), "{text}");
             assert_eq!(words(&text, "done")[1], "(idle)");
             assert_eq!(text.contains("timed out, 3 s ago"), width > 40, "{text}");
@@ -424,47 +444,52 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_what_is_ill_has_a_colour_and_what_is_old_has_none() {
-        let mut seen = three();
+    fn only_problems_are_coloured_and_stale_rows_are_not() {
+        let mut snapshot = three_elections();
         let late = Some(Duration::from_secs(1));
-        seen.rows.push(Row { election: name("slow"), left: late, ..seen.rows[0].clone() });
-        seen.rows.push(row("done", View::Vacant, Some(0)));
-        let coloured = |seen: &Snapshot| {
+        snapshot.rows.push(Row {
+            election: name("slow"),
+            lease_remaining: late,
+            ..snapshot.rows[0].clone()
+        });
+        snapshot.rows.push(row("done", View::Vacant, Some(0)));
+        let coloured = |snapshot: &Snapshot| {
             let mut terminal = Terminal::new(TestBackend::new(100, 12)).unwrap();
-            let (state, look) = (State::default(), Look { colour: true });
-            terminal.draw(|frame| draw(frame, seen, &state, look)).unwrap();
+            let state = UiState::default();
+            let theme = Theme { colour: true };
+            terminal.draw(|frame| draw(frame, snapshot, &state, theme)).unwrap();
             let lines = terminal.backend().buffer().content().chunks(100);
             let lines = lines.filter(|line| line.iter().any(|cell| cell.fg != Color::Reset));
             let text = lines
                 .map(|line| line.iter().map(ratatui::buffer::Cell::symbol).collect::<String>());
             text.map(|line| line.split_whitespace().next().unwrap().to_owned()).collect::<Vec<_>>()
         };
-        assert_eq!(coloured(&seen), ["mailer", "slow"]);
-        seen.trouble = Some(String::from("no answer"));
-        assert_eq!(coloured(&seen), ["old:"]);
+        assert_eq!(coloured(&snapshot), ["mailer", "slow"]);
+        snapshot.error = Some(String::from("no answer"));
+        assert_eq!(coloured(&snapshot), ["old:"]);
     }
 
     #[test]
-    fn a_name_that_is_cut_says_so_and_keeps_its_end() {
-        assert_eq!(fitted("reports/nightly-eu-west-1", 25), "reports/nightly-eu-west-1");
-        assert_eq!(fitted("reports/nightly-eu-west-1", 15), "reports…-west-1");
-        assert_eq!(fitted("reports", 0), "…");
+    fn long_name_is_elided_in_the_middle() {
+        assert_eq!(elide_middle("reports/nightly-eu-west-1", 25), "reports/nightly-eu-west-1");
+        assert_eq!(elide_middle("reports/nightly-eu-west-1", 15), "reports…-west-1");
+        assert_eq!(elide_middle("reports", 0), "…");
     }
 
     #[test]
-    fn a_narrow_one_shows_who_leads() {
-        let text = shown(&State::default(), 40, 9);
+    fn narrow_terminal_shows_the_leader() {
+        let text = render_default(&UiState::default(), 40, 9);
         assert_eq!(words(&text, "billing"), ["billing", "b", "42"]);
         assert_eq!(words(&text, "nightly"), ["nightly", "host-17", "5"]);
         assert!(text.contains("q quit"), "{text}");
     }
 
     #[test]
-    fn no_size_is_a_reason_to_panic() {
-        let open = Some(three().rows[0].mark());
-        let state = State { help: true, open, ..State::default() };
+    fn no_terminal_size_panics() {
+        let open = Some(three_elections().rows[0].key());
+        let state = UiState { help: true, open, ..UiState::default() };
         for (width, height) in [(1, 1), (10, 3), (40, 8), (300, 100)] {
-            shown(&state, width, height);
+            render_default(&state, width, height);
         }
     }
 }

@@ -1,12 +1,11 @@
-//! The command line as a user meets it: help, and what is said when something is wrong. No
-//! cluster runs here.
+//! Tests of help texts and error messages. They need no cluster.
 
 use std::{
     path::Path,
     process::{Command, Output},
 };
 
-/// Runs the real program, shut off from the settings and clusters of the user who runs the test.
+/// Runs the real binary, isolated from the settings and clusters of the user who runs the test.
 fn tenure(arguments: &[&str], dir: &Path) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_tenure"));
     for (name, _) in std::env::vars_os() {
@@ -25,7 +24,7 @@ fn tenure(arguments: &[&str], dir: &Path) -> Output {
         .expect("the program starts")
 }
 
-/// What a failing command says, and its exit code.
+/// Returns the stderr and exit code of a failing command.
 fn failure(arguments: &[&str]) -> String {
     let dir = tempfile::tempdir().expect("a directory");
     let output = tenure(arguments, dir.path());
@@ -48,7 +47,7 @@ fn the_first_help() {
 }
 
 #[test]
-fn help_comes_in_every_way_that_people_try() {
+fn help_subcommand_matches_help_flag() {
     assert_eq!(help(&["help", "run"]), help(&["run", "--help"]));
     assert_eq!(help(&["help", "cluster", "remove"]), help(&["cluster", "remove", "--help"]));
 }
@@ -59,7 +58,7 @@ fn the_brief_help_of_run() {
 }
 
 #[test]
-fn the_help_of_node_and_dev() {
+fn subcommand_help_matches_snapshots() {
     insta::assert_snapshot!("help-node", help(&["node", "--help"]));
     insta::assert_snapshot!("help-certs", help(&["certs", "--help"]));
     insta::assert_snapshot!("help-dev", help(&["dev", "--help"]));
@@ -74,13 +73,13 @@ fn no_cluster_anywhere() {
 #[test]
 fn no_local_cluster_to_do_something_to() {
     insta::assert_snapshot!(failure(&["dev", "kill", "leader"]));
-    // Scripts may say more there since 0.1.0.
-    let said = failure(&["dev", "--voters", "3", "kill", "leader"]);
-    assert_eq!(said, failure(&["dev", "kill", "leader"]));
+    // Since 0.1.0, scripts may pass extra flags here.
+    let printed = failure(&["dev", "--voters", "3", "kill", "leader"]);
+    assert_eq!(printed, failure(&["dev", "kill", "leader"]));
 }
 
 #[test]
-fn as_json_an_error_is_one_object() {
+fn json_error_is_one_object() {
     let text = failure(&["leader", "demo", "--json"]);
     let (line, exit) = text.split_once('\n').unwrap();
     let value: serde_json::Value = serde_json::from_str(line).unwrap();
@@ -92,28 +91,28 @@ fn as_json_an_error_is_one_object() {
 }
 
 #[test]
-fn the_doctor_looks_at_the_machine_and_at_a_store() {
+fn doctor_checks_the_host_and_the_store() {
     let dir = tempfile::tempdir().expect("a directory");
     let url = format!("file://{}", dir.path().display());
     let data = dir.path().display().to_string();
     let output = tenure(&["doctor", "--url", &url, "--data-dir", &data, "--json"], dir.path());
-    let sheet: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    let machine = sheet["machine"].as_array().expect("checks of the machine");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let machine = report["machine"].as_array().expect("checks of the machine");
     let names: Vec<_> = machine.iter().filter_map(|check| check["check"].as_str()).collect();
     for name in ["proof of death", "stalls", "disk"] {
         assert!(names.contains(&name), "{name} is not in {names:?}");
     }
-    assert_eq!(sheet["store"]["store"], "file");
-    assert!(sheet["store"]["worst_failover_ms"].as_u64() >= sheet["store"]["ttl_ms"].as_u64());
-    // The store's promise depends on where the directory lies, and that is looked at.
-    assert_eq!(sheet["store"]["guarantees"]["one-holder"]["holds"], "if");
-    // A machine that is busy now has stalls, which are not good.
-    let good = sheet["good"].as_bool().expect("a verdict");
+    assert_eq!(report["store"]["store"], "file");
+    assert!(report["store"]["worst_failover_ms"].as_u64() >= report["store"]["ttl_ms"].as_u64());
+    // The store's guarantee depends on the directory's file system, which the doctor checks.
+    assert_eq!(report["store"]["guarantees"]["one-holder"]["holds"], "if");
+    // On a busy host the stall check fails, so accept either result.
+    let good = report["good"].as_bool().expect("a verdict");
     assert_eq!(output.status.code(), Some(i32::from(!good)));
 }
 
 #[test]
-fn command_lines_that_make_no_sense() {
+fn usage_errors_match_snapshots() {
     for (name, arguments) in [
         ("unknown-flag", &["leader", "demo", "--al"] as &[&str]),
         ("unknown-command", &["leadr"]),
@@ -140,7 +139,7 @@ fn without_stores(text: &str) -> String {
 }
 
 #[test]
-fn every_usage_error_is_json_when_asked_for() {
+fn usage_errors_honour_json_flag() {
     for arguments in [
         &["leader", "--json"] as &[&str],
         &["--json", "leader", "demo", "--al"],
@@ -154,9 +153,9 @@ fn every_usage_error_is_json_when_asked_for() {
     }
 }
 
-/// Regression: the end of `tenure check` was taken for a crash when nobody read its output.
+/// Regression: with a closed stdout, the exit code of `tenure check` looked like a crash.
 #[test]
-fn monitoring_that_does_not_read_has_the_code() {
+fn check_keeps_its_exit_code_when_stdout_is_closed() {
     let (reader, writer) = std::io::pipe().expect("a pipe");
     drop(reader);
     let mut check = Command::new(env!("CARGO_BIN_EXE_tenure"));
@@ -170,7 +169,7 @@ fn the_parent_must_be_the_parent() {
 }
 
 #[test]
-fn a_taken_port_and_a_file_instead_of_a_directory() {
+fn node_rejects_used_port_and_file_as_data_dir() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let text = failure(&["node", "--id", "n1", "--listen", &address]);
@@ -182,7 +181,7 @@ fn a_taken_port_and_a_file_instead_of_a_directory() {
 }
 
 #[test]
-fn completions_and_manual_pages_are_made() {
+fn completions_and_man_pages_are_generated() {
     for shell in ["bash", "zsh", "fish", "powershell", "elvish"] {
         assert!(help(&["completions", shell]).contains("tenure"), "{shell}");
     }
@@ -196,7 +195,7 @@ fn completions_and_manual_pages_are_made() {
 }
 
 #[test]
-fn a_dev_directory_in_the_environment_is_not_where_manual_pages_go() {
+fn man_ignores_tenure_dir_variable() {
     let dir = tempfile::tempdir().unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_tenure"))
         .arg("man")
@@ -208,32 +207,35 @@ fn a_dev_directory_in_the_environment_is_not_where_manual_pages_go() {
 }
 
 #[test]
-fn the_version_is_told() {
+fn version_is_printed() {
     assert!(help(&["version"]).starts_with(concat!("tenure ", env!("CARGO_PKG_VERSION"))));
     let value: serde_json::Value = serde_json::from_str(&help(&["version", "--json"])).unwrap();
     assert_eq!(value["version"], env!("CARGO_PKG_VERSION"));
 }
 
-/// Generated passwords hold `/ + = # ? @`. However they are written, and whatever becomes of the
-/// command, no part of one is printed.
+/// Generated passwords contain `/ + = # ? @`. No part of one may be printed, however the URL is
+/// written and whether or not the command succeeds.
 #[test]
 fn no_part_of_a_password_is_printed() {
     let dir = tempfile::tempdir().expect("a directory");
-    let words = ["Qxv/W7zk", "Qxv#W7zk", "Qxv?W7zk", "Qxv@W7zk", "Qxv W7zk", "Qxv\nW7zk"];
+    let passwords = ["Qxv/W7zk", "Qxv#W7zk", "Qxv?W7zk", "Qxv@W7zk", "Qxv W7zk", "Qxv\nW7zk"];
     for store in ["redis", "redis+sentinel", "postgres", "etcd", "zk", "reddis"] {
-        for word in words {
+        for password in passwords {
             // The third has no host; with an @ in it, it would have one.
             let hosts = ["joe:WORD@127.0.0.1:1/0", "joe:WORD@", "joe:WORD"];
-            for host in &hosts[..if word.contains('@') { 2 } else { 3 }] {
-                let url = format!("{store}://{}", host.replace("WORD", word));
-                for words in [
+            for host in &hosts[..if password.contains('@') { 2 } else { 3 }] {
+                let url = format!("{store}://{}", host.replace("WORD", password));
+                for args in [
                     &["run", "pw", "--dry-run", "-u", &url, "--", "true"][..],
                     &["status", "-u", &url],
                 ] {
-                    let output = tenure(words, dir.path());
-                    let said = [output.stdout, output.stderr].concat();
-                    let said = String::from_utf8_lossy(&said);
-                    assert!(!said.contains("Qxv") && !said.contains("W7zk"), "{words:?}: {said}");
+                    let output = tenure(args, dir.path());
+                    let printed = [output.stdout, output.stderr].concat();
+                    let printed = String::from_utf8_lossy(&printed);
+                    assert!(
+                        !printed.contains("Qxv") && !printed.contains("W7zk"),
+                        "{args:?}: {printed}"
+                    );
                 }
             }
         }
@@ -244,11 +246,11 @@ fn no_part_of_a_password_is_printed() {
     assert!(help.contains("TENURE_URL") && !help.contains("Qxv"), "{help}");
 }
 
-/// A URL may stand where none belongs: in another flag, without its flag, in place of a command.
+/// A URL may be misplaced: in another flag, without its flag, or instead of a subcommand.
 #[test]
-fn no_mistake_in_a_command_line_repeats_a_password() {
+fn usage_errors_never_echo_a_password() {
     let login = "joe:Qxv/W7zk@127.0.0.1:1";
-    for words in [
+    for args in [
         "fence proxy --election a --upstream http://LOGIN",
         "fence proxy --election a --upstream https://LOGIN",
         "fence proxy --election a --upstream http://127.0.0.1:1/?key=W7zk",
@@ -263,9 +265,9 @@ fn no_mistake_in_a_command_line_repeats_a_password() {
         "leader demo --json=redis://LOGIN",
         "leader demo --url tenure://127.0.0.1:1?password=W7zk",
     ] {
-        let words = words.replace("LOGIN", login);
-        let said = failure(&words.split(' ').collect::<Vec<_>>());
-        assert!(!said.contains("Qxv") && !said.contains("W7zk"), "{words}: {said}");
-        assert!(said.starts_with("error: ") || said.starts_with('{'), "{words}: {said}");
+        let args = args.replace("LOGIN", login);
+        let printed = failure(&args.split(' ').collect::<Vec<_>>());
+        assert!(!printed.contains("Qxv") && !printed.contains("W7zk"), "{args}: {printed}");
+        assert!(printed.starts_with("error: ") || printed.starts_with('{'), "{args}: {printed}");
     }
 }

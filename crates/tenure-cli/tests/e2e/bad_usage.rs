@@ -1,10 +1,11 @@
-//! Command lines and surroundings that cannot work: one clear message, a documented exit code.
+//! Invalid command lines and environments must produce one clear message and a documented exit
+//! code.
 
 use std::net::TcpListener;
 
-use crate::support::{DEMO, cluster::Plan, command::Done, ports::free_address, tenure};
+use crate::support::{DEMO, cluster::ClusterSpec, command::CliOutput, ports::free_address, tenure};
 
-/// A command line, its exit code, and words that its message must have.
+/// A command line, its exit code, and fragments that its message must contain.
 type Case = (&'static str, i32, &'static [&'static str]);
 
 const CASES: &[Case] = &[
@@ -73,51 +74,51 @@ const CASES: &[Case] = &[
 ];
 
 #[test]
-fn every_mistake_has_one_clear_message() {
-    for (words, code, needed) in CASES {
-        let done = tenure(words).run().expect(*code);
-        done.explains(needed);
-        assert_eq!(done.out, "", "{words}");
-        // Behind `--` it would be the command's.
-        assert_is_json(&tenure(&format!("--json {words}")).run().expect(*code), *code);
+fn every_usage_error_has_one_clear_message() {
+    for (args, code, fragments) in CASES {
+        let output = tenure(args).run().expect(*code);
+        output.assert_error(fragments);
+        assert_eq!(output.out, "", "{args}");
+        // Put `--json` first: after `--` it would be passed to the command.
+        assert_is_json(&tenure(&format!("--json {args}")).run().expect(*code), *code);
     }
 }
 
-/// Taken for not set, either let every host lead by itself.
+/// Regression: an empty value was treated as unset, so every host led its own local election.
 #[test]
-fn an_empty_place_is_a_mistake_wherever_it_is_said() {
-    for (words, code) in [("run demo", 125), ("lock demo", 125), ("leader demo", 2)] {
+fn empty_target_is_rejected_in_flags_and_environment() {
+    for (args, code) in [("run demo", 125), ("lock demo", 125), ("leader demo", 2)] {
         for variable in ["", "mem://other"] {
-            let call = tenure(words).arg("--url").arg("").env("TENURE_URL", variable);
-            call.run().expect(code).explains(&["--url is empty", "each host"]);
+            let call = tenure(args).arg("--url").arg("").env("TENURE_URL", variable);
+            call.run().expect(code).assert_error(&["--url is empty", "each host"]);
         }
         for variable in ["TENURE_URL", "TENURE_PEERS", "TENURE_DIR", "TENURE_CERTS"] {
-            if words == "leader demo" && variable == "TENURE_PEERS" {
+            if args == "leader demo" && variable == "TENURE_PEERS" {
                 continue;
             }
-            let call = tenure(words).env(variable, " \r\n");
-            let call = match words {
+            let call = tenure(args).env(variable, " \r\n");
+            let call = match args {
                 "leader demo" => call,
                 _ => call.arg("--").arg("echo").arg("ran"),
             };
-            let done = call.run().expect(code);
-            done.explains(&[&format!("{variable} is blank"), "each host", "unset it"]);
-            assert_eq!(done.out, "");
+            let output = call.run().expect(code);
+            output.assert_error(&[&format!("{variable} is blank"), "each host", "unset it"]);
+            assert_eq!(output.out, "");
         }
     }
-    // What looks for no election needs no place.
+    // Commands that use no election need no target.
     tenure("explain 122").env("TENURE_URL", " ").ok();
     tenure("explain 122").env("TENURE_URL", "host=h password=p").ok();
     let backup = tenure("cluster backup f --data-dir /no/such").env("TENURE_URL", " ").run();
-    backup.explains(&["/no/such is not the data directory of a node"]);
-    // Another place is said.
+    backup.assert_error(&["/no/such is not the data directory of a node"]);
+    // An explicit `--url` overrides the empty variable.
     let dir = tempfile::tempdir().unwrap();
     let url = format!("--url=file://{}", dir.path().display());
     let run = |url: &str| tenure("run demo").arg(url).arg("--").arg("echo").arg("ran");
     assert_eq!(run(&url).env("TENURE_URL", "").ok().out, "ran\n");
-    // What surrounds it makes no other election, and nothing invisible stays inside.
-    for around in [format!("{url}\r\n"), format!("--url= 'file://{}' ", dir.path().display())] {
-        assert_eq!(run(&around).ok().out, "ran\n");
+    // Surrounding whitespace and quotes are trimmed. Invisible characters inside are rejected.
+    for padded in [format!("{url}\r\n"), format!("--url= 'file://{}' ", dir.path().display())] {
+        assert_eq!(run(&padded).ok().out, "ran\n");
     }
     assert_eq!(
         std::fs::read_dir(dir.path().parent().unwrap())
@@ -131,158 +132,160 @@ fn an_empty_place_is_a_mistake_wherever_it_is_said() {
         1
     );
     let hidden = run(&format!("{url}/a\rb")).run().expect(125);
-    hidden.explains(&["a carriage return (U+000D)", "--url"]);
+    hidden.assert_error(&["a carriage return (U+000D)", "--url"]);
 }
 
-/// Read by systemd and by a shell, one line of a file named two places, and two led.
+/// Regression: systemd and a shell parsed the same line as different targets, which gave two
+/// leaders.
 #[test]
-fn a_comment_behind_a_place_is_a_mistake_and_a_number_sign_in_it_is_not() {
+fn trailing_comment_in_a_target_is_rejected_but_an_encoded_hash_is_not() {
     let dir = tempfile::tempdir().unwrap();
-    let (place, run) = (dir.path().display(), || tenure("run demo -- sh -c"));
+    let path = dir.path().display();
+    let run = || tenure("run demo -- sh -c");
     for value in ["file:///tmp/$USER/jobs", "file:///tmp/jobs;"] {
-        let done = run().arg("echo ran").env("TENURE_URL", value).run().expect(125);
-        done.explains(&["TENURE_URL", "a shell reads that"]);
+        let output = run().arg("echo ran").env("TENURE_URL", value).run().expect(125);
+        output.assert_error(&["TENURE_URL", "a shell reads that"]);
     }
     let node = tenure("node --id n1 --listen 127.0.0.1:1").env("TENURE_DATA_DIR", "~/node");
-    node.run().expect(2).explains(&["a shell reads that"]);
+    node.run().expect(2).assert_error(&["a shell reads that"]);
     for (variable, value) in [
-        ("TENURE_URL", format!("file://{place}/a  # shared")),
-        ("TENURE_ELECTIONS", format!("{place}/a  # shared")),
-        ("TENURE_DIR", format!("{place}/a  # shared")),
-        ("TENURE_CERTS", format!("{place}/a  # shared")),
+        ("TENURE_URL", format!("file://{path}/a  # shared")),
+        ("TENURE_ELECTIONS", format!("{path}/a  # shared")),
+        ("TENURE_DIR", format!("{path}/a  # shared")),
+        ("TENURE_CERTS", format!("{path}/a  # shared")),
     ] {
-        let done = run().arg("echo ran").env(variable, &value).run().expect(125);
-        done.explains(&[variable, "holds a comment", "systemd"]);
-        assert_eq!(done.out, "", "{variable}");
+        let output = run().arg("echo ran").env(variable, &value).run().expect(125);
+        output.assert_error(&[variable, "contains a comment", "systemd"]);
+        assert_eq!(output.out, "", "{variable}");
     }
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
-    // Inside, another one finds the same place by what it is given.
+    // A nested command finds the same store through the environment that it inherits.
     let inner = format!("{} leader demo", env!("CARGO_BIN_EXE_tenure"));
-    let url = format!("file://{place}/a%20%23%201");
+    let url = format!("file://{path}/a%20%23%201");
     let found = run().arg(inner).env("TENURE_URL", url).ok();
     assert_eq!(found.out.lines().count(), 1, "{found:?}");
     assert!(dir.path().join("a # 1/demo.json").exists());
 }
 
-/// What TENURE_URL names was asked, and an eviction was carried out there.
+/// Regression: the command went to the cluster in TENURE_URL, and evicted its leader.
 #[test]
-fn a_directory_that_is_typed_outweighs_a_url_in_the_environment() {
-    for words in ["leader demo", "evict demo --yes", "ls", "cluster status"] {
-        let call = tenure(&format!("{words} --dir /no/such")).url("tenure://127.0.0.1:1");
-        call.run().expect(3).explains(&["no cluster found", "/no/such"]);
+fn dir_flag_overrides_url_in_the_environment() {
+    for args in ["leader demo", "evict demo --yes", "ls", "cluster status"] {
+        let call = tenure(&format!("{args} --dir /no/such")).url("tenure://127.0.0.1:1");
+        call.run().expect(3).assert_error(&["no cluster found", "/no/such"]);
     }
-    // The doctor looks at stores only, and had none to look at any more.
+    // `doctor` only checks stores, so `--dir` used to leave it with nothing to check.
     let doctor = tenure("doctor --dir /no/such --timeout 1s").url("tenure://127.0.0.1:1");
-    assert!(doctor.run().expect(3).err.contains("--dir does nothing"));
+    assert!(doctor.run().expect(3).err.contains("--dir is ignored"));
 }
 
-/// What 0.1.0 let pass beside a --url that was typed still passes.
+/// Flags that 0.1.0 accepted together with an explicit `--url` are still accepted.
 #[test]
-fn what_a_member_needs_is_refused_where_there_is_no_member() {
+fn node_flags_are_rejected_without_an_embedded_node() {
     let dir = tempfile::tempdir().unwrap();
     let run = |flag: &str| {
-        let words = format!("run demo --url file://{} {flag} -- echo ran", dir.path().display());
-        tenure(&words).env("TENURE_PEERS", "a=127.0.0.1:1")
+        let args = format!("run demo --url file://{} {flag} -- echo ran", dir.path().display());
+        tenure(&args).env("TENURE_PEERS", "a=127.0.0.1:1")
     };
-    run("--etcd 127.0.0.1:1").run().expect(125).explains(&["--etcd needs --peers", "--url"]);
+    run("--etcd 127.0.0.1:1").run().expect(125).assert_error(&["--etcd needs --peers", "--url"]);
     assert_eq!(run("--node-id a").ok().out, "ran\n");
 }
 
-/// Inside a `tenure run`, `TENURE_ID` names the candidate, and no node of this machine.
+/// Inside `tenure run`, `TENURE_ID` names the candidate, not a local node.
 #[test]
-fn the_name_of_the_tenure_run_around_is_nobody_elses() {
-    for (words, needed) in
+fn id_of_an_enclosing_run_is_not_used_as_node_id() {
+    for (args, fragments) in
         [("cluster restore /nonexistent/file", "--id <NAME>"), ("cluster inspect", "which node")]
     {
-        let inside = tenure(words).env("TENURE_EVENT", "start").env("TENURE_ID", "outer");
-        inside.run().expect(2).explains(&[needed]);
+        let inside = tenure(args).env("TENURE_EVENT", "start").env("TENURE_ID", "outer");
+        inside.run().expect(2).assert_error(&[fragments]);
     }
 }
 
-/// With `--json` the same is said as one object on standard error.
-fn assert_is_json(done: &Done, code: i32) {
-    let said = done.err.lines().last().unwrap_or_default();
-    let said: serde_json::Value =
-        serde_json::from_str(said).unwrap_or_else(|error| panic!("{error}: {done:#?}"));
-    assert_eq!(said["code"], code, "{done:#?}");
-    assert!(["error", "why", "next"].iter().all(|key| said[key].is_string()), "{done:#?}");
+/// Asserts that with `--json` the error is printed as one object on stderr.
+fn assert_is_json(output: &CliOutput, code: i32) {
+    let last_line = output.err.lines().last().unwrap_or_default();
+    let json: serde_json::Value =
+        serde_json::from_str(last_line).unwrap_or_else(|error| panic!("{error}: {output:#?}"));
+    assert_eq!(json["code"], code, "{output:#?}");
+    assert!(["error", "why", "next"].iter().all(|key| json[key].is_string()), "{output:#?}");
 }
 
 #[test]
-fn peers_that_cannot_be_a_cluster_are_refused() {
+fn invalid_peer_lists_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let start = |peers: &str| {
-        let words = format!("node --id n1 --data-dir {}/n1 --peers {peers}", dir.path().display());
-        tenure(&words).run().expect(2)
+        let args = format!("node --id n1 --data-dir {}/n1 --peers {peers}", dir.path().display());
+        tenure(&args).run().expect(2)
     };
-    start("n2=127.0.0.1:1").explains(&["n1", "n2", "--join"]);
-    start("n1=127.0.0.1:1,n1=127.0.0.1:2").explains(&["n1 twice"]);
-    start("n1=127.0.0.1:1,n2=127.0.0.1:1").explains(&["127.0.0.1:1"]);
+    start("n2=127.0.0.1:1").assert_error(&["n1", "n2", "--join"]);
+    start("n1=127.0.0.1:1,n1=127.0.0.1:2").assert_error(&["n1 twice"]);
+    start("n1=127.0.0.1:1,n2=127.0.0.1:1").assert_error(&["127.0.0.1:1"]);
     let eight: Vec<_> = (1..=8).map(|n| format!("n{n}=127.0.0.1:{n}")).collect();
-    start(&eight.join(",")).explains(&["8 founding voters", "--join"]);
+    start(&eight.join(",")).assert_error(&["8 founding voters", "--join"]);
     assert!(!dir.path().join("n1").join("identity.json").exists(), "nothing was founded");
 }
 
 #[test]
-fn a_taken_port_is_named() {
+fn error_names_the_port_in_use() {
     let dir = tempfile::tempdir().unwrap();
     let address = free_address();
     let taken = TcpListener::bind(&address).unwrap();
-    let words = format!("node --id n1 --data-dir {}/n1 --listen {address}", dir.path().display());
-    tenure(&words).run().expect(4).explains(&[&address, "in use", "--listen"]);
+    let args = format!("node --id n1 --data-dir {}/n1 --listen {address}", dir.path().display());
+    tenure(&args).run().expect(4).assert_error(&[&address, "in use", "--listen"]);
     drop(taken);
     // The command that failed works once the port is free.
     let mut command = crate::support::process::program();
-    command.args(words.split_whitespace()).arg("--json");
+    command.args(args.split_whitespace()).arg("--json");
     let journal = std::sync::Arc::default();
-    let said = dir.path().join("log");
-    let node = crate::support::process::Process::start("n1", command, &said, &journal);
+    let log_path = dir.path().join("log");
+    let node = crate::support::process::Process::start("n1", command, &log_path, &journal);
     journal.wait(0, "start", |line| line.event == "node_started");
     drop(node);
 }
 
 #[test]
-fn a_cluster_that_cannot_be_joined_is_named() {
+fn error_names_the_unreachable_join_address() {
     let dir = tempfile::tempdir().unwrap();
-    let nobody = free_address();
-    let words = format!(
-        "node --id n4 --data-dir {}/n4 --listen {} --join {nobody}",
+    let unreachable = free_address();
+    let args = format!(
+        "node --id n4 --data-dir {}/n4 --listen {} --join {unreachable}",
         dir.path().display(),
         free_address()
     );
-    // What is typed outweighs the founders that the settings of the machine still name.
-    let joins = tenure(&words).env("TENURE_PEERS", "n1=127.0.0.1:1,n4=127.0.0.1:2");
-    joins.run().expect(3).explains(&[&nobody, "--join"]);
+    // `--join` overrides the `TENURE_PEERS` that the host's settings still have.
+    let joins = tenure(&args).env("TENURE_PEERS", "n1=127.0.0.1:1,n4=127.0.0.1:2");
+    joins.run().expect(3).assert_error(&[&unreachable, "--join"]);
 }
 
 #[test]
-fn a_node_of_another_cluster_is_kept_out() {
-    let mut cluster = Plan::new(3).start();
+fn node_of_another_cluster_is_rejected() {
+    let mut cluster = ClusterSpec::new(3).start();
     let leader = cluster.leader();
-    let mark = cluster.journal.mark();
-    // The stranger thinks that it belongs here: same names and addresses, but founded under a name.
-    let stranger = cluster.another(&[&leader.id]);
-    cluster.kill(&stranger);
-    let mut words = cluster.arguments(&stranger);
-    words.retain(|word| !word.starts_with("--data-dir"));
-    words.push(format!("--data-dir={}", cluster.path().join("other").display()));
-    words.push(String::from("--cluster=other"));
+    let from = cluster.journal.position();
+    // The foreign node has the same names and addresses, but was founded with a cluster name.
+    let victim = cluster.another(&[&leader.id]);
+    cluster.kill(&victim);
+    let mut args = cluster.arguments(&victim);
+    args.retain(|arg| !arg.starts_with("--data-dir"));
+    args.push(format!("--data-dir={}", cluster.path().join("other").display()));
+    args.push(String::from("--cluster=other"));
     let mut command = crate::support::process::program();
-    command.args(words).arg("--json");
-    let said = cluster.path().join("other.log");
+    command.args(args).arg("--json");
+    let log_path = cluster.path().join("other.log");
     let journal = std::sync::Arc::default();
-    let other = crate::support::process::Process::start("other", command, &said, &journal);
-    let counted = || {
+    let other = crate::support::process::Process::start("other", command, &log_path, &journal);
+    let refusals = || {
         let status = cluster.tenure_at(&leader.id, "cluster status --json").ok().json();
         status["refused"]["wrong_cluster"].as_u64().unwrap_or(0)
     };
-    cluster.journal.wait_until("refusal", |_| (counted() > 0).then_some(()));
+    cluster.journal.wait_until("refusal", |_| (refusals() > 0).then_some(()));
     assert!(other.stderr().contains("wrong cluster"), "{}", other.stderr());
     drop(other);
-    cluster.start_node(&stranger);
+    cluster.start_node(&victim);
     assert_eq!(cluster.leader(), leader);
     let lines = cluster.journal.lines();
-    let noticed = lines[mark..].iter().find(|line| line.is("lost", DEMO));
-    assert!(noticed.is_none(), "{noticed:?}");
-    cluster.everybody_says(&leader);
+    let lost = lines[from..].iter().find(|line| line.is("lost", DEMO));
+    assert!(lost.is_none(), "{lost:?}");
+    cluster.assert_all_report(&leader);
 }

@@ -1,18 +1,18 @@
-//! Commands by a user who may do little in a PostgreSQL.
+//! Commands run by a PostgreSQL role with few privileges.
 
 use std::sync::Arc;
 
 use tenure_testkit::servers::Postgres;
 
 use crate::support::{
-    command::explains,
+    command::assert_error,
     journal::Journal,
     process::{Process, program},
     tenure,
-    wrapper::{MEEK, Wrapper},
+    wrapper::{SLEEPER, Wrapper},
 };
 
-/// A database, and the URL of a user who may do nothing there yet.
+/// Starts a database. Returns it with the URL of a role that has no privileges yet.
 fn database() -> (Postgres, String) {
     let server = Postgres::start(&[]).unwrap();
     server.sql("CREATE ROLE app LOGIN").unwrap();
@@ -20,46 +20,48 @@ fn database() -> (Postgres, String) {
     (server, url)
 }
 
-/// Regression: `tenure run` said that the slot may be recorded all the same; and later that it is
-/// not, when the instance had recorded it itself, in a tenure before.
+/// Regression: `tenure run` reported that the slot might have been recorded when it was not. Later
+/// it reported the opposite, although the instance had recorded the slot in an earlier tenure.
 #[test]
-fn a_slot_that_could_not_be_recorded_is_free_unless_it_was_before() {
+fn slot_that_failed_to_record_is_free_unless_recorded_earlier() {
     let (server, url) = database();
     tenure("run other -- true").url(&server.url()).ok();
-    let lead = "GRANT SELECT, INSERT, UPDATE ON tenure_lease, tenure_lease_line TO app";
-    server.sql(lead).unwrap();
+    let grant = "GRANT SELECT, INSERT, UPDATE ON tenure_lease, tenure_lease_line TO app";
+    server.sql(grant).unwrap();
     let job = || {
         let job = tenure("run job --once-per v1 -- sh -c").url(&url);
         job.arg("echo $TENURE_SLOT").run()
     };
     let refused = job().expect(123);
-    refused.explains(&["permission denied", "GRANT", "nothing was recorded"]);
+    refused.assert_error(&["permission denied", "GRANT", "nothing was recorded"]);
     assert!(!refused.err.contains("not known whether"), "{refused:?}");
     server.sql("GRANT SELECT, INSERT, UPDATE ON tenure_lease_slots TO app").unwrap();
     assert_eq!(job().expect(0).out, "v1\n");
 
-    let (dir, journal) = (tempfile::tempdir().unwrap(), Arc::<Journal>::default());
-    let words = format!("--once-per v2 --on-lost standby --delay 60s --url {url}");
-    let mut waits = Wrapper::spawn(dir.path(), &journal, "w1", "job", &words, MEEK);
-    waits.says("elected");
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let args = format!("--once-per v2 --on-lost standby --delay 60s --url {url}");
+    let mut wrapper = Wrapper::spawn(dir.path(), &journal, "w1", "job", &args, SLEEPER);
+    wrapper.wait_for("elected");
     server.sql("REVOKE INSERT ON tenure_lease_slots FROM app").unwrap();
     server.sql("UPDATE tenure_lease SET expires_at = 'epoch' WHERE election = 'job'").unwrap();
-    assert_eq!(waits.process.exit_code(), 123);
-    explains(&waits.process.stderr(), &["permission denied", "may be recorded all the same"]);
+    assert_eq!(wrapper.process.exit_code(), 123);
+    assert_error(&wrapper.process.stderr(), &["permission denied", "may be recorded all the same"]);
 }
 
-/// Each of these commands made the tables, and failed without the right to do so.
+/// Regression: these commands tried to create the tables, and failed without that privilege.
 #[test]
-fn who_only_looks_makes_nothing_and_waits_for_the_first_candidate() {
+fn read_only_commands_create_no_tables_and_wait_for_the_first_candidate() {
     let (server, url) = database();
-    let (dir, journal) = (tempfile::tempdir().unwrap(), Arc::<Journal>::default());
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
     assert_eq!(tenure("ls --json").url(&url).ok().json(), serde_json::json!([]));
     tenure("leader demo").url(&url).run().expect(1);
     let typo = tenure("ls").url(&format!("{url}&schema=nowhere")).run().expect(5);
-    typo.explains(&["no schema nowhere", "schema=NAME"]);
+    typo.assert_error(&["no schema nowhere", "schema=NAME"]);
     let grant = "GRANT SELECT ON public.tenure_lease, public.tenure_lease_line TO \"app\"";
-    let by_hand = tenure("ls").url(&format!("{url}&migrate=no")).run().expect(5);
-    by_hand.explains(&["migrate=no", "CREATE TABLE IF NOT EXISTS", grant]);
+    let no_migrate = tenure("ls").url(&format!("{url}&migrate=no")).run().expect(5);
+    no_migrate.assert_error(&["migrate=no", "CREATE TABLE IF NOT EXISTS", grant]);
 
     let mut watch = program();
     watch.args(["watch", "demo", "--json"]).env("TENURE_URL", &url);
@@ -69,15 +71,15 @@ fn who_only_looks_makes_nothing_and_waits_for_the_first_candidate() {
     assert_eq!(server.sql(tables).unwrap(), "0");
 
     server.sql("ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO app").unwrap();
-    let words = format!("--url {}", server.url());
-    let _leader = Wrapper::spawn(dir.path(), &journal, "w1", "demo", &words, MEEK);
+    let args = format!("--url {}", server.url());
+    let _leader = Wrapper::spawn(dir.path(), &journal, "w1", "demo", &args, SLEEPER);
     journal.wait(0, "leader", |line| line.node == "watch" && line.event == "elected");
     server.sql("ALTER ROLE app SET default_transaction_read_only = on").unwrap();
     tenure("leader demo").url(&url).ok();
 
     server.sql("REVOKE SELECT ON tenure_lease FROM app").unwrap();
-    tenure("ls").url(&url).run().expect(5).explains(&["may not read", grant]);
-    // The leader leads on: that nobody does would be wrong.
+    tenure("ls").url(&url).run().expect(5).assert_error(&["may not read", grant]);
+    // The leader is still leading, so reporting a vacancy would be wrong.
     server.sql(&format!("{grant}; DROP TABLE tenure_lease_line")).unwrap();
-    tenure("leader demo").url(&url).run().expect(3).explains(&["tenure_lease_line"]);
+    tenure("leader demo").url(&url).run().expect(3).assert_error(&["tenure_lease_line"]);
 }

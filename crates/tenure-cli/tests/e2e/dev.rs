@@ -4,21 +4,22 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::{
-    dev::Dev,
-    process::{Other, program, wait},
+    dev::DevCluster,
+    process::{PidFd, program, wait},
     tenure,
-    web::Web,
+    web::HttpClient,
 };
 
-/// What a `dev` command that changed the leader says, checked for sense.
-fn next_leader(dev: &Dev, words: &str, before: &(String, u64)) -> (String, u64) {
-    let answer = dev.tenure(&format!("{words} --json")).ok().json();
-    let leader = &answer["leader"];
+/// Runs a `dev` command that changes the leader, validates its output and returns the new leader.
+fn next_leader(dev: &DevCluster, args: &str, before: &(String, u64)) -> (String, u64) {
+    let response = dev.tenure(&format!("{args} --json")).ok().json();
+    let leader = &response["leader"];
     let after = (leader["id"].as_str().unwrap().to_owned(), leader["token"].as_u64().unwrap());
-    assert_ne!(after.0, before.0, "{answer}");
-    assert!(after.1 > before.1, "{answer}");
-    let (took, all) = (answer["took_ms"].as_f64().unwrap(), answer["all_ms"].as_f64().unwrap());
-    assert!(0.0 < took && took <= all, "{answer}");
+    assert_ne!(after.0, before.0, "{response}");
+    assert!(after.1 > before.1, "{response}");
+    let took = response["took_ms"].as_f64().unwrap();
+    let all = response["all_ms"].as_f64().unwrap();
+    assert!(0.0 < took && took <= all, "{response}");
     assert_eq!(dev.leader(), after);
     after
 }
@@ -30,8 +31,8 @@ fn state_of(status: &Value, name: &str) -> String {
 }
 
 #[test]
-fn a_newcomer_plays_with_everything() {
-    let mut dev = Dev::start("--ttl 1s");
+fn all_dev_subcommands_work_in_one_session() {
+    let mut dev = DevCluster::start("--ttl 1s");
     let status = dev.status();
     assert_eq!((&status["election"], &status["ttl_ms"]), (&"demo".into(), &1000.into()));
     assert_eq!(status["nodes"].as_array().unwrap().len(), 5);
@@ -43,38 +44,38 @@ fn a_newcomer_plays_with_everything() {
     // From another terminal, without an address.
     let leader = dev.leader();
     let all = dev.tenure("leader demo --all --json").ok().json();
-    let words = all.as_array().unwrap();
-    assert_eq!(words.len(), 5, "{all}");
-    assert!(words.iter().all(|word| word["leader"]["token"] == leader.1), "{all}");
+    let views = all.as_array().unwrap();
+    assert_eq!(views.len(), 5, "{all}");
+    assert!(views.iter().all(|view| view["leader"]["token"] == leader.1), "{all}");
     assert_eq!(dev.tenure("leader demo -q").ok().out.trim(), leader.0);
 
-    // And in a browser, at the one address more that it prints.
+    // And in a browser, at the HTTP address that it prints.
     let ready = dev.journal.wait(0, "its address", |line| line.event == "ready");
-    let page = Web::at(ready.text("http"));
+    let page = HttpClient::at(ready.text("http"));
     assert!(page.get("/").text.contains("<title>Tenure</title>"));
     assert_eq!(page.get("/v1/elections/demo").ok()["leader"]["id"], leader.0);
 
-    dev.about_to_strike(&leader.0);
+    dev.record_kill(&leader.0);
     let killed = leader.0.clone();
     let leader = next_leader(&dev, "dev kill leader", &leader);
     assert_eq!(state_of(&dev.status(), &killed), "down");
-    dev.tenure(&format!("dev kill {killed}")).run().expect(4).explains(&["does not run"]);
+    dev.tenure(&format!("dev kill {killed}")).run().expect(4).assert_error(&["does not run"]);
     let restarted = dev.tenure("dev restart --json").ok().json();
     assert_eq!(restarted["note"], format!("{killed} runs again"), "{restarted}");
     assert_eq!(state_of(&dev.status(), &killed), "running");
-    dev.tenure("dev restart").run().expect(4).explains(&["no node is down"]);
+    dev.tenure("dev restart").run().expect(4).assert_error(&["no node is down"]);
 
     let quorum = dev.quorum_leader();
-    dev.about_to_strike(&quorum);
-    let answer = dev.tenure("dev kill quorum-leader --json").ok().json();
-    assert_eq!(answer["node"], quorum.as_str(), "{answer}");
-    assert!(answer["quorum_ms"].as_f64().unwrap() > 0.0, "{answer}");
+    dev.record_kill(&quorum);
+    let response = dev.tenure("dev kill quorum-leader --json").ok().json();
+    assert_eq!(response["node"], quorum.as_str(), "{response}");
+    assert!(response["quorum_ms"].as_f64().unwrap() > 0.0, "{response}");
     assert_ne!(dev.quorum_leader(), quorum);
     let leader = if quorum == leader.0 { dev.leader() } else { leader };
     assert_eq!(dev.leader(), leader);
     dev.tenure(&format!("dev restart {quorum}")).ok();
 
-    dev.about_to_strike(&leader.0);
+    dev.record_kill(&leader.0);
     let paused = leader.0.clone();
     let leader = next_leader(&dev, "dev pause leader", &leader);
     assert_eq!(state_of(&dev.status(), &paused), "paused");
@@ -90,32 +91,32 @@ fn a_newcomer_plays_with_everything() {
     assert_eq!(added["node"], "n6", "{added}");
     assert_eq!(dev.tenure("leader demo --all --json").ok().json().as_array().unwrap().len(), 6);
 
-    let gone = Other::new(dev.pid_of(&leader.0));
+    let gone = PidFd::new(dev.pid_of(&leader.0));
     let removed = leader.0.clone();
     let leader = next_leader(&dev, &format!("dev remove {removed}"), &leader);
-    gone.ends();
+    gone.wait_for_exit();
     assert_eq!(state_of(&dev.status(), &removed), "gone");
-    dev.tenure(&format!("dev kill {removed}")).run().expect(6).explains(&[&removed]);
+    dev.tenure(&format!("dev kill {removed}")).run().expect(6).assert_error(&[&removed]);
     assert_eq!(dev.leader(), leader);
 
-    let nodes: Vec<_> = dev.pids().into_iter().map(|(_, pid)| Other::new(pid)).collect();
+    let nodes: Vec<_> = dev.pids().into_iter().map(|(_, pid)| PidFd::new(pid)).collect();
     assert_eq!(nodes.len(), 5);
     dev.tenure("dev down").ok();
     assert_eq!(dev.process.exit_code(), 0);
-    assert!(nodes.iter().all(|node| !node.runs()), "a node survives `down`");
-    dev.tenure("dev status").run().expect(6).explains(&["tenure dev"]);
-    dev.tenure("leader demo").run().expect(3).explains(&["not running", "tenure dev"]);
+    assert!(nodes.iter().all(|node| !node.is_running()), "a node survives `down`");
+    dev.tenure("dev status").run().expect(6).assert_error(&["tenure dev"]);
+    dev.tenure("leader demo").run().expect(3).assert_error(&["not running", "tenure dev"]);
 }
 
 #[test]
-fn the_cluster_goes_on_where_it_was() {
-    let mut dev = Dev::start("--nodes 3 --ttl 1s");
+fn cluster_keeps_its_state_across_restarts() {
+    let mut dev = DevCluster::start("--nodes 3 --ttl 1s");
     let before = dev.leader();
-    let nodes = dev.about_to_end();
-    dev.process.ask_to_stop(Signal::INT);
+    let nodes = dev.record_shutdown();
+    dev.process.request_stop(Signal::INT);
     assert_eq!(dev.process.exit_code(), 130);
-    assert!(nodes.iter().all(|node| !node.runs()), "a node survives ctrl-C");
-    dev.again("");
+    assert!(nodes.iter().all(|node| !node.is_running()), "a node survives ctrl-C");
+    dev.restart("");
     let after = dev.leader();
     assert!(after.1 > before.1, "{after:?} follows {before:?}");
     let history = dev.tenure("history demo --json").ok().json_lines();
@@ -123,59 +124,60 @@ fn the_cluster_goes_on_where_it_was() {
     assert_eq!(dev.pids().len(), 3);
 }
 
-/// The next start was told that a cluster runs already, by one that had only its own end before it.
+/// Regression: the next start failed with "already running" while the old cluster was still
+/// shutting down.
 #[test]
 fn a_cluster_that_is_down_can_be_started_at_once() {
-    let mut dev = Dev::start("--nodes 1 --ttl 1s");
+    let mut dev = DevCluster::start("--nodes 1 --ttl 1s");
     let before = dev.leader();
-    dev.about_to_end();
+    dev.record_shutdown();
     dev.tenure("dev down").ok();
     assert!(!dev.process.is_running(), "`down` says that it has ended");
-    dev.again("");
+    dev.restart("");
     assert!(dev.leader().1 > before.1);
 }
 
 #[test]
 fn no_node_survives_the_death_of_its_supervisor() {
-    let mut dev = Dev::start("--nodes 3 --ttl 1s");
+    let mut dev = DevCluster::start("--nodes 3 --ttl 1s");
     let before = dev.leader();
-    let nodes = dev.about_to_end();
-    // A node that is stopped cannot end by its own doing.
+    let nodes = dev.record_shutdown();
+    // A paused node cannot exit on its own.
     let (paused, _) = dev.pids().into_iter().find(|(name, _)| *name != before.0).unwrap();
     dev.tenure(&format!("dev pause {paused}")).ok();
     dev.process.kill();
-    nodes.iter().for_each(Other::ends);
-    dev.again("");
+    nodes.iter().for_each(PidFd::wait_for_exit);
+    dev.restart("");
     assert!(dev.leader().1 > before.1);
 }
 
 /// Regression: the next start founded another cluster on what the first nodes had written.
 #[test]
-fn a_start_that_ends_half_way_is_remembered() {
+fn partial_start_persists_the_cluster_config() {
     let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
-    // No log can be written there.
+    // Make n2's log file unwritable.
     std::fs::create_dir_all(dir.path().join("logs/n2.log")).unwrap();
     let start = tenure("dev --nodes 3 --dir").arg(dir.path());
-    start.run().expect(125).explains(&["cannot start n2"]);
+    start.run().expect(125).assert_error(&["cannot start n2"]);
     assert!(dir.path().join("cluster.json").exists());
 }
 
 #[test]
 fn one_supervisor_per_directory() {
-    let dev = Dev::start("--nodes 1 --ttl 1s");
+    let dev = DevCluster::start("--nodes 1 --ttl 1s");
     let pid = dev.process.pid().to_string();
     let second = dev.tenure("dev --json").run().expect(4);
-    let said: Value = serde_json::from_str(second.err.trim()).unwrap();
-    assert!(said["why"].as_str().unwrap().contains(&pid), "{said}");
+    let error: Value = serde_json::from_str(second.err.trim()).unwrap();
+    assert!(error["why"].as_str().unwrap().contains(&pid), "{error}");
     let second = dev.tenure("dev").run().expect(4);
-    second.explains(&["runs already", &pid, "tenure dev --dir", " status"]);
+    second.assert_error(&["is already running", &pid, "tenure dev --dir", " status"]);
     dev.tenure("dev status").ok();
     dev.tenure("leader demo").ok();
 }
 
 #[test]
 fn without_a_directory_all_commands_find_the_same_one() {
-    let _permit = crate::support::gate::Permit::take();
+    let _permit = crate::support::gate::Permit::acquire();
     let home = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let mut command = program();
     command.args(["dev", "--nodes", "1"]).env("XDG_RUNTIME_DIR", home.path());
@@ -184,56 +186,66 @@ fn without_a_directory_all_commands_find_the_same_one() {
     let mut lines = std::io::BufRead::lines(lines).map_while(Result::ok);
     let ready = lines.find(|line| line.contains("ready: n1 leads with token"));
     assert!(ready.is_some(), "a person is told when the cluster is ready");
-    let here = |words: &str| tenure(words).env("XDG_RUNTIME_DIR", home.path());
+    let here = |args: &str| tenure(args).env("XDG_RUNTIME_DIR", home.path());
     here("leader demo").ok();
     here("dev status").ok();
     here("dev down").ok();
     drop(lines);
-    let status = wait(&mut child, crate::support::PATIENCE).expect("its end");
+    let status = wait(&mut child, crate::support::TIMEOUT).expect("its end");
     assert_eq!(status.code(), Some(0));
-    tenure("leader demo").run().expect(3).explains(&["no cluster found", "tenure dev", "--url"]);
+    tenure("leader demo").run().expect(3).assert_error(&[
+        "no cluster found",
+        "tenure dev",
+        "--url",
+    ]);
 }
 
 #[test]
-fn too_many_deaths_are_explained() {
-    let dev = Dev::start("--nodes 3 --ttl 1s");
+fn quorum_loss_is_explained() {
+    let dev = DevCluster::start("--nodes 3 --ttl 1s");
     let leader = dev.leader();
-    let quiet = |name: &str| {
-        dev.about_to_strike(name);
+    let kill = |name: &str| {
+        dev.record_kill(name);
         dev.tenure(&format!("dev kill {name} --json")).ok().json()
     };
     let others: Vec<_> = dev.pids().into_iter().filter(|(name, _)| *name != leader.0).collect();
-    let mark = dev.journal.mark();
-    quiet(&others[0].0);
-    quiet(&others[1].0);
-    let status = dev.journal.wait(mark, "view without a quorum", |line| {
+    let from = dev.journal.position();
+    kill(&others[0].0);
+    kill(&others[1].0);
+    let status = dev.journal.wait(from, "view without a quorum", |line| {
         line.node == leader.0 && line.event == "view" && line.text("reason").contains("1 of 3")
     });
     assert_eq!(status.text("view"), "unknown");
     dev.tenure("leader demo --all").run().expect(3);
-    let answer = quiet(&leader.0);
-    assert!(answer["note"].as_str().is_some_and(|note| note.contains("no new leader")), "{answer}");
-    dev.tenure("dev kill leader").run().expect(1).explains(&["tenure dev --dir", " status"]);
+    let response = kill(&leader.0);
+    assert!(
+        response["note"].as_str().is_some_and(|note| note.contains("no new leader")),
+        "{response}"
+    );
+    dev.tenure("dev kill leader").run().expect(1).assert_error(&["tenure dev --dir", " status"]);
     for (name, _) in &others {
         dev.tenure(&format!("dev restart {name} --json")).run();
     }
-    // Without proof the dead leader's lease counts; then a live node is next.
-    let elected = dev.journal.wait(mark, "leader after the restart", |line| {
+    // Without a proof of death, a live node takes over only after the dead leader's lease expires.
+    let elected = dev.journal.wait(from, "leader after the restart", |line| {
         line.event == "elected" && line.number("token") > leader.1
     });
     assert_ne!(elected.node, leader.0);
 }
 
 #[test]
-fn mistakes_are_explained_and_change_nothing() {
-    let dev = Dev::start("--nodes 1 --ttl 1s");
+fn usage_errors_are_explained_and_change_nothing() {
+    let dev = DevCluster::start("--nodes 1 --ttl 1s");
     let before = dev.leader();
-    dev.tenure("dev kill n9").run().expect(6).explains(&["n9", "n1"]);
+    dev.tenure("dev kill n9").run().expect(6).assert_error(&["n9", "n1"]);
     dev.tenure("dev kill n1 n1").run().expect(2);
-    dev.tenure("dev kill n!").run().expect(2).explains(&["n!"]);
-    dev.tenure("dev remove 1").run().expect(4).explains(&["n1"]);
-    dev.tenure("dev --nodes 3 status").run().expect(2).explains(&["--nodes", "tenure dev --dir"]);
-    dev.tenure("dev frobnicate").run().expect(2).explains(&["frobnicate"]);
-    dev.tenure("dev resign").run().expect(1).explains(&["tenure campaign"]);
+    dev.tenure("dev kill n!").run().expect(2).assert_error(&["n!"]);
+    dev.tenure("dev remove 1").run().expect(4).assert_error(&["n1"]);
+    dev.tenure("dev --nodes 3 status")
+        .run()
+        .expect(2)
+        .assert_error(&["--nodes", "tenure dev --dir"]);
+    dev.tenure("dev frobnicate").run().expect(2).assert_error(&["frobnicate"]);
+    dev.tenure("dev resign").run().expect(1).assert_error(&["tenure campaign"]);
     assert_eq!(dev.leader(), before);
 }

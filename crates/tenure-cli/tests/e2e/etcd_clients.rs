@@ -1,5 +1,4 @@
-//! Programs that were written for etcd, unchanged: they see the same from our port as from a real
-//! etcd.
+//! Unmodified etcd clients must get the same results from our listener as from a real etcd.
 
 use std::{
     path::Path,
@@ -8,27 +7,26 @@ use std::{
 };
 
 use crate::support::{
-    cluster::Plan,
-    etcd::{Etcd, port_of},
+    cluster::ClusterSpec,
+    etcd::{Etcd, etcd_addr},
 };
 
-/// The words of a program, without what is every server's own.
-fn said(output: &Output, address: &str) -> String {
+/// A program's stdout, with server-specific addresses and IDs masked.
+fn normalized_stdout(output: &Output, address: &str) -> String {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
-    let mut plain = text.replace(address, "ADDRESS");
-    // Ids of leases and members are long and hexadecimal.
-    let is_id =
-        |word: &str| word.len() >= 6 && word.chars().all(|letter| letter.is_ascii_hexdigit());
-    let words: Vec<String> = plain
-        .split(|letter: char| !letter.is_ascii_alphanumeric())
+    let mut normalized = text.replace(address, "ADDRESS");
+    // Lease and member IDs are long hexadecimal strings.
+    let is_id = |word: &str| word.len() >= 6 && word.chars().all(|c| c.is_ascii_hexdigit());
+    let ids: Vec<String> = normalized
+        .split(|c: char| !c.is_ascii_alphanumeric())
         .filter(|word| is_id(word))
         .map(str::to_owned)
         .collect();
-    for word in words {
-        plain = plain.replace(&word, "ID");
+    for word in ids {
+        normalized = normalized.replace(&word, "ID");
     }
-    plain
+    normalized
 }
 
 fn etcdctl(address: &str, script: &str) -> Output {
@@ -38,8 +36,8 @@ fn etcdctl(address: &str, script: &str) -> Output {
     shell.stdin(Stdio::null()).output().unwrap()
 }
 
-/// Everything that etcdctl is used for beside administration.
-const ETCDCTL: &str = r#"
+/// Covers the non-administrative etcdctl commands.
+const ETCDCTL_SCRIPT: &str = r#"
 etcdctl put a 1; etcdctl put b 2; etcdctl put b 3 --prev-kv
 etcdctl get a; etcdctl get a --print-value-only; etcdctl get "" --prefix --keys-only
 etcdctl get a z --sort-by=KEY --order=DESCEND --limit=1
@@ -76,18 +74,18 @@ etcdctl endpoint status | cut -d , -f 1,5,6
 
 #[test]
 fn clients_in_five_languages_see_no_difference() {
-    let cluster = Plan::new(1).without_candidates().with("--etcd=127.0.0.1:0").start();
-    let etcds = [Etcd::start(cluster.path()), Etcd::start_later(cluster.path())];
-    let ours = port_of(&cluster, "n1");
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--etcd=127.0.0.1:0").start();
+    let etcds = [Etcd::start(cluster.path()), Etcd::start_v3_7(cluster.path())];
+    let ours = etcd_addr(&cluster, "n1");
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let run = |address: &str, name: &str| {
         let dir = cluster.path().join(name);
         std::fs::create_dir(&dir).unwrap();
-        let script = format!("cd {}\n{ETCDCTL}", dir.display());
+        let script = format!("cd {}\n{ETCDCTL_SCRIPT}", dir.display());
         let mut python = Command::new("/usr/bin/python3");
         python.arg(root.join("tests/e2e/etcd_clients.py"));
         python.env("PYTHONPATH", root.join("../../target/patroni"));
-        // The generated code of that client is older than the library that it runs with.
+        // This client's generated code is older than the protobuf library that it runs with.
         python.env("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python");
         let mut node = Command::new("node");
         node.arg(root.join("tests/e2e/etcd_clients.js"));
@@ -96,14 +94,15 @@ fn clients_in_five_languages_see_no_difference() {
         let programs = [python, node, go]
             .map(|mut program| program.arg(address).stdin(Stdio::null()).output().unwrap());
         let [python, node, go] = &programs;
-        [&etcdctl(address, &script), python, node, go].map(|output| said(output, address))
+        [&etcdctl(address, &script), python, node, go]
+            .map(|output| normalized_stdout(output, address))
     };
-    // The clients mostly wait, so the three runs go side by side.
+    // The clients mostly wait, so run against the three servers in parallel.
     let [ours, first, later] = thread::scope(|scope| {
         let run = &run;
         [(&ours, "ours"), (&etcds[0].address, "3.4"), (&etcds[1].address, "3.7")]
             .map(|(address, name)| scope.spawn(move || run(address, name)))
-            .map(|said| said.join().unwrap())
+            .map(|handle| handle.join().unwrap())
     });
     for (ours, theirs) in ours.iter().zip(first).chain(ours.iter().zip(later)) {
         assert_eq!(*ours, theirs);

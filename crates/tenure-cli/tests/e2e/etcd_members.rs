@@ -1,55 +1,56 @@
-//! Clients of etcd learn from one node where the others are, and go on with nothing but that.
+//! etcd clients can discover the other nodes from one node's member list.
 
 use std::time::Instant;
 
 use serde_json::{Value, json};
 
 use crate::support::{
-    PATIENCE,
-    cluster::Plan,
-    etcd::{ask, port_of},
+    TIMEOUT,
+    cluster::ClusterSpec,
+    etcd::{etcd_addr, post_ok},
 };
 
-/// What the node behind this port says of each member that it lists.
-fn listed(port: &str, what: &str) -> Vec<Value> {
-    let listed = ask(port, "cluster/member/list", &json!({}));
-    let members = listed["members"].as_array().expect("there is always one").iter();
-    members.map(|member| member[what].clone()).collect()
+/// Returns `field` of each member in the member list served on `port`.
+fn member_field(port: &str, field: &str) -> Vec<Value> {
+    let response = post_ok(port, "cluster/member/list", &json!({}));
+    let members = response["members"].as_array().expect("there is always one").iter();
+    members.map(|member| member[field].clone()).collect()
 }
 
-/// Regression: in the first moments of a cluster the list was empty, and clients asked nobody any more.
+/// Regression: the list was empty right after cluster start, which left clients without endpoints.
 #[test]
-fn a_node_lists_itself_at_once_and_the_way_in_which_nodes_speak_to_each_other() {
+fn member_list_has_own_node_immediately_with_correct_url_schemes() {
     for (plan, scheme) in
-        [(Plan::new(1), "http://"), (Plan::new(1).with_certificates(), "https://")]
+        [(ClusterSpec::new(1), "http://"), (ClusterSpec::new(1).with_certificates(), "https://")]
     {
-        let cluster = plan.without_candidates().with("--etcd=127.0.0.1:0").start();
-        let port = port_of(&cluster, "n1");
-        assert_eq!(listed(&port, "clientURLs"), [json!([format!("http://{port}")])]);
+        let cluster = plan.without_candidates().with_args("--etcd=127.0.0.1:0").start();
+        let port = etcd_addr(&cluster, "n1");
+        assert_eq!(member_field(&port, "clientURLs"), [json!([format!("http://{port}")])]);
         let address = format!("{scheme}{}", cluster.address("n1"));
-        assert_eq!(listed(&port, "peerURLs"), [json!([address])]);
+        assert_eq!(member_field(&port, "peerURLs"), [json!([address])]);
     }
 }
 
 #[test]
-fn a_node_is_listed_under_the_addresses_that_it_is_given_for_as_long_as_it_has_a_port() {
+fn member_list_shows_advertised_urls_only_while_etcd_port_is_enabled() {
     let urls = "--etcd-advertise=https://a.example:2379,b.example:2379";
-    let plan = Plan::new(2).without_candidates().with("--etcd=127.0.0.1:0").with(urls);
+    let plan =
+        ClusterSpec::new(2).without_candidates().with_args("--etcd=127.0.0.1:0").with_args(urls);
     let mut cluster = plan.start();
-    let port = port_of(&cluster, "n1");
-    let becomes = |names: &[&str]| {
-        let begun = Instant::now();
-        while listed(&port, "name") != names {
-            assert!(begun.elapsed() < PATIENCE, "{:?}", listed(&port, "name"));
+    let port = etcd_addr(&cluster, "n1");
+    let wait_for_members = |names: &[&str]| {
+        let started = Instant::now();
+        while member_field(&port, "name") != names {
+            assert!(started.elapsed() < TIMEOUT, "{:?}", member_field(&port, "name"));
         }
     };
-    becomes(&["n1", "n2"]);
+    wait_for_members(&["n1", "n2"]);
     let both = json!(["https://a.example:2379", "http://b.example:2379"]);
-    assert_eq!(listed(&port, "clientURLs"), [both.clone(), both]);
-    // Clients leave out those that are.
-    assert_eq!(listed(&port, "isLearner"), [Value::Null, Value::Null]);
+    assert_eq!(member_field(&port, "clientURLs"), [both.clone(), both]);
+    // Clients skip learners.
+    assert_eq!(member_field(&port, "isLearner"), [Value::Null, Value::Null]);
     cluster.kill("n2");
-    cluster.plan = Plan::new(2).without_candidates();
+    cluster.plan = ClusterSpec::new(2).without_candidates();
     cluster.start_node("n2");
-    becomes(&["n1"]);
+    wait_for_members(&["n1"]);
 }

@@ -1,16 +1,16 @@
-//! The port for clients of etcd with certificates and passwords, as etcd's own tool uses them.
+//! Certificate and password authentication on the etcd port, tested with `etcdctl`.
 
 use std::{os::unix::process::CommandExt, path::Path, process::Command};
 
 use serde_json::{Value, json};
 
 use crate::support::{
-    cluster::Plan,
-    etcd::{ask, base64, exchange, port_of, post, post_request},
-    web::Web,
+    cluster::ClusterSpec,
+    etcd::{base64, etcd_addr, exchange, post, post_ok, post_request},
+    web::HttpClient,
 };
 
-/// Certificates as an etcd has them: those of a server name an address.
+/// Generates etcd-style certificates, with an IP address as the subject alternative name.
 pub(crate) const CERTIFICATES: &str = r#"
 new() { openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj "/CN=$1" -keyout "$1.key" "${@:2}"; }
 new ca -x509 -out ca.crt -days 2
@@ -27,79 +27,81 @@ pub(crate) fn bash(dir: &Path, script: &str) -> (bool, String) {
     let mut bash = Command::new("bash");
     bash.args(["-euc", script]).current_dir(dir).env("ETCDCTL_API", "3");
     let output = bash.output().unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+    let printed = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&printed).into_owned())
 }
 
 #[test]
-fn a_certificate_or_a_password_opens_the_port() {
+fn client_authenticates_with_certificate_or_password() {
     let dir = tempfile::tempdir().unwrap();
-    let (made, said) = bash(dir.path(), CERTIFICATES);
-    assert!(made, "{said}");
+    let (succeeded, printed) = bash(dir.path(), CERTIFICATES);
+    assert!(succeeded, "{printed}");
     let certs = format!("--etcd=127.0.0.1:0 --etcd-certs={}", dir.path().join("port").display());
-    let plan = Plan::new(1).without_candidates();
-    let cluster = plan.clone().with(&certs).start();
-    let ask = |port: &str, words: &str| {
+    let plan = ClusterSpec::new(1).without_candidates();
+    let cluster = plan.clone().with_args(&certs).start();
+    let etcdctl = |port: &str, args: &str| {
         let command = format!(
-            "etcdctl --dial-timeout=5s --command-timeout=5s --endpoints https://{port} {words}"
+            "etcdctl --dial-timeout=5s --command-timeout=5s --endpoints https://{port} {args}"
         );
         bash(dir.path(), &command)
     };
-    let port = port_of(&cluster, "n1");
-    let (done, said) = ask(&port, "--cacert ca.crt --cert client.crt --key client.key put a 1");
-    assert!(done, "{said}");
-    let (done, said) = ask(&port, "--cacert ca.crt put a 1");
-    assert!(!done, "without a certificate: {said}");
+    let port = etcd_addr(&cluster, "n1");
+    let (succeeded, printed) =
+        etcdctl(&port, "--cacert ca.crt --cert client.crt --key client.key put a 1");
+    assert!(succeeded, "{printed}");
+    let (succeeded, printed) = etcdctl(&port, "--cacert ca.crt put a 1");
+    assert!(!succeeded, "without a certificate: {printed}");
     drop(cluster);
 
     let users = format!("{certs} --etcd-users={}", dir.path().join("users").display());
-    let cluster = plan.with(&users).start();
-    let port = port_of(&cluster, "n1");
-    let (done, said) = ask(&port, "--cacert ca.crt --user root:secret put a 2");
-    assert!(done, "{said}");
-    for (words, why) in [("--user root:wrong", "authentication failed"), ("", "user name is empty")]
+    let cluster = plan.with_args(&users).start();
+    let port = etcd_addr(&cluster, "n1");
+    let (succeeded, printed) = etcdctl(&port, "--cacert ca.crt --user root:secret put a 2");
+    assert!(succeeded, "{printed}");
+    for (args, expected) in
+        [("--user root:wrong", "authentication failed"), ("", "user name is empty")]
     {
-        let (done, said) = ask(&port, &format!("--cacert ca.crt {words} get a"));
-        assert!(!done && said.contains(why), "{words}: {said}");
+        let (succeeded, printed) = etcdctl(&port, &format!("--cacert ca.crt {args} get a"));
+        assert!(!succeeded && printed.contains(expected), "{args}: {printed}");
     }
 }
 
-/// Most clients log in once, and spread their calls over all nodes.
+/// Most clients log in once and then balance their requests across all nodes.
 #[test]
-fn whoever_has_logged_in_at_one_node_is_known_at_all() {
+fn auth_token_from_one_node_is_valid_on_all_nodes() {
     let dir = tempfile::tempdir().unwrap();
     let users = dir.path().join("users");
     std::fs::write(&users, "root:secret\n").unwrap();
-    let plan = Plan::new(3).without_candidates().with("--etcd=127.0.0.1:0");
-    let cluster = plan.with(&format!("--etcd-users={}", users.display())).start();
-    let ports: Vec<_> = cluster.names().iter().map(|name| port_of(&cluster, name)).collect();
+    let plan = ClusterSpec::new(3).without_candidates().with_args("--etcd=127.0.0.1:0");
+    let cluster = plan.with_args(&format!("--etcd-users={}", users.display())).start();
+    let ports: Vec<_> = cluster.names().iter().map(|name| etcd_addr(&cluster, name)).collect();
     let login = json!({ "name": "root", "password": "secret" });
-    let (_, answer) = post(&ports[0], "auth/authenticate", &login);
-    let token = answer["token"].as_str().unwrap();
+    let (_, response) = post(&ports[0], "auth/authenticate", &login);
+    let token = response["token"].as_str().unwrap();
     let put = post_request("kv/put", &json!({ "key": base64("a") }));
     for port in &ports {
         for (token, status) in [(token, 200), ("another", 401)] {
             let head = format!("Host: x\r\nAuthorization: {token}");
-            let answer = exchange(port, &put.replacen("Host: x", &head, 1)).unwrap();
-            assert_eq!(answer.0, status, "{port}: {answer:?}");
+            let response = exchange(port, &put.replacen("Host: x", &head, 1)).unwrap();
+            assert_eq!(response.0, status, "{port}: {response:?}");
         }
     }
 }
 
-/// Metrics name no key, but tell how busy the cluster is. A kubelet has no password to show.
+/// Metrics contain no keys but reveal the cluster's load. A kubelet cannot send a password.
 #[test]
-fn numbers_take_a_password_and_probes_take_none() {
+fn metrics_require_password_but_probes_do_not() {
     let dir = tempfile::tempdir().unwrap();
     let users = dir.path().join("users");
     std::fs::write(&users, "root:secret\n").unwrap();
     let users = format!("--etcd=127.0.0.1:0 --etcd-users={}", users.display());
-    let cluster = Plan::new(1).without_candidates().with(&users).start();
-    let port = Web::at(&port_of(&cluster, "n1"));
-    let shown = |user: &str| format!("Authorization: Basic {}\r\n", base64(user));
+    let cluster = ClusterSpec::new(1).without_candidates().with_args(&users).start();
+    let port = HttpClient::at(&etcd_addr(&cluster, "n1"));
+    let basic_auth = |user: &str| format!("Authorization: Basic {}\r\n", base64(user));
     for (headers, status) in
-        [(String::new(), 401), (shown("root:another"), 401), (shown("root:secret"), 200)]
+        [(String::new(), 401), (basic_auth("root:another"), 401), (basic_auth("root:secret"), 200)]
     {
-        let page = port.ask("GET /metrics", &headers, "");
+        let page = port.request("GET /metrics", &headers, "");
         assert_eq!(page.status, status, "{page:?}");
         assert_eq!(page.text.contains("etcd_server_has_leader"), status == 200, "{page:?}");
     }
@@ -108,27 +110,29 @@ fn numbers_take_a_password_and_probes_take_none() {
     }
 }
 
-/// Regression: he listed the leases of all, revoked one, and its leader led no more.
+/// Regression: another user could list all leases and revoke one, which deposed its leader.
 #[test]
-fn another_user_of_the_machine_contends_and_ends_nothing_of_others() {
+fn other_local_user_can_campaign_but_not_modify_foreign_leases() {
     if !rustix::process::geteuid().is_root() {
         eprintln!("SKIPPED: only root can ask as another user");
         return;
     }
-    let cluster = Plan::new(1).without_candidates().with("--etcd=127.0.0.1:0").start();
-    let port = port_of(&cluster, "n1");
-    let by_other = |path: &str, body: &Value| {
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--etcd=127.0.0.1:0").start();
+    let port = etcd_addr(&cluster, "n1");
+    let post_as_other_user = |path: &str, body: &Value| {
         let mut curl = Command::new("curl");
         curl.args(["-s", "-o", "/dev/null", "-w", "%{http_code}", "-d", &body.to_string()]);
-        let answered = curl.arg(format!("http://{port}/v3/{path}")).uid(12_345).output().unwrap();
-        String::from_utf8_lossy(&answered.stdout).into_owned()
+        let output = curl.arg(format!("http://{port}/v3/{path}")).uid(12_345).output().unwrap();
+        String::from_utf8_lossy(&output.stdout).into_owned()
     };
-    ask(&port, "lease/grant", &json!({ "TTL": 100, "ID": 77 }));
+    post_ok(&port, "lease/grant", &json!({ "TTL": 100, "ID": 77 }));
     let campaign = |lease| json!({ "name": base64("jobs"), "lease": lease });
-    let leader = ask(&port, "election/campaign", &campaign(77))["leader"].clone();
-    let (key, plain) = (base64("others/4d"), base64("plain"));
-    ask(&port, "kv/put", &json!({ "key": key, "lease": 77 }));
-    let (put, lease) = (json!({ "key": key }), json!({ "ID": 77 }));
+    let leader = post_ok(&port, "election/campaign", &campaign(77))["leader"].clone();
+    let key = base64("others/4d");
+    let plain = base64("plain");
+    post_ok(&port, "kv/put", &json!({ "key": key, "lease": 77 }));
+    let put = json!({ "key": key });
+    let lease = json!({ "ID": 77 });
     let delete =
         json!({ "request_delete_range": { "key": base64("other"), "range_end": base64("z") } });
     for (path, body) in [
@@ -143,78 +147,82 @@ fn another_user_of_the_machine_contends_and_ends_nothing_of_others() {
         ("election/proclaim", &json!({ "leader": leader })),
         ("lock/unlock", &json!({ "key": leader["key"] })),
     ] {
-        assert_eq!(by_other(path, body), "403", "{path} {body}");
+        assert_eq!(post_as_other_user(path, body), "403", "{path} {body}");
     }
-    // What is his, and what is nobody's.
-    let mine = json!({ "ID": 78, "TTL": 100 });
+    // The user may change their own leases and keys, and keys without an owner.
+    let own_lease = json!({ "ID": 78, "TTL": 100 });
     for (path, body) in [
-        ("lease/grant", &mine),
-        ("lease/keepalive", &mine),
+        ("lease/grant", &own_lease),
+        ("lease/keepalive", &own_lease),
         ("lock/lock", &json!({ "name": base64("his"), "lease": 78 })),
         ("lock/lock", &json!({ "name": base64("more") })),
         ("kv/put", &json!({ "key": base64("jobs/4e"), "lease": 78 })),
         ("kv/deleterange", &json!({ "key": base64("jobs/4e") })),
         ("kv/put", &json!({ "key": plain })),
-        ("lease/revoke", &mine),
+        ("lease/revoke", &own_lease),
     ] {
-        assert_eq!(by_other(path, body), "200", "{path} {body}");
+        assert_eq!(post_as_other_user(path, body), "200", "{path} {body}");
     }
-    assert_eq!(ask(&port, "election/leader", &campaign(0))["kv"]["create_revision"], leader["rev"]);
-    ask(&port, "lease/revoke", &lease);
+    assert_eq!(
+        post_ok(&port, "election/leader", &campaign(0))["kv"]["create_revision"],
+        leader["rev"]
+    );
+    post_ok(&port, "lease/revoke", &lease);
 }
 
-/// A browser sends what any page wants to the loopback, and asks nobody first.
+/// Any web page can make a browser send requests to loopback without a preflight.
 #[test]
-fn a_web_page_changes_nothing_and_what_is_not_offered_says_so() {
-    let cluster = Plan::new(1).without_candidates().with("--etcd=127.0.0.1:0").start();
-    let port = port_of(&cluster, "n1");
+fn rejects_cross_origin_requests_and_unimplemented_calls() {
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--etcd=127.0.0.1:0").start();
+    let port = etcd_addr(&cluster, "n1");
     let put = post_request("kv/put", &json!({ "key": base64("a") }));
-    let by_page = put.replacen("Host: x", "Host: x\r\nOrigin: http://site.example", 1);
-    assert_eq!(exchange(&port, &by_page).unwrap().0, 403);
+    let cross_origin = put.replacen("Host: x", "Host: x\r\nOrigin: http://site.example", 1);
+    assert_eq!(exchange(&port, &cross_origin).unwrap().0, 403);
     let (_, found) = post(&port, "kv/range", &json!({ "key": base64("a") }));
     assert_eq!(found.get("kvs"), None, "{found}");
     for (host, status) in [("site.example", 421), ("localhost:2379", 200)] {
-        let look = format!("GET /metrics HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        assert_eq!(exchange(&port, &look).unwrap().0, status, "{host}");
+        let request = format!("GET /metrics HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+        assert_eq!(exchange(&port, &request).unwrap().0, status, "{host}");
     }
     let (status, refused) = post(&port, "maintenance/snapshot", &json!({}));
     assert_eq!((status, refused["code"].as_u64()), (501, Some(12)), "{refused}");
     assert!(refused["message"].as_str().unwrap().contains("maintenance/snapshot"), "{refused}");
 }
 
-/// Over HTTP/2, curl lost every second answer that came while it still wrote.
+/// Regression: over HTTP/2, curl lost half of the responses that arrived while it was still
+/// sending.
 #[test]
-fn whoever_asks_in_the_wrong_way_hears_what_is_wrong() {
-    let cluster = Plan::new(1).without_candidates().with("--etcd=127.0.0.1:0").start();
-    let port = port_of(&cluster, "n1");
-    ask(&port, "kv/range", &json!({ "key": base64("a") }));
+fn invalid_requests_get_descriptive_errors() {
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--etcd=127.0.0.1:0").start();
+    let port = etcd_addr(&cluster, "n1");
+    post_ok(&port, "kv/range", &json!({ "key": base64("a") }));
     let curl = "curl -s --http2-prior-knowledge -d '{}'";
     for _ in 0..20 {
         let command = format!("{curl} http://{port}/v3/maintenance/snapshot");
-        let (done, said) = bash(cluster.path(), &command);
-        assert!(done && said.contains("tenure cluster backup"), "{said}");
+        let (succeeded, printed) = bash(cluster.path(), &command);
+        assert!(succeeded && printed.contains("tenure cluster backup"), "{printed}");
     }
-    // Load balancers ask with the first two.
+    // Load balancers use the first two methods.
     for (request, status) in [("HEAD /health", 200), ("OPTIONS /health", 200), ("GET /v3/kv", 404)]
     {
         let request = format!("{request} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
         assert_eq!(exchange(&port, &request).unwrap().0, status, "{request}");
     }
-    // People forget the body of a call, or send one where there is nothing to say.
-    for (words, methods) in [("/v3/kv/range", "POST"), ("/health -d '{}'", "GET, HEAD")] {
-        let (_, said) = bash(cluster.path(), &format!("curl -si http://{port}{words}"));
+    // Common mistakes: a call without its body, or a body where none is expected.
+    for (args, methods) in [("/v3/kv/range", "POST"), ("/health -d '{}'", "GET, HEAD")] {
+        let (_, printed) = bash(cluster.path(), &format!("curl -si http://{port}{args}"));
         let allowed = format!("\nAllow: {methods}\r\n");
-        assert!(said.starts_with("HTTP/1.1 405") && said.contains(&allowed), "{said}");
+        assert!(printed.starts_with("HTTP/1.1 405") && printed.contains(&allowed), "{printed}");
     }
 }
 
-/// The reason was that any machine could take over every election.
+/// Regression: the error gave the wrong reason, that any host could take over every election.
 #[test]
-fn passwords_do_not_cross_the_network_unencrypted() {
+fn passwords_on_non_loopback_address_require_tls() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("users"), "root:secret\n").unwrap();
-    let words =
+    let args =
         "node --id n --listen 127.0.0.1:0 --data-dir DIR/n --etcd 0.0.0.0:0 --etcd-users DIR/users";
-    let refused = crate::support::tenure(&words.replace("DIR", dir.path().to_str().unwrap())).run();
-    refused.expect(2).explains(&["passwords", "--etcd-certs"]);
+    let refused = crate::support::tenure(&args.replace("DIR", dir.path().to_str().unwrap())).run();
+    refused.expect(2).assert_error(&["passwords", "--etcd-certs"]);
 }

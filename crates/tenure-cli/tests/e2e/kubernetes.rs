@@ -1,4 +1,5 @@
-//! The commands at a real API server, and the shipped files under the rights that they give.
+//! Runs the commands against a real API server, and the shipped manifests with the RBAC permissions
+//! that they grant.
 
 mod manifests;
 
@@ -9,62 +10,74 @@ use serde_json::{Value, json};
 use tenure_testkit::servers::{Kubernetes, Server, free_port};
 
 use crate::support::{
-    PATIENCE, cannot,
+    TIMEOUT,
     journal::Journal,
     process::{Process, program},
-    tenure,
-    web::Web,
-    wrapper::{MEEK, Wrapper, make_executable},
+    skip_test, tenure,
+    web::HttpClient,
+    wrapper::{SLEEPER, Wrapper, make_executable},
 };
 
-pub(crate) fn until(what: &str, is_so: impl Fn() -> bool) {
-    let begun = std::time::Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE * 2, "never: {what}");
+pub(crate) fn until(description: &str, condition: impl Fn() -> bool) {
+    let started = std::time::Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < TIMEOUT * 2, "timed out waiting for {description}");
         std::thread::sleep(std::time::Duration::from_millis(200));
     }
 }
 
 #[test]
-fn the_commands_and_the_shipped_files_at_an_api_server() {
+fn commands_and_shipped_manifests_work_on_real_api_server() {
     let server = Kubernetes::start().unwrap();
     commands_work_as_on_every_store(&server);
     a_proxy_is_used_unless_the_server_is_exempt(&server);
-    if !Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|it| it.success()) {
-        return cannot("no pod can be given the files of its service account: unshare -Urm fails");
+    if !Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|status| status.success())
+    {
+        return skip_test(
+            "no pod can be given the files of its service account: unshare -Urm fails",
+        );
     }
-    crate::store_outages::a_dead_first_address_is_passed_over(
+    crate::store_outages::assert_dead_first_address_is_skipped(
         server.dir(),
         server.port(),
         |host| {
             let cluster =
                 json!({"server": format!("https://{host}"), "insecure-skip-tls-verify": true});
-            server.url_at("two-addresses", &cluster, &json!({"token": Kubernetes::ADMIN})).unwrap()
+            server
+                .write_kubeconfig_with_cluster(
+                    "two-addresses",
+                    &cluster,
+                    &json!({"token": Kubernetes::ADMIN}),
+                )
+                .unwrap()
         },
     );
     all_shipped_pods_pass_restricted_pod_security(&server);
-    one_pod_of_the_deployment_works(&server);
-    the_service_follows_the_sidecar_that_leads(&server);
+    one_pod_of_the_deployment_leads(&server);
+    service_endpoint_follows_leading_sidecar(&server);
 }
 
 fn commands_work_as_on_every_store(server: &Kubernetes) {
-    let (url, dir, journal) = (server.url(), server.dir(), Arc::<Journal>::default());
+    let url = server.url();
+    let dir = server.dir();
+    let journal = Arc::<Journal>::default();
     let mut watch = program();
     watch.args(["watch", "Jobs/nightly", "--json", "--url", &url]);
     let _watch = Process::start("watch", watch, &dir.join("watch.log"), &journal);
     journal.wait(0, "vacancy", |line| line.event == "now" && line.text("view") == "vacant");
 
-    // `tenure run` reaps all its children, and a plugin is one.
-    let prints = format!("#!/bin/sh\necho '{}'\n", json!({"status": {"token": Kubernetes::ADMIN}}));
-    fs::write(dir.join("plugin"), prints).unwrap();
+    // `tenure run` reaps all its children, which include the credential plugin.
+    let plugin_script =
+        format!("#!/bin/sh\necho '{}'\n", json!({"status": {"token": Kubernetes::ADMIN}}));
+    fs::write(dir.join("plugin"), plugin_script).unwrap();
     make_executable(&dir.join("plugin"));
     let user =
         json!({"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": "./plugin"}});
-    let (by_plugin, port) =
-        (server.url_of("by-plugin", server.port(), &user).unwrap(), free_port().unwrap());
-    let words = format!("--url {by_plugin} --http 127.0.0.1:{port}");
-    let leader = Wrapper::spawn(dir, &journal, "w1", "Jobs/nightly", &words, MEEK);
-    let token = leader.says("elected").number("token");
+    let by_plugin = server.write_kubeconfig("by-plugin", server.port(), &user).unwrap();
+    let port = free_port().unwrap();
+    let args = format!("--url {by_plugin} --http 127.0.0.1:{port}");
+    let leader = Wrapper::spawn(dir, &journal, "w1", "Jobs/nightly", &args, SLEEPER);
+    let token = leader.wait_for("elected").number("token");
     journal.wait(0, "leader", |line| line.node == "watch" && line.event == "elected");
     assert_eq!(
         tenure("leader Jobs/nightly --json").url(&url).ok().json()["leader"]["token"],
@@ -72,30 +85,40 @@ fn commands_work_as_on_every_store(server: &Kubernetes) {
     );
     assert!(tenure("ls").url(&url).ok().out.contains("Jobs/nightly"));
     assert!(server.kubectl("get leases", "").unwrap().contains(" w1_"));
-    let web = Web::at(&format!("http://127.0.0.1:{port}"));
+    let web = HttpClient::at(&format!("http://127.0.0.1:{port}"));
     until("metrics of the election", || web.get("/metrics").text.contains("Jobs/nightly"));
     tenure("run Jobs/nightly --no-wait -- true").url(&url).run().expect(124);
 
     let once = || tenure("run once --once-per v1 -- echo ran").url(&url).run().out;
     assert_eq!([once(), once()], ["ran\n", ""]);
-    let sheet = tenure("doctor --json").url(&url).run().json()["store"].take();
-    assert_eq!((&sheet["store"], &sheet["ttl_ms"]), (&json!("kubernetes"), &json!(14_000)));
-    // Another elector: the API server keeps a Lease for itself.
+    let report = tenure("doctor --json").url(&url).run().json()["store"].take();
+    assert_eq!((&report["store"], &report["ttl_ms"]), (&json!("kubernetes"), &json!(14_000)));
+    // Leases of other electors are listed too: the API server holds one for itself.
     let system = || tenure("ls").url("k8s://kube-system").env("KUBECONFIG", dir.join("admin")).ok();
     until("the control plane", || system().out.contains("apiserver-"));
 
-    let nobody =
-        server.url_of("nobody", server.port(), &json!({"token": Kubernetes::NOBODY})).unwrap();
-    let refused = tenure("run job --no-wait -- true").url(&nobody).run();
-    refused.explains(&["forbidden", "a Role must allow"]);
-    assert!(tenure("doctor").url(&nobody).run().err.contains("name one with --election"));
-    tenure("leader job").url("k8s://").run().expect(5).explains(&["no kubeconfig", "KUBECONFIG"]);
-    tenure("campaign job --service web:80").url(&url).run().expect(5).explains(&["POD_IP"]);
-    tenure("campaign job --service web:80").url("mem://x").run().expect(2).explains(&["k8s://"]);
+    let unprivileged = server
+        .write_kubeconfig("nobody", server.port(), &json!({"token": Kubernetes::NOBODY}))
+        .unwrap();
+    let refused = tenure("run job --no-wait -- true").url(&unprivileged).run();
+    refused.assert_error(&["forbidden", "a Role must allow"]);
+    assert!(tenure("doctor").url(&unprivileged).run().err.contains("name one with --election"));
+    tenure("leader job")
+        .url("k8s://")
+        .run()
+        .expect(5)
+        .assert_error(&["no kubeconfig", "KUBECONFIG"]);
+    tenure("campaign job --service web:80").url(&url).run().expect(5).assert_error(&["POD_IP"]);
+    tenure("campaign job --service web:80")
+        .url("mem://x")
+        .run()
+        .expect(2)
+        .assert_error(&["k8s://"]);
 }
 
 fn a_proxy_is_used_unless_the_server_is_exempt(server: &Kubernetes) {
-    let (port, settings) = (free_port().unwrap(), server.dir().join("proxy.conf"));
+    let port = free_port().unwrap();
+    let settings = server.dir().join("proxy.conf");
     fs::write(&settings, format!("Listen 127.0.0.1\nPort {port}\nBasicAuth me secret-word\n"))
         .unwrap();
     let mut command = Command::new("tinyproxy");
@@ -104,19 +127,22 @@ fn a_proxy_is_used_unless_the_server_is_exempt(server: &Kubernetes) {
         Server::start(&mut command, "tinyproxy-bin", &server.dir().join("proxy.log")).unwrap();
     proxy.wait_for_port(port).unwrap();
     let login = |password: &str| format!("http://me:{password}@127.0.0.1:{port}");
-    // No proxy is used for 127.0.0.1. This is the same address, under a name.
+    // 127.0.0.1 always bypasses the proxy. `127.1` is the same address, but is treated as a
+    // hostname.
     let mut cluster = json!({
         "server": format!("https://127.1:{}", server.port()),
         "certificate-authority": "certs/apiserver.crt",
         "tls-server-name": "kubernetes",
     });
     let ls = |cluster: &Value, proxy: &str, exempt: &str| {
-        let url = server.url_at("proxied", cluster, &json!({"token": Kubernetes::ADMIN})).unwrap();
+        let url = server
+            .write_kubeconfig_with_cluster("proxied", cluster, &json!({"token": Kubernetes::ADMIN}))
+            .unwrap();
         tenure("ls").url(&url).env("HTTPS_PROXY", proxy).env("NO_PROXY", exempt).run()
     };
     ls(&cluster, &login("secret-word"), "other").expect(0);
     let refused = ls(&cluster, &login("secret-wrong"), "other").expect(3);
-    refused.explains(&["HTTPS_PROXY", "it answers"]);
+    refused.assert_error(&["HTTPS_PROXY", "it answers"]);
     assert!(!refused.err.contains("secret-"), "{refused:?}");
     ls(&cluster, &login("secret-wrong"), "other,127.1").expect(0);
     cluster["proxy-url"] = json!(login("secret-word"));
@@ -140,14 +166,14 @@ fn all_shipped_pods_pass_restricted_pod_security(server: &Kubernetes) {
     assert!(server.kubectl(apply, &as_root).unwrap_err().to_string().contains("PodSecurity"));
 }
 
-/// Applies a shipped file. There is no kubelet, so two pods of its Deployment are started as one
-/// would start them, each with a port of its own. Gives them when their probes succeed.
+/// Applies a shipped manifest. There is no kubelet, so this starts two pods of the Deployment as a
+/// kubelet would, each on its own port. Returns them once their probes succeed.
 fn deploy(
     server: &Kubernetes,
     file: &str,
     name: &str,
     journal: &Arc<Journal>,
-) -> [(Process, Web); 2] {
+) -> [(Process, HttpClient); 2] {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging/kubernetes").join(file);
     server.kubectl("apply --validate=strict -f -", &fs::read_to_string(file).unwrap()).unwrap();
     let deployment =
@@ -161,19 +187,21 @@ fn deploy(
     fs::write(account.join("namespace"), "default").unwrap();
     fs::copy(server.dir().join("certs/apiserver.crt"), account.join("ca.crt")).unwrap();
     [1, 2].map(|number| {
-        let (pod, address) =
-            (format!("{name}-{number}"), format!("127.0.0.1:{}", free_port().unwrap()));
+        let pod = format!("{name}-{number}");
+        let address = format!("127.0.0.1:{}", free_port().unwrap());
         let mut command = Command::new("unshare");
         command.args(["-Urm", "sh", "-c", "mount --bind \"$0\" /var/run && exec \"$@\""]);
         command.arg(server.dir().join(name)).arg(env!("CARGO_BIN_EXE_tenure"));
-        let words = |key: &str| container[key].as_array().into_iter().flatten();
-        for word in words("command").skip(1).chain(words("args")).filter_map(Value::as_str) {
+        let array_field = |key: &str| container[key].as_array().into_iter().flatten();
+        for word in
+            array_field("command").skip(1).chain(array_field("args")).filter_map(Value::as_str)
+        {
             command.arg(word.replace("$(POD_NAME)", &pod).replace("[::]:4040", &address));
         }
         command.env_clear().env("PATH", "/usr/bin:/bin");
         command.env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
         command.env("KUBERNETES_SERVICE_PORT", server.port().to_string());
-        for variable in words("env") {
+        for variable in array_field("env") {
             let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str().unwrap() {
                 "metadata.name" => pod.clone(),
                 "status.podIP" => format!("10.1.0.{number}"),
@@ -184,30 +212,32 @@ fn deploy(
         let process =
             Process::start(&pod, command, &server.dir().join(format!("{pod}.log")), journal);
         until("a port", || std::net::TcpStream::connect(&address).is_ok());
-        let web = Web::at(&format!("http://{address}"));
+        let web = HttpClient::at(&format!("http://{address}"));
         for probe in ["livenessProbe", "readinessProbe"] {
-            web.becomes(container[probe]["httpGet"]["path"].as_str().unwrap(), 200);
+            web.wait_for_status(container[probe]["httpGet"]["path"].as_str().unwrap(), 200);
         }
         if number == 1 {
-            web.becomes("/leader", 200);
+            web.wait_for_status("/leader", 200);
         }
         (process, web)
     })
 }
 
-fn one_pod_of_the_deployment_works(server: &Kubernetes) {
+fn one_pod_of_the_deployment_leads(server: &Kubernetes) {
     let [(mut first, _), (_second, web)] = deploy(server, "lease.yaml", "worker", &Arc::default());
     assert_eq!(web.get("/leader").status, 503);
-    first.ask_to_stop(Signal::TERM);
-    web.becomes("/leader", 200);
+    first.request_stop(Signal::TERM);
+    web.wait_for_status("/leader", 200);
     first.exit_code();
     until("events", || {
-        let said = server.kubectl("describe lease worker", "").unwrap();
-        ["worker-1 became leader", "worker-2 became leader"].iter().all(|it| said.contains(it))
+        let description = server.kubectl("describe lease worker", "").unwrap();
+        ["worker-1 became leader", "worker-2 became leader"]
+            .iter()
+            .all(|event| description.contains(event))
     });
 }
 
-fn the_service_follows_the_sidecar_that_leads(server: &Kubernetes) {
+fn service_endpoint_follows_leading_sidecar(server: &Kubernetes) {
     let [(mut first, _), (mut second, web)] =
         deploy(server, "sidecar.yaml", "web", &Arc::default());
     let slice = || {
@@ -215,26 +245,26 @@ fn the_service_follows_the_sidecar_that_leads(server: &Kubernetes) {
             .get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/web-leader")
             .unwrap()
     };
-    let leads_to = |address: Value| {
+    let wait_for_endpoint = |address: Value| {
         until("the endpoint", || slice()["endpoints"][0]["addresses"][0] == address);
     };
-    leads_to(json!("10.1.0.1"));
+    wait_for_endpoint(json!("10.1.0.1"));
     assert_eq!(slice()["metadata"]["labels"]["kubernetes.io/service-name"], "web");
     assert_eq!(slice()["ports"], json!([{"name": "", "port": 8080, "protocol": "TCP"}]));
     assert_eq!(web.get("/leader").status, 503);
 
-    // The first one comes back as a former leader, and leaves.
+    // The first pod resumes as a former leader and exits. It must not update the endpoint.
     first.signal(Signal::STOP);
-    leads_to(json!("10.1.0.2"));
+    wait_for_endpoint(json!("10.1.0.2"));
     let version = slice()["metadata"]["resourceVersion"].take();
-    first.ask_to_stop(Signal::TERM);
+    first.request_stop(Signal::TERM);
     first.signal(Signal::CONT);
     first.exit_code();
     assert_eq!(slice()["metadata"]["resourceVersion"], version);
 
     server.kubectl("delete endpointslice web-leader --wait=false", "").unwrap();
-    leads_to(json!("10.1.0.2"));
-    second.ask_to_stop(Signal::TERM);
+    wait_for_endpoint(json!("10.1.0.2"));
+    second.request_stop(Signal::TERM);
     second.exit_code();
-    leads_to(Value::Null);
+    wait_for_endpoint(Value::Null);
 }

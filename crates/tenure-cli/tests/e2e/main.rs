@@ -1,9 +1,9 @@
 //! End-to-end tests: real processes, real signals, real disks and sockets.
 //!
-//! One scenario per file. Each cluster judges when it ends that no two processes held the same
-//! election at once and that tokens only went up (`support/exclusivity.rs`). Tests wait for
-//! events, and compare times with the ttl or the election timeout of the same cluster.
-// Helpers of tests may fail and print like tests.
+//! One scenario per file. On drop, each cluster checks that no two processes held the same election
+//! at once and that tokens only increased (`support/exclusivity.rs`). Tests wait for events, and
+//! express time limits relative to the cluster's TTL or election timeout.
+// Test helpers may unwrap and print, like tests.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 mod adaptive;
@@ -19,61 +19,61 @@ mod etcd_answers;
 mod etcd_clients;
 mod etcd_dev;
 mod etcd_elections;
+mod etcd_faults;
 mod etcd_members;
 mod etcd_probes;
 mod etcd_security;
-mod etcd_trouble;
 mod examples;
 mod fence_proxy;
 mod founders;
-mod hand_over;
+mod handover;
 mod hosts;
 mod interrupted;
 mod kubernetes;
 mod lab;
-mod latecomers;
 mod leader_death;
 mod majority_lost;
 mod membership;
 mod operators;
 mod partitions;
-mod plain_members;
+mod paused_leaders;
 mod quorum_leader_death;
 mod readme;
 mod realtime;
 mod recipes;
 mod recovery;
+mod relays;
 mod rolling;
 mod run_basics;
 mod run_command;
 mod run_deaths;
+mod run_default_store;
+mod run_diagnostics;
 mod run_failures;
 mod run_files;
-mod run_here;
 mod run_losses;
 mod run_once;
 mod run_options;
-mod run_places;
+mod run_partitions;
 mod run_records;
-mod run_share;
-mod run_words;
+mod run_stores;
 mod sentinel;
 mod settings;
-mod sleepers;
+mod stale_views;
 mod store_outages;
-mod strangers;
 mod support;
-mod text;
+mod terminal_escapes;
 mod two_clusters;
+mod untrusted_clients;
 mod upgrade;
 mod users;
 mod web;
 mod web_candidates;
 mod web_clients;
-mod web_crowd;
 mod web_dashboard;
-mod web_described;
-mod web_monitored;
+mod web_load;
+mod web_monitoring;
+mod web_openapi;
 mod web_protocol;
 mod web_runs;
 mod work_views;

@@ -1,41 +1,41 @@
-//! More nodes die than the quorum can bear, up to all of them.
+//! Loss of a majority of the nodes, up to all of them.
 
 use tenure_testkit::assert_safe;
 
-use crate::support::{DEMO, cluster::Plan};
+use crate::support::{DEMO, cluster::ClusterSpec};
 
 #[test]
-fn a_minority_knows_that_it_does_not_know() {
-    let mut cluster = Plan::new(5).start();
+fn minority_reports_leader_as_unknown() {
+    let mut cluster = ClusterSpec::new(5).start();
     let leader = cluster.leader();
-    // The leader lives on, so it has something to give up.
+    // Keep the leader alive, so that it has to step down.
     let dead: Vec<_> =
         cluster.names().into_iter().filter(|name| *name != leader.id).take(3).collect();
-    let from = cluster.journal.mark();
+    let from = cluster.journal.position();
     cluster.kill_all(&dead);
-    // On a busy machine some see first that nobody leads the quorum.
-    let unknown = cluster.all_show("unknown");
+    // On a busy host, some nodes first report that the quorum has no leader.
+    let unknown = cluster.wait_for_view("unknown");
     assert!(unknown.text("reason").contains("no quorum"), "{unknown:?}");
 
     let refused = cluster.tenure(&format!("leader {DEMO} --timeout 1s")).run().expect(3);
-    refused.explains(&["no quorum: 2 of 5 voters reachable", "3 needed"]);
+    refused.assert_error(&["no quorum: 2 of 5 voters reachable", "3 needed"]);
     let all = cluster.tenure(&format!("leader {DEMO} --all --json")).run().expect(3).json();
-    let words = all.as_array().unwrap();
-    assert_eq!(words.len(), 2, "{all}");
-    for word in words {
-        assert_eq!((&word["view"], &word["leader"]), (&"unknown".into(), &().into()), "{word}");
-        assert!(word["reason"].as_str().unwrap().contains("no quorum"), "{word}");
+    let views = all.as_array().unwrap();
+    assert_eq!(views.len(), 2, "{all}");
+    for view in views {
+        assert_eq!((&view["view"], &view["leader"]), (&"unknown".into(), &().into()), "{view}");
+        assert!(view["reason"].as_str().unwrap().contains("no quorum"), "{view}");
     }
-    // Another node may have joined that these two have not heard of.
+    // Another node may have joined without these two knowing.
     let gone = cluster.tenure("cluster remove n9 --yes --timeout 500ms").run().expect(3);
-    gone.explains(&["no quorum"]);
-    // The outcome of a change is unknown: it is carried out if a quorum comes back soon enough.
+    gone.assert_error(&["no quorum"]);
+    // The outcome of a write is unknown: it is applied if the quorum returns soon enough.
     let change = cluster.tenure(&format!("forget {DEMO} --timeout 500ms")).run().expect(3);
-    change.explains(&["no quorum: 2 of 5", "may have happened"]);
+    change.assert_error(&["no quorum: 2 of 5", "may have happened"]);
 
-    // Longer than any lease that may still be believed in.
+    // Longer than any lease that may still be valid locally.
     let wait = format!("leader {DEMO} --wait 2500ms");
-    cluster.tenure(&wait).run().expect(3).explains(&["no quorum"]);
+    cluster.tenure(&wait).run().expect(3).assert_error(&["no quorum"]);
     let lines = cluster.journal.lines();
     let since = || lines[from..].iter();
     let lost: Vec<_> = since().filter(|line| line.is("lost", DEMO)).collect();
@@ -45,15 +45,15 @@ fn a_minority_knows_that_it_does_not_know() {
 
     cluster.start_node(&dead[0]);
     let after = cluster.leader_after(leader.token);
-    cluster.everybody_says(&after);
+    cluster.assert_all_report(&after);
 }
 
 #[test]
 fn nothing_acknowledged_is_lost_when_all_nodes_die() {
-    let mut cluster = Plan::new(3).start();
-    cluster.plan_node("n4");
+    let mut cluster = ClusterSpec::new(3).start();
+    cluster.add_node("n4");
     cluster.start_node("n4");
-    cluster.becomes("n4", "voter");
+    cluster.wait_for_role("n4", "voter");
     for _ in 0..3 {
         let next = cluster.another(&[&cluster.leader().id]);
         cluster.move_leader(&next);
@@ -71,8 +71,9 @@ fn nothing_acknowledged_is_lost_when_all_nodes_die() {
     }
     cluster.raft_leader();
     assert_eq!(cluster.members(), members);
-    // The tenure was acknowledged, so it counts for a full lease; then the pause holds.
-    cluster.all_show("vacant");
+    // The tenure was acknowledged, so it lasts one full lease. After that, the pause prevents a new
+    // grant.
+    cluster.wait_for_view("vacant");
     let status = cluster.tenure(&format!("status {DEMO} --json")).run().expect(1).json();
     assert_eq!(status["paused"], true, "{status}");
     let after = cluster.history();
@@ -83,18 +84,18 @@ fn nothing_acknowledged_is_lost_when_all_nodes_die() {
     // No node witnessed the outage, so it must not count as led.
     assert!(after[3]["unknown_ms"].as_u64() > Some(0), "{after:?}");
 
-    let from = cluster.journal.mark();
+    let from = cluster.journal.position();
     cluster.tenure(&format!("resume {DEMO}")).ok();
     let next = cluster.leader_after(leader.token);
-    cluster.everybody_says(&next);
+    cluster.assert_all_report(&next);
     let lines = cluster.journal.lines();
     let early = lines[..from].iter().filter(|line| line.event == "elected");
     assert!(early.map(|line| line.number("token")).all(|token| token <= leader.token));
 }
 
 #[test]
-fn tokens_go_on_through_many_restarts_of_everything() {
-    let mut cluster = Plan::new(3).start();
+fn tokens_increase_across_full_cluster_restarts() {
+    let mut cluster = ClusterSpec::new(3).start();
     let mut token = cluster.leader().token;
     for _ in 0..3 {
         let all = cluster.names();

@@ -1,100 +1,112 @@
-//! What operators type: where it is looked, and what they are told.
+//! Operator commands: which store they search, and what they report.
 
 use std::{io::Write, os::unix::fs::symlink, sync::Arc};
 
 use rustix::process::Signal;
 
 use crate::support::{
-    DEMO, PATIENCE,
-    cluster::Plan,
-    command::until_it_asks,
-    dev::Dev,
+    DEMO, TIMEOUT,
+    cluster::ClusterSpec,
+    command::run_until_prompt,
+    dev::DevCluster,
     journal::Journal,
-    process::{program, said_until, wait},
+    process::{program, run_until_stderr, wait},
     tenure,
-    wrapper::{FAST, MEEK, Wrapper},
+    wrapper::{FAST_TIMINGS, SLEEPER, Wrapper},
 };
 
-/// `tenure run` elects in files, whatever else runs: commands that look find it there, and say
-/// where.
 #[test]
 fn common_mistakes_name_their_cause() {
-    let cluster = Plan::new(2).with("--http=127.0.0.1:0").start();
+    let cluster = ClusterSpec::new(2).with_args("--http=127.0.0.1:0").start();
     let standby = cluster.another(&[&cluster.leader().id]);
-    cluster.contends(&standby);
+    cluster.wait_for_candidate(&standby);
     let typo = cluster.tenure(&format!("transfer {DEMO} --to n")).run().expect(6);
-    typo.explains(&["no candidate is called n", &format!("did you mean {standby}?")]);
+    typo.assert_error(&["no candidate is called n", &format!("did you mean {standby}?")]);
 
-    let http = crate::support::web::Web::of(&cluster, "n1").0;
+    let http = crate::support::web::HttpClient::of(&cluster, "n1").0;
     let ls = |url: &str| tenure("ls --timeout 2s").url(url).run().expect(3);
-    ls(&format!("tenure://{http}")).explains(&["this is an HTTP port"]);
-    tenure("logs").run().expect(2).explains(&["try history, jobs or watch"]);
+    ls(&format!("tenure://{http}")).assert_error(&["this is an HTTP port"]);
+    tenure("logs").run().expect(2).assert_error(&["try history, jobs or watch"]);
 }
 
 #[test]
-fn an_election_is_found_where_it_is_also_beside_tenure_dev() {
-    let dev = Dev::start("--nodes 1 --ttl 1s");
+fn elections_are_found_in_both_files_and_dev_cluster() {
+    let dev = DevCluster::start("--nodes 1 --ttl 1s");
     let home = tempfile::tempdir().unwrap();
     std::fs::create_dir(home.path().join("tenure")).unwrap();
     symlink(dev.dir(), home.path().join("tenure/dev")).unwrap();
-    let here = |words: &str| {
-        let call = tenure(words).env("XDG_RUNTIME_DIR", home.path());
-        call.own_elections(&home.path().join("state"))
+    let local_tenure = |args: &str| {
+        let call = tenure(args).env("XDG_RUNTIME_DIR", home.path());
+        call.elections_dir(&home.path().join("state"))
     };
-    let of_dev = here(&format!("leader {DEMO} -q")).ok();
+    let of_dev = local_tenure(&format!("leader {DEMO} -q")).ok();
     assert_eq!(of_dev.out, "n1\n");
-    let said = here(&format!("leader {DEMO}")).ok().err;
-    assert!(said.contains("local cluster of tenure dev"), "{said}");
+    let printed = local_tenure(&format!("leader {DEMO}")).ok().err;
+    assert!(printed.contains("local cluster of tenure dev"), "{printed}");
 
-    // A vacancy in the files says nothing about the cluster, which is silent.
-    dev.about_to_strike("n1");
-    here("dev pause n1").ok();
-    here(&format!("leader {DEMO} --wait 300ms --timeout 500ms")).run().expect(3);
-    here("dev resume n1").ok();
+    // A vacancy in the file store says nothing about the unresponsive cluster.
+    dev.record_kill("n1");
+    local_tenure("dev pause n1").ok();
+    local_tenure(&format!("leader {DEMO} --wait 300ms --timeout 500ms")).run().expect(3);
+    local_tenure("dev resume n1").ok();
 
-    // Elections of one name at two places are two: they are judged apart.
+    // `tenure run` uses the file store even while `tenure dev` runs. Elections with the same name
+    // in two stores are distinct, so use a separate journal.
     let journal = Arc::<Journal>::default();
-    let worker = Wrapper::spawn(home.path(), &journal, "w1", "nightly", FAST, MEEK);
-    worker.command_says("runs");
-    let found = here("leader nightly --json").ok().json();
+    let worker = Wrapper::spawn(home.path(), &journal, "w1", "nightly", FAST_TIMINGS, SLEEPER);
+    worker.wait_for_output("runs");
+    let found = local_tenure("leader nightly --json").ok().json();
     assert_eq!(found["leader"]["id"], "w1", "{found}");
     assert!(found["place"].as_str().unwrap().starts_with("file://"), "{found}");
-    assert!(here("status nightly").ok().out.contains("led by w1"));
-    here("history nightly").run().expect(2).explains(&["keeps no past tenures", "led by w1"]);
-    // Regression: these commands said that nobody ever contended for the election.
-    for words in
+    assert!(local_tenure("status nightly").ok().out.contains("led by w1"));
+    local_tenure("history nightly")
+        .run()
+        .expect(2)
+        .assert_error(&["keeps no past tenures", "led by w1"]);
+    // Regression: these commands reported that the election never had a candidate.
+    for args in
         ["resign nightly", "transfer nightly --to w2", "evict nightly --yes", "pause nightly"]
     {
-        here(words).run().expect(6).explains(&["nightly is led in files", "by w1", "SIGTERM"]);
+        local_tenure(args).run().expect(6).assert_error(&[
+            "nightly is led in files",
+            "by w1",
+            "SIGTERM",
+        ]);
     }
-    here("resign never-run").run().expect(6).explains(&["there is no election never-run"]);
-    let all = here("ls --json").ok().json();
-    let names: Vec<_> = all.as_array().unwrap().iter().map(|it| it["election"].as_str()).collect();
+    local_tenure("resign never-run")
+        .run()
+        .expect(6)
+        .assert_error(&["there is no election never-run"]);
+    let all = local_tenure("ls --json").ok().json();
+    let names: Vec<_> =
+        all.as_array().unwrap().iter().map(|entry| entry["election"].as_str()).collect();
     assert_eq!(names, [Some("nightly"), Some(DEMO)], "{all}");
 
-    // One name at both places: the election that works counts, and the other one is mentioned.
-    let second = Wrapper::spawn(home.path(), &journal, "w2", DEMO, FAST, MEEK);
-    second.command_says("runs");
-    let both = here(&format!("leader {DEMO}")).ok();
+    // With the same name in both stores, the election that runs work is shown and the other is
+    // mentioned.
+    let second = Wrapper::spawn(home.path(), &journal, "w2", DEMO, FAST_TIMINGS, SLEEPER);
+    second.wait_for_output("runs");
+    let both = local_tenure(&format!("leader {DEMO}")).ok();
     assert!(both.out.starts_with("w2 "), "{both:?}");
     assert!(both.err.contains("has an election of that name, too"), "{both:?}");
-    let told = here(&format!("lock {DEMO} -n {FAST} -- true")).run().expect(124).err;
-    assert!(told.contains("w2 leads") && told.contains("--dir"), "{told}");
-    // Once tenure dev is gone, nothing else is to be looked for.
-    dev.about_to_end();
-    here("dev down").ok();
-    assert_eq!(here("leader nightly -q").ok().out, "w1\n");
-    let nobody = here("leader never-run").run().expect(1).err;
-    assert!(nobody.contains("nobody leads") && nobody.contains("on this machine"), "{nobody}");
-    worker.process.ask_to_stop(Signal::TERM);
-    second.process.ask_to_stop(Signal::TERM);
+    let stderr =
+        local_tenure(&format!("lock {DEMO} -n {FAST_TIMINGS} -- true")).run().expect(124).err;
+    assert!(stderr.contains("w2 leads") && stderr.contains("--dir"), "{stderr}");
+    // Once `tenure dev` is down, only the file store is searched.
+    dev.record_shutdown();
+    local_tenure("dev down").ok();
+    assert_eq!(local_tenure("leader nightly -q").ok().out, "w1\n");
+    let vacant = local_tenure("leader never-run").run().expect(1).err;
+    assert!(vacant.contains("nobody leads") && vacant.contains("on this machine"), "{vacant}");
+    worker.process.request_stop(Signal::TERM);
+    second.process.request_stop(Signal::TERM);
 }
 
 #[test]
-fn monitoring_and_people_are_told_how_it_stands() {
-    let mut cluster = Plan::new(3).start();
+fn check_top_and_doctor_report_cluster_health() {
+    let mut cluster = ClusterSpec::new(3).start();
     let leader = cluster.leader();
-    let check = |words: &str| cluster.tenure(&format!("check {words}")).run();
+    let check = |args: &str| cluster.tenure(&format!("check {args}")).run();
     let good = check(DEMO).expect(0);
     assert!(good.out.starts_with(&format!("OK: {DEMO} is led by {}", leader.id)), "{good:?}");
     assert!(good.out.contains(&format!(" | '{DEMO} leaders'=1 ")), "{good:?}");
@@ -102,7 +114,7 @@ fn monitoring_and_people_are_told_how_it_stands() {
     assert!(check(&format!("{DEMO} nobody")).expect(2).out.starts_with("CRITICAL: nobody: "));
     assert!(check("").expect(0).out.contains("3 of 3 voters are heard, 1 more may fail"));
     assert!(check("--no-such-flag").expect(3).out.starts_with("UNKNOWN: "));
-    // A check for so many changes could never warn.
+    // A threshold this high could never trigger a warning.
     assert!(check(&format!("{DEMO} --changes 32")).expect(3).out.starts_with("UNKNOWN: "));
     let silent = tenure("check demo --timeout 300ms").url("tenure://127.0.0.1:1").run().expect(3);
     assert!(silent.out.starts_with("UNKNOWN: demo: no node"), "{silent:?}");
@@ -112,44 +124,45 @@ fn monitoring_and_people_are_told_how_it_stands() {
         assert!(frame.contains(part), "{part} is not in {frame}");
     }
     assert!(tenure("explain 122").ok().out.contains("alarm"));
-    tenure("explain rubbish").run().expect(6).explains(&["rubbish"]);
+    tenure("explain rubbish").run().expect(6).assert_error(&["rubbish"]);
 
-    // One more, and nobody can tell any more.
-    let two: Vec<_> = cluster.names().into_iter().filter(|name| *name != leader.id).collect();
-    cluster.kill(&two[0]);
+    // Kill one node, then a second one, after which the leader is unknown.
+    let others: Vec<_> = cluster.names().into_iter().filter(|name| *name != leader.id).collect();
+    cluster.kill(&others[0]);
     let url = cluster.url_of(std::slice::from_ref(&leader.id));
     let check = || tenure("check").url(&url).run();
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     while check().code != Some(1) {
-        assert!(begun.elapsed() < PATIENCE, "{:?}", check());
+        assert!(started.elapsed() < TIMEOUT, "{:?}", check());
     }
     assert!(check().out.contains("one failure from losing the quorum"));
-    cluster.kill(&two[1]);
+    cluster.kill(&others[1]);
     while check().code != Some(2) {
-        assert!(begun.elapsed() < PATIENCE * 2, "{:?}", check());
+        assert!(started.elapsed() < TIMEOUT * 2, "{:?}", check());
     }
-    // Nodes answer, and nobody can be elected: that was taken for a good sign.
-    cluster.all_show("unknown");
+    // Regression: responsive nodes without a quorum were reported as healthy.
+    cluster.wait_for_view("unknown");
     let doctor = cluster.tenure_at(&leader.id, "doctor").run().expect(3);
-    doctor.explains(&["who leads is not known", "no quorum"]);
-    // A candidate that comes now is told what it waits for.
+    doctor.assert_error(&["who leads is not known", "no quorum"]);
+    // A candidate that starts now reports what it is waiting for.
     let late = cluster.candidate("late", std::slice::from_ref(&leader.id), "");
-    assert!(late.says("unanswered").text("reason").contains("quorum"));
+    assert!(late.wait_for("unanswered").text("reason").contains("quorum"));
     let mut joining = program();
     joining.args(["node", "--id", "n9", "--listen", "127.0.0.1:0"]);
     joining.args(["--join", cluster.address(&leader.id), "--data-dir"]);
     joining.arg(cluster.path().join("n9"));
-    said_until(joining, "has not let it in");
+    run_until_stderr(joining, "has not let it in");
 }
 
-/// On a terminal, which `script` makes.
+/// Uses `script` to provide a terminal.
 #[test]
-fn ctrl_c_ends_a_command_that_asks() {
-    let cluster = Plan::new(1).start();
+fn ctrl_c_aborts_confirmation_prompt() {
+    let cluster = ClusterSpec::new(1).start();
     let leader = cluster.leader();
-    let (mut terminal, said) = until_it_asks(&format!("evict {DEMO} --url {}", cluster.url()));
+    let (mut terminal, printed) =
+        run_until_prompt(&format!("evict {DEMO} --url {}", cluster.url()));
     terminal.stdin.as_mut().unwrap().write_all(b"\x03").unwrap();
-    let status = wait(&mut terminal, PATIENCE).expect("its end");
-    assert_eq!(status.code(), Some(130), "{said}");
-    cluster.everybody_says(&leader);
+    let status = wait(&mut terminal, TIMEOUT).expect("the command exits");
+    assert_eq!(status.code(), Some(130), "{printed}");
+    cluster.assert_all_report(&leader);
 }

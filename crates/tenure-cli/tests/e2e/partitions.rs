@@ -1,60 +1,62 @@
-//! Links that are cut while all processes live.
+//! Network partitions in which all processes keep running.
 //!
-//! Bounds are counted in election timeouts: `consensus.md`, section 4, measured less than one
-//! for every shape in which one voter still reaches all others, because the others pass its
-//! frames on, and two to three where a leader must first notice that it hears nobody.
+//! Bounds are in election timeouts. Measured: less than one for every topology in which one voter
+//! still reaches all others, because peers forward its frames, and two to three where a leader must
+//! first detect that it receives nothing.
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, DEMO, Leader, cluster::Plan, journal::now};
+use crate::support::{Cluster, DEMO, Leader, cluster::ClusterSpec, journal::now};
 
-/// How long a cut lasts at least: longer than any lease that was held when it began.
-const LEASES: u32 = 3;
-/// Election timeouts without an answer that are allowed where nobody has to be replaced. The
-/// rest above the measured one is for a busy machine.
-const DETOUR: u32 = 3;
-/// Election timeouts without an answer that are allowed where the quorum leader is replaced.
-const REPLACED: u32 = 10;
+/// Minimum duration of a partition, in TTLs. It outlasts any lease held when it began.
+const PARTITION_LEASES: u32 = 3;
+/// Maximum request latency, in election timeouts, when no leader has to be replaced. The margin
+/// above the measured value is for busy hosts.
+const MAX_REROUTE_TIMEOUTS: u32 = 3;
+/// Maximum request latency, in election timeouts, when the quorum leader is replaced.
+const MAX_FAILOVER_TIMEOUTS: u32 = 10;
 
-struct World {
+struct Fixture {
     cluster: Cluster,
     leader: Leader,
     /// The quorum leader.
     quorum: String,
 }
 
-/// `nodes` nodes whose links can be cut; the election and the quorum are led by these.
-fn world(nodes: usize, leader: &str, quorum: &str) -> World {
-    let cluster = Plan::new(nodes).with_links().start();
+/// Starts `nodes` nodes with links that can be cut. `leader` leads the election and `quorum` the
+/// quorum.
+fn setup(nodes: usize, leader: &str, quorum: &str) -> Fixture {
+    let cluster = ClusterSpec::new(nodes).with_links().start();
     cluster.move_raft_leader(quorum);
     let token = cluster.move_leader(leader);
     let leader = Leader { id: leader.to_owned(), token };
-    World { cluster, leader, quorum: quorum.to_owned() }
+    Fixture { cluster, leader, quorum: quorum.to_owned() }
 }
 
-impl World {
+impl Fixture {
     fn links(&self) -> &crate::support::proxy::Links {
         self.cluster.links.as_ref().unwrap()
     }
 
-    /// Asks every node of these again and again, until any lease from before has run out. Each
-    /// answer needs a quorum round by way of that very node. Gives the longest wait for one.
-    fn asks_all(&self, nodes: &[String]) -> Duration {
-        let begun = Instant::now();
-        let mut longest = Duration::ZERO;
-        while begun.elapsed() < self.cluster.ttl() * LEASES {
+    /// Sends requests to each of `nodes` until any earlier lease has expired, and returns the
+    /// maximum latency. Each request needs a quorum round through that node.
+    fn max_request_latency(&self, nodes: &[String]) -> Duration {
+        let started = Instant::now();
+        let mut max = Duration::ZERO;
+        while started.elapsed() < self.cluster.ttl() * PARTITION_LEASES {
             for node in nodes {
-                let asked = Instant::now();
-                // Also a refusal comes out of the log.
+                let sent = Instant::now();
+                // Even a rejection goes through the log.
                 self.cluster.tenure_at(node, "forget nobody").run().expect(6);
-                longest = longest.max(asked.elapsed());
+                max = max.max(sent.elapsed());
             }
         }
-        longest
+        max
     }
 
-    /// Nobody lost anything since the journal had this length, and all show the same as before.
-    fn nothing_changed_since(&self, mark: usize) {
+    /// Asserts that leadership has not changed since journal position `mark`, and that all nodes
+    /// agree.
+    fn assert_unchanged_since(&self, mark: usize) {
         let lines = self.cluster.journal.lines();
         let changed = |event| lines[mark..].iter().find(|line| line.is(event, DEMO));
         assert!(changed("lost").is_none(), "{:?}", changed("lost"));
@@ -62,216 +64,218 @@ impl World {
         assert_eq!(self.cluster.leader(), self.leader);
     }
 
-    /// The longest time for which a live node did not know who leads, since then.
-    fn longest_ignorance_since(&self, mark: usize) -> Duration {
+    /// Returns the longest time since `mark` for which a live node did not know the leader.
+    fn max_unknown_time_since(&self, mark: usize) -> Duration {
         let lines = self.cluster.journal.lines();
-        let mut longest = 0;
-        for (at, line) in lines.iter().enumerate().skip(mark) {
+        let mut max = 0;
+        for (index, line) in lines.iter().enumerate().skip(mark) {
             if line.is("view", DEMO) && line.text("view") == "unknown" {
-                let known = lines[at..].iter().find(|next| {
-                    next.run == line.run && next.is("view", DEMO) && next.text("view") != "unknown"
+                let known = lines[index..].iter().find(|next| {
+                    next.pid == line.pid && next.is("view", DEMO) && next.text("view") != "unknown"
                 });
-                longest = longest.max(known.map_or_else(now, |next| next.mono_ns) - line.mono_ns);
+                max = max.max(known.map_or_else(now, |next| next.mono_ns) - line.mono_ns);
             }
         }
-        Duration::from_nanos(longest)
+        Duration::from_nanos(max)
     }
 
-    fn leaders_of_the_quorum_since(&self, mark: usize) -> usize {
+    fn quorum_elections_since(&self, mark: usize) -> usize {
         let lines = self.cluster.journal.lines();
         lines[mark..].iter().filter(|line| line.event == "quorum_leader").count()
     }
 
-    fn within(&self, longest: Duration, timeouts: u32, what: &str) {
+    fn assert_within(&self, max: Duration, timeouts: u32, label: &str) {
         let limit = self.cluster.election_timeout() * timeouts;
-        println!("{what}: {longest:?} of {limit:?}");
-        assert!(longest <= limit, "{what}: {longest:?} of {limit:?}");
+        println!("{label}: {max:?} of {limit:?}");
+        assert!(max <= limit, "{label}: {max:?} of {limit:?}");
     }
 
-    /// One voter or two lost some links, and nobody may notice.
-    fn is_no_event(&self, mark: usize) {
-        let longest = self.asks_all(&self.cluster.names());
-        self.nothing_changed_since(mark);
-        self.within(longest, DETOUR, "the longest wait for an answer");
-        let ignorance = self.longest_ignorance_since(mark);
-        self.within(ignorance, DETOUR, "the longest time without knowing");
-        self.links().mend();
-        self.asks_all(&self.cluster.names());
-        self.nothing_changed_since(mark);
-        // As a rule nobody is; on a busy machine a heartbeat may be late once.
-        let replaced = self.leaders_of_the_quorum_since(mark);
+    /// Asserts that the cut links have no visible effect, both during the partition and after it
+    /// heals.
+    fn assert_no_disruption(&self, mark: usize) {
+        let max = self.max_request_latency(&self.cluster.names());
+        self.assert_unchanged_since(mark);
+        self.assert_within(max, MAX_REROUTE_TIMEOUTS, "max request latency");
+        let unknown_time = self.max_unknown_time_since(mark);
+        self.assert_within(unknown_time, MAX_REROUTE_TIMEOUTS, "max time with an unknown leader");
+        self.links().heal();
+        self.max_request_latency(&self.cluster.names());
+        self.assert_unchanged_since(mark);
+        // Usually zero, but on a busy host one heartbeat may be late.
+        let replaced = self.quorum_elections_since(mark);
         assert!(replaced <= 1, "the quorum leader was replaced {replaced} times");
-        self.cluster.everybody_says(&self.leader);
+        self.cluster.assert_all_report(&self.leader);
     }
 
-    /// Someone else leads, by the lease; then all links work again and all agree.
-    fn is_succeeded(&self) -> Leader {
-        let out = self.leader.id.as_str();
+    /// Asserts that a successor is elected after lease expiry, and that all nodes agree once the
+    /// partition heals.
+    fn assert_failover(&self) -> Leader {
+        let old_leader = self.leader.id.as_str();
         let names = self.cluster.names();
-        let rest: Vec<_> = names.into_iter().filter(|name| name != out).collect();
+        let rest: Vec<_> = names.into_iter().filter(|name| name != old_leader).collect();
         let next = self.cluster.journal.wait(0, "successor", |line| {
             line.is("elected", DEMO) && line.number("token") > self.leader.token
         });
-        let longest = self.asks_all(&rest);
-        self.within(longest, REPLACED, "the longest wait for an answer");
-        self.links().mend();
+        let max = self.max_request_latency(&rest);
+        self.assert_within(max, MAX_FAILOVER_TIMEOUTS, "max request latency");
+        self.links().heal();
         let after = self.cluster.leader_after(self.leader.token);
         assert_eq!((&next.node, next.number("token")), (&after.id, after.token));
-        let lost = self.cluster.journal.wait(0, "word of the old leader", |line| {
+        let lost = self.cluster.journal.wait(0, "lost event of the old leader", |line| {
             line.is("lost", DEMO) && line.number("token") == self.leader.token
         });
-        assert_eq!(lost.node, out);
+        assert_eq!(lost.node, old_leader);
         after
     }
 }
 
 #[test]
-fn one_voter_that_reaches_all_others_is_enough() {
-    let world = world(5, "n2", "n3");
-    let mark = world.cluster.journal.mark();
-    let names = world.cluster.names();
-    for (at, a) in names.iter().enumerate() {
-        for b in &names[at + 1..] {
+fn star_topology_causes_no_disruption() {
+    let fixture = setup(5, "n2", "n3");
+    let mark = fixture.cluster.journal.position();
+    let names = fixture.cluster.names();
+    for (index, a) in names.iter().enumerate() {
+        for b in &names[index + 1..] {
             if a != "n1" && b != "n1" {
-                world.links().cut(a, b);
+                fixture.links().cut(a, b);
             }
         }
     }
-    world.is_no_event(mark);
+    fixture.assert_no_disruption(mark);
 }
 
 #[test]
-fn a_chain_of_three_with_the_leader_at_its_end_goes_on() {
-    let world = world(3, "n1", "n3");
-    let mark = world.cluster.journal.mark();
-    world.links().cut("n1", "n3");
-    world.is_no_event(mark);
+fn chain_with_quorum_leader_at_end_causes_no_disruption() {
+    let fixture = setup(3, "n1", "n3");
+    let mark = fixture.cluster.journal.position();
+    fixture.links().cut("n1", "n3");
+    fixture.assert_no_disruption(mark);
 }
 
 #[test]
-fn a_chain_of_three_with_the_leader_in_its_middle_goes_on() {
-    let world = world(3, "n3", "n2");
-    let mark = world.cluster.journal.mark();
-    world.links().cut("n1", "n3");
-    world.is_no_event(mark);
+fn chain_with_quorum_leader_in_middle_causes_no_disruption() {
+    let fixture = setup(3, "n3", "n2");
+    let mark = fixture.cluster.journal.position();
+    fixture.links().cut("n1", "n3");
+    fixture.assert_no_disruption(mark);
 }
 
 #[test]
-fn a_link_that_works_one_way_only_is_no_event() {
-    let world = world(3, "n1", "n2");
-    let mark = world.cluster.journal.mark();
-    world.links().cut_one_way("n2", "n1");
-    world.is_no_event(mark);
-    let mark = world.cluster.journal.mark();
-    world.links().cut_one_way("n1", "n2");
-    world.is_no_event(mark);
+fn one_way_link_causes_no_disruption() {
+    let fixture = setup(3, "n1", "n2");
+    let mark = fixture.cluster.journal.position();
+    fixture.links().cut_one_way("n2", "n1");
+    fixture.assert_no_disruption(mark);
+    let mark = fixture.cluster.journal.position();
+    fixture.links().cut_one_way("n1", "n2");
+    fixture.assert_no_disruption(mark);
 }
 
 #[test]
-fn a_voter_that_hears_nobody_disturbs_nobody() {
-    let world = world(5, "n1", "n2");
-    let mark = world.cluster.journal.mark();
-    for name in world.cluster.names().iter().filter(|name| *name != "n5") {
-        world.links().cut_one_way(name, "n5");
+fn voter_that_cannot_receive_causes_no_disruption() {
+    let fixture = setup(5, "n1", "n2");
+    let mark = fixture.cluster.journal.position();
+    for name in fixture.cluster.names().iter().filter(|name| *name != "n5") {
+        fixture.links().cut_one_way(name, "n5");
     }
-    let rest: Vec<_> = world.cluster.names().into_iter().filter(|name| name != "n5").collect();
-    let longest = world.asks_all(&rest);
-    world.within(longest, DETOUR, "the longest wait for an answer");
-    // The deaf voter says itself that it does not know.
-    let view = world.cluster.tenure_at("n5", &format!("leader {DEMO} --timeout 1s"));
-    view.run().expect(3).explains(&["no quorum: 1 of 5"]);
-    world.links().mend();
-    world.nothing_changed_since(mark);
-    let replaced = world.leaders_of_the_quorum_since(mark);
+    let rest: Vec<_> = fixture.cluster.names().into_iter().filter(|name| name != "n5").collect();
+    let max = fixture.max_request_latency(&rest);
+    fixture.assert_within(max, MAX_REROUTE_TIMEOUTS, "max request latency");
+    // The voter that receives nothing reports the leader as unknown.
+    let view = fixture.cluster.tenure_at("n5", &format!("leader {DEMO} --timeout 1s"));
+    view.run().expect(3).assert_error(&["no quorum: 1 of 5"]);
+    fixture.links().heal();
+    fixture.assert_unchanged_since(mark);
+    let replaced = fixture.quorum_elections_since(mark);
     assert!(replaced <= 1, "the quorum leader was replaced {replaced} times");
 }
 
 #[test]
-fn a_leader_of_both_that_hears_nobody_is_replaced() {
-    let world = world(5, "n1", "n1");
-    for name in world.cluster.names().iter().filter(|name| *name != "n1") {
-        world.links().cut_one_way(name, "n1");
+fn election_and_quorum_leader_that_cannot_receive_is_replaced() {
+    let fixture = setup(5, "n1", "n1");
+    for name in fixture.cluster.names().iter().filter(|name| *name != "n1") {
+        fixture.links().cut_one_way(name, "n1");
     }
-    world.is_succeeded();
+    fixture.assert_failover();
 }
 
 #[test]
-fn a_leader_of_both_that_nobody_hears_is_replaced() {
-    let world = world(5, "n1", "n1");
-    for name in world.cluster.names().iter().filter(|name| *name != "n1") {
-        world.links().cut_one_way("n1", name);
+fn election_and_quorum_leader_that_cannot_send_is_replaced() {
+    let fixture = setup(5, "n1", "n1");
+    for name in fixture.cluster.names().iter().filter(|name| *name != "n1") {
+        fixture.links().cut_one_way("n1", name);
     }
-    world.is_succeeded();
+    fixture.assert_failover();
 }
 
 #[test]
 fn a_leader_in_a_minority_stops_before_the_majority_elects() {
-    let world = world(5, "n1", "n1");
+    let fixture = setup(5, "n1", "n1");
     for minority in ["n1", "n2"] {
         for majority in ["n3", "n4", "n5"] {
-            world.links().cut(minority, majority);
+            fixture.links().cut(minority, majority);
         }
     }
-    let next = world.cluster.journal.wait(0, "successor", |line| {
-        line.is("elected", DEMO) && line.number("token") > world.leader.token
+    let next = fixture.cluster.journal.wait(0, "successor", |line| {
+        line.is("elected", DEMO) && line.number("token") > fixture.leader.token
     });
     assert!(["n3", "n4", "n5"].contains(&next.node.as_str()), "{next:?}");
     for name in ["n1", "n2"] {
-        let view = world.cluster.tenure_at(name, &format!("leader {DEMO} --timeout 1s"));
-        view.run().expect(3).explains(&["no quorum: 2 of 5 voters reachable (n1, n2)"]);
+        let view = fixture.cluster.tenure_at(name, &format!("leader {DEMO} --timeout 1s"));
+        view.run().expect(3).assert_error(&["no quorum: 2 of 5 voters reachable (n1, n2)"]);
     }
-    world.links().mend();
-    let after = world.cluster.leader_after(world.leader.token);
+    fixture.links().heal();
+    let after = fixture.cluster.leader_after(fixture.leader.token);
     assert_eq!(after.token, next.number("token"));
-    world.cluster.everybody_says(&after);
+    fixture.cluster.assert_all_report(&after);
 }
 
 #[test]
-fn the_quorums_leader_alone_in_the_dark_is_no_affair_of_the_elections_leader() {
-    let world = world(5, "n2", "n1");
-    let mark = world.cluster.journal.mark();
-    for name in world.cluster.names().iter().filter(|name| *name != "n1") {
-        world.links().cut("n1", name);
+fn isolated_quorum_leader_does_not_affect_election_leader() {
+    let fixture = setup(5, "n2", "n1");
+    let mark = fixture.cluster.journal.position();
+    for name in fixture.cluster.names().iter().filter(|name| *name != "n1") {
+        fixture.links().cut("n1", name);
     }
-    let rest: Vec<_> = world.cluster.names().into_iter().filter(|name| name != "n1").collect();
-    let longest = world.asks_all(&rest);
-    world.within(longest, REPLACED, "the longest wait for an answer");
-    world.links().mend();
-    world.nothing_changed_since(mark);
-    assert_ne!(world.cluster.raft_leader(), world.quorum);
+    let rest: Vec<_> = fixture.cluster.names().into_iter().filter(|name| name != "n1").collect();
+    let max = fixture.max_request_latency(&rest);
+    fixture.assert_within(max, MAX_FAILOVER_TIMEOUTS, "max request latency");
+    fixture.links().heal();
+    fixture.assert_unchanged_since(mark);
+    assert_ne!(fixture.cluster.raft_leader(), fixture.quorum);
 }
 
 #[test]
-fn a_hub_that_slept_through_the_last_changes_is_no_obstacle() {
-    let mut world = world(5, "n3", "n1");
-    world.cluster.pause("n2");
-    let rest: Vec<_> = world.cluster.live();
+fn star_topology_with_lagging_hub_makes_progress() {
+    let mut fixture = setup(5, "n3", "n1");
+    fixture.cluster.pause("n2");
+    let rest: Vec<_> = fixture.cluster.live();
     for _ in 0..4 {
         for node in &rest {
-            world.cluster.tenure_at(node, &format!("resume {DEMO}")).ok();
+            fixture.cluster.tenure_at(node, &format!("resume {DEMO}")).ok();
         }
     }
-    let mark = world.cluster.journal.mark();
+    let mark = fixture.cluster.journal.position();
     // The quorum leader is cut off, and the others reach each other through n2 only, which
     // may not lead them before it has caught up.
     for (a, b) in [("n3", "n4"), ("n3", "n5"), ("n4", "n5")] {
-        world.links().cut(a, b);
+        fixture.links().cut(a, b);
     }
     for name in ["n2", "n3", "n4", "n5"] {
-        world.links().cut("n1", name);
+        fixture.links().cut("n1", name);
     }
-    world.cluster.go_on("n2");
-    let star: Vec<_> = world.cluster.names().into_iter().filter(|name| name != "n1").collect();
-    let longest = world.asks_all(&star);
-    world.within(longest, REPLACED, "the longest wait for an answer");
-    world.links().mend();
-    world.nothing_changed_since(mark);
+    fixture.cluster.resume("n2");
+    let star: Vec<_> = fixture.cluster.names().into_iter().filter(|name| name != "n1").collect();
+    let max = fixture.max_request_latency(&star);
+    fixture.assert_within(max, MAX_FAILOVER_TIMEOUTS, "max request latency");
+    fixture.links().heal();
+    fixture.assert_unchanged_since(mark);
 }
 
-/// A candidate without a session has no renewal that could be late.
+/// A candidate without a session has no late renewal that would trigger a failover.
 #[test]
 fn clients_that_start_at_a_node_without_a_quorum_move_to_another() {
-    let cluster = Plan::new(3).without_candidates().with_links().start();
+    let cluster = ClusterSpec::new(3).without_candidates().with_links().start();
     cluster.move_raft_leader("n2");
     cluster.tenure("config set key value").ok();
     for other in ["n2", "n3"] {
@@ -279,5 +283,5 @@ fn clients_that_start_at_a_node_without_a_quorum_move_to_another() {
     }
     let candidate = cluster.candidate("c1", &[String::from("n1")], "");
     assert_eq!(cluster.tenure_at("n1", "config get key").ok().out.trim(), "value");
-    candidate.says("elected");
+    candidate.wait_for("elected");
 }

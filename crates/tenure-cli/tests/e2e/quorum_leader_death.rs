@@ -1,49 +1,49 @@
-//! `kill -9` of the quorum leader: no affair of the leaders of elections.
+//! `kill -9` of the quorum leader does not affect election leaders on other nodes.
 
 use tenure_testkit::assert_safe;
 
-use crate::support::{DEMO, Pace, cluster::Plan};
+use crate::support::{DEMO, FailoverTimes, cluster::ClusterSpec};
 
 #[test]
-fn the_death_of_the_quorums_leader_ends_nobody_elses_tenure() {
-    let mut cluster = Plan::new(5).start();
+fn killed_quorum_leader_ends_no_other_tenure() {
+    let mut cluster = ClusterSpec::new(5).start();
     let leader = cluster.leader();
     for _ in 0..2 {
         let quorum = cluster.another(&[&leader.id]);
         cluster.move_raft_leader(&quorum);
-        let from = cluster.journal.mark();
+        let from = cluster.journal.position();
         cluster.kill(&quorum);
-        // This is answered by the next quorum leader.
+        // The next quorum leader handles this request.
         cluster.tenure(&format!("pause {DEMO}")).ok();
         cluster.tenure(&format!("resume {DEMO}")).ok();
         assert_ne!(cluster.raft_leader(), quorum);
-        cluster.everybody_says(&leader);
+        cluster.assert_all_report(&leader);
         let lines = cluster.journal.lines();
         let ended = lines[from..].iter().find(|line| line.is("lost", DEMO));
         assert!(ended.is_none(), "{ended:?}");
         cluster.start_node(&quorum);
         assert_eq!(cluster.leader(), leader);
     }
-    // Grants go on.
+    // New tenures are still granted.
     let next = cluster.another(&[&leader.id]);
     assert_safe!(cluster.move_leader(&next) > leader.token);
 }
 
 #[test]
-fn both_leaders_may_die_in_one_process() {
-    let mut cluster = Plan::new(5).start();
-    let mut pace = Pace::of(cluster.ttl());
+fn killed_election_and_quorum_leader_is_replaced_before_lease_expiry() {
+    let mut cluster = ClusterSpec::new(5).start();
+    let mut pace = FailoverTimes::new(cluster.ttl());
     let mut before = cluster.leader();
     for _ in 0..3 {
         cluster.move_raft_leader(&before.id);
         let killed = cluster.kill(&before.id);
         let after = cluster.leader_after(before.token);
-        pace.add(killed, cluster.elected(after.token).mono_ns);
+        pace.record(killed, cluster.elected(after.token).mono_ns);
         assert_ne!(cluster.raft_leader(), before.id);
-        cluster.everybody_says(&after);
+        cluster.assert_all_report(&after);
         cluster.start_node(&before.id);
         before = cluster.leader();
         assert_eq!(before, after);
     }
-    pace.judge();
+    pace.assert_fast();
 }

@@ -1,4 +1,4 @@
-//! The first screen of README.md, typed as it stands there, and its program.
+//! Runs the quick-start commands of README.md verbatim, and checks its Rust example.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
 
@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use crate::support::{
     command::tenure,
-    dev::Dev,
+    dev::DevCluster,
     journal::Journal,
     process::{Process, program},
 };
@@ -21,10 +21,10 @@ fn lines() -> Vec<String> {
 }
 
 #[test]
-fn the_first_screen_does_what_it_says() {
+fn quick_start_commands_work() {
     let lines = lines();
     let [install, dev, job, service] = &lines[..] else { panic!("{lines:?}") };
-    // Cargo builds what it names: the package of this test.
+    // The `cargo install` line must name this package.
     let package = install.rsplit(' ').next().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     assert_eq!(
@@ -32,10 +32,10 @@ fn the_first_screen_does_what_it_says() {
         root.join("crates/tenure-cli").canonicalize().unwrap()
     );
 
-    let more = dev.strip_prefix("tenure dev").unwrap();
-    let cluster = Dev::start(more);
+    let extra_args = dev.strip_prefix("tenure dev").unwrap();
+    let cluster = DevCluster::start(extra_args);
     let before = cluster.leader();
-    cluster.about_to_strike(&before.0);
+    cluster.record_kill(&before.0);
     cluster.tenure("dev kill leader").ok();
     assert!(cluster.leader().1 > before.1);
 
@@ -59,23 +59,23 @@ fn the_first_screen_does_what_it_says() {
     }
     let runs = || journal.lines().iter().filter(|line| line.text("text") == "works").count();
     assert_eq!(runs(), 1, "once a day");
-    let from = journal.mark();
+    let from = journal.position();
     let first = start("first", service);
     journal.wait(from, "the service", |line| line.text("text") == "works");
-    let from = journal.mark();
+    let from = journal.position();
     let second = start("second", service);
     journal.wait(from, "the second to wait", |line| {
-        line.run == second.pid() && line.event == "standby"
+        line.pid == second.pid() && line.event == "standby"
     });
     assert_eq!(runs(), 2, "the second only waits");
-    first.ask_to_stop(Signal::TERM);
+    first.request_stop(Signal::TERM);
     journal.wait(from, "the service of the second", |line| line.text("text") == "works");
     let _ = tenure("version").ok();
 }
 
-/// The front page of the library is compiled and run as a doc test.
+/// The library's crate-level example is compiled and run as a doc test.
 #[test]
-fn the_program_is_taken_from_the_front_page_of_the_library() {
+fn readme_example_matches_crate_docs() {
     let readme = include_str!("../../../../README.md");
     let program = readme.split("```rust\n").nth(1).unwrap().split("```").next().unwrap();
     let front_page = include_str!("../../../tenure/src/lib.rs");

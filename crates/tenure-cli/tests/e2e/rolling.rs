@@ -1,5 +1,5 @@
-//! From the program of a release to this one and back, one process after another, while
-//! everything works. `cargo xtask released` provides the old program and plays this.
+//! Rolling upgrade from a released binary to this one and back, under load. `cargo xtask released`
+//! provides the old binary and runs these tests.
 
 mod jobs;
 
@@ -19,124 +19,128 @@ use tenure_core::ledger::Versions;
 use tenure_testkit::servers::{Etcd, Postgres, Redis, ZooKeeper};
 
 use crate::support::{
-    DEMO, PATIENCE, cannot,
-    cluster::{Cluster, Plan},
+    DEMO, TIMEOUT,
+    cluster::{Cluster, ClusterSpec},
     exclusivity,
     gate::Permit,
     journal::Journal,
     process::{Process, program_at},
-    tenure,
-    wrapper::{MEEK, Witness, Wrapper},
+    skip_test, tenure,
+    wrapper::{OverlapDetector, SLEEPER, Wrapper},
 };
 
 /// The program under test.
-const TODAY: &str = env!("CARGO_BIN_EXE_tenure");
+const CURRENT_BINARY: &str = env!("CARGO_BIN_EXE_tenure");
 /// Leases that outlast the start of a process on a busy machine.
-const CALM: &str = "--ttl 3s --stop-timeout 300ms --kill-margin 150ms";
+const RELAXED_TIMING: &str = "--ttl 3s --stop-timeout 300ms --kill-margin 150ms";
 
-/// The program of an earlier release, with all stores in it.
-fn released() -> Option<PathBuf> {
+/// Returns the binary of an earlier release, built with all stores.
+fn released_binary() -> Option<PathBuf> {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("../released/tenure");
     if path.is_file() {
         return Some(path);
     }
-    cannot("the program of an earlier release is not there (cargo xtask released)");
+    skip_test("the program of an earlier release is not there (cargo xtask released)");
     None
 }
 
-/// Instances of `tenure run`, of which one works at any time.
+/// Instances of `tenure run`, exactly one of which runs its command at a time.
 struct Instances<'a> {
     dir: &'a Path,
     journal: Arc<Journal>,
-    words: String,
-    witness: Witness,
+    args: String,
+    witness: OverlapDetector,
     runner: Wrapper,
     started: usize,
 }
 
 impl<'a> Instances<'a> {
     fn start(dir: &'a Path, journal: &Arc<Journal>, url: &str, program: &Path) -> Self {
-        let (words, witness) = (format!("--url {url} {CALM}"), Witness::new(dir));
-        let runner = instance(dir, journal, &words, &witness, 1, program);
-        runner.says("elected");
-        runner.command_says("runs");
-        Self { dir, journal: journal.clone(), words, witness, runner, started: 1 }
+        let args = format!("--url {url} {RELAXED_TIMING}");
+        let witness = OverlapDetector::new(dir);
+        let runner = instance(dir, journal, &args, &witness, 1, program);
+        runner.wait_for("elected");
+        runner.wait_for_output("runs");
+        Self { dir, journal: journal.clone(), args, witness, runner, started: 1 }
     }
 
-    /// One of this program comes, and the one that works is asked to go, or killed.
-    fn pass_on(&mut self, to: &Path, kill: bool) {
+    /// Starts an instance of the binary `to`, then stops or kills the current leader.
+    fn hand_over(&mut self, to: &Path, kill: bool) {
         self.started += 1;
-        let (journal, words, witness) = (&self.journal, &self.words, &self.witness);
-        let next = instance(self.dir, journal, words, witness, self.started, to);
-        next.says("campaigning");
+        let journal = &self.journal;
+        let args = &self.args;
+        let witness = &self.witness;
+        let next = instance(self.dir, journal, args, witness, self.started, to);
+        next.wait_for("campaigning");
         if kill {
             self.runner.process.kill();
         } else {
-            self.runner.process.ask_to_stop(Signal::TERM);
+            self.runner.process.request_stop(Signal::TERM);
         }
-        next.command_says("runs");
+        next.wait_for_output("runs");
         if !kill {
             assert_eq!(self.runner.process.exit_code(), 143);
         }
         self.runner = next;
     }
 
-    fn end(mut self) {
-        self.runner.process.ask_to_stop(Signal::TERM);
+    fn finish(mut self) {
+        self.runner.process.request_stop(Signal::TERM);
         assert_eq!(self.runner.process.exit_code(), 143);
-        self.witness.saw_one_at_a_time(self.started);
+        self.witness.assert_sequential(self.started);
     }
 }
 
 fn instance(
     dir: &Path,
     journal: &Arc<Journal>,
-    words: &str,
-    witness: &Witness,
+    args: &str,
+    witness: &OverlapDetector,
     number: usize,
     program: &Path,
 ) -> Wrapper {
-    let (id, script) = (format!("w{number}"), witness.script(MEEK));
-    Wrapper::of(program_at(program), dir, journal, &id, "work", words, &script)
+    let id = format!("w{number}");
+    let script = witness.script(SLEEPER);
+    Wrapper::with_program(program_at(program), dir, journal, &id, "work", args, &script)
 }
 
-/// Somebody is elected, works and resigns, again and again, for as long as this exists.
+/// Background load: a loop that campaigns, runs a command and resigns until this is dropped.
 struct Load {
-    over: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<usize>>,
 }
 
 impl Load {
-    fn on(url: String) -> Self {
-        let over = Arc::new(AtomicBool::new(false));
-        let ends = Arc::clone(&over);
+    fn start(url: String) -> Self {
+        let stop = Arc::new(AtomicBool::new(false));
+        let should_stop = Arc::clone(&stop);
         let work = move || {
             let mut elections = 0;
-            while !ends.load(Ordering::Relaxed) {
-                tenure(&format!("run load {CALM} -- true")).url(&url).ok();
+            while !should_stop.load(Ordering::Relaxed) {
+                tenure(&format!("run load {RELAXED_TIMING} -- true")).url(&url).ok();
                 elections += 1;
             }
             elections
         };
-        Self { over, thread: Some(std::thread::spawn(work)) }
+        Self { stop, thread: Some(std::thread::spawn(work)) }
     }
 
-    /// How many elections there were. None may have failed.
-    fn end(mut self) -> usize {
-        self.over.store(true, Ordering::Relaxed);
+    /// Stops the load and returns the number of elections. Panics if any of them failed.
+    fn finish(mut self) -> usize {
+        self.stop.store(true, Ordering::Relaxed);
         self.thread.take().unwrap().join().unwrap()
     }
 }
 
 impl Drop for Load {
     fn drop(&mut self) {
-        self.over.store(true, Ordering::Relaxed);
+        self.stop.store(true, Ordering::Relaxed);
     }
 }
 
-/// Restarts nodes one after the other with this program.
-fn replace(cluster: &mut Cluster, nodes: &[&str], with: &Path) {
-    cluster.plan.program = Some(with.to_owned());
+/// Restarts `nodes` one at a time with the given binary.
+fn replace(cluster: &mut Cluster, nodes: &[&str], program: &Path) {
+    cluster.plan.program = Some(program.to_owned());
     for node in nodes {
         assert_eq!(cluster.terminate(node, Signal::TERM).1, 0, "{node}");
         cluster.start_node(node);
@@ -144,36 +148,39 @@ fn replace(cluster: &mut Cluster, nodes: &[&str], with: &Path) {
     }
 }
 
-/// Waits until these nodes, which run this program, say that the cluster has this version.
+/// Waits until `nodes`, which run the current binary, report cluster version `expected`.
 #[track_caller]
-fn has_version(cluster: &Cluster, nodes: &[String], expected: u64) {
-    let deadline = Instant::now() + PATIENCE;
+fn wait_for_version(cluster: &Cluster, nodes: &[String], expected: u64) {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        let ask = |node: &String| cluster.tenure_at(node, "cluster status --json").run();
-        let said: Vec<_> = nodes.iter().map(|node| ask(node).out).collect();
-        let version = |said: &String| serde_json::from_str::<Value>(said).ok()?["version"].as_u64();
-        if said.iter().all(|said| version(said) == Some(expected)) {
+        let query = |node: &String| cluster.tenure_at(node, "cluster status --json").run();
+        let printed: Vec<_> = nodes.iter().map(|node| query(node).out).collect();
+        let version =
+            |printed: &String| serde_json::from_str::<Value>(printed).ok()?["version"].as_u64();
+        if printed.iter().all(|printed| version(printed) == Some(expected)) {
             return;
         }
-        assert!(Instant::now() < deadline, "not version {expected}: {said:#?}");
+        assert!(Instant::now() < deadline, "not version {expected}: {printed:#?}");
     }
 }
 
 #[test]
-fn five_nodes_are_upgraded_and_back_while_they_work() {
-    let Some(old) = released() else { return };
-    let today = Path::new(TODAY);
-    let mut plan = Plan::new(5).without_candidates().with_ttl(Duration::from_secs(3));
+fn five_nodes_upgrade_and_roll_back_under_load() {
+    let Some(old) = released_binary() else { return };
+    let current = Path::new(CURRENT_BINARY);
+    let mut plan = ClusterSpec::new(5).without_candidates().with_ttl(Duration::from_secs(3));
     plan.program = Some(old.clone());
     let mut cluster = plan.start();
-    let (url, journal, dir) = (cluster.url(), cluster.journal.clone(), cluster.path().to_owned());
+    let url = cluster.url();
+    let journal = cluster.journal.clone();
+    let dir = cluster.path().to_owned();
 
-    // The nodes of the first release name no version.
+    // Nodes of the first release report no version.
     let status = cluster.tenure_at("n1", "cluster status --json").run().out;
     let version = serde_json::from_str::<Value>(&status).unwrap()["version"].as_u64();
     let version = version.unwrap_or_default().max(1);
 
-    // One of the old program leads through all of it; an old and a new one wait.
+    // A candidate on the old binary leads throughout. One old and one new candidate wait.
     let candidate = |id: &str, program: &Path| {
         let mut command = program_at(program);
         command.args(["campaign", DEMO, "--json", "--ttl", "3s", "--id", id, "--url", &url]);
@@ -181,90 +188,92 @@ fn five_nodes_are_upgraded_and_back_while_they_work() {
     };
     let leader = candidate("leader", &old);
     journal.wait(0, "a leader", |line| line.is("elected", DEMO));
-    let waiting = [candidate("old", &old), candidate("new", today)];
+    let waiting = [candidate("old", &old), candidate("new", current)];
     let mut instances = Instances::start(&dir, &journal, &url, &old);
-    let load = Load::on(url.clone());
+    let load = Load::start(url.clone());
 
-    // As long as one node is old, there is a way back.
+    // Rollback is possible as long as one node runs the old binary.
     let four = ["n1", "n2", "n3", "n4"];
-    replace(&mut cluster, &four, today);
-    instances.pass_on(today, false);
-    has_version(&cluster, &[String::from("n1")], version);
+    replace(&mut cluster, &four, current);
+    instances.hand_over(current, false);
+    wait_for_version(&cluster, &[String::from("n1")], version);
     replace(&mut cluster, &four, &old);
-    instances.pass_on(&old, false);
-    replace(&mut cluster, &["n5", "n4", "n3", "n2", "n1"], today);
-    instances.pass_on(today, false);
-    has_version(&cluster, &cluster.names(), Versions::HERE.most.into());
-    // Clients of both programs that connected before the cluster had a founding id go on.
-    cluster.founding();
-    instances.pass_on(&old, false);
+    instances.hand_over(&old, false);
+    replace(&mut cluster, &["n5", "n4", "n3", "n2", "n1"], current);
+    instances.hand_over(current, false);
+    wait_for_version(&cluster, &cluster.names(), Versions::SUPPORTED.most.into());
+    // Old and new clients that connected before the cluster had a founding id keep working.
+    cluster.founding_id();
+    instances.hand_over(&old, false);
 
-    println!("{} elections meanwhile", load.end());
+    println!("{} elections meanwhile", load.finish());
     let lines = journal.lines();
     let lost: Vec<_> = lines.iter().filter(|line| line.event == "lost").collect();
     assert!(lost.is_empty(), "{lost:?}");
     assert_eq!(lines.iter().filter(|line| line.is("elected", DEMO)).count(), 1);
-    instances.end();
+    instances.finish();
     drop((leader, waiting));
 
-    // No way back any more: the old program says so, and harms nothing.
+    // Rollback is no longer possible: the old binary exits with an error and damages nothing.
     cluster.terminate("n1", Signal::TERM);
     cluster.plan.program = Some(old);
     cluster.spawn("n1");
-    let (code, said) = cluster.ended("n1");
-    assert!(code != 0 && said.contains("newer program"), "{code}: {said}");
+    let (code, printed) = cluster.wait_for_exit("n1");
+    assert!(code != 0 && printed.contains("newer program"), "{code}: {printed}");
     cluster.plan.program = None;
     cluster.start_node("n1");
     cluster.raft_leader();
 }
 
-/// Old and new instances follow each other at a store, there and back, in peace and by force.
-fn take_turns<S>(store: impl FnOnce(&Path) -> (String, S)) {
-    let Some(old) = released() else { return };
-    let _permit = Permit::take();
-    let (dir, journal) = (tempfile::tempdir().unwrap(), Arc::<Journal>::default());
+/// Moves leadership between old and new instances on a store, in both directions, by SIGTERM and by
+/// SIGKILL.
+fn alternate_versions<S>(store: impl FnOnce(&Path) -> (String, S)) {
+    let Some(old) = released_binary() else { return };
+    let _permit = Permit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
     let (url, _server) = store(dir.path());
     let mut instances = Instances::start(dir.path(), &journal, &url, &old);
     for kill in [false, true] {
-        instances.pass_on(Path::new(TODAY), kill);
-        instances.pass_on(&old, kill);
+        instances.hand_over(Path::new(CURRENT_BINARY), kill);
+        instances.hand_over(&old, kill);
     }
-    instances.end();
+    instances.finish();
     exclusivity::check(&journal);
 }
 
 #[test]
-fn instances_take_turns_on_files() {
-    take_turns(|dir| (format!("file://{}", dir.join("elections").display()), ()));
+fn old_and_new_instances_alternate_on_files() {
+    alternate_versions(|dir| (format!("file://{}", dir.join("elections").display()), ()));
 }
 
 #[test]
-fn instances_take_turns_on_redis() {
-    take_turns(|dir| {
+fn old_and_new_instances_alternate_on_redis() {
+    alternate_versions(|dir| {
         let redis = Redis::start(dir, &["save", ""]).unwrap();
         (redis.url(), redis)
     });
 }
 
 #[test]
-fn instances_take_turns_on_etcd() {
-    take_turns(|dir| {
+fn old_and_new_instances_alternate_on_etcd() {
+    alternate_versions(|dir| {
         let etcd = Etcd::start(dir, 1).unwrap();
         (etcd.url(), etcd)
     });
 }
 
 #[test]
-fn instances_take_turns_on_zookeeper() {
-    take_turns(|dir| {
+fn old_and_new_instances_alternate_on_zookeeper() {
+    alternate_versions(|dir| {
         let zookeeper = ZooKeeper::start(dir, 1).unwrap();
         (zookeeper.url(), zookeeper)
     });
 }
 
 #[test]
-fn instances_take_turns_on_postgres() {
-    take_turns(|_| {
+fn old_and_new_instances_alternate_on_postgres() {
+    alternate_versions(|_| {
         let postgres = Postgres::start(&[]).unwrap();
         (postgres.url(), postgres)
     });

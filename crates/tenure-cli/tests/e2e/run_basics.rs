@@ -1,4 +1,4 @@
-//! `tenure run`: as if the wrapper were not there.
+//! `tenure run` is transparent to the command that it wraps.
 
 use std::process::Stdio;
 
@@ -6,19 +6,20 @@ use rustix::process::Signal;
 
 use crate::support::{
     DEMO,
-    cluster::Plan,
-    journal::Line,
+    cluster::ClusterSpec,
+    journal::Entry,
     process::program,
     tenure,
-    wrapper::{FAST, MEEK, Wrapper, make_executable},
+    wrapper::{FAST_TIMINGS, SLEEPER, Wrapper, make_executable},
 };
 
 #[test]
-fn standard_streams_environment_and_exit_code_are_the_commands() {
-    let cluster = Plan::new(1).without_candidates().start();
+fn stdio_environment_and_exit_code_pass_through() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     let mut command = program();
-    let words = format!("-q run {DEMO} {FAST} --id me --env GIVEN=yes --compat-env etcd,consul");
-    command.args(words.split_whitespace()).args(["--", "sh", "-c"]);
+    let args =
+        format!("-q run {DEMO} {FAST_TIMINGS} --id me --env GIVEN=yes --compat-env etcd,consul");
+    command.args(args.split_whitespace()).args(["--", "sh", "-c"]);
     command.arg("cat; env >&2; exit 7").env("TENURE_URL", cluster.url());
     command.env("TENURE_TOKEN_FILE", "/run/secret").env("KEPT", "yes");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -51,38 +52,39 @@ fn standard_streams_environment_and_exit_code_are_the_commands() {
     }
 }
 
-/// Some daemons ignore SIGCHLD, and so does whatever they start: nobody heard that the command had ended,
-/// it led for ever, and no signal ended it.
+/// Some daemons ignore SIGCHLD, and their children inherit that. Regression: the wrapper missed the
+/// command's exit, led forever and could not be stopped by a signal.
 #[test]
-fn what_a_starter_does_to_signals_reaches_the_command_and_not_the_wrapper() {
+fn inherited_signal_settings_apply_to_command_but_not_wrapper() {
     let dir = tempfile::tempdir().unwrap();
-    let words = format!("-q run {DEMO} -- env --list-signal-handling sh -c");
-    let call = tenure(&words).arg("exit 7").own_elections(dir.path());
-    let odd = "env --ignore-signal=CHLD,USR2 --block-signal=TERM,ALRM";
-    let done = call.started_by(odd).run().expect(7);
-    let found: Vec<_> = done.err.lines().map(|line| line.replace(' ', "")).collect();
+    let args = format!("-q run {DEMO} -- env --list-signal-handling sh -c");
+    let call = tenure(&args).arg("exit 7").elections_dir(dir.path());
+    let launcher = "env --ignore-signal=CHLD,USR2 --block-signal=TERM,ALRM";
+    let result = call.started_by(launcher).run().expect(7);
+    let found: Vec<_> = result.err.lines().map(|line| line.replace(' ', "")).collect();
     assert_eq!(found, ["USR2(12):IGNORE", "ALRM(14):BLOCK", "TERM(15):BLOCK"]);
 }
 
 #[test]
-fn a_signal_is_the_commands_to_answer() {
-    let cluster = Plan::new(1).without_candidates().start();
+fn signals_are_forwarded_to_command() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     let script = "trap 'echo again' HUP; trap 'echo bye; exit 9' TERM; echo runs\n\
                   while :; do sleep 0.02; done";
     let mut wrapper = Wrapper::start(&cluster, "w1", "", script);
-    wrapper.command_says("runs");
+    wrapper.wait_for_output("runs");
     wrapper.process.signal(Signal::HUP);
-    wrapper.command_says("again");
-    wrapper.process.ask_to_stop(Signal::TERM);
+    wrapper.wait_for_output("again");
+    wrapper.process.request_stop(Signal::TERM);
     assert_eq!(wrapper.process.exit_code(), 9);
-    wrapper.command_says("bye");
+    wrapper.wait_for_output("bye");
     cluster.tenure(&format!("leader {DEMO}")).run().expect(1);
 }
 
 #[test]
-fn hooks_come_in_order_and_know_what_for() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let (log, hook) = (cluster.path().join("log"), cluster.path().join("hook"));
+fn hooks_run_in_order_with_event_arguments() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let log = cluster.path().join("log");
+    let hook = cluster.path().join("hook");
     let text = format!("#!/bin/sh\necho hook $1 $2 $3 $4 $TENURE_TOKEN >>{}\n", log.display());
     std::fs::write(&hook, text).unwrap();
     make_executable(&hook);
@@ -93,167 +95,173 @@ fn hooks_come_in_order_and_know_what_for() {
     let script = format!("echo command >>{}", log.display());
     let mut wrapper = Wrapper::start(&cluster, "w1", &hooks.join(" "), &script);
     assert_eq!(wrapper.process.exit_code(), 0);
-    let token = wrapper.says("elected").number("token");
+    let token = wrapper.wait_for("elected").number("token");
     let expected = format!(
         "hook promote leader {DEMO} {token} {token}\ncommand\nhook demote leader {DEMO} {token} {token}\n"
     );
     assert_eq!(std::fs::read_to_string(&log).unwrap(), expected);
 
-    let refused = format!("--on-promote false --wait 20s {FAST}");
-    let done = cluster.tenure(&format!("run {DEMO} {refused} -- touch {}", log.display()));
-    done.run().expect(125).explains(&["false", "not started"]);
+    let refused = format!("--on-promote false --wait 20s {FAST_TIMINGS}");
+    let result = cluster.tenure(&format!("run {DEMO} {refused} -- touch {}", log.display()));
+    result.run().expect(125).assert_error(&["false", "not started"]);
     assert_eq!(std::fs::read_to_string(&log).unwrap(), expected);
 }
 
-/// Regression: the hook died of a request to end that came while it ran.
+/// Regression: a stop signal that arrived while the hook was running killed it.
 #[test]
-fn the_hook_after_the_command_has_its_time_whenever_it_is_to_end() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let [begun, log, hook] = ["begun", "log", "hook"].map(|name| cluster.path().join(name));
-    assert!(std::process::Command::new("mkfifo").arg(&begun).status().unwrap().success());
+fn demote_hook_finishes_despite_sigterm() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let [started_fifo, log, hook] = ["begun", "log", "hook"].map(|name| cluster.path().join(name));
+    assert!(std::process::Command::new("mkfifo").arg(&started_fifo).status().unwrap().success());
     let text = format!(
         "#!/bin/sh\necho >{}\nsleep 0.3\necho tidied up >>{}\n",
-        begun.display(),
+        started_fifo.display(),
         log.display()
     );
     std::fs::write(&hook, text).unwrap();
     make_executable(&hook);
-    let more = format!("--on-demote {}", hook.display());
-    let mut wrapper = Wrapper::start(&cluster, "w1", &more, "exit 3");
-    // Until the hook has written into it.
-    std::fs::read(&begun).unwrap();
-    wrapper.process.ask_to_stop(Signal::TERM);
+    let extra_args = format!("--on-demote {}", hook.display());
+    let mut wrapper = Wrapper::start(&cluster, "w1", &extra_args, "exit 3");
+    // Blocks until the hook writes to the FIFO.
+    std::fs::read(&started_fifo).unwrap();
+    wrapper.process.request_stop(Signal::TERM);
     assert_eq!(wrapper.process.exit_code(), 3);
     assert_eq!(std::fs::read_to_string(&log).unwrap(), "tidied up\n");
 }
 
 #[test]
-fn waiting_has_a_limit() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let wrapper = Wrapper::start(&cluster, "w1", "", MEEK);
-    wrapper.command_says("runs");
+fn wait_flags_bound_time_in_queue() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let wrapper = Wrapper::start(&cluster, "w1", "", SLEEPER);
+    wrapper.wait_for_output("runs");
     let command =
-        |words: &str| cluster.tenure(&format!("run {DEMO} {FAST} {words} -- echo ran")).run();
-    for (words, code) in [("-w 1s", 124), ("--no-wait", 124), ("-n -E 0", 0)] {
-        let done = command(words).expect(code);
-        assert_eq!(done.out, "", "{words}");
+        |args: &str| cluster.tenure(&format!("run {DEMO} {FAST_TIMINGS} {args} -- echo ran")).run();
+    for (args, code) in [("-w 1s", 124), ("--no-wait", 124), ("-n -E 0", 0)] {
+        let result = command(args).expect(code);
+        assert_eq!(result.out, "", "{args}");
     }
-    wrapper.process.ask_to_stop(Signal::TERM);
+    wrapper.process.request_stop(Signal::TERM);
     assert_eq!(command("--wait 20s").expect(0).out, "ran\n");
-    assert_eq!(cluster.tenure(&format!("lock {DEMO} -n {FAST} -- echo ran")).ok().out, "ran\n");
+    assert_eq!(
+        cluster.tenure(&format!("lock {DEMO} -n {FAST_TIMINGS} -- echo ran")).ok().out,
+        "ran\n"
+    );
 }
 
 #[test]
-fn slots_are_leaders_side_by_side() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let more = "--slots 2 --on-lost standby";
-    let start = |id: &str| Wrapper::start(&cluster, id, more, MEEK);
+fn slots_allow_concurrent_leaders() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let extra_args = "--slots 2 --on-lost standby";
+    let start = |id: &str| Wrapper::start(&cluster, id, extra_args, SLEEPER);
     let mut all = vec![start("w1"), start("w2"), start("w3")];
     let runs: Vec<_> = all.iter().map(|wrapper| wrapper.process.pid()).collect();
-    let running = |lines: &[Line]| -> Vec<(usize, String)> {
+    let running = |lines: &[Entry]| -> Vec<(usize, String)> {
         let started = |run: u32| {
             let line =
-                lines.iter().find(|line| line.run == run && line.event == "child_started")?;
+                lines.iter().find(|line| line.pid == run && line.event == "child_started")?;
             Some(line.text("election").to_owned())
         };
         let pairs = runs.iter().enumerate();
-        pairs.filter_map(|(place, run)| Some((place, started(*run)?))).collect()
+        pairs.filter_map(|(index, run)| Some((index, started(*run)?))).collect()
     };
     let two = cluster.journal.wait_until("two of three", |lines| {
         Some(running(lines)).filter(|running| running.len() == 2)
     });
     assert_ne!(two[0].1, two[1].1, "each has a slot of its own");
-    let waits = (0..3).find(|place| two.iter().all(|(other, _)| other != place)).unwrap();
-    all[waits].says("standby");
+    let standby = (0..3).find(|index| two.iter().all(|(other, _)| other != index)).unwrap();
+    all[standby].wait_for("standby");
     assert_eq!(running(&cluster.journal.lines()).len(), 2);
-    let (ends, slot) = two[0].clone();
-    all[ends].process.kill();
-    assert_eq!(all[waits].says("child_started").text("election"), slot);
+    let (victim, slot) = two[0].clone();
+    all[victim].process.kill();
+    assert_eq!(all[standby].wait_for("child_started").text("election"), slot);
     for wrapper in &all {
-        wrapper.process.ask_to_stop(Signal::TERM);
+        wrapper.process.request_stop(Signal::TERM);
     }
 }
 
-/// Regression: the wrapper waited for the slot that it had given away, and for no other.
+/// Regression: the wrapper waited only for the slot that it had handed over.
 #[test]
-fn whoever_hands_a_slot_over_waits_for_all_of_them() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let more = "--slots 2 --on-lost standby";
-    let start = |id: &str| Wrapper::start(&cluster, id, more, MEEK);
-    let slot = |wrapper: &Wrapper| wrapper.says("child_started").text("election").to_owned();
-    let (first, second) = (start("w1"), start("w2"));
-    let (given, other) = (slot(&first), slot(&second));
+fn instance_waits_for_any_slot_after_handover() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let extra_args = "--slots 2 --on-lost standby";
+    let start = |id: &str| Wrapper::start(&cluster, id, extra_args, SLEEPER);
+    let slot = |wrapper: &Wrapper| wrapper.wait_for("child_started").text("election").to_owned();
+    let first = start("w1");
+    let second = start("w2");
+    let given = slot(&first);
+    let other = slot(&second);
     let third = start("w3");
-    third.says("standby");
+    third.wait_for("standby");
     cluster.tenure(&format!("transfer {given} --to w3")).ok();
     assert_eq!(slot(&third), given);
-    let from = cluster.journal.mark();
-    second.process.ask_to_stop(Signal::TERM);
-    assert_eq!(first.says_from(from, "child_started").text("election"), other);
+    let from = cluster.journal.position();
+    second.process.request_stop(Signal::TERM);
+    assert_eq!(first.wait_from(from, "child_started").text("election"), other);
     for wrapper in [&first, &third] {
-        wrapper.process.ask_to_stop(Signal::TERM);
+        wrapper.process.request_stop(Signal::TERM);
     }
 }
 
 #[test]
-fn nothing_starts_when_something_is_wrong() {
-    let cluster = Plan::new(1).without_candidates().start();
+fn command_does_not_start_with_invalid_configuration() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     let hook = cluster.path().join("hook");
     std::fs::write(&hook, "#!/bin/sh\n").unwrap();
     let hook_path = hook.display().to_string();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
-    let wrapper = Wrapper::start(&cluster, "same", "", MEEK);
-    wrapper.command_says("runs");
+    let wrapper = Wrapper::start(&cluster, "same", "", SLEEPER);
+    wrapper.wait_for_output("runs");
     let ran = cluster.path().join("ran");
     let touch = format!("-- touch {}", ran.display());
-    for (words, code, explained) in [
-        (format!("{FAST} -- no-such-command"), 127, "no-such-command"),
-        (format!("{FAST} -- {hook_path}"), 126, "chmod +x"),
+    for (args, code, explained) in [
+        (format!("{FAST_TIMINGS} -- no-such-command"), 127, "no-such-command"),
+        (format!("{FAST_TIMINGS} -- {hook_path}"), 126, "chmod +x"),
         (format!("--ttl 500ms {touch}"), 125, "--ttl 569ms"),
-        (format!("{FAST} --on-promote {hook_path} {touch}"), 125, "--on-promote"),
-        (format!("{FAST} --check /no/such {touch}"), 125, "--check"),
-        (format!("{FAST} --no-wait --listen {taken} {touch}"), 125, "--listen"),
-        (format!("{FAST} --id same {touch}"), 125, "another process"),
-        (format!("{FAST} --events-file /no/dir/file {touch}"), 125, "/no/dir/file"),
-        (FAST.to_owned(), 125, "no command"),
+        (format!("{FAST_TIMINGS} --on-promote {hook_path} {touch}"), 125, "--on-promote"),
+        (format!("{FAST_TIMINGS} --check /no/such {touch}"), 125, "--check"),
+        (format!("{FAST_TIMINGS} --no-wait --listen {taken} {touch}"), 125, "--listen"),
+        (format!("{FAST_TIMINGS} --id same {touch}"), 125, "another process"),
+        (format!("{FAST_TIMINGS} --events-file /no/dir/file {touch}"), 125, "/no/dir/file"),
+        (FAST_TIMINGS.to_owned(), 125, "no command"),
     ] {
-        let done = cluster.tenure(&format!("run {DEMO} {words}")).run().expect(code);
-        done.explains(&[explained]);
+        let result = cluster.tenure(&format!("run {DEMO} {args}")).run().expect(code);
+        result.assert_error(&[explained]);
     }
     if rustix::process::geteuid().is_root() {
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o777);
         std::fs::set_permissions(&hook, mode).unwrap();
-        let words = format!("run {DEMO} {FAST} --on-promote {hook_path} {touch}");
-        cluster.tenure(&words).run().expect(125).explains(&["everybody may write"]);
+        let args = format!("run {DEMO} {FAST_TIMINGS} --on-promote {hook_path} {touch}");
+        cluster.tenure(&args).run().expect(125).assert_error(&["everybody may write"]);
     }
     assert!(!ran.exists());
-    wrapper.process.ask_to_stop(Signal::TERM);
+    wrapper.process.request_stop(Signal::TERM);
 }
 
 #[test]
-fn without_anything_configured_the_command_is_all_there_is() {
-    let done = tenure(&format!("run {DEMO} --if-configured --env A=b -- printenv A")).run();
-    assert_eq!(done.expect(0).out, "b\n");
+fn if_configured_runs_command_directly_without_store() {
+    let result = tenure(&format!("run {DEMO} --if-configured --env A=b -- printenv A")).run();
+    assert_eq!(result.expect(0).out, "b\n");
 }
 
 #[test]
-fn the_sheet_says_when_what_happens() {
-    let done = tenure(&format!("run {DEMO} --dry-run --json")).ok();
-    let sheet = done.json();
+fn dry_run_prints_stop_timeline() {
+    let result = tenure(&format!("run {DEMO} --dry-run --json")).ok();
+    let plan = result.json();
     assert_eq!(
-        [&sheet["soft_stop_ms"], &sheet["hard_kill_ms"], &sheet["deadline_ms"]],
+        [&plan["soft_stop_ms"], &plan["hard_kill_ms"], &plan["deadline_ms"]],
         [4202, 4502, 4752]
     );
-    assert_eq!(sheet["smallest_ttl_ms"], 798);
-    let told = tenure(&format!("run {DEMO} --dry-run --ttl 3s --drift 333ppm")).ok().out;
-    assert!(told.contains(" 2.999s  ttl less the drift"), "{told}");
+    assert_eq!(plan["smallest_ttl_ms"], 798);
+    let stdout = tenure(&format!("run {DEMO} --dry-run --ttl 3s --drift 333ppm")).ok().out;
+    assert!(stdout.contains(" 2.999s  ttl less the drift"), "{stdout}");
 }
 
-/// A network that stands still for a moment ended the work, as a lost host was to be replaced soon.
+/// Regression: the defaults favoured fast failover so much that a brief network stall stopped the
+/// command.
 #[test]
-fn the_work_outlasts_a_silent_store_and_a_lost_host_is_replaced() {
-    for (words, silent, lost) in [
+fn default_timing_tolerates_store_outage_and_bounds_failover() {
+    for (args, silent, lost) in [
         ("run", 3000, 5000),
         ("run --stop-timeout 2s", 3000, 10_000),
         ("lock", 10_000, 20_000),
@@ -261,23 +269,24 @@ fn the_work_outlasts_a_silent_store_and_a_lost_host_is_replaced() {
         ("run --at-most-every 1h", 10_000, 20_000),
     ] {
         for url in ["tenure://127.0.0.1:1", "etcd://127.0.0.1:1", "postgres://u@h/d"] {
-            let done = tenure(&format!("{words} {DEMO} --dry-run --json --url {url}")).ok();
-            let sheet = done.json();
-            assert!(sheet["store_silent_ms"].as_u64().unwrap() >= silent, "{words}: {sheet}");
-            assert!(sheet["host_lost_ms"].as_u64().unwrap() <= lost, "{words}: {sheet}");
+            let result = tenure(&format!("{args} {DEMO} --dry-run --json --url {url}")).ok();
+            let plan = result.json();
+            assert!(plan["store_silent_ms"].as_u64().unwrap() >= silent, "{args}: {plan}");
+            assert!(plan["host_lost_ms"].as_u64().unwrap() <= lost, "{args}: {plan}");
         }
     }
 }
 
-/// Runs the program on a terminal of its own, see [`type_to`].
-fn on_a_terminal(line: &str, talk: &[(&str, &str)]) -> (Option<i32>, String) {
-    // A shell that stays in front of the program would be interrupted with it, and answer for it.
-    type_to(&format!("exec {} {line}", env!("CARGO_BIN_EXE_tenure")), talk)
+/// Runs the program on its own terminal. See [`run_shell_on_terminal`].
+fn run_on_terminal(line: &str, dialogue: &[(&str, &str)]) -> (Option<i32>, String) {
+    // Without `exec`, the parent shell would also be interrupted, and its exit code would be
+    // reported.
+    run_shell_on_terminal(&format!("exec {} {line}", env!("CARGO_BIN_EXE_tenure")), dialogue)
 }
 
-/// Runs a command line on a terminal of its own: types each text when the one before it was
-/// answered by what is named. Gives the exit code and all that was shown.
-fn type_to(line: &str, talk: &[(&str, &str)]) -> (Option<i32>, String) {
+/// Runs a command line on its own terminal. For each pair in `dialogue`, waits for the first string
+/// to appear and then types the second. Returns the exit code and all output.
+fn run_shell_on_terminal(line: &str, dialogue: &[(&str, &str)]) -> (Option<i32>, String) {
     let dir = tempfile::tempdir().unwrap();
     let mut child = std::process::Command::new("script")
         .args(["-qec", line, "/dev/null"])
@@ -289,16 +298,17 @@ fn type_to(line: &str, talk: &[(&str, &str)]) -> (Option<i32>, String) {
         .spawn()
         .unwrap();
     let mut keys = child.stdin.take().unwrap();
-    let (mut screen, mut shown) = (child.stdout.take().unwrap(), Vec::new());
+    let mut screen = child.stdout.take().unwrap();
+    let mut shown = Vec::new();
     let mut bytes = [0; 256];
-    let mut talk = talk.iter();
-    let mut next = talk.next();
+    let mut dialogue = dialogue.iter();
+    let mut next = dialogue.next();
     while let Ok(length @ 1..) = std::io::Read::read(&mut screen, &mut bytes) {
         shown.extend_from_slice(&bytes[..length]);
         let text = String::from_utf8_lossy(&shown).into_owned();
-        if let Some((_, typed)) = next.filter(|(answer, _)| text.contains(answer)) {
+        if let Some((_, typed)) = next.filter(|(prompt, _)| text.contains(prompt)) {
             std::io::Write::write_all(&mut keys, typed.as_bytes()).unwrap();
-            next = talk.next();
+            next = dialogue.next();
         }
     }
     let code = child.wait().unwrap().code();
@@ -306,82 +316,85 @@ fn type_to(line: &str, talk: &[(&str, &str)]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn the_terminal_is_the_commands() {
+fn command_owns_the_terminal() {
     let script = r#"-q run demo -- sh -c 'trap "echo caught; exit 5" INT; echo up; while :; do sleep 0.02; done'"#;
-    let (code, shown) = on_a_terminal(script, &[("up", "\u{3}")]);
+    let (code, shown) = run_on_terminal(script, &[("up", "\u{3}")]);
     assert_eq!(code, Some(5), "{shown}");
     assert!(shown.contains("caught"), "{shown}");
     let script = r#"-q run demo -- sh -c 'echo up; read line; echo "read <$line>"'"#;
-    let (code, shown) = on_a_terminal(script, &[("up", "typed\n")]);
+    let (code, shown) = run_on_terminal(script, &[("up", "typed\n")]);
     assert_eq!(code, Some(0), "{shown}");
     assert!(shown.contains("read <typed>"), "{shown}");
-    // Ctrl-C ends also a command that ignores it, when the user insists; one that hears it is asked
-    // as often as it takes. Both wait until the wrapper listens beside them.
-    let heard = "until pgrep -g 0 -f __ea[r] >/dev/null; do sleep 0.02; done; echo up";
-    let script =
-        format!(r#"run demo -- sh -c 'trap "" INT; {heard}; while :; do sleep 0.02; done'"#);
-    let (code, shown) = on_a_terminal(&script, &[("up", "\u{3}"), ("once more", "\u{3}")]);
+    // A repeated Ctrl-C kills a command that ignores SIGINT. A command that handles it receives
+    // every Ctrl-C. Both scripts first wait for the wrapper's SIGINT watcher to start.
+    let wait_for_watcher = "until pgrep -g 0 -f __ea[r] >/dev/null; do sleep 0.02; done; echo up";
+    let script = format!(
+        r#"run demo -- sh -c 'trap "" INT; {wait_for_watcher}; while :; do sleep 0.02; done'"#
+    );
+    let (code, shown) = run_on_terminal(&script, &[("up", "\u{3}"), ("once more", "\u{3}")]);
     assert_eq!(code, Some(137), "{shown}");
     let script = format!(
-        r#"run demo -- sh -c 'n=0; trap "echo \$((n+=1))" INT; {heard}; while [ $n != 3 ]; do sleep 0.02; done; exit 0'"#
+        r#"run demo -- sh -c 'n=0; trap "echo \$((n+=1))" INT; {wait_for_watcher}; while [ $n != 3 ]; do sleep 0.02; done; exit 0'"#
     );
     let keys = [("up", "\u{3}"), ("^C1", "\u{3}"), ("^C2", "\u{3}")];
-    let (code, shown) = on_a_terminal(&script, &keys);
+    let (code, shown) = run_on_terminal(&script, &keys);
     assert!(code == Some(0) && !shown.contains("once more"), "{code:?} {shown}");
 }
 
 #[test]
 fn ctrl_c_stops_a_service_instead_of_restarting_it() {
-    let listens = "until pgrep -g 0 -f __ea[r] >/dev/null; do sleep 0.02; done";
+    let wait_for_watcher = "until pgrep -g 0 -f __ea[r] >/dev/null; do sleep 0.02; done";
     let service = |trap: &str| {
         format!(
             "run demo --forever --drain-timeout 1m -- \
-             sh -c '{trap} {listens}; echo up; while :; do sleep 0.02; done'"
+             sh -c '{trap} {wait_for_watcher}; echo up; while :; do sleep 0.02; done'"
         )
     };
     for (trap, expected) in [("", 130), (r#"trap "exit 0" INT;"#, 0)] {
-        let (code, shown) = on_a_terminal(&service(trap), &[("up", "\u{3}")]);
+        let (code, shown) = run_on_terminal(&service(trap), &[("up", "\u{3}")]);
         assert!(code == Some(expected) && shown.contains("resigns"), "{code:?} {shown}");
     }
     // A second Ctrl-C ends a drain.
-    let draining = service(&format!(r#"trap "sleep 1; {listens}; echo draining" INT;"#));
-    let (code, shown) = on_a_terminal(&draining, &[("up", "\u{3}"), ("draining", "\u{3}")]);
+    let draining = service(&format!(r#"trap "sleep 1; {wait_for_watcher}; echo draining" INT;"#));
+    let (code, shown) = run_on_terminal(&draining, &[("up", "\u{3}"), ("draining", "\u{3}")]);
     assert_eq!(code, Some(137), "{shown}");
 }
 
-/// The shell lost its terminal to a job that ended in the background, and ended as well.
+/// Regression: a job that exited in the background took the terminal from the shell, which then
+/// exited too.
 #[test]
-fn a_wrapper_in_the_background_leaves_the_terminal_to_the_shell() {
+fn background_wrapper_leaves_terminal_to_shell() {
     let program = env!("CARGO_BIN_EXE_tenure");
-    // The command ends when it is in the background: nobody writes before. It starts no program
-    // itself: a shell whose `vfork` is stopped halfway does not stop, with or without a wrapper.
+    // The command exits only in the background, because nothing writes to the FIFO earlier. It
+    // spawns no process: a shell stopped in the middle of `vfork` does not stop, with or without a
+    // wrapper.
     let dir = tempfile::tempdir().unwrap();
     let pipe = dir.path().join("pipe");
     let mode = nix::sys::stat::Mode::S_IRWXU;
     nix::unistd::mkfifo(&pipe, mode).unwrap();
     let pipe = pipe.display();
-    // What is typed is shown, too, and must not be taken for the answer.
+    // The terminal echoes input, which must not match the expected output.
     let start = format!("{program} -q run demo -- sh -c 'echo u\"\"p; read line < {pipe}'\n");
-    let goes_on = format!("bg; echo > {pipe}; wait; echo aw\"\"ake\n");
-    let talk = [
+    let resume = format!("bg; echo > {pipe}; wait; echo aw\"\"ake\n");
+    let dialogue = [
         ("", start.as_str()),
         ("up\r\n", "\u{1a}"),
-        ("topped", goes_on.as_str()),
+        ("topped", resume.as_str()),
         ("awake", "exit 5\n"),
     ];
-    let (code, shown) = type_to("exec sh -i", &talk);
+    let (code, shown) = run_shell_on_terminal("exec sh -i", &dialogue);
     assert_eq!(code, Some(5), "{shown}");
 }
 
-/// Regression: the terminal stayed with the dead command's group, and no key press reached anybody.
+/// Regression: the dead command's process group kept the terminal, so key presses were lost.
 #[test]
-fn the_terminal_is_the_next_commands_too_when_a_supervisor_was_killed() {
+fn restarted_command_gets_terminal_after_supervisor_is_killed() {
     let dir = tempfile::tempdir().unwrap();
-    // The first one kills the process that started it.
+    // On its first run, the command kills its parent.
     let script = format!(
         r#"-q run demo --on-lost standby --backoff 1ms..1ms -- sh -c 'if test -e {0}; then trap "exit 5" INT; echo ready; n=0; while [ $n != 400 ]; do sleep 0.02; n=$((n+1)); done; exit 6; fi; touch {0}; kill -9 $PPID; sleep 1000'"#,
         dir.path().join("once").display()
     );
-    let (code, shown) = on_a_terminal(&script, &[("ready", "\u{3}")]);
+    let (code, shown) = run_on_terminal(&script, &[("ready", "\u{3}")]);
     assert_eq!(code, Some(5), "{shown}");
 }

@@ -1,4 +1,4 @@
-//! Work that stops while the lease is healthy: a standby takes over, and the views say what happened.
+//! The workload fails while the lease is healthy: a standby takes over, and the views show why.
 
 use std::{
     net::TcpListener,
@@ -11,27 +11,27 @@ use serde_json::Value;
 use tenure_testkit::servers::Redis;
 
 use crate::support::{
-    Candidate, DEMO, PATIENCE,
-    cluster::Plan,
+    Candidate, DEMO, TIMEOUT,
+    cluster::ClusterSpec,
     exclusivity,
     gate::Permit,
-    journal::{Journal, Line},
+    journal::{Entry, Journal},
     ports::free_address,
     tenure,
-    web::Web,
-    wrapper::{MEEK, Witness, Wrapper, make_executable},
+    web::HttpClient,
+    wrapper::{OverlapDetector, SLEEPER, Wrapper, make_executable},
 };
 
-const TIMES: &str = "--ttl 4s --stop-timeout 300ms --kill-margin 150ms";
+const TIMING_FLAGS: &str = "--ttl 4s --stop-timeout 300ms --kill-margin 150ms";
 
-/// One way in which the work stops on the first instance.
+/// A failure mode of the workload on the first instance.
 struct Failure {
     name: &'static str,
-    /// Flags of both instances, and of the broken one alone.
+    /// Flags for both instances. `own_flags` applies only to the broken one.
     flags: &'static str,
     own_flags: &'static str,
     script: &'static str,
-    /// The event with which the broken instance gives way, and its reason.
+    /// The event and reason with which the broken instance steps down.
     event: (&'static str, &'static str),
     /// How often the broken instance may start its command before that. With the default backoff,
     /// that bounds the time.
@@ -79,25 +79,25 @@ const FAILURES: [Failure; 6] = [
 fn standby_takes_over(url: &str, failure: &Failure) {
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();
-    let witness = Witness::new(dir.path());
+    let witness = OverlapDetector::new(dir.path());
     let start = |id, own_flags, script| {
-        let flags = format!("--url {url} {TIMES} {} {own_flags}", failure.flags);
+        let flags = format!("--url {url} {TIMING_FLAGS} {} {own_flags}", failure.flags);
         Wrapper::spawn(dir.path(), &journal, id, failure.name, &flags, &witness.script(script))
     };
     let mut broken = start("broken", failure.own_flags, failure.script);
-    broken.says("elected");
-    let healthy = start("healthy", "", MEEK);
-    healthy.command_says("runs");
+    broken.wait_for("elected");
+    let healthy = start("healthy", "", SLEEPER);
+    healthy.wait_for_output("runs");
 
     let events = broken.events();
     let starts =
-        |events: &[Line]| events.iter().filter(|line| line.event == "child_started").count();
-    let gave_way =
+        |events: &[Entry]| events.iter().filter(|line| line.event == "child_started").count();
+    let stepped_down =
         events.iter().position(|line| (line.event.as_str(), line.text("reason")) == failure.event);
-    let gave_way = gave_way.unwrap_or_else(|| panic!("{}: {events:#?}", failure.name));
-    assert_eq!(starts(&events[..gave_way]), failure.max_starts, "{}", failure.name);
+    let stepped_down = stepped_down.unwrap_or_else(|| panic!("{}: {events:#?}", failure.name));
+    assert_eq!(starts(&events[..stepped_down]), failure.max_starts, "{}", failure.name);
     assert!(broken.process.is_running(), "{}: {}", failure.name, broken.process.stderr());
-    witness.saw_no_overlap();
+    witness.assert_no_overlap();
 }
 
 fn standby_takes_over_after_every_failure(url: &str) {
@@ -110,20 +110,20 @@ fn standby_takes_over_after_every_failure(url: &str) {
 
 #[test]
 fn standby_takes_over_on_nodes() {
-    let cluster = Plan::new(1).without_candidates().start();
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     standby_takes_over_after_every_failure(&cluster.url());
 }
 
 #[test]
 fn standby_takes_over_on_files() {
-    let _permit = Permit::take();
+    let _permit = Permit::acquire();
     let dir = tempfile::tempdir().unwrap();
     standby_takes_over_after_every_failure(&file_url(dir.path()));
 }
 
 #[test]
 fn standby_takes_over_on_redis() {
-    let _permit = Permit::take();
+    let _permit = Permit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let redis = Redis::start(dir.path(), &["save", ""]).unwrap();
     standby_takes_over_after_every_failure(&redis.url_for(Duration::from_secs(4)));
@@ -134,30 +134,31 @@ fn file_url(dir: &Path) -> String {
 }
 
 #[track_caller]
-fn eventually(what: &str, check: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+fn eventually(description: &str, check: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
     while !check() {
-        assert!(Instant::now() < deadline, "never: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {description}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
 #[test]
 fn load_balancer_gets_503_between_restarts() {
-    let cluster = Plan::new(1).without_candidates().start();
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     let [listen, http] = [free_address(), free_address()];
     let crash = cluster.path().join("crash");
-    let flags = format!("{TIMES} --forever --backoff 1m..1m --listen {listen} --http {http}");
+    let flags =
+        format!("{TIMING_FLAGS} --forever --backoff 1m..1m --listen {listen} --http {http}");
     let script =
         format!("echo runs; until [ -e {} ]; do sleep 0.05; done; exit 3", crash.display());
-    let service = Wrapper::with(&cluster, "w1", &flags, &script);
-    service.command_says("runs");
-    let ports = [Web(listen), Web(http)];
-    ports.iter().for_each(|port| port.becomes("/leader", 200));
+    let service = Wrapper::with_args(&cluster, "w1", &flags, &script);
+    service.wait_for_output("runs");
+    let ports = [HttpClient(listen), HttpClient(http)];
+    ports.iter().for_each(|port| port.wait_for_status("/leader", 200));
 
     std::fs::write(&crash, "").unwrap();
-    service.says("restarts");
-    ports.iter().for_each(|port| port.becomes("/leader", 503));
+    service.wait_for("restarts");
+    ports.iter().for_each(|port| port.wait_for_status("/leader", 503));
     let own = ports[0].get("/v1/self").ok();
     assert_eq!(own["role"], "leader");
     let work = serde_json::json!({ "state": "restarting", "restarts": 1, "last_exit_code": 3 });
@@ -170,37 +171,37 @@ fn load_balancer_gets_503_between_restarts() {
 
 /// The drain takes three leases, and longer than `tenure resign` used to wait.
 #[test]
-fn hand_over_waits_for_a_drain_that_is_longer_than_the_lease() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let witness = Witness::new(cluster.path());
-    let flags = format!("{TIMES} --forever --drain-timeout 1m");
+fn handover_waits_for_drain_longer_than_lease() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let witness = OverlapDetector::new(cluster.path());
+    let flags = format!("{TIMING_FLAGS} --forever --drain-timeout 1m");
     let script =
         "trap 'sleep 12; echo drained; exit' TERM; echo runs; while :; do sleep 0.05; done";
-    let first = Wrapper::with(&cluster, "w1", &flags, &witness.script(script));
-    first.command_says("runs");
-    let second = Wrapper::with(&cluster, "w2", &flags, &witness.script(MEEK));
-    second.says("standby");
+    let first = Wrapper::with_args(&cluster, "w1", &flags, &witness.script(script));
+    first.wait_for_output("runs");
+    let second = Wrapper::with_args(&cluster, "w2", &flags, &witness.script(SLEEPER));
+    second.wait_for("standby");
     cluster.tenure(&format!("resign {DEMO}")).ok();
-    first.command_says("drained");
-    second.command_says("runs");
-    witness.saw_one_at_a_time(2);
+    first.wait_for_output("drained");
+    second.wait_for_output("runs");
+    witness.assert_sequential(2);
 }
 
 #[test]
-fn service_resigns_when_its_http_check_hangs_and_retries_while_nobody_leads() {
+fn service_resigns_when_http_check_hangs_and_retries_while_vacant() {
     let dir = tempfile::tempdir().unwrap();
-    // The kernel accepts connections, and nobody responds.
+    // The kernel accepts connections, but nothing responds.
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
     let flags = format!(
-        "--url {} {TIMES} --forever --backoff 1s..1s --check-interval 1s --check-fail 1 \
+        "--url {} {TIMING_FLAGS} --forever --backoff 1s..1s --check-interval 1s --check-fail 1 \
          --ready-check tcp://{address} --check http://{address}/healthz",
         file_url(dir.path()),
         address = hung.local_addr().unwrap(),
     );
     let journal = Arc::<Journal>::default();
-    let service = Wrapper::spawn(dir.path(), &journal, "w1", DEMO, &flags, MEEK);
-    service.says("check_failed");
-    let resigned = service.says("resigned").number("token");
+    let service = Wrapper::spawn(dir.path(), &journal, "w1", DEMO, &flags, SLEEPER);
+    service.wait_for("check_failed");
+    let resigned = service.wait_for("resigned").number("token");
     journal.wait(0, "a second tenure", |line| {
         line.event == "elected" && line.number("token") > resigned
     });
@@ -214,16 +215,16 @@ fn campaign_contends_only_while_its_neighbour_is_healthy() {
     let address = free_address();
     let check = format!("--check tcp://{address} --check-interval 200ms");
     let sidecar = Candidate::start("sidecar", &url, &check, dir.path(), &journal);
-    assert!(sidecar.says("check_failed").text("reason").contains("refused"));
+    assert!(sidecar.wait_for("check_failed").text("reason").contains("refused"));
     tenure(&format!("leader {DEMO}")).url(&url).run().expect(1);
 
     let neighbour = TcpListener::bind(&address).unwrap();
-    sidecar.says("elected");
+    sidecar.wait_for("elected");
     let other = Candidate::start("other", &url, "", dir.path(), &journal);
-    other.says("waiting");
+    other.wait_for("waiting");
     drop(neighbour);
-    sidecar.says("resigned");
-    other.says("elected");
+    sidecar.wait_for("resigned");
+    other.wait_for("elected");
     exclusivity::check(&journal);
 }
 
@@ -247,7 +248,7 @@ fn kill_is_reported_only_if_something_was_alive() {
         std::fs::write(&hook, format!("#!/bin/sh\n{script}\n")).unwrap();
         make_executable(&hook);
         let line = format!("run demo --events-fd 1 --on-demote {} -- true", hook.display());
-        let done = tenure(&line).url(&file_url(dir.path())).ok();
-        assert_eq!(done.out.contains("child_killed"), is_killed, "{done:?}");
+        let result = tenure(&line).url(&file_url(dir.path())).ok();
+        assert_eq!(result.out.contains("child_killed"), is_killed, "{result:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! `tenure run` on this machine alone: the kernel's lock lives as long as what runs under it.
+//! `tenure run` on the file store: the file lock is held as long as any process of the command is
+//! alive.
 
 use std::{path::Path, sync::Arc};
 
@@ -9,126 +10,127 @@ use crate::support::{
     DEMO, exclusivity,
     gate::Permit,
     journal::Journal,
-    process::{Other, program},
-    wrapper::{FAST, MEEK, STUBBORN, Witness, Wrapper},
+    process::{PidFd, program},
+    wrapper::{FAST_TIMINGS, IGNORES_TERM, OverlapDetector, SLEEPER, Wrapper},
 };
 
-struct Field {
+struct Fixture {
     _permit: Permit,
     dir: TempDir,
     journal: Arc<Journal>,
-    witness: Witness,
+    witness: OverlapDetector,
 }
 
-impl Field {
+impl Fixture {
     fn new() -> Self {
-        let (permit, dir) = (Permit::take(), tempfile::tempdir().unwrap());
-        let witness = Witness::new(dir.path());
+        let permit = Permit::acquire();
+        let dir = tempfile::tempdir().unwrap();
+        let witness = OverlapDetector::new(dir.path());
         Self { _permit: permit, dir, journal: Arc::default(), witness }
     }
 
     fn start(&self, id: &str, script: &str) -> Wrapper {
         let script = self.witness.script(script);
-        Wrapper::spawn(self.path(), &self.journal, id, DEMO, FAST, &script)
+        Wrapper::spawn(self.path(), &self.journal, id, DEMO, FAST_TIMINGS, &script)
     }
 
     fn path(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Whether a process that waits for a while gets the lock.
-    fn lets_somebody_in(&self) -> bool {
+    /// Returns whether another process acquires the lock within a short wait.
+    fn can_acquire_lock(&self) -> bool {
         let mut command = program();
-        command.args(["-q", "run", DEMO, "--wait", "700ms"]).args(FAST.split_whitespace());
+        command.args(["-q", "run", DEMO, "--wait", "700ms"]).args(FAST_TIMINGS.split_whitespace());
         let elections = self.path().join("state/tenure/elections");
         command.args(["--", "true"]).env("TENURE_ELECTIONS", elections);
         command.status().unwrap().code() != Some(124)
     }
 
     #[track_caller]
-    fn ends_well(&self, starts: usize) {
-        self.witness.saw_one_at_a_time(starts);
+    fn assert_exclusive(&self, starts: usize) {
+        self.witness.assert_sequential(starts);
         exclusivity::check(&self.journal);
     }
 }
 
 #[test]
-fn the_lock_outlives_a_killed_supervisor_until_the_rest_is_dead() {
-    let field = Field::new();
-    let mut first = field.start("w1", STUBBORN);
-    first.command_says("runs");
-    let supervisor = Other::new(first.supervisor());
-    field.journal.note("w1", first.process.pid(), "killed");
-    // The one that has to kill the rest is kept from it.
+fn lock_is_held_after_supervisor_death_until_descendants_exit() {
+    let fixture = Fixture::new();
+    let mut first = fixture.start("w1", IGNORES_TERM);
+    first.wait_for_output("runs");
+    let supervisor = PidFd::new(first.supervisor());
+    fixture.journal.note("w1", first.process.pid(), "killed");
+    // Stop the front process, which would otherwise kill the remaining descendants.
     first.process.signal(Signal::STOP);
     supervisor.signal(Signal::KILL);
-    supervisor.ends();
-    let let_in = field.lets_somebody_in();
+    supervisor.wait_for_exit();
+    let acquired = fixture.can_acquire_lock();
     first.process.signal(Signal::CONT);
-    assert!(!let_in, "the lock was free before the rest was dead");
+    assert!(!acquired, "the lock was free before the rest was dead");
     assert_eq!(first.process.exit_code(), 121);
-    let second = field.start("w2", MEEK);
-    second.command_says("runs");
-    field.ends_well(2);
-    second.process.ask_to_stop(Signal::TERM);
+    let second = fixture.start("w2", SLEEPER);
+    second.wait_for_output("runs");
+    fixture.assert_exclusive(2);
+    second.process.request_stop(Signal::TERM);
 }
 
 #[test]
-fn the_lock_outlives_both_for_as_long_as_a_descendant() {
-    let field = Field::new();
-    // The grandchild ends when the test lets it, or with the directory of the test.
+fn descendant_holds_lock_after_front_and_supervisor_die() {
+    let fixture = Fixture::new();
+    // The grandchild exits when the test releases it or the test directory is removed.
     let grandchild = "setsid sh -c 'while test -e tokens -a ! -e enough; do sleep 0.02; done' \
                       >/dev/null 2>&1 & echo runs; while :; do sleep 0.05; done";
-    let first = field.start("w1", &format!("cd {}; {grandchild}", field.path().display()));
-    first.command_says("runs");
-    let supervisor = Other::new(first.supervisor());
-    let waits = field.start("w2", MEEK);
-    waits.says("campaigning");
+    let first = fixture.start("w1", &format!("cd {}; {grandchild}", fixture.path().display()));
+    first.wait_for_output("runs");
+    let supervisor = PidFd::new(first.supervisor());
+    let standby = fixture.start("w2", SLEEPER);
+    standby.wait_for("campaigning");
     supervisor.signal(Signal::STOP);
-    first.process.strike();
+    first.process.send_kill();
     supervisor.signal(Signal::KILL);
-    supervisor.ends();
-    let let_in = field.lets_somebody_in();
-    std::fs::write(field.path().join("enough"), "").unwrap();
-    assert!(!let_in, "the lock was free before the rest was dead");
-    waits.command_says("runs");
-    field.ends_well(2);
-    waits.process.ask_to_stop(Signal::TERM);
+    supervisor.wait_for_exit();
+    let acquired = fixture.can_acquire_lock();
+    std::fs::write(fixture.path().join("enough"), "").unwrap();
+    assert!(!acquired, "the lock was free before the rest was dead");
+    standby.wait_for_output("runs");
+    fixture.assert_exclusive(2);
+    standby.process.request_stop(Signal::TERM);
 }
 
 #[test]
-fn a_lock_file_that_is_deleted_lets_nobody_in_beside_the_holder() {
-    // With the record of who leads, too: whoever waits has seen it.
+fn deleting_lock_file_does_not_allow_second_holder() {
+    // Also try deleting the leader record, which the standby has already read.
     for files in [&["demo.lock"][..], &["demo.json", "demo.lock"]] {
-        let field = Field::new();
-        let mut first = field.start("w1", MEEK);
-        first.command_says("runs");
-        let second = field.start("w2", MEEK);
-        second.says("standby");
+        let fixture = Fixture::new();
+        let mut first = fixture.start("w1", SLEEPER);
+        first.wait_for_output("runs");
+        let second = fixture.start("w2", SLEEPER);
+        second.wait_for("standby");
         for file in files {
-            let file = field.path().join("state/tenure/elections").join(file);
+            let file = fixture.path().join("state/tenure/elections").join(file);
             std::fs::remove_file(file).unwrap();
         }
         assert_eq!(first.process.exit_code(), 120);
-        second.command_says("runs");
-        field.ends_well(2);
-        second.process.ask_to_stop(Signal::TERM);
+        second.wait_for_output("runs");
+        fixture.assert_exclusive(2);
+        second.process.request_stop(Signal::TERM);
     }
 }
 
 #[test]
-fn a_front_that_sleeps_with_its_copy_does_not_keep_the_lock() {
-    let field = Field::new();
-    let mut first = field.start("w1", MEEK);
-    first.command_says("runs");
-    let second = field.start("w2", MEEK);
-    second.says("campaigning");
-    let child = u32::try_from(first.says("child_started").number("child")).unwrap();
+fn stopped_front_process_does_not_keep_lock() {
+    let fixture = Fixture::new();
+    let mut first = fixture.start("w1", SLEEPER);
+    first.wait_for_output("runs");
+    let second = fixture.start("w2", SLEEPER);
+    second.wait_for("campaigning");
+    let child = u32::try_from(first.wait_for("child_started").number("child")).unwrap();
     first.process.signal(Signal::STOP);
-    Other::new(child).signal(Signal::TERM);
-    second.command_says("runs");
+    PidFd::new(child).signal(Signal::TERM);
+    second.wait_for_output("runs");
     first.process.signal(Signal::CONT);
     assert_eq!(first.process.exit_code(), 143);
-    field.ends_well(2);
-    second.process.ask_to_stop(Signal::TERM);
+    fixture.assert_exclusive(2);
+    second.process.request_stop(Signal::TERM);
 }

@@ -4,157 +4,160 @@ use rustix::process::Signal;
 
 use crate::support::{
     DEMO,
-    cluster::Plan,
-    wrapper::{MEEK, STUBBORN, Witness, Wrapper, endless_check},
+    cluster::ClusterSpec,
+    wrapper::{IGNORES_TERM, OverlapDetector, SLEEPER, Wrapper, hanging_check},
 };
 
 #[test]
-fn a_store_that_is_gone_costs_the_command_inside_the_lease() {
-    let mut cluster = Plan::new(1).without_candidates().start();
-    let witness = Witness::new(cluster.path());
-    for (id, script, code) in [("w1", MEEK, 120), ("w2", STUBBORN, 121)] {
+fn store_outage_stops_command_before_lease_expiry() {
+    let mut cluster = ClusterSpec::new(1).without_candidates().start();
+    let witness = OverlapDetector::new(cluster.path());
+    for (id, script, code) in [("w1", SLEEPER, 120), ("w2", IGNORES_TERM, 121)] {
         let mut wrapper = Wrapper::start(&cluster, id, "", &witness.script(script));
-        wrapper.command_says("runs");
+        wrapper.wait_for_output("runs");
         cluster.kill("n1");
         assert_eq!(wrapper.process.exit_code(), code);
-        witness.nothing_is_left();
-        let risk = wrapper.says("at_risk");
+        witness.assert_all_exited();
+        let risk = wrapper.wait_for("at_risk");
         assert!(risk.number("remaining_ms") > 0, "{risk:?}");
         let alarm = wrapper.events().into_iter().find(|line| line.event == "safety_alarm");
         assert!(alarm.is_none(), "{alarm:?}");
         cluster.start_node("n1");
         cluster.raft_leader();
     }
-    witness.saw_one_at_a_time(2);
+    witness.assert_sequential(2);
 }
 
-/// After ctrl-C it was silent until it ended.
+/// Regression: after Ctrl-C, the wrapper printed nothing until it exited.
 #[test]
-fn who_leaves_the_queue_of_a_silent_quorum_says_what_it_waits_for() {
-    let mut cluster = Plan::new(2).without_candidates().start();
-    let first = Wrapper::with(&cluster, "w1", "--ttl 20s", MEEK);
-    first.command_says("runs");
-    let mut second = Wrapper::with(&cluster, "w2", "--ttl 20s", MEEK);
-    second.says("standby");
+fn standby_stopping_without_quorum_reports_what_it_waits_for() {
+    let mut cluster = ClusterSpec::new(2).without_candidates().start();
+    let first = Wrapper::with_args(&cluster, "w1", "--ttl 20s", SLEEPER);
+    first.wait_for_output("runs");
+    let mut second = Wrapper::with_args(&cluster, "w2", "--ttl 20s", SLEEPER);
+    second.wait_for("standby");
     cluster.kill("n2");
-    second.process.ask_to_stop(Signal::TERM);
-    second.says("unanswered");
+    second.process.request_stop(Signal::TERM);
+    second.wait_for("unanswered");
     assert_eq!(second.process.exit_code(), 143);
 }
 
 #[test]
-fn an_evicted_leader_stops_first() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let witness = Witness::new(cluster.path());
-    let mut first = Wrapper::start(&cluster, "w1", "", &witness.script(MEEK));
-    first.command_says("runs");
-    let second = Wrapper::start(&cluster, "w2", "--on-lost standby", &witness.script(MEEK));
-    second.says("standby");
+fn evicted_leader_stops_before_successor_starts() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let witness = OverlapDetector::new(cluster.path());
+    let mut first = Wrapper::start(&cluster, "w1", "", &witness.script(SLEEPER));
+    first.wait_for_output("runs");
+    let second = Wrapper::start(&cluster, "w2", "--on-lost standby", &witness.script(SLEEPER));
+    second.wait_for("standby");
     cluster.tenure(&format!("evict {DEMO} --yes")).ok();
-    second.command_says("runs");
-    assert_eq!(first.says("lost").text("reason"), "evicted");
+    second.wait_for_output("runs");
+    assert_eq!(first.wait_for("lost").text("reason"), "evicted");
     assert_eq!(first.process.exit_code(), 120);
-    witness.saw_one_at_a_time(2);
-    second.process.ask_to_stop(Signal::TERM);
+    witness.assert_sequential(2);
+    second.process.request_stop(Signal::TERM);
 }
 
-/// Without a `--stop-timeout` it had 1.5 s to stop, and the next one led after one.
+/// Regression: without `--stop-timeout` the command had 1.5 s to stop, but the successor led after
+/// 1 s.
 #[test]
 fn an_evicted_leader_that_does_not_stop_is_killed_before_the_next_one_leads() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let witness = Witness::new(cluster.path());
-    let start =
-        |id: &str, script: &str| Wrapper::with(&cluster, id, "--ttl 1s", &witness.script(script));
-    let mut first = start("w1", STUBBORN);
-    first.command_says("runs");
-    let second = start("w2", MEEK);
-    second.says("standby");
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let witness = OverlapDetector::new(cluster.path());
+    let start = |id: &str, script: &str| {
+        Wrapper::with_args(&cluster, id, "--ttl 1s", &witness.script(script))
+    };
+    let mut first = start("w1", IGNORES_TERM);
+    first.wait_for_output("runs");
+    let second = start("w2", SLEEPER);
+    second.wait_for("standby");
     cluster.tenure(&format!("evict {DEMO} --yes")).ok();
-    second.command_says("runs");
+    second.wait_for_output("runs");
     assert_eq!(first.process.exit_code(), 121);
-    witness.saw_one_at_a_time(2);
-    second.process.ask_to_stop(Signal::TERM);
+    witness.assert_sequential(2);
+    second.process.request_stop(Signal::TERM);
 }
 
 #[test]
-fn a_hand_over_waits_for_the_command_and_the_place_in_the_queue_is_kept() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let witness = Witness::new(cluster.path());
+fn handover_waits_for_command_and_keeps_old_leader_queued() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let witness = OverlapDetector::new(cluster.path());
     let standby = "--on-lost standby";
-    let start = |id: &str| Wrapper::start(&cluster, id, standby, &witness.script(MEEK));
+    let start = |id: &str| Wrapper::start(&cluster, id, standby, &witness.script(SLEEPER));
     let first = start("w1");
-    first.command_says("runs");
+    first.wait_for_output("runs");
     let second = start("w2");
-    second.says("standby");
+    second.wait_for("standby");
     cluster.tenure(&format!("transfer {DEMO} --to w2")).ok();
-    // Without this wait, the second command could be stopped before it has left its mark.
-    second.command_says("runs");
-    assert_eq!(first.says("demoting").text("reason"), "handover");
-    let from = cluster.journal.mark();
+    // Without this wait, the second command could be stopped before it has recorded its token.
+    second.wait_for_output("runs");
+    assert_eq!(first.wait_for("demoting").text("reason"), "handover");
+    let from = cluster.journal.position();
     cluster.tenure(&format!("transfer {DEMO} --to w1")).ok();
-    first.says_from(from, "child_started");
+    first.wait_from(from, "child_started");
     cluster.journal.wait_until("third start", |_| {
         let tokens = std::fs::read_to_string(cluster.path().join("tokens")).ok()?;
         (tokens.lines().count() == 3).then_some(())
     });
-    witness.saw_one_at_a_time(3);
-    first.process.ask_to_stop(Signal::TERM);
-    second.process.ask_to_stop(Signal::TERM);
+    witness.assert_sequential(3);
+    first.process.request_stop(Signal::TERM);
+    second.process.request_stop(Signal::TERM);
 }
 
 #[test]
-fn an_ill_leader_resigns_and_does_not_come_back_ill() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let witness = Witness::new(cluster.path());
+fn unhealthy_leader_resigns_and_campaigns_only_when_healthy() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let witness = OverlapDetector::new(cluster.path());
     let health = cluster.path().join("well");
     std::fs::write(&health, "").unwrap();
     let check = cluster.path().join("check");
     std::fs::write(&check, format!("#!/bin/sh\nexec test -e {}\n", health.display())).unwrap();
     crate::support::wrapper::make_executable(&check);
-    let more = "--on-lost standby --check-interval 300ms --check-fail 2 --check";
-    let more = format!("{more} {}", check.display());
-    let first = Wrapper::start(&cluster, "w1", &more, &witness.script(MEEK));
-    first.command_says("runs");
-    let second = Wrapper::start(&cluster, "w2", "", &witness.script(MEEK));
-    second.says("standby");
+    let extra_args = "--on-lost standby --check-interval 300ms --check-fail 2 --check";
+    let extra_args = format!("{extra_args} {}", check.display());
+    let first = Wrapper::start(&cluster, "w1", &extra_args, &witness.script(SLEEPER));
+    first.wait_for_output("runs");
+    let second = Wrapper::start(&cluster, "w2", "", &witness.script(SLEEPER));
+    second.wait_for("standby");
     std::fs::remove_file(&health).unwrap();
-    second.command_says("runs");
-    assert_eq!(first.says("demoting").text("reason"), "check_failed");
-    let from = cluster.journal.mark();
+    second.wait_for_output("runs");
+    assert_eq!(first.wait_for("demoting").text("reason"), "check_failed");
+    let from = cluster.journal.position();
     let status = cluster.tenure(&format!("status {DEMO} --json")).ok().json();
-    assert_eq!(status["waiting"], serde_json::json!([]), "it contends although it is ill");
+    assert_eq!(status["waiting"], serde_json::json!([]), "the unhealthy instance is campaigning");
     std::fs::write(&health, "").unwrap();
-    first.says_from(from, "campaigning");
-    second.process.ask_to_stop(Signal::TERM);
-    first.says_from(from, "child_started");
-    first.process.ask_to_stop(Signal::TERM);
+    first.wait_from(from, "campaigning");
+    second.process.request_stop(Signal::TERM);
+    first.wait_from(from, "child_started");
+    first.process.request_stop(Signal::TERM);
 }
 
 /// Regression: the check was stopped together with the command, and that counted as a failure.
 #[test]
-fn a_check_that_is_cut_short_keeps_nobody_from_contending_again() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let (check, begun) = endless_check(cluster.path());
-    let more = format!("--on-lost standby --check-interval 2s --check-fail 1 --check {check}");
+fn aborted_check_does_not_prevent_next_campaign() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let (check, started_file) = hanging_check(cluster.path());
+    let extra_args =
+        format!("--on-lost standby --check-interval 2s --check-fail 1 --check {check}");
     let script =
-        format!("until test -e {begun}; do sleep 0.02; done; echo checked; exec sleep 1000");
-    let first = Wrapper::start(&cluster, "w1", &more, &script);
-    first.command_says("checked");
-    let from = cluster.journal.mark();
+        format!("until test -e {started_file}; do sleep 0.02; done; echo checked; exec sleep 1000");
+    let first = Wrapper::start(&cluster, "w1", &extra_args, &script);
+    first.wait_for_output("checked");
+    let from = cluster.journal.position();
     cluster.tenure(&format!("evict {DEMO} --yes")).ok();
-    first.says_from(from, "campaigning");
-    first.process.ask_to_stop(Signal::TERM);
+    first.wait_from(from, "campaigning");
+    first.process.request_stop(Signal::TERM);
 }
 
 #[test]
 fn a_command_that_fails_is_restarted_with_the_same_token() {
-    let cluster = Plan::new(1).without_candidates().start();
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     let count = cluster.path().join("count");
     let script =
         format!("echo x >>{0}; test $(wc -l <{0}) -ge 3 && echo enough; exit 5", count.display());
-    let more = "--on-exit restart --backoff 10ms..20ms --max-restarts 2";
-    let mut wrapper = Wrapper::start(&cluster, "w1", more, &script);
-    wrapper.command_says("enough");
+    let extra_args = "--on-exit restart --backoff 10ms..20ms --max-restarts 2";
+    let mut wrapper = Wrapper::start(&cluster, "w1", extra_args, &script);
+    wrapper.wait_for_output("enough");
     assert_eq!(wrapper.process.exit_code(), 5);
     let starts: Vec<_> = wrapper
         .events()

@@ -7,20 +7,20 @@ use serde_json::{Value, json};
 use tenure_testkit::assert_safe;
 
 use crate::support::{
-    cluster::Plan,
-    command::Done,
+    cluster::ClusterSpec,
+    command::CliOutput,
     gate::Permit,
     journal::Journal,
-    process::Other,
+    process::PidFd,
     tenure,
-    wrapper::{MEEK, Witness, Wrapper, make_executable},
+    wrapper::{OverlapDetector, SLEEPER, Wrapper, make_executable},
 };
 
 fn file_url(dir: &Path) -> String {
     format!("file://{}", dir.join("elections").display())
 }
 
-fn job(url: &str, flags: &str, script: &str) -> Done {
+fn job(url: &str, flags: &str, script: &str) -> CliOutput {
     tenure(&format!("run job {flags} -- sh -c")).url(url).arg(script).run()
 }
 
@@ -39,10 +39,10 @@ fn every_result_is_recorded(url: &str, dir: &Path) {
     job(url, "--once-per v3 --time-limit 100ms", "sleep 1000").expect(118);
     let flags = format!("--url {url} --once-per v4 --ttl 2s");
     let journal = Arc::<Journal>::default();
-    let mut killed = Wrapper::spawn(dir, &journal, "w1", "job", &flags, MEEK);
-    killed.command_says("runs");
+    let mut killed = Wrapper::spawn(dir, &journal, "w1", "job", &flags, SLEEPER);
+    killed.wait_for_output("runs");
     assert_eq!(runs(url)[3], json!(["v4", 1, "running", null]));
-    Other::new(killed.supervisor()).signal(Signal::KILL);
+    PidFd::new(killed.supervisor()).signal(Signal::KILL);
     killed.process.wait();
     job(url, "--once-per v4", "echo twice").expect(119);
     let expected = json!([
@@ -57,7 +57,7 @@ fn every_result_is_recorded(url: &str, dir: &Path) {
 
 #[test]
 fn every_result_is_recorded_on_nodes() {
-    let cluster = Plan::new(1).without_candidates().start();
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     every_result_is_recorded(&cluster.url(), cluster.path());
 }
 
@@ -84,8 +84,8 @@ fn lone_instance_makes_all_attempts_itself() {
 
 #[test]
 fn attempts_are_bounded_over_all_instances() {
-    let cluster = Plan::new(1).without_candidates().start();
-    let witness = Witness::new(cluster.path());
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let witness = OverlapDetector::new(cluster.path());
     let flags = format!("--url {} --once-per v1 --attempts 3", cluster.url());
     let script = witness.script("exit 7");
     let start = |id| Wrapper::spawn(cluster.path(), &cluster.journal, id, "job", &flags, &script);
@@ -94,7 +94,7 @@ fn attempts_are_bounded_over_all_instances() {
         let has_run = instance.events().iter().any(|line| line.event == "child_started");
         assert_eq!(code, if has_run { 7 } else { 119 }, "{}", instance.process.stderr());
     }
-    witness.saw_one_at_a_time(3);
+    witness.assert_sequential(3);
     assert_eq!(
         runs(&cluster.url()),
         json!([1, 2, 3].map(|attempt| json!(["v1", attempt, "failed", 7])))
@@ -103,7 +103,7 @@ fn attempts_are_bounded_over_all_instances() {
 
 #[test]
 fn unreadable_record_is_reported_and_never_blocks_the_job() {
-    let _permit = Permit::take();
+    let _permit = Permit::acquire();
     let dir = tempfile::tempdir().unwrap();
     let url = file_url(dir.path());
     job(&url, "--once-per v0", "true").expect(0);
@@ -112,30 +112,30 @@ fn unreadable_record_is_reported_and_never_blocks_the_job() {
     for (number, bytes) in (1..).zip(foreign) {
         std::fs::write(&record, bytes).unwrap();
         assert_eq!(tenure("jobs --json").url(&url).ok().json()[0]["state"], "unreadable");
-        let done = job(&url, &format!("--once-per v{number} --attempts 2"), "echo ran").expect(0);
-        assert!(done.out == "ran\n" && done.err.contains("unreadable"), "{done:?}");
+        let result = job(&url, &format!("--once-per v{number} --attempts 2"), "echo ran").expect(0);
+        assert!(result.out == "ran\n" && result.err.contains("unreadable"), "{result:?}");
         assert_eq!(runs(&url), json!([[format!("v{number}"), 1, "succeeded", 0]]));
     }
     // Without a record that counts attempts, the job still runs, but only once.
     std::fs::remove_file(&record).unwrap();
     std::fs::create_dir(&record).unwrap();
-    let done = job(&url, "--once-per v9 --attempts 3", "echo ran; false").expect(1);
-    assert!(done.out == "ran\n" && done.err.contains("could not record"), "{done:?}");
+    let result = job(&url, "--once-per v9 --attempts 3", "echo ran; false").expect(1);
+    assert!(result.out == "ran\n" && result.err.contains("could not record"), "{result:?}");
 }
 
 #[test]
 fn hook_gets_the_exit_code() {
     let dir = tempfile::tempdir().unwrap();
     let hook = tenure("run job --on-demote").arg("sh -c 'echo code=$TENURE_EXIT_CODE'");
-    let done = hook.url(&file_url(dir.path())).arg("-c").arg("exit 3").run().expect(3);
-    assert!(done.err.contains("code=3\n"), "{done:?}");
+    let result = hook.url(&file_url(dir.path())).arg("-c").arg("exit 3").run().expect(3);
+    assert!(result.err.contains("code=3\n"), "{result:?}");
 }
 
 #[test]
-fn timeout_beside_a_job_names_the_time_limit() {
+fn timeout_flag_on_job_suggests_time_limit() {
     let dir = tempfile::tempdir().unwrap();
-    let done = job(&file_url(dir.path()), "--once-per v1 --timeout 20s", "true").expect(0);
-    assert!(done.err.contains("--time-limit"), "{done:?}");
+    let result = job(&file_url(dir.path()), "--once-per v1 --timeout 20s", "true").expect(0);
+    assert!(result.err.contains("--time-limit"), "{result:?}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `tenure run` at a Redis under Sentinel.
+//! `tenure run` on Redis with Sentinel.
 
 use std::sync::Arc;
 
@@ -8,32 +8,34 @@ use tenure_testkit::{assert_safe, servers::Sentinels};
 use crate::support::{
     DEMO,
     journal::Journal,
-    wrapper::{MEEK, Wrapper},
+    wrapper::{SLEEPER, Wrapper},
 };
 
-/// The new primary told a fresh leader that its lease had ended. Its command was dead at once, and the instance
-/// still raised the alarm and ended for good.
+/// Regression: the new primary reported a new leader's lease as expired. The command was killed
+/// immediately, but the instance still raised the safety alarm and exited.
 #[test]
-fn a_failover_that_loses_a_fresh_lease_is_no_alarm_and_the_instance_leads_again() {
-    let (dir, journal) = (tempfile::tempdir().unwrap(), Arc::<Journal>::default());
+fn failover_that_loses_new_lease_raises_no_alarm_and_instance_leads_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
     let mut redis = Sentinels::start(dir.path()).unwrap();
-    let words = format!("--url {}?longest=6s --ttl 6s --forever --kill-margin 1s", redis.url());
-    let start = |id| Wrapper::spawn(dir.path(), &journal, id, DEMO, &words, MEEK);
+    let args = format!("--url {}?longest=6s --ttl 6s --forever --kill-margin 1s", redis.url());
+    let start = |id| Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, SLEEPER);
     let first = start("w1");
-    first.says("elected");
+    first.wait_for("elected");
     let second = start("w2");
-    second.says("standby");
+    second.wait_for("standby");
 
-    // The replica does not hear of the next grant.
-    redis.servers[1].ask(&["CONFIG", "SET", "masterauth", "wrong"]).unwrap();
-    redis.servers[1].ask(&["CLIENT", "KILL", "TYPE", "master"]).unwrap();
-    first.process.ask_to_stop(Signal::TERM);
-    second.command_says("runs");
-    let (token, mark) = (second.says("elected").number("token"), journal.mark());
+    // Break replication, so that the replica misses the next grant.
+    redis.servers[1].cli(&["CONFIG", "SET", "masterauth", "wrong"]).unwrap();
+    redis.servers[1].cli(&["CLIENT", "KILL", "TYPE", "master"]).unwrap();
+    first.process.request_stop(Signal::TERM);
+    second.wait_for_output("runs");
+    let token = second.wait_for("elected").number("token");
+    let mark = journal.position();
     redis.servers[0].kill();
     redis.wait_for_switch(0).unwrap();
 
-    assert_safe!(second.says_from(mark, "elected").number("token") > token);
+    assert_safe!(second.wait_from(mark, "elected").number("token") > token);
     let events = second.events();
     assert!(events.iter().all(|line| line.event != "safety_alarm"), "{events:?}");
 }

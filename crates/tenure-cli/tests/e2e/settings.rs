@@ -1,4 +1,4 @@
-//! `tenure config`: settings that people and scripts keep beside elections.
+//! `tenure config`: settings stored alongside elections.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -9,24 +9,24 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use crate::support::{
-    Cluster, PATIENCE,
-    cluster::Plan,
-    command::Call,
+    Cluster, TIMEOUT,
+    cluster::ClusterSpec,
+    command::Invocation,
     etcd::{Etcd, base64, post},
     process::{program, wait},
 };
 
-fn config(cluster: &Cluster, words: &str) -> Call {
-    cluster.tenure(&format!("config {words}"))
+fn config(cluster: &Cluster, args: &str) -> Invocation {
+    cluster.tenure(&format!("config {args}"))
 }
 
 #[test]
-fn a_setting_is_written_watched_and_never_overwritten_unseen() {
-    let cluster = Plan::new(3).without_candidates().start();
-    // The cluster has just begun: the writer waits until it keeps settings.
+fn setting_supports_watch_conditional_write_edit_and_limits() {
+    let cluster = ClusterSpec::new(3).without_candidates().start();
+    // The cluster has just started, so the write waits until it supports settings.
     let first = config(&cluster, "set plan/a 1 --json").ok().json();
     assert_eq!(config(&cluster, "get plan/a").ok().out, "1\n");
-    config(&cluster, "get plan/b").run().expect(6).explains(&["plan/b", "--prefix"]);
+    config(&cluster, "get plan/b").run().expect(6).assert_error(&["plan/b", "--prefix"]);
 
     let mut watch = program();
     watch.args(["config", "watch", "--prefix", "plan/"]).env("TENURE_URL", cluster.url());
@@ -38,58 +38,61 @@ fn a_setting_is_written_watched_and_never_overwritten_unseen() {
     let revision = &first["revision"];
     config(&cluster, &format!("set plan/a 2 --if-revision {revision}")).ok();
     let late = config(&cluster, &format!("set plan/a 3 --if-revision {revision}")).run();
-    late.expect(4).explains(&["nothing was written", "not last written at"]);
+    late.expect(4).assert_error(&["nothing was written", "not last written at"]);
     config(&cluster, "set plan/b --if-revision 0").arg("two words").ok();
     let second = config(&cluster, "set plan/b x --if-revision 0").run().expect(4);
-    second.explains(&["nothing was written", "it exists already"]);
+    second.assert_error(&["nothing was written", "it exists already"]);
     config(&cluster, "rm plan/a").ok();
-    config(&cluster, "rm plan/a").run().expect(6).explains(&["there is no setting plan/a"]);
+    config(&cluster, "rm plan/a").run().expect(6).assert_error(&["there is no setting plan/a"]);
     assert_eq!([next(), next(), next()], ["plan/a\t2", "plan/b\ttwo words", "plan/a\t(removed)"]);
     watch.kill().unwrap();
     watch.wait().unwrap();
 
-    // An editor sees the present value; what somebody else wrote meanwhile is not overwritten.
+    // The editor gets the current value, and a concurrent write is not overwritten.
     let edit = |editor: &str| {
-        let words = format!("{} config edit plan/b", program().get_program().display());
+        let args = format!("{} config edit plan/b", program().get_program().display());
         let mut terminal = Command::new("script");
-        terminal.args(["-qec", &words, "/dev/null"]).env("VISUAL", editor);
+        terminal.args(["-qec", &args, "/dev/null"]).env("VISUAL", editor);
         terminal.env("TENURE_URL", cluster.url()).env("TMPDIR", cluster.path());
         let output = terminal.stdin(Stdio::null()).output().unwrap();
         (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
     };
-    // As ctrl-C does that is meant for a program in the editor: it cost what was typed.
-    let (code, said) = edit("kill -INT $PPID; sed -i s/two/three/");
-    assert_eq!(code, Some(0), "{said}");
+    // Simulate a Ctrl-C meant for a program inside the editor. Regression: it discarded the edit.
+    let (code, printed) = edit("kill -INT $PPID; sed -i s/two/three/");
+    assert_eq!(code, Some(0), "{printed}");
     assert_eq!(config(&cluster, "get plan/b").ok().out, "three words\n");
     let interrupt = cluster.path().join("interrupt");
-    let words = format!(
+    let script = format!(
         "{} config set plan/b other --url {}\necho mine > \"$1\"\n",
         program().get_program().display(),
         cluster.url()
     );
-    std::fs::write(&interrupt, words).unwrap();
-    let (code, said) = edit(&format!("sh {}", interrupt.display()));
-    assert_eq!(code, Some(4), "{said}");
-    assert!(said.contains("your text is in"), "{said}");
+    std::fs::write(&interrupt, script).unwrap();
+    let (code, printed) = edit(&format!("sh {}", interrupt.display()));
+    assert_eq!(code, Some(4), "{printed}");
+    assert!(printed.contains("your text is in"), "{printed}");
     assert_eq!(config(&cluster, "get plan/b").ok().out, "other\n");
 
     let long = cluster.path().join("long");
     std::fs::write(&long, "x".repeat(70_000)).unwrap();
     let refused = config(&cluster, "set plan/c").input(&long).run();
-    refused.expect(5).explains(&["70000 bytes", "not a database", "config limit --value"]);
+    refused.expect(5).assert_error(&["70000 bytes", "not a database", "config limit --value"]);
     config(&cluster, "limit --value 100KiB").ok();
     config(&cluster, "set plan/c").input(&long).ok();
-    config(&cluster, "limit --value 100KiB --together 1TiB").run().expect(2).explains(&["1TiB"]);
-    config(&cluster, "limit --together 1024GiB").run().expect(5).explains(&["at most"]);
+    config(&cluster, "limit --value 100KiB --together 1TiB")
+        .run()
+        .expect(2)
+        .assert_error(&["1TiB"]);
+    config(&cluster, "limit --together 1024GiB").run().expect(5).assert_error(&["at most"]);
     for flag in ["--value", "--together"] {
         config(&cluster, &format!("limit {flag} 0"))
             .run()
             .expect(2)
-            .explains(&["nothing could be written"]);
+            .assert_error(&["nothing could be written"]);
     }
-    // What has no end is not read to its end.
+    // Unbounded input is read only up to the limit.
     let endless = config(&cluster, "set plan/c").input("/dev/zero".as_ref()).run();
-    endless.expect(5).explains(&["960 KiB", "64 KiB"]);
+    endless.expect(5).assert_error(&["960 KiB", "64 KiB"]);
     let limits = config(&cluster, "limit --json").ok().json();
     assert_eq!([&limits["value"], &limits["together"]], [102_400, 64 << 20]);
     assert!(limits["used"].as_u64().unwrap() > 70_000, "{limits}");
@@ -97,18 +100,22 @@ fn a_setting_is_written_watched_and_never_overwritten_unseen() {
 
 /// Regression: `config set NAME=VALUE` wrote an empty setting with all of that as its name.
 #[test]
-fn a_value_behind_an_equals_sign_is_asked_about() {
-    let cluster = Plan::new(1).without_candidates().start();
+fn name_equals_value_syntax_is_rejected_with_hint() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     let refused = config(&cluster, "set billing/rate=5").run().expect(2);
-    refused.explains(&["no value for billing/rate=5", "tenure config set billing/rate 5"]);
-    // A name may hold an equals sign.
+    refused.assert_error(&["no value for billing/rate=5", "tenure config set billing/rate 5"]);
+    // A name may contain an equals sign.
     let file = cluster.path().join("value");
     std::fs::write(&file, "8").unwrap();
     config(&cluster, "set env=test 7").ok();
     config(&cluster, "set env=live").input(&file).ok();
     assert_eq!(config(&cluster, "get --prefix env").ok().out, "env=live\t8\nenv=test\t7\n");
-    // As from a variable that is not set.
-    config(&cluster, "rm --prefix").arg("").run().expect(2).explains(&["confirmation", "--yes"]);
+    // An empty prefix, as from an unset shell variable.
+    config(&cluster, "rm --prefix")
+        .arg("")
+        .run()
+        .expect(2)
+        .assert_error(&["confirmation", "--yes"]);
     config(&cluster, "set it's/größe 9").ok();
     assert_eq!(config(&cluster, "get --prefix it").ok().out, "it's/größe\t9\n");
     assert!(config(&cluster, "rm --yes --prefix").arg("").ok().err.contains("3 removed"));
@@ -116,36 +123,37 @@ fn a_value_behind_an_equals_sign_is_asked_about() {
 
 /// `config set rate $RATE` in a job emptied the setting when the variable was not set.
 #[test]
-fn a_value_that_is_not_there_replaces_nothing() {
-    let cluster = Plan::new(1).without_candidates().start();
+fn missing_value_does_not_clear_setting() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     config(&cluster, "set rate 5").ok();
     let refused = config(&cluster, "set rate").run().expect(2);
-    refused.explains(&["no value for rate", "is empty", "tenure config set rate ''"]);
-    config(&cluster, "set").arg("").arg("5").run().expect(2).explains(&["not set"]);
+    refused.assert_error(&["no value for rate", "is empty", "tenure config set rate ''"]);
+    config(&cluster, "set").arg("").arg("5").run().expect(2).assert_error(&["not set"]);
     assert_eq!(config(&cluster, "get rate").ok().out, "5\n");
     config(&cluster, "set rate").arg("").ok();
     assert_eq!(config(&cluster, "get rate").ok().out, "\n");
 }
 
-/// Ctrl-C had no effect until the pipe was closed, and then half a value might be written.
+/// Regression: Ctrl-C had no effect until the pipe was closed, and a partial value could then be
+/// written.
 #[test]
-fn half_a_value_is_not_written() {
-    let cluster = Plan::new(1).without_candidates().start();
+fn interrupted_set_writes_nothing() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     config(&cluster, "set plan 1").ok();
     let mut set = program();
     set.args(["config", "set", "plan"]).env("TENURE_URL", cluster.url()).stdin(Stdio::piped());
     let mut set = set.spawn().unwrap();
-    // More than a pipe holds, so it is being read.
+    // This exceeds the pipe buffer, so the process is reading once the write returns.
     set.stdin.as_mut().unwrap().write_all(&[b'x'; 100_000]).unwrap();
     kill_process(Pid::from_child(&set), Signal::INT).unwrap();
-    let status = wait(&mut set, PATIENCE).expect("its end");
+    let status = wait(&mut set, TIMEOUT).expect("the command exits");
     assert_eq!(status.code(), Some(130));
     assert_eq!(config(&cluster, "get plan").ok().out, "1\n");
 }
 
 #[test]
-fn a_watcher_is_told_when_nobody_is_heard() {
-    let mut cluster = Plan::new(1).without_candidates().start();
+fn watch_warns_when_cluster_is_unreachable() {
+    let mut cluster = ClusterSpec::new(1).without_candidates().start();
     config(&cluster, "set plan 1").ok();
     let mut watch = program();
     watch.args(["config", "watch", "plan", "--timeout", "1s"]).env("TENURE_URL", cluster.url());
@@ -153,29 +161,29 @@ fn a_watcher_is_told_when_nobody_is_heard() {
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     assert_eq!(lines.next().unwrap().unwrap(), "plan\t1");
     cluster.kill("n1");
-    let mut said = BufReader::new(watch.stderr.take().unwrap()).lines();
-    assert!(said.any(|line| line.unwrap().contains("sees no changes")));
+    let mut printed = BufReader::new(watch.stderr.take().unwrap()).lines();
+    assert!(printed.any(|line| line.unwrap().contains("sees no changes")));
     watch.kill().unwrap();
     watch.wait().unwrap();
 }
 
 #[test]
-fn the_keys_of_an_etcd_are_copied_once() {
-    let cluster = Plan::new(1).without_candidates().start();
+fn import_copies_etcd_keys_without_overwriting() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     let etcd = Etcd::start(cluster.path());
     let put = |key: &str, lease: u64| {
         let body = json!({ "key": base64(key), "value": base64(key), "lease": lease });
         assert_eq!(post(&etcd.address, "kv/put", &body).0, 200);
     };
-    // More than one answer holds.
+    // More keys than fit in one response.
     (0..600).for_each(|number| put(&format!("/service/{number:03}"), 0));
     put("elsewhere", 0);
     post(&etcd.address, "lease/grant", &json!({ "TTL": 100, "ID": 7 }));
     put("/service/leader", 7);
-    let import = |more: &str| {
+    let import = |extra_args: &str| {
         config(
             &cluster,
-            &format!("import http://{} --json --prefix /service/ {more}", etcd.address),
+            &format!("import http://{} --json --prefix /service/ {extra_args}", etcd.address),
         )
     };
     config(&cluster, "set /service/000 mine").ok();
@@ -184,9 +192,9 @@ fn the_keys_of_an_etcd_are_copied_once() {
     assert_eq!(import("--overwrite").ok().json()["copied"], 600);
     let all = config(&cluster, "get --prefix /").ok().out;
     assert!(all.starts_with("/service/000\t/service/000\n") && all.lines().count() == 600, "{all}");
-    config(&cluster, "import http://127.0.0.1:1").run().expect(6).explains(&["etcd"]);
+    config(&cluster, "import http://127.0.0.1:1").run().expect(6).assert_error(&["etcd"]);
 
-    // Keys need not be text, and all of them together may be longer than one answer.
+    // Keys need not be UTF-8, and their total size may exceed one response.
     let put = |key: &str, value: &str| {
         let body = json!({ "key": key, "value": base64(value) });
         assert_eq!(post(&etcd.address, "kv/put", &body).0, 200);
@@ -199,14 +207,14 @@ fn the_keys_of_an_etcd_are_copied_once() {
     assert!(import("long/").ok().err.contains("60 keys copied"));
     assert_eq!(config(&cluster, "get --prefix long/").ok().out.lines().count(), 60);
     let all = config(&cluster, &format!("import http://{} --json", etcd.address)).run().expect(4);
-    assert_eq!(all.json()["copied"], 2, "elsewhere, and what is no text");
+    assert_eq!(all.json()["copied"], 2, "the key outside the prefix and the non-UTF-8 key");
     put(&base64("more/1"), "1");
     put(&base64("more/2"), &"x".repeat(70_000));
     let stopped = import("more/").run().expect(5);
-    stopped.explains(&["cannot copy more/2", "70000 bytes", "1 key copied before it"]);
+    stopped.assert_error(&["cannot copy more/2", "70000 bytes", "1 key copied before it"]);
     put("AGE=", "their own");
     let own = config(&cluster, &format!("import http://{}", etcd.address)).run().expect(5);
-    own.explains(&["cannot copy", "zero byte"]);
+    own.assert_error(&["cannot copy", "zero byte"]);
     drop(etcd);
     let etcd = Etcd::start_without_json(cluster.path());
     let again = format!("import http://{} --prefix more/1 --overwrite", etcd.address);

@@ -1,4 +1,4 @@
-//! The commands beside an external store that does not respond, wholly or at one of its addresses.
+//! Commands against an external store that is unresponsive, entirely or at one of its addresses.
 
 use std::{
     fs, io,
@@ -12,10 +12,10 @@ use rustix::process::Signal;
 use tenure_testkit::servers::{Postgres, Redis, free_port};
 
 use crate::support::{
-    cannot,
     journal::Journal,
     process::{Process, program},
-    web::Web,
+    skip_test,
+    web::HttpClient,
 };
 
 /// Regression: all of them stayed ready and up, and named the former leader.
@@ -31,15 +31,15 @@ fn no_command_is_ready_while_its_store_is_frozen() {
         ("listen", "run web --ttl 2s --forever --id c --listen ADDRESS -- sleep 600"),
         ("agent", "agent --http ADDRESS"),
     ];
-    let started = commands.map(|(name, words)| {
+    let started = commands.map(|(name, args)| {
         let address = format!("127.0.0.1:{}", free_port().unwrap());
         let mut command = program();
-        command.args(words.replace("ADDRESS", &address).split(' ')).env("TENURE_URL", &url);
+        command.args(args.replace("ADDRESS", &address).split(' ')).env("TENURE_URL", &url);
         let process = Process::start(name, command, &dir.path().join(name), &journal);
         crate::kubernetes::until("a port", || TcpStream::connect(&address).is_ok());
-        let web = Web::at(&format!("http://{address}"));
+        let web = HttpClient::at(&format!("http://{address}"));
         if name == "run" {
-            web.becomes("/leader", 200);
+            web.wait_for_status("/leader", 200);
         }
         (name, web, process)
     });
@@ -47,7 +47,7 @@ fn no_command_is_ready_while_its_store_is_frozen() {
         std::thread::scope(|scope| {
             for (name, web, _) in &started {
                 scope.spawn(move || {
-                    web.becomes("/readyz", status);
+                    web.wait_for_status("/readyz", status);
                     if *name != "listen" {
                         let metrics = web.get("/metrics").text;
                         assert!(
@@ -76,14 +76,14 @@ fn no_command_is_ready_while_its_store_is_frozen() {
     all_become(200, 1);
 }
 
-/// Runs a job against the server at `port` under a name whose first address drops packets. `url`
-/// gives the store's URL for a `HOST:PORT`.
-pub(crate) fn a_dead_first_address_is_passed_over(
+/// Runs a job against the server at `port`, using a hostname whose first address drops packets.
+/// `url` builds the store's URL from a `HOST:PORT`.
+pub(crate) fn assert_dead_first_address_is_skipped(
     dir: &Path,
     port: u16,
     url: impl Fn(&str) -> String,
 ) {
-    // A listener with a full queue drops what else comes.
+    // A listener with a full backlog drops further connection attempts.
     let dead = TcpListener::bind("127.0.0.1:0").unwrap();
     rustix::net::listen(&dead, 0).unwrap();
     let address = dead.local_addr().unwrap();
@@ -112,10 +112,10 @@ pub(crate) fn a_dead_first_address_is_passed_over(
 fn postgres_is_reached_at_the_second_address_of_its_name() {
     if !Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|status| status.success())
     {
-        return cannot("no name can be given two addresses: unshare -Urm fails");
+        return skip_test("no name can be given two addresses: unshare -Urm fails");
     }
     let dir = tempfile::tempdir().unwrap();
     let server = Postgres::start(&[]).unwrap();
     let url = |host: &str| format!("postgres://postgres@{host}/postgres");
-    a_dead_first_address_is_passed_over(dir.path(), server.port(), url);
+    assert_dead_first_address_is_skipped(dir.path(), server.port(), url);
 }

@@ -1,91 +1,95 @@
-//! Two nodes that each founded a cluster of its own: behind one URL, or at one address one after the other.
+//! Two separate clusters, either behind one URL or successively at the same address.
 
 use std::fs;
 
 use tenure::{Elector, Error};
 use tenure_testkit::assert_safe;
 
-use crate::support::{Cluster, DEMO, cluster::Plan, command::tenure, wrapper::FAST};
+use crate::support::{Cluster, DEMO, cluster::ClusterSpec, command::tenure, wrapper::FAST_TIMINGS};
 
 #[test]
-fn nobody_is_elected_by_two_clusters_behind_one_url() {
-    let alone = || Plan::new(1).without_candidates().start();
-    let (one, other) = (alone(), alone());
-    let id = |of: &Cluster| {
-        let status = of.tenure("cluster status --json").ok().json();
+fn url_spanning_two_clusters_is_rejected() {
+    let alone = || ClusterSpec::new(1).without_candidates().start();
+    let one = alone();
+    let other = alone();
+    let id = |cluster: &Cluster| {
+        let status = cluster.tenure("cluster status --json").ok().json();
         assert_eq!(status["alone"], true);
         status["cluster"].as_str().unwrap().to_owned()
     };
-    let (first, second) = (id(&one), id(&other));
+    let first = id(&one);
+    let second = id(&other);
     let started = one.journal.wait(0, "the first line", |line| line.event == "node_started");
     assert!(started.body["alone"] == true && started.text("cluster") == first);
     assert!(one.tenure("cluster status").ok().out.contains("no other node has joined"));
 
-    let run = format!("run {DEMO} {FAST} --wait 5s -- echo leads");
+    let run = format!("run {DEMO} {FAST_TIMINGS} --wait 5s -- echo leads");
     for url in [[&one, &other], [&other, &one]] {
-        let url = format!("tenure://{}", url.map(|it| it.address("n1")).join(","));
-        for words in [run.as_str(), "doctor", "leader demo"] {
-            let done = tenure(words).url(&url).run();
-            assert!(done.code != Some(0) && !done.out.contains("leads"), "{done:?}");
-            done.explains(&[&first, &second, "?cluster="]);
+        let url = format!("tenure://{}", url.map(|cluster| cluster.address("n1")).join(","));
+        for args in [run.as_str(), "doctor", "leader demo"] {
+            let result = tenure(args).url(&url).run();
+            assert!(result.code != Some(0) && !result.out.contains("leads"), "{result:?}");
+            result.assert_error(&[&first, &second, "?cluster="]);
         }
-        // One of them is enough when it is said which.
-        let one = format!("{url}?cluster={second}");
-        assert_eq!(tenure(&run).url(&one).ok().out, "leads\n");
+        // The URL works once it names one of the clusters.
+        let pinned = format!("{url}?cluster={second}");
+        assert_eq!(tenure(&run).url(&pinned).ok().out, "leads\n");
     }
     assert_eq!(other.tenure(&format!("history {DEMO} --json")).ok().json_lines().len(), 2);
 }
 
-/// A node that had lost its disk was made a cluster of its own, and the next job ran there beside its old self.
+/// Regression: a node that lost its disk became a new cluster, and the next job ran there
+/// concurrently with the old one.
 #[test]
-fn another_cluster_at_a_known_address_is_refused_until_it_is_named_or_has_taken_its_place() {
-    let mut cluster = Plan::new(1).without_candidates().start();
-    let id = |of: &Cluster| {
-        of.tenure("cluster status --json").ok().json()["cluster"].as_str().unwrap().to_owned()
+fn new_cluster_at_known_address_is_refused_unless_named_or_restored() {
+    let mut cluster = ClusterSpec::new(1).without_candidates().start();
+    let id = |target: &Cluster| {
+        target.tenure("cluster status --json").ok().json()["cluster"].as_str().unwrap().to_owned()
     };
-    let here = format!("tenure://{}", cluster.address("n1"));
-    // This URL leads to the same node, under what is taken for the name of another machine.
-    let url = here.replace("127.0.0.1", "127.1");
+    let loopback_url = format!("tenure://{}", cluster.address("n1"));
+    // This URL reaches the same node, but is treated as the hostname of another host.
+    let url = loopback_url.replace("127.0.0.1", "127.1");
     let state = cluster.path().join("state");
-    let at = |url: &str, words: &str| tenure(words).url(url).env("XDG_STATE_HOME", &state).run();
+    let run_at = |url: &str, args: &str| tenure(args).url(url).env("XDG_STATE_HOME", &state).run();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let library =
+    let connect_library =
         |url: &str| runtime.block_on(Elector::connect(url)).map(|elector| elector.close());
     let job = format!("run {DEMO} -- echo leads");
-    let runs = |url: &str| assert_eq!(at(url, &job).expect(0).out, "leads\n");
-    runs(&url);
-    runs(&here);
-    library(&url).unwrap();
+    let assert_runs = |url: &str| assert_eq!(run_at(url, &job).expect(0).out, "leads\n");
+    assert_runs(&url);
+    assert_runs(&loopback_url);
+    connect_library(&url).unwrap();
 
     let first = id(&cluster);
     cluster.kill("n1");
     fs::remove_dir_all(cluster.data_dir("n1")).unwrap();
     cluster.start_node("n1");
     let second = id(&cluster);
-    for (words, code) in [
+    for (args, code) in [
         (job.clone(), 125),
         (format!("lock {DEMO} -- echo leads"), 125),
         (format!("run {DEMO} --partitions 2 -- echo leads"), 125),
         (format!("campaign {DEMO}"), 5),
     ] {
-        let refused = at(&url, &words).expect(code);
-        refused.explains(&[&first, &format!("?cluster={second}"), "--join"]);
+        let refused = run_at(&url, &args).expect(code);
+        refused.assert_error(&[&first, &format!("?cluster={second}"), "--join"]);
         assert_eq!(refused.out, "");
     }
-    assert!(matches!(library(&url), Err(Error::OtherCluster { .. })));
-    // Whoever looks is not refused, nor is a cluster that is tried out on this machine.
-    at(&url, "cluster status").expect(0);
-    runs(&here);
+    assert!(matches!(connect_library(&url), Err(Error::OtherCluster { .. })));
+    // Read-only commands are not refused, and neither is a test cluster on loopback.
+    run_at(&url, "cluster status").expect(0);
+    assert_runs(&loopback_url);
 
     let named = format!("{url}?cluster={second}");
     for url in [&named, &url] {
-        runs(url);
-        library(url).unwrap();
+        assert_runs(url);
+        connect_library(url).unwrap();
     }
 
-    // An operator has said that a new cluster takes the place of this one.
+    // By restoring, an operator declares that the new cluster replaces this one.
     cluster.kill("n1");
-    let (dir, backup) = (cluster.data_dir("n1"), cluster.path().join("backup"));
+    let dir = cluster.data_dir("n1");
+    let backup = cluster.path().join("backup");
     tenure("cluster backup --data-dir").arg(&dir).arg(&backup).ok();
     fs::remove_dir_all(&dir).unwrap();
     tenure("cluster restore --yes --id n1 --longest-lease 100ms --data-dir")
@@ -94,39 +98,39 @@ fn another_cluster_at_a_known_address_is_refused_until_it_is_named_or_has_taken_
         .ok();
     cluster.start_node("n1");
     assert_ne!(id(&cluster), second);
-    runs(&url);
-    library(&url).unwrap();
+    assert_runs(&url);
+    connect_library(&url).unwrap();
 }
 
 /// The cluster id is a hash of `--peers`, so it is the same both times.
 #[test]
-fn a_cluster_that_is_founded_again_with_the_same_peers_is_another_cluster() {
-    let mut cluster = Plan::new(2).without_candidates().start();
+fn cluster_refounded_with_same_peers_is_detected_as_different() {
+    let mut cluster = ClusterSpec::new(2).without_candidates().start();
     let names = cluster.names();
-    // Loopback addresses are not remembered; this one is taken for a host name.
+    // Loopback addresses are not remembered, but `127.1` is treated as a hostname.
     let url = cluster.url().replace("127.0.0.1", "127.1");
     let state = cluster.path().join("state");
     let job = format!("run {DEMO} -- echo leads");
     let run = |url: &str| tenure(&job).url(url).env("XDG_STATE_HOME", &state).run();
-    let first = cluster.founding();
+    let first = cluster.founding_id();
     run(&url).expect(0);
     let candidate = cluster.candidate("c1", &names, "--ttl 1s");
-    candidate.says("elected");
+    candidate.wait_for("elected");
 
     cluster.kill_all(&names);
-    let mark = cluster.journal.mark();
+    let mark = cluster.journal.position();
     for name in &names {
         fs::remove_dir_all(cluster.data_dir(name)).unwrap();
         cluster.start_node(name);
     }
-    let second = cluster.founding();
+    let second = cluster.founding_id();
     assert_ne!(first, second);
-    run(&url).expect(125).explains(&[&first, &format!("?cluster={second}")]);
+    run(&url).expect(125).assert_error(&[&first, &format!("?cluster={second}")]);
     assert_eq!(run(&format!("{}?cluster={first}", cluster.url())).out, "");
     for url in [&format!("{url}?cluster={second}"), &url] {
         assert_eq!(run(url).expect(0).out, "leads\n");
     }
-    candidate.says("lost");
+    candidate.wait_for("lost");
     let lines = cluster.journal.lines();
     let elected = lines[mark..].iter().find(|line| line.is("elected", DEMO));
     assert_safe!(elected.is_none(), "the candidate followed the new cluster: {elected:?}");
@@ -134,7 +138,7 @@ fn a_cluster_that_is_founded_again_with_the_same_peers_is_another_cluster() {
 
 #[test]
 fn a_backup_that_is_restored_twice_is_accepted_twice_with_higher_tokens() {
-    let mut cluster = Plan::new(1).without_candidates().start();
+    let mut cluster = ClusterSpec::new(1).without_candidates().start();
     let url = cluster.url().replace("127.0.0.1", "127.1");
     let state = cluster.path().join("state");
     let token = || {
@@ -142,7 +146,8 @@ fn a_backup_that_is_restored_twice_is_accepted_twice_with_higher_tokens() {
         job.env("XDG_STATE_HOME", &state).ok().out.trim().parse::<u64>().unwrap()
     };
     let mut last = token();
-    let (dir, backup) = (cluster.data_dir("n1"), cluster.path().join("backup"));
+    let dir = cluster.data_dir("n1");
+    let backup = cluster.path().join("backup");
     tenure("cluster backup --data-dir").arg(&dir).arg(&backup).ok();
     for _ in 0..2 {
         cluster.kill("n1");
@@ -150,7 +155,7 @@ fn a_backup_that_is_restored_twice_is_accepted_twice_with_higher_tokens() {
         let restore = tenure("cluster restore --yes --id n1 --longest-lease 100ms --data-dir");
         restore.arg(&dir).arg(&backup).ok();
         cluster.start_node("n1");
-        cluster.founding();
+        cluster.founding_id();
         let next = token();
         assert_safe!(next > last, "token {next} after {last}");
         last = next;

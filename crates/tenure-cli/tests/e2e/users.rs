@@ -1,4 +1,4 @@
-//! Several users of one machine, and a directory or a node that they share.
+//! Several users on one host who share a directory or a node.
 
 use std::{
     fs::{self, Permissions},
@@ -9,31 +9,32 @@ use std::{
 use serde_json::json;
 
 use crate::support::{
-    cluster::Plan,
-    command::Call,
-    etcd::{ask, base64, port_of},
+    cluster::ClusterSpec,
+    command::Invocation,
+    etcd::{base64, etcd_addr, post_ok},
     tenure,
-    wrapper::FAST,
+    wrapper::FAST_TIMINGS,
 };
 
-const ONE: u32 = 3001;
-const OTHER: u32 = 3002;
+const FIRST_UID: u32 = 3001;
+const SECOND_UID: u32 = 3002;
 
-/// A directory of all, and a copy of the program that all can reach.
-struct Shared {
+/// A shared directory, and a copy of the binary that all users can execute.
+struct SharedDir {
     dir: tempfile::TempDir,
     program: PathBuf,
 }
 
-impl Shared {
-    /// None, with the reason, when this test may not become somebody else.
+impl SharedDir {
+    /// Prints the reason and returns `None` if the test cannot switch users.
     fn new(mode: u32) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             println!("skipped: only root can be two other users");
             return None;
         }
         let dir = tempfile::tempdir().unwrap();
-        let (program, locks) = (dir.path().join("tenure"), dir.path().join("locks"));
+        let program = dir.path().join("tenure");
+        let locks = dir.path().join("locks");
         let built = env!("CARGO_BIN_EXE_tenure");
         if fs::hard_link(built, &program).is_err() {
             fs::copy(built, &program).unwrap();
@@ -48,122 +49,139 @@ impl Shared {
         self.dir.path().join("locks")
     }
 
-    fn by(&self, user: u32, words: &str) -> Call {
+    fn run_as(&self, user: u32, args: &str) -> Invocation {
         let url = format!("file://{}", self.locks().display());
-        tenure(words).url(&url).by(user, &self.program)
+        tenure(args).url(&url).with_user(user, &self.program)
     }
 }
 
-fn shut(path: &Path) {
+fn make_private(path: &Path) {
     fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
 }
 
 #[test]
-fn a_directory_of_all_elects_among_all() {
-    let Some(shared) = Shared::new(0o777) else { return };
-    for (user, words) in [(ONE, "run"), (OTHER, "run"), (OTHER, "lock -n"), (ONE, "lock -n")] {
-        let done = shared.by(user, &format!("{words} job {FAST} -- echo ran")).ok();
-        assert_eq!(done.out, "ran\n", "{done:?}");
-        assert_eq!(shared.by(user, "leader job").run().expect(1).out, "");
+fn world_writable_directory_is_shared_by_all_users() {
+    let Some(shared) = SharedDir::new(0o777) else { return };
+    for (user, args) in
+        [(FIRST_UID, "run"), (SECOND_UID, "run"), (SECOND_UID, "lock -n"), (FIRST_UID, "lock -n")]
+    {
+        let result = shared.run_as(user, &format!("{args} job {FAST_TIMINGS} -- echo ran")).ok();
+        assert_eq!(result.out, "ran\n", "{result:?}");
+        assert_eq!(shared.run_as(user, "leader job").run().expect(1).out, "");
     }
 }
 
 #[test]
-fn who_may_not_contend_is_told_so_and_not_that_somebody_else_leads() {
-    let Some(shared) = Shared::new(0o777) else { return };
-    shared.by(ONE, &format!("run job {FAST} -- true")).ok();
+fn permission_error_is_not_reported_as_another_leader() {
+    let Some(shared) = SharedDir::new(0o777) else { return };
+    shared.run_as(FIRST_UID, &format!("run job {FAST_TIMINGS} -- true")).ok();
     let lock = shared.locks().join("job.lock");
-    shut(&lock);
-    for words in ["lock -n -E 0", "run -q --wait 300ms -E 0"] {
-        let done = shared.by(OTHER, &format!("{words} job {FAST} -- echo ran")).run().expect(125);
-        done.explains(&["cannot contend", "job.lock", "user 3001", "chmod a+rw"]);
-        assert_eq!(done.out, "");
-        // While it waits, and at the end.
-        let waits = usize::from(words.contains("--wait"));
-        assert_eq!(done.err.matches("refused for now").count(), waits, "{done:?}");
+    make_private(&lock);
+    for args in ["lock -n -E 0", "run -q --wait 300ms -E 0"] {
+        let result = shared
+            .run_as(SECOND_UID, &format!("{args} job {FAST_TIMINGS} -- echo ran"))
+            .run()
+            .expect(125);
+        result.assert_error(&["cannot contend", "job.lock", "user 3001", "chmod a+rw"]);
+        assert_eq!(result.out, "");
+        // Reported once while waiting, and again on exit.
+        let expected_warnings = usize::from(args.contains("--wait"));
+        assert_eq!(result.err.matches("refused for now").count(), expected_warnings, "{result:?}");
     }
-    let doctor = shared.by(OTHER, "doctor").run().expect(1);
+    let doctor = shared.run_as(SECOND_UID, "doctor").run().expect(1);
     assert!(doctor.out.contains("chmod a+rw"), "{doctor:?}");
-    // The owner of the lock file mends it by contending again.
-    shared.by(ONE, &format!("run job {FAST} -- true")).ok();
-    shared.by(OTHER, &format!("lock -n job {FAST} -- true")).ok();
+    // The lock file's owner fixes its mode by campaigning again.
+    shared.run_as(FIRST_UID, &format!("run job {FAST_TIMINGS} -- true")).ok();
+    shared.run_as(SECOND_UID, &format!("lock -n job {FAST_TIMINGS} -- true")).ok();
 }
 
 #[test]
-fn a_sticky_directory_is_for_one_user_and_says_so() {
-    let Some(shared) = Shared::new(0o1777) else { return };
-    let run = format!("lock -n job {FAST} -- echo ran");
-    assert_eq!(shared.by(ONE, &run).ok().out, "ran\n");
-    assert_eq!(shared.by(ONE, &run).ok().out, "ran\n");
-    shared.by(OTHER, &run).run().expect(125).explains(&["sticky", "chmod -t"]);
-    assert!(shared.by(OTHER, "doctor").run().expect(1).out.contains("chmod -t"));
+fn sticky_directory_rejects_second_user_with_hint() {
+    let Some(shared) = SharedDir::new(0o1777) else { return };
+    let run = format!("lock -n job {FAST_TIMINGS} -- echo ran");
+    assert_eq!(shared.run_as(FIRST_UID, &run).ok().out, "ran\n");
+    assert_eq!(shared.run_as(FIRST_UID, &run).ok().out, "ran\n");
+    shared.run_as(SECOND_UID, &run).run().expect(125).assert_error(&["sticky", "chmod -t"]);
+    assert!(shared.run_as(SECOND_UID, "doctor").run().expect(1).out.contains("chmod -t"));
 }
 
 #[test]
-fn a_directory_of_somebody_else_is_read_and_no_more() {
-    let Some(shared) = Shared::new(0o755) else { return };
-    shared.by(OTHER, "leader job").run().expect(1);
-    let refused = shared.by(OTHER, &format!("lock -n -E 0 job {FAST} -- true")).run().expect(125);
-    refused.explains(&["Permission denied", "may write to"]);
+fn directory_of_another_user_is_read_only() {
+    let Some(shared) = SharedDir::new(0o755) else { return };
+    shared.run_as(SECOND_UID, "leader job").run().expect(1);
+    let refused = shared
+        .run_as(SECOND_UID, &format!("lock -n -E 0 job {FAST_TIMINGS} -- true"))
+        .run()
+        .expect(125);
+    refused.assert_error(&["Permission denied", "may write to"]);
     assert_eq!(fs::read_dir(shared.locks()).unwrap().count(), 0);
 }
 
-/// He overwrote settings, removed the key of a leader, and made the limits so low that nobody could write.
+/// Regression: another user could overwrite settings, delete a leader's key and lower the limits
+/// until all writes failed.
 #[test]
-fn another_user_writes_settings_only_as_a_leader_and_changes_no_limit() {
-    let Some(shared) = Shared::new(0o777) else { return };
-    let cluster = Plan::new(1).without_candidates().with("--etcd=127.0.0.1:0").start();
-    let (url, port) = (format!("tenure://{}", cluster.address("n1")), port_of(&cluster, "n1"));
-    let by_other = |words: &str| tenure(words).url(&url).by(OTHER, &shared.program).run();
+fn other_user_writes_settings_only_as_leader_and_cannot_change_limits() {
+    let Some(shared) = SharedDir::new(0o777) else { return };
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--etcd=127.0.0.1:0").start();
+    let url = format!("tenure://{}", cluster.address("n1"));
+    let port = etcd_addr(&cluster, "n1");
+    let run_as_other =
+        |args: &str| tenure(args).url(&url).with_user(SECOND_UID, &shared.program).run();
     cluster.tenure("config set rate 5").ok();
-    for words in
+    for args in
         ["set rate 6", "set new 6", "rm rate", "limit --value 1KiB", "limit --together 512MiB"]
     {
-        by_other(&format!("config {words}")).expect(5).explains(&["user 3002"]);
+        run_as_other(&format!("config {args}")).expect(5).assert_error(&["user 3002"]);
     }
-    assert_eq!(by_other("config get rate").expect(0).out, "5\n");
-    by_other("config limit").expect(0);
+    assert_eq!(run_as_other("config get rate").expect(0).out, "5\n");
+    run_as_other("config limit").expect(0);
 
-    ask(&port, "lease/grant", &json!({ "TTL": 100, "ID": 77 }));
-    ask(&port, "kv/put", &json!({ "key": base64("jobs/4d"), "lease": 77 }));
-    let as_leader = |words: &str| {
-        by_other(&format!("run his -- {} config {words} --election his", shared.program.display()))
+    post_ok(&port, "lease/grant", &json!({ "TTL": 100, "ID": 77 }));
+    post_ok(&port, "kv/put", &json!({ "key": base64("jobs/4d"), "lease": 77 }));
+    let as_leader = |args: &str| {
+        run_as_other(&format!(
+            "run his -- {} config {args} --election his",
+            shared.program.display()
+        ))
     };
     as_leader("set plan 7").expect(0);
     assert_eq!(cluster.tenure("config get plan").ok().out, "7\n");
     as_leader("rm plan").expect(0);
-    for words in ["rm jobs/4d", "rm --prefix jobs", "set jobs/4d mine"] {
-        as_leader(words).expect(4);
+    for args in ["rm jobs/4d", "rm --prefix jobs", "set jobs/4d mine"] {
+        as_leader(args).expect(4);
     }
     assert_eq!(cluster.tenure("leader jobs -q").ok().out, "4d\n");
 }
 
 #[test]
-fn a_node_says_which_of_its_secrets_every_user_can_get_at() {
+fn node_warns_about_world_accessible_secrets() {
     let dir = tempfile::tempdir().unwrap();
-    let at = |name: &str| dir.path().join(name).display().to_string();
-    for words in ["init", "issue n1"] {
-        tenure(&format!("certs {words} --dir {}", at("certs"))).ok();
+    let path_of = |name: &str| dir.path().join(name).display().to_string();
+    for args in ["init", "issue n1"] {
+        tenure(&format!("certs {args} --dir {}", path_of("certs"))).ok();
     }
-    fs::write(at("token"), "0123456789abcdef").unwrap();
-    fs::write(at("users"), "joe:secret").unwrap();
-    fs::create_dir(at("data")).unwrap();
-    let set =
-        |name: &str, mode| fs::set_permissions(at(name), Permissions::from_mode(mode)).unwrap();
+    fs::write(path_of("token"), "0123456789abcdef").unwrap();
+    fs::write(path_of("users"), "joe:secret").unwrap();
+    fs::create_dir(path_of("data")).unwrap();
+    let set = |name: &str, mode| {
+        fs::set_permissions(path_of(name), Permissions::from_mode(mode)).unwrap();
+    };
     let warnings = || {
-        let words = format!(
+        let args = format!(
             "node --id n1 --listen 127.0.0.1:0 --data-dir {} --certs {} --http 127.0.0.1:0 \
              --http-token-file {} --etcd 127.0.0.1:0 --etcd-users {} --etcd-certs {}",
-            at("data"),
-            at("certs/n1"),
-            at("token"),
-            at("users"),
-            at("missing"),
+            path_of("data"),
+            path_of("certs/n1"),
+            path_of("token"),
+            path_of("users"),
+            path_of("missing"),
         );
-        // The certificates for etcd are read last, and are not there.
-        let said = tenure(&words).run().err;
-        assert!(said.contains("certificates for clients of etcd"), "{said}");
-        said.lines()
+        // The etcd certificates are read last and are missing, so the node exits after the
+        // warnings.
+        let stderr = tenure(&args).run().err;
+        assert!(stderr.contains("certificates for clients of etcd"), "{stderr}");
+        stderr
+            .lines()
             .filter(|line| line.contains("every user"))
             .map(str::to_owned)
             .collect::<Vec<_>>()
@@ -173,11 +191,15 @@ fn a_node_says_which_of_its_secrets_every_user_can_get_at() {
     {
         set(name, mode);
     }
-    let said = warnings();
+    let stderr = warnings();
     for (name, _) in open {
-        assert_eq!(said.iter().filter(|line| line.ends_with(name)).count(), 1, "{name}: {said:#?}");
+        assert_eq!(
+            stderr.iter().filter(|line| line.ends_with(name)).count(),
+            1,
+            "{name}: {stderr:#?}"
+        );
     }
-    // Nobody gets into the directory above them.
+    // No warnings once the parent directory is private.
     set("", 0o700);
     assert_eq!(warnings(), [""; 0]);
 }

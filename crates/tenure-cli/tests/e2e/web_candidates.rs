@@ -5,29 +5,29 @@ use std::{io::Read, path::Path, process::Command, sync::Arc};
 use serde_json::Value;
 
 use crate::support::{
-    cluster::Plan,
-    journal::{Journal, Line, now},
+    cluster::ClusterSpec,
+    journal::{Entry, Journal, now},
     process::Process,
-    prometheus::until,
-    web::Web,
+    prometheus::poll_until,
+    web::HttpClient,
 };
 
-/// A candidate whose connection is `curl`'s.
-fn curl(web: &Web, id: &str, how: &str, dir: &Path, heard: &Arc<Journal>) -> Process {
+/// Starts a candidate whose connection is held by `curl`.
+fn curl(web: &HttpClient, id: &str, query: &str, dir: &Path, journal: &Arc<Journal>) -> Process {
     let mut command = Command::new("curl");
-    let path = format!("/v1/elections/jobs/candidates/{id}?{how}");
+    let path = format!("/v1/elections/jobs/candidates/{id}?{query}");
     command.args(["-sN", "-X", "PUT"]).arg(web.url(&path));
-    Process::start(id, command, &dir.join("curl.log"), heard)
+    Process::start(id, command, &dir.join("curl.log"), journal)
 }
 
-fn wait(heard: &Journal, id: &str, event: &str) -> Line {
-    heard.wait(0, &format!("{event} of {id}"), |line| line.node == id && line.event == event)
+fn wait(journal: &Journal, id: &str, event: &str) -> Entry {
+    journal.wait(0, &format!("{event} of {id}"), |line| line.node == id && line.event == event)
 }
 
-/// The latest moment that a candidate was told it may believe in, by the clock of all events.
-fn told(heard: &Journal, id: &str) -> u64 {
+/// Returns the latest lease deadline sent to candidate `id`, on the journal's clock.
+fn last_reported_deadline(journal: &Journal, id: &str) -> u64 {
     let asleep = tenure_quorum::clock::moment().as_nanos().saturating_sub(now());
-    let lines = heard.lines().into_iter().filter(|line| line.node == id);
+    let lines = journal.lines().into_iter().filter(|line| line.node == id);
     let until = lines.filter_map(|line| line.body["until_uptime"].as_f64());
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     let nanos = (until.fold(0.0, f64::max) * 1e9) as u64;
@@ -35,101 +35,113 @@ fn told(heard: &Journal, id: &str) -> u64 {
 }
 
 #[test]
-fn who_leads_by_curl_is_followed_when_its_work_has_stopped_and_not_before() {
-    let cluster = Plan::new(1).without_candidates().with("--http=127.0.0.1:0").start();
-    let (web, heard) = (Web::of(&cluster, "n1"), Arc::new(Journal::default()));
-    let start = |id, how| curl(&web, id, how, cluster.path(), &heard);
-    let mut events = web.follow("/v1/elections/jobs/events", "");
+fn curl_leader_is_replaced_only_after_its_work_has_stopped() {
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
+    let web = HttpClient::of(&cluster, "n1");
+    let journal = Arc::new(Journal::default());
+    let start = |id, query| curl(&web, id, query, cluster.path(), &journal);
+    let mut events = web.subscribe("/v1/elections/jobs/events", "");
     let own = "/v1/elections/jobs/candidates";
 
-    // The first candidate says that its work ends with its process: that end is seen at once.
+    // The first candidate declares that its work ends with its process, whose exit is detected
+    // immediately.
     let mut first = start("a", "ends=process&value=%3Cb%3E%22x%22");
     assert_eq!(events.wait("elected", "jobs")["leader"]["value"], "<b>\"x\"");
-    wait(&heard, "a", "elected");
+    wait(&journal, "a", "elected");
     let mut second = start("b", "ttl_ms=1500");
-    assert_eq!(wait(&heard, "b", "contends").number("position"), 1);
+    assert_eq!(wait(&journal, "b", "contends").number("position"), 1);
     let killed = first.kill();
-    let elected = wait(&heard, "b", "elected");
+    let elected = wait(&journal, "b", "elected");
     let took = (elected.mono_ns - killed) / 1_000_000;
     println!("taken over after {took} ms");
-    assert!(took < 1000, "a lease of 5 s did not run out: {took} ms");
+    assert!(took < 1000, "failover must not wait for the 5 s lease: {took} ms");
 
-    // The second did not say so: whatever works for it may believe to the end of its lease.
+    // The second did not declare that, so its work may rely on the lease until it expires.
     let third = start("c", "checks=true");
-    wait(&heard, "c", "contends");
+    wait(&journal, "c", "contends");
     second.kill();
-    let until = told(&heard, "b");
-    let elected = wait(&heard, "c", "elected");
+    let until = last_reported_deadline(&journal, "b");
+    let elected = wait(&journal, "c", "elected");
     assert!(elected.mono_ns >= until, "{} ns too early", until - elected.mono_ns);
 
-    // A client can count with its own clock, from its question on.
+    // A client can compute the deadline on its own clock, counting from when it sent the request.
     let check = |id: &str| web.post(&format!("{own}/{id}/check"), "").ok();
     let lease = check("c");
     let valid = lease["valid_ms"].as_u64().unwrap();
     assert!((1..5000).contains(&valid) && lease["token"] == elected.body["token"], "{lease}");
 
-    // An evicted leader may believe in what it was told, unless it says that it has stopped.
+    // An evicted leader may rely on its last reported deadline, unless it confirms that it has
+    // stopped.
     let fourth = start("d", "");
-    wait(&heard, "d", "contends");
+    wait(&journal, "d", "contends");
     assert_eq!(check("d")["leads"], false);
-    let asked = now();
+    let evicted_at = now();
     web.post("/v1/elections/jobs/evict", "{}").ok();
-    wait(&heard, "c", "lost");
+    wait(&journal, "c", "lost");
     assert_eq!(check("c")["leads"], false);
-    assert_eq!(web.ask(&format!("DELETE {own}/c?token=1"), "", "").problem(409), "token_changed");
-    assert!(heard.lines().iter().all(|line| !(line.node == "d" && line.event == "elected")));
+    assert_eq!(
+        web.request(&format!("DELETE {own}/c?token=1"), "", "").problem(409),
+        "token_changed"
+    );
+    assert!(journal.lines().iter().all(|line| !(line.node == "d" && line.event == "elected")));
     let token = lease["token"].as_u64().unwrap();
-    web.ask(&format!("DELETE {own}/c?token={token}"), "", "").ok();
-    let elected = wait(&heard, "d", "elected");
-    assert!(elected.mono_ns - asked < valid * 1_000_000, "it waited for a lease that was given up");
-    wait(&heard, "c", "left");
+    web.request(&format!("DELETE {own}/c?token={token}"), "", "").ok();
+    let elected = wait(&journal, "d", "elected");
+    assert!(
+        elected.mono_ns - evicted_at < valid * 1_000_000,
+        "it waited for a lease that was given up"
+    );
+    wait(&journal, "c", "left");
 
     let token = elected.number("token");
-    web.ask(&format!("DELETE {own}/d?token={token}"), "", "").ok();
-    wait(&heard, "d", "left");
+    web.request(&format!("DELETE {own}/d?token={token}"), "", "").ok();
+    wait(&journal, "d", "left");
     assert_eq!(web.get("/v1/elections/jobs").ok()["leader"], Value::Null);
     for mut process in [third, fourth] {
         assert_eq!(process.exit_code(), 0);
     }
 }
 
-/// Until the quorum knew that it had left, it was told that somebody has its id. So is who comes while
-/// it is there.
+/// Regression: a reconnect was rejected as a duplicate id until the quorum had processed the
+/// departure. A real duplicate is still rejected.
 #[test]
-fn who_is_cut_off_while_it_waits_may_come_back_at_once() {
-    let cluster = Plan::new(1).without_candidates().with("--http=127.0.0.1:0").start();
-    let (web, heard) = (Web::of(&cluster, "n1"), Arc::new(Journal::default()));
-    let _leader = curl(&web, "a", "", cluster.path(), &heard);
-    wait(&heard, "a", "elected");
+fn disconnected_standby_can_reconnect_immediately() {
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
+    let web = HttpClient::of(&cluster, "n1");
+    let journal = Arc::new(Journal::default());
+    let _leader = curl(&web, "a", "", cluster.path(), &journal);
+    wait(&journal, "a", "elected");
     let request = "PUT /v1/elections/jobs/candidates/b";
     for _ in 0..20 {
-        let mut waits = web.send(request, "", "");
+        let mut waiting = web.send(request, "", "");
         let mut head = [0; 12];
-        waits.read_exact(&mut head).unwrap();
+        waiting.read_exact(&mut head).unwrap();
         assert_eq!(head, *b"HTTP/1.0 200");
-        assert_eq!(web.ask(request, "", "").problem(409), "duplicate");
+        assert_eq!(web.request(request, "", "").problem(409), "duplicate");
     }
 }
 
 #[test]
-fn a_quorum_that_answers_late_costs_nobody_a_candidacy() {
-    let mut cluster = Plan::new(3).without_candidates().with("--http=127.0.0.1:0").start();
-    let (web, heard) = (Web::of(&cluster, "n1"), Arc::new(Journal::default()));
-    let silence = || web.get("/v1/cluster").ok()["contact_age_ms"].as_u64();
-    until("word of a quorum", silence);
+fn slow_quorum_does_not_drop_candidate() {
+    let mut cluster =
+        ClusterSpec::new(3).without_candidates().with_args("--http=127.0.0.1:0").start();
+    let web = HttpClient::of(&cluster, "n1");
+    let journal = Arc::new(Journal::default());
+    let contact_age = || web.get("/v1/cluster").ok()["contact_age_ms"].as_u64();
+    poll_until("contact with a quorum", contact_age);
     for name in ["n2", "n3"] {
         cluster.pause(name);
     }
-    let _client = curl(&web, "a", "checks=true&ttl_ms=1000", cluster.path(), &heard);
-    // The candidacy is asked for, and no quorum answers for longer than its lease.
+    let _client = curl(&web, "a", "checks=true&ttl_ms=1000", cluster.path(), &journal);
+    // The campaign is pending, and the quorum does not respond for longer than its TTL.
     let contends = "tenure_is_leader{election=\"jobs\",candidate=\"a\"} 0";
-    until("a candidate", || web.get("/metrics").text.contains(contends).then_some(()));
-    let before = silence().unwrap_or_default();
-    until("a second of silence", || (silence()? > before + 1100).then_some(()));
+    poll_until("a candidate", || web.get("/metrics").text.contains(contends).then_some(()));
+    let before = contact_age().unwrap_or_default();
+    poll_until("a second of silence", || (contact_age()? > before + 1100).then_some(()));
     for name in ["n2", "n3"] {
-        cluster.go_on(name);
+        cluster.resume(name);
     }
-    wait(&heard, "a", "elected");
+    wait(&journal, "a", "elected");
     let lease = web.post("/v1/elections/jobs/candidates/a/check", "").ok();
     assert_eq!(lease["leads"], true, "{lease}");
 }

@@ -8,45 +8,46 @@ use tenure_testkit::servers::Redis;
 use crate::support::{
     Cluster,
     browser::Browser,
-    cluster::Plan,
-    command::Call,
+    cluster::ClusterSpec,
+    command::Invocation,
     ports::free_address,
     process::{Process, program},
-    prometheus::until,
-    schema::Description,
+    prometheus::poll_until,
+    schema::OpenApiSpec,
     tenure,
-    web::Web,
-    wrapper::{MEEK, Wrapper},
+    web::HttpClient,
+    wrapper::{SLEEPER, Wrapper},
 };
 
 fn one_node() -> Cluster {
-    let cluster = Plan::new(1).without_candidates().with("--http=127.0.0.1:0").start();
-    wait_for_work_reports(&|words| cluster.tenure(words));
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
+    wait_for_work_reports(&|args| cluster.tenure(args));
     cluster
 }
 
 /// A new cluster accepts reports only after it has raised its version.
-pub(crate) fn wait_for_work_reports(tenure: &dyn Fn(&str) -> Call) {
-    until("the cluster accepts reports", || {
+pub(crate) fn wait_for_work_reports(tenure: &dyn Fn(&str) -> Invocation) {
+    poll_until("the cluster accepts reports", || {
         let version = tenure("cluster status --wait 20s --json").ok().json()["version"].as_u64();
         (version >= Some(4)).then_some(())
     });
 }
 
 /// Runs the jobs `archive`, which succeeds, `invoices`, which fails, and `reports`, which is overdue.
-fn run_three_jobs(tenure: &impl Fn(&str) -> Call) {
-    let run =
-        |words: &str, script: &str| tenure(&format!("run {words} -- sh -c")).arg(script).run();
+fn run_three_jobs(tenure: &impl Fn(&str) -> Invocation) {
+    let run = |args: &str, script: &str| tenure(&format!("run {args} -- sh -c")).arg(script).run();
     run("reports --once-per v1 --expect-every 1s", "true").expect(0);
     run("archive --once-per v1 --expect-every 26h", "true").expect(0);
     run("invoices --once-per v1", "true").expect(0);
     run("invoices --once-per v2", "exit 3").expect(3);
     // An instance that finds the slot taken is not a run.
     run("archive --once-per v1 --expect-every 26h", "true").expect(0);
-    until("reports is overdue", || (tenure("check reports").run().code == Some(2)).then_some(()));
+    poll_until("reports is overdue", || {
+        (tenure("check reports").run().code == Some(2)).then_some(())
+    });
 }
 
-fn commands_show_the_three_jobs(tenure: &impl Fn(&str) -> Call) {
+fn assert_commands_show_three_jobs(tenure: &impl Fn(&str) -> Invocation) {
     let table = tenure("jobs").ok().out;
     let rows: Vec<_> = table.lines().skip(1).collect();
     let expected =
@@ -80,12 +81,12 @@ fn commands_show_the_three_jobs(tenure: &impl Fn(&str) -> Call) {
 #[test]
 fn jobs_on_nodes_show_their_results_and_forget_warns() {
     let cluster = one_node();
-    let tenure = |words: &str| cluster.tenure(words);
+    let tenure = |args: &str| cluster.tenure(args);
     run_three_jobs(&tenure);
-    commands_show_the_three_jobs(&tenure);
+    assert_commands_show_three_jobs(&tenure);
 
-    let web = Web::of(&cluster, "n1");
-    let description = Description(web.get("/openapi.json").ok());
+    let web = HttpClient::of(&cluster, "n1");
+    let description = OpenApiSpec(web.get("/openapi.json").ok());
     let check = |schema: &str, value| {
         let schema = json!({ "$ref": format!("#/components/schemas/{schema}") });
         description.check(&schema, value, "response").unwrap();
@@ -107,30 +108,30 @@ fn jobs_on_nodes_show_their_results_and_forget_warns() {
 fn jobs_in_files_show_their_results() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().display());
-    let tenure = |words: &str| tenure(words).url(&url);
+    let tenure = |args: &str| tenure(args).url(&url);
     run_three_jobs(&tenure);
-    commands_show_the_three_jobs(&tenure);
+    assert_commands_show_three_jobs(&tenure);
 }
 
-/// Nothing of a job runs between its runs, so an agent exports its results.
+/// A job has no process between its runs, so an agent exports its results.
 #[test]
 fn jobs_in_redis_show_their_results_also_through_an_agent() {
     let dir = tempfile::tempdir().unwrap();
     let redis = Redis::start(dir.path(), &[]).unwrap();
     let url = redis.url_for(Duration::from_secs(3));
-    let tenure = |words: &str| tenure(words).url(&url).env("TENURE_TTL", "3s");
-    // A new Redis elects nobody during its first lease.
+    let tenure = |args: &str| tenure(args).url(&url).env("TENURE_TTL", "3s");
+    // A new Redis grants no leadership during its first lease period.
     tenure("run warm-up --wait 25s -- true").ok();
     run_three_jobs(&tenure);
-    commands_show_the_three_jobs(&tenure);
+    assert_commands_show_three_jobs(&tenure);
 
     let port = free_address();
     let mut agent = program();
     agent.args(["agent", "--url", &url, "--http", &port]);
     let _agent = Process::start("agent", agent, &dir.path().join("agent.log"), &Arc::default());
-    until("the agent listens", || TcpStream::connect(&port).ok());
-    let web = Web::at(&port);
-    web.becomes("/v1/jobs", 200);
+    poll_until("the agent listens", || TcpStream::connect(&port).ok());
+    let web = HttpClient::at(&port);
+    web.wait_for_status("/v1/jobs", 200);
     assert_eq!(web.get("/v1/jobs").ok()["jobs"][0], tenure("jobs --json").ok().json()[0]);
     let metrics = web.get("/metrics").text;
     assert!(metrics.contains(r#"last_result{election="invoices",result="failed"} 1"#), "{metrics}");
@@ -143,7 +144,7 @@ fn jobs_in_redis_show_their_results_also_through_an_agent() {
 #[test]
 fn free_lock_is_not_leaderless() {
     let cluster = one_node();
-    let web = Web::of(&cluster, "n1");
+    let web = HttpClient::of(&cluster, "n1");
     cluster.tenure("lock import -- true").ok();
     assert!(cluster.tenure("check import").ok().out.starts_with("OK: lock import is free"));
     for path in ["/metrics", "/metrics?election=import"] {
@@ -157,11 +158,11 @@ fn free_lock_is_not_leaderless() {
 fn wrapper_exports_its_own_crash_loop() {
     let dir = tempfile::tempdir().unwrap();
     let port = free_address();
-    let words = format!("--url file://{}/elections --forever --http {port}", dir.path().display());
-    let service = Wrapper::spawn(dir.path(), &Arc::default(), "a", "web", &words, "exit 7");
-    service.says("child_started");
-    until("the crash loop has metrics", || {
-        let metrics = Web::at(&port).get("/metrics").text;
+    let args = format!("--url file://{}/elections --forever --http {port}", dir.path().display());
+    let service = Wrapper::spawn(dir.path(), &Arc::default(), "a", "web", &args, "exit 7");
+    service.wait_for("child_started");
+    poll_until("the crash loop has metrics", || {
+        let metrics = HttpClient::at(&port).get("/metrics").text;
         let expected = [r#"restarting{election="web"} 1"#, r#"last_exit_code{election="web"} 7"#];
         expected.iter().all(|series| metrics.contains(series)).then_some(())
     });
@@ -180,38 +181,38 @@ const COLOURED: &str = "[...document.querySelectorAll('#main tbody tr')].filter(
 #[test]
 fn three_problems_come_first_among_twenty_healthy_elections() {
     let cluster = one_node();
-    let web = Web::of(&cluster, "n1");
+    let web = HttpClient::of(&cluster, "n1");
     let contend = |number| {
         web.send(&format!("PUT /v1/elections/api-{number}/candidates/a?ttl_ms=60000"), "", "")
     };
     let _healthy: Vec<TcpStream> = (0..20).map(contend).collect();
-    run_three_jobs(&|words: &str| cluster.tenure(words));
+    run_three_jobs(&|args: &str| cluster.tenure(args));
     let fixed = cluster.path().join("fixed");
-    let words = format!("--url {} --forever --ttl 15s", cluster.url());
-    let script = format!("test -e {} || exit 7; {MEEK}", fixed.display());
-    let mut service = Wrapper::spawn(cluster.path(), &cluster.journal, "w", "web", &words, &script);
+    let args = format!("--url {} --forever --ttl 15s", cluster.url());
+    let script = format!("test -e {} || exit 7; {SLEEPER}", fixed.display());
+    let mut service = Wrapper::spawn(cluster.path(), &cluster.journal, "w", "web", &args, &script);
 
     let mut browser = Browser::open(&web.url("/"));
-    browser.until("document.querySelectorAll('#main tbody tr').length === 24");
-    browser.until(&format!("{COLOURED} === '0 invoices, 1 reports, 2 web'"));
+    browser.wait_until("document.querySelectorAll('#main tbody tr').length === 24");
+    browser.wait_until(&format!("{COLOURED} === '0 invoices, 1 reports, 2 web'"));
     for text in ["failed with code 3", "overdue by", "restarting, code 7", "✓ succeeded"] {
-        browser.shows(text);
+        browser.wait_for_text(text);
     }
-    until("check finds the crash loop", || {
+    poll_until("check finds the crash loop", || {
         let check = cluster.tenure("check web").run();
         (check.code == Some(2) && check.out.contains("restarting, last exit with code 7"))
             .then_some(())
     });
 
     browser.eval("location.hash = '#/jobs'");
-    browser.shows("Runs, and how long they took");
-    browser.until(&format!("{COLOURED} === '0 invoices, 1 reports'"));
+    browser.wait_for_text("Runs, and how long they took");
+    browser.wait_until(&format!("{COLOURED} === '0 invoices, 1 reports'"));
     let cells = "[...document.querySelectorAll('tbody tr:first-child :is(i, rect)')]
         .map((cell) => cell.getAttribute('class')).join(' ')";
-    browser.until(&format!("{cells} === 'succeeded failed succeeded failed'"));
+    browser.wait_until(&format!("{cells} === 'succeeded failed succeeded failed'"));
     // The page follows a new run by itself, and an earlier failure then has no colour.
     cluster.tenure("run invoices --once-per v3 -- true").ok();
-    browser.until(&format!("{COLOURED} === '0 reports'"));
+    browser.wait_until(&format!("{COLOURED} === '0 reports'"));
 
     let phone = json!({ "width": 360, "height": 740, "deviceScaleFactor": 2, "mobile": false });
     browser.call("Emulation.setDeviceMetricsOverride", &phone);
@@ -219,16 +220,16 @@ fn three_problems_come_first_among_twenty_healthy_elections() {
         [("#/jobs", "overdue by"), ("#/election/invoices", "Longest run"), ("#/", "api-19")]
     {
         browser.eval(&format!("location.hash = {}", json!(page)));
-        browser.shows(text);
-        browser.until("document.documentElement.scrollWidth <= innerWidth");
+        browser.wait_for_text(text);
+        browser.wait_until("document.documentElement.scrollWidth <= innerWidth");
     }
 
     // A service whose last instance is gone is not just idle.
-    let from = cluster.journal.mark();
+    let from = cluster.journal.position();
     fs::write(fixed, "").unwrap();
-    service.says_from(from, "child_started");
+    service.wait_from(from, "child_started");
     service.process.kill();
-    browser.shows("✕ stopped");
+    browser.wait_for_text("✕ stopped");
     assert!(browser.errors().is_empty(), "{:?}", browser.errors());
 }
 
@@ -246,23 +247,23 @@ const LONGEST_GAP: &str = "async (idle) => {
 
 #[test]
 fn dashboard_marks_outages_groups_partitions_and_shows_the_longest_gap() {
-    let mut cluster = Plan::new(1).with(&format!("--http={}", free_address())).start();
+    let mut cluster = ClusterSpec::new(1).with_args(&format!("--http={}", free_address())).start();
     let before = cluster.leader();
-    let web = Web::of(&cluster, "n1");
+    let web = HttpClient::of(&cluster, "n1");
     cluster.kill("n1");
     cluster.start_node("n1");
     cluster.leader_after(before.token);
-    let words = format!("--url {} --forever --partitions 3 --ttl 15s", cluster.url());
-    let _orders = Wrapper::spawn(cluster.path(), &cluster.journal, "w", "orders", &words, MEEK);
+    let args = format!("--url {} --forever --partitions 3 --ttl 15s", cluster.url());
+    let _orders = Wrapper::spawn(cluster.path(), &cluster.journal, "w", "orders", &args, SLEEPER);
 
     let mut browser = Browser::open(&web.url("/"));
-    browser.shows("3 of 3 partitions led");
-    browser.until("document.querySelectorAll('#main tbody tr').length === 2");
-    browser.until("document.querySelector('#main rect.unknown')");
+    browser.wait_for_text("3 of 3 partitions led");
+    browser.wait_until("document.querySelectorAll('#main tbody tr').length === 2");
+    browser.wait_until("document.querySelector('#main rect.unknown')");
     browser.click("a[title='Show each partition']");
-    browser.shows("orders/2");
+    browser.wait_for_text("orders/2");
     browser.eval("location.hash = '#/election/demo'");
-    browser.until("/, then .* unknown/.test(document.body.innerText)");
+    browser.wait_until("/, then .* unknown/.test(document.body.innerText)");
 
     // Regression: two failovers were added up, and a gap without a ready candidate was left out.
     assert_eq!(browser.eval(&format!("({LONGEST_GAP})(0)")), "4.8 s");

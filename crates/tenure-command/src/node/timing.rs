@@ -1,4 +1,4 @@
-//! The heartbeat and the election timeout of a node, fitted to the leases that it keeps.
+//! Derives a node's heartbeat interval and election timeout from the lease TTL.
 
 use std::time::Duration;
 
@@ -6,46 +6,49 @@ use tenure_core::timing::Ttl;
 
 use crate::error::{Failure, Outcome};
 
-/// How fast a node notices that the quorum leader is silent.
+/// Determines how fast a node detects a failed quorum leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Time between two signs of life.
+    /// The heartbeat interval.
     pub heartbeat: Duration,
-    /// Silence after which votes are asked for.
+    /// How long to wait for a heartbeat before starting an election.
     pub election_timeout: Duration,
-    /// Down to this the election timeout follows what is measured, and the heartbeat with it.
-    pub election_timeout_least: Option<Duration>,
+    /// Lower bound for the adaptive election timeout. The heartbeat scales with it.
+    pub min_election_timeout: Option<Duration>,
 }
 
 impl Timing {
-    /// Silence after which votes are asked for when nobody chooses and leases are long.
-    const USUAL: Duration = Duration::from_millis(500);
-    /// The election timeout when leases are short: with less, a busy machine would never be calm.
-    const SHORTEST: Duration = Duration::from_millis(20);
-    /// Heartbeats that fit into one election timeout when nobody chooses.
-    const HEARTBEATS: u32 = 4;
+    /// The default for long leases.
+    const DEFAULT_ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
+    /// The floor for short leases. Any less would cause constant elections on a busy host.
+    const MIN_ELECTION_TIMEOUT: Duration = Duration::from_millis(20);
+    /// Default number of heartbeats per election timeout.
+    const HEARTBEATS_PER_TIMEOUT: u32 = 4;
     /// Election timeouts that a lease must outlive.
-    pub const LEASE: u32 = 3;
-    /// A lease that nobody chooses becomes no longer than this for the sake of an election timeout.
-    const LONGEST_LEASE: Duration = Duration::from_secs(5);
+    pub const TIMEOUTS_PER_LEASE: u32 = 3;
+    /// The TTL to assume if none is given. A default lease is never stretched beyond this to fit an
+    /// election timeout.
+    const DEFAULT_MAX_TTL: Duration = Duration::from_secs(5);
 
-    /// Fills in what was not given, and refuses what cannot work, with what would.
+    /// Fills in defaults and rejects unworkable values, suggesting valid ones.
     ///
-    /// A lease must outlive a change of the quorum leader: up to two election timeouts, and
-    /// the quarter of a lease between two renewals. With less, the silence of one node would
-    /// end everybody's tenure.
+    /// A lease must outlive a change of quorum leader: up to two election timeouts, plus the
+    /// renewal interval of a quarter TTL. Otherwise one unresponsive node would end every tenure.
     ///
-    /// When nothing was given, leases are short in calm, and what they must outlive is, too.
+    /// With no settings at all, leases shrink while the cluster is healthy, so the election timeout
+    /// does too.
     pub fn choose(
         ttl: Option<Ttl>,
         election_timeout: Option<(Duration, Duration)>,
         heartbeat: Option<Duration>,
     ) -> Outcome<Self> {
-        let lease = ttl.map_or(Self::LONGEST_LEASE, Ttl::get);
-        let usual = (lease / 4).clamp(Self::SHORTEST, Self::USUAL);
-        let in_calm = if ttl.is_none() && heartbeat.is_none() { usual / 2 } else { usual };
-        let (least, timeout) = election_timeout.unwrap_or((in_calm, usual));
-        let beat = heartbeat.unwrap_or_else(|| round_down(timeout / Self::HEARTBEATS));
+        let lease = ttl.map_or(Self::DEFAULT_MAX_TTL, Ttl::get);
+        let default_max =
+            (lease / 4).clamp(Self::MIN_ELECTION_TIMEOUT, Self::DEFAULT_ELECTION_TIMEOUT);
+        let default_min =
+            if ttl.is_none() && heartbeat.is_none() { default_max / 2 } else { default_max };
+        let (min, timeout) = election_timeout.unwrap_or((default_min, default_max));
+        let beat = heartbeat.unwrap_or_else(|| round_down(timeout / Self::HEARTBEATS_PER_TIMEOUT));
         if timeout < beat * 3 {
             return Err(Failure::usage(
                 format!("an election timeout of {timeout:?} is too short"),
@@ -56,15 +59,18 @@ impl Timing {
                 format!("--election-timeout {:?}, or a shorter --heartbeat", beat * 3),
             ));
         }
-        if least < timeout && least < Self::SHORTEST {
+        if min < timeout && min < Self::MIN_ELECTION_TIMEOUT {
             return Err(Failure::usage(
-                format!("an election timeout down to {least:?} is too short"),
+                format!("an election timeout down to {min:?} is too short"),
                 "no machine is that punctual: a thread that wakes a little late would start an \
                  election",
-                format!("--election-timeout {:?}..{timeout:?}", Self::SHORTEST.min(timeout)),
+                format!(
+                    "--election-timeout {:?}..{timeout:?}",
+                    Self::MIN_ELECTION_TIMEOUT.min(timeout)
+                ),
             ));
         }
-        if lease < timeout * Self::LEASE {
+        if lease < timeout * Self::TIMEOUTS_PER_LEASE {
             return Err(Failure::usage(
                 format!("a ttl of {lease:?} is too short"),
                 format!(
@@ -75,16 +81,16 @@ impl Timing {
                 match election_timeout {
                     Some(_) => format!(
                         "--ttl {:?}, or --election-timeout {:?}",
-                        timeout * Self::LEASE,
-                        round_down(lease / Self::LEASE)
+                        timeout * Self::TIMEOUTS_PER_LEASE,
+                        round_down(lease / Self::TIMEOUTS_PER_LEASE)
                     ),
-                    // Not every command that has a lease has the other.
-                    None => format!("--ttl {:?}, or longer", timeout * Self::LEASE),
+                    // Not every command with --ttl has --election-timeout.
+                    None => format!("--ttl {:?}, or longer", timeout * Self::TIMEOUTS_PER_LEASE),
                 },
             ));
         }
-        let election_timeout_least = (least < timeout).then_some(least);
-        Ok(Self { heartbeat: beat, election_timeout: timeout, election_timeout_least })
+        let min_election_timeout = (min < timeout).then_some(min);
+        Ok(Self { heartbeat: beat, election_timeout: timeout, min_election_timeout })
     }
 }
 
@@ -107,14 +113,14 @@ mod tests {
     }
 
     #[test]
-    fn two_timeouts_are_bounds_and_the_longer_one_is_what_a_lease_must_outlive() {
-        let choose = |ttl, least, most| {
-            Timing::choose(Some(Ttl::new(ms(ttl)).unwrap()), Some((ms(least), ms(most))), None)
+    fn lease_must_outlive_upper_bound_of_timeout_range() {
+        let choose = |ttl, min, max| {
+            Timing::choose(Some(Ttl::new(ms(ttl)).unwrap()), Some((ms(min), ms(max))), None)
         };
         let timing = choose(5000, 50, 400).unwrap();
         assert_eq!((timing.election_timeout, timing.heartbeat), (ms(400), ms(100)));
-        assert_eq!(timing.election_timeout_least, Some(ms(50)));
-        assert_eq!(choose(5000, 400, 400).unwrap().election_timeout_least, None);
+        assert_eq!(timing.min_election_timeout, Some(ms(50)));
+        assert_eq!(choose(5000, 400, 400).unwrap().min_election_timeout, None);
         assert!(choose(1000, 50, 400).is_err());
         insta::assert_snapshot!(choose(5000, 5, 400).unwrap_err().human(false), @r"
         error: an election timeout down to 5ms is too short
@@ -124,23 +130,23 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_given_fits_the_lease() {
-        let of = |ttl| {
+    fn defaults_scale_with_ttl() {
+        let timing_for = |ttl| {
             let timing = choose(ttl, None, None).unwrap();
             (timing.election_timeout, timing.heartbeat)
         };
-        assert_eq!(of(5000), (ms(500), ms(125)));
-        assert_eq!(of(1000), (ms(250), ms(62)));
-        assert_eq!(of(60), (ms(20), ms(5)));
-        let nothing_given = Timing::choose(None, None, None).unwrap();
-        let Timing { heartbeat, election_timeout, election_timeout_least } = nothing_given;
-        assert_eq!((election_timeout_least, election_timeout), (Some(ms(250)), ms(500)));
+        assert_eq!(timing_for(5000), (ms(500), ms(125)));
+        assert_eq!(timing_for(1000), (ms(250), ms(62)));
+        assert_eq!(timing_for(60), (ms(20), ms(5)));
+        let defaults = Timing::choose(None, None, None).unwrap();
+        let Timing { heartbeat, election_timeout, min_election_timeout } = defaults;
+        assert_eq!((min_election_timeout, election_timeout), (Some(ms(250)), ms(500)));
         assert_eq!(heartbeat, ms(125));
         assert_eq!(choose(59, None, None).unwrap_err().next, "--ttl 60ms, or longer");
     }
 
     #[test]
-    fn impossible_timings_name_what_works() {
+    fn invalid_timings_suggest_valid_values() {
         insta::assert_snapshot!(choose(1000, Some(500), None).unwrap_err().human(false), @r"
         error: a ttl of 1s is too short
           why: with an election timeout of 500ms, the quorum may need 1s to replace a leader that went silent; leases would end meanwhile

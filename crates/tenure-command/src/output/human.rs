@@ -1,4 +1,4 @@
-//! Lines for people.
+//! Human-readable output.
 
 use std::fmt::Display;
 
@@ -7,12 +7,12 @@ use unicode_width::UnicodeWidthStr;
 
 use super::{plain::visible, time::span};
 
-/// What the reader's terminal can show.
+/// The terminal's capabilities.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Paint {
     /// Whether to colour at all.
     pub on: bool,
-    /// How wide it is, when it is a terminal.
+    /// The terminal width, if the output is a terminal.
     pub columns: Option<usize>,
 }
 
@@ -21,54 +21,55 @@ impl Paint {
         if self.on { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_string() }
     }
 
-    /// What matters most.
+    /// Bold.
     pub fn strong(self, text: impl Display) -> String {
         self.with("1", text)
     }
 
-    /// What matters least.
+    /// Dimmed.
     pub fn dim(self, text: impl Display) -> String {
         self.with("2", text)
     }
 
-    /// Well.
+    /// Green, for a healthy state.
     pub fn good(self, text: impl Display) -> String {
         self.with("32", text)
     }
 
-    /// Not well.
+    /// Red, for a failure.
     pub fn bad(self, text: impl Display) -> String {
         self.with("31", text)
     }
 
-    /// Not known, or waiting.
+    /// Yellow, for an unknown or waiting state.
     pub fn unsure(self, text: impl Display) -> String {
         self.with("33", text)
     }
 }
 
-/// A leader and what it tells about itself: `n2`, or `b (10.0.0.2:8080)`.
+/// Formats a leader's id and value: `n2`, or `b (10.0.0.2:8080)`.
 #[must_use]
 pub fn name(leader: &Leader) -> String {
-    named(leader, usize::MAX)
+    format_leader(leader, usize::MAX)
 }
 
-/// Like [`name`], but cut short for a table, where one long value would widen every row.
+/// Like [`name`], but truncated for a table, where one long value would widen every row.
 #[must_use]
 pub fn name_in_row(leader: &Leader) -> String {
-    named(leader, 60)
+    format_leader(leader, 60)
 }
 
-fn named(leader: &Leader, letters: usize) -> String {
-    let (id, value) = (&leader.id, leader.value.as_str());
-    match value.char_indices().nth(letters) {
+fn format_leader(leader: &Leader, max_chars: usize) -> String {
+    let id = &leader.id;
+    let value = leader.value.as_str();
+    match value.char_indices().nth(max_chars) {
         _ if value.is_empty() || value == id.as_str() => id.to_string(),
         Some((end, _)) => format!("{id} ({}…)", visible(&value[..end])),
         None => format!("{id} ({})", visible(value)),
     }
 }
 
-/// What a node shows, in one phrase.
+/// Formats a sighting on one line.
 pub fn sighting(sighting: &Sighting, now: WallTime, paint: Paint) -> String {
     match &sighting.view {
         View::Led(leader) => format!(
@@ -85,55 +86,56 @@ pub fn sighting(sighting: &Sighting, now: WallTime, paint: Paint) -> String {
     }
 }
 
-/// Columns as wide as their widest cell, two spaces apart. What is too wide for the terminal is
-/// written as one paragraph for each row: broken lines cannot be read, and cut names not copied.
-/// Colour may be put on the cells of the last column only, because it has no width to reckon with.
-pub fn table(head: &[&str], rows: &[Vec<String>], paint: Paint) -> String {
+/// Formats a table with two spaces between columns. If it is wider than the terminal, each row
+/// becomes a paragraph: wrapped rows are unreadable, and truncated names cannot be copied. Only the
+/// last column may be coloured, because escape codes would distort the padding.
+pub fn table(headers: &[&str], rows: &[Vec<String>], paint: Paint) -> String {
     let width = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cells_of(cell));
-        cells.chain(head.get(column).map(|word| word.len())).max().unwrap_or(0)
+        let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| display_width(cell));
+        cells.chain(headers.get(column).map(|header| header.len())).max().unwrap_or(0)
     };
-    let widths: Vec<usize> = (0..head.len()).map(width).collect();
-    let wide = widths.iter().sum::<usize>() + 2 * widths.len().saturating_sub(1);
-    if paint.columns.is_some_and(|columns| wide > columns) {
-        return paragraphs(head, rows, paint);
+    let widths: Vec<usize> = (0..headers.len()).map(width).collect();
+    let total_width = widths.iter().sum::<usize>() + 2 * widths.len().saturating_sub(1);
+    if paint.columns.is_some_and(|columns| total_width > columns) {
+        return paragraphs(headers, rows, paint);
     }
-    let lay = |cells: &[String]| {
+    let format_row = |cells: &[String]| {
         let mut line = String::new();
         for (cell, width) in cells.iter().zip(&widths) {
             line.push_str(cell);
-            let pad = width.saturating_sub(cells_of(cell)) + 2;
+            let pad = width.saturating_sub(display_width(cell)) + 2;
             line.push_str(&" ".repeat(pad));
         }
         line.trim_end().to_owned()
     };
-    let head: Vec<String> = head.iter().map(|&word| word.to_owned()).collect();
-    let mut lines = vec![paint.dim(lay(&head))];
-    lines.extend(rows.iter().map(|row| lay(row)));
+    let headers: Vec<String> = headers.iter().map(|&header| header.to_owned()).collect();
+    let mut lines = vec![paint.dim(format_row(&headers))];
+    lines.extend(rows.iter().map(|row| format_row(row)));
     lines.join("\n")
 }
 
-/// How many cells of a terminal a text takes: some characters take two, or none.
-fn cells_of(text: &str) -> usize {
+/// The width in terminal cells. A character may take zero, one or two.
+fn display_width(text: &str) -> usize {
     text.width()
 }
 
-fn paragraphs(head: &[&str], rows: &[Vec<String>], paint: Paint) -> String {
-    let width = head.iter().skip(1).map(|word| word.len()).max().unwrap_or(0);
+fn paragraphs(headers: &[&str], rows: &[Vec<String>], paint: Paint) -> String {
+    let width = headers.iter().skip(1).map(|header| header.len()).max().unwrap_or(0);
     let mut lines = Vec::new();
     for row in rows {
         let mut cells = row.iter();
         lines.extend(cells.next().map(|name| paint.strong(name)));
-        for (word, cell) in head.iter().skip(1).zip(cells).filter(|(_, cell)| !cell.is_empty()) {
-            lines.push(format!("  {}  {cell}", paint.dim(format!("{word:width$}"))));
+        for (header, cell) in headers.iter().skip(1).zip(cells).filter(|(_, cell)| !cell.is_empty())
+        {
+            lines.push(format!("  {}  {cell}", paint.dim(format!("{header:width$}"))));
         }
     }
     lines.join("\n")
 }
 
 /// `1 node`, `2 nodes`.
-pub fn count(number: usize, one: &str) -> String {
-    if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
+pub fn count(number: usize, singular: &str) -> String {
+    if number == 1 { format!("1 {singular}") } else { format!("{number} {singular}s") }
 }
 
 #[cfg(test)]
@@ -153,7 +155,7 @@ mod tests {
         }
     }
 
-    fn seen(view: View, reason: Option<&str>) -> String {
+    fn format_view(view: View, reason: Option<&str>) -> String {
         let revision = Revision::new(7);
         let reason = reason.map(str::to_owned);
         let seen = Sighting { view, revision, age: Duration::ZERO, reason };
@@ -161,14 +163,14 @@ mod tests {
     }
 
     #[test]
-    fn a_sighting_is_one_phrase() {
+    fn sighting_is_formatted_on_one_line() {
         assert_eq!(
-            seen(View::Led(leader("10.0.0.2:8080")), None),
+            format_view(View::Led(leader("10.0.0.2:8080")), None),
             "led by b (10.0.0.2:8080)   token 42   for 1m 1s"
         );
-        assert_eq!(seen(View::Led(leader("b")), None), "led by b   token 42   for 1m 1s");
-        assert_eq!(seen(View::Vacant, None), "vacant");
-        assert_eq!(seen(View::Unknown, Some("no quorum")), "unknown (no quorum)");
+        assert_eq!(format_view(View::Led(leader("b")), None), "led by b   token 42   for 1m 1s");
+        assert_eq!(format_view(View::Vacant, None), "vacant");
+        assert_eq!(format_view(View::Unknown, Some("no quorum")), "unknown (no quorum)");
     }
 
     #[test]
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_line_up_behind_wide_characters() {
+    fn columns_line_up_after_wide_characters() {
         let rows = ["東京", "a"].map(|name| vec![name.to_owned(), String::from("x")]);
         insta::assert_snapshot!(table(&["id", "role"], &rows, Paint::default()), @r"
         id    role
@@ -200,12 +202,12 @@ mod tests {
             vec!["billing".to_owned(), "host-17-4711-ab12".to_owned(), "42".to_owned()],
             vec!["mailer".to_owned(), "-".to_owned(), String::new()],
         ];
-        let shown = |columns| {
+        let render = |columns| {
             let paint = Paint { on: false, columns: Some(columns) };
             table(&["election", "leader", "token"], &rows, paint)
         };
-        assert_eq!(shown(34), table(&["election", "leader", "token"], &rows, Paint::default()));
-        insta::assert_snapshot!(shown(33), @r"
+        assert_eq!(render(34), table(&["election", "leader", "token"], &rows, Paint::default()));
+        insta::assert_snapshot!(render(33), @r"
         billing
           leader  host-17-4711-ab12
           token   42

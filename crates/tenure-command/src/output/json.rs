@@ -1,4 +1,4 @@
-//! Lines for machines: one object each, stable keys, `v` and `event` first.
+//! JSON output: one object per line, with stable keys and `v` and `event` first.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -6,12 +6,11 @@ pub use tenure_serve::json::{age, cluster, election, history, leader, succession
 
 use super::plain;
 
-/// Version of the shape of all lines.
+/// Schema version of all lines.
 pub const VERSION: u32 = 1;
 
-/// One line of a stream: `event` is an enum tagged with `event`, `common` a struct whose
-/// fields follow the tag, so that a person who reads along finds the same things in the same
-/// places.
+/// Formats one line of an event stream. `event` is an enum tagged with `event`. The fields of
+/// `common` directly follow the tag, so they have the same position in every line.
 pub fn line(event: &impl Serialize, common: &impl Serialize) -> String {
     let event = object(event);
     let common = object(common);
@@ -28,21 +27,21 @@ pub fn line(event: &impl Serialize, common: &impl Serialize) -> String {
     plain::json(line)
 }
 
-/// The inside of an object, without its braces.
+/// Serializes an object without its braces.
 fn object(value: &impl Serialize) -> String {
     // Our own types have string keys and no fallible parts.
     let text = serde_json::to_string(value).unwrap_or_default();
     text.strip_prefix('{').and_then(|text| text.strip_suffix('}')).unwrap_or_default().to_owned()
 }
 
-/// Says for machines where an election was found, when nobody had said where to look.
-pub fn put_place(line: &mut Value, place: Option<&str>) {
-    if let (Some(place), Some(line)) = (place, line.as_object_mut()) {
-        line.insert(String::from("place"), place.into());
+/// Adds the key `target`, which reports the target if it was detected automatically.
+pub fn insert_target(line: &mut Value, target: Option<&str>) {
+    if let (Some(target), Some(line)) = (target, line.as_object_mut()) {
+        line.insert(String::from("place"), target.into());
     }
 }
 
-/// One answer.
+/// Serializes a single result.
 pub fn text(value: &impl Serialize) -> String {
     plain::json(serde_json::to_string(value).unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! What goes out: data on standard output, talk on standard error.
+//! Command output: data on stdout, diagnostics on stderr.
 
 pub mod human;
 pub mod json;
@@ -25,19 +25,19 @@ pub enum Color {
 impl Color {
     /// Whether to colour what goes to this stream.
     pub fn on(self, stream: &impl IsTerminal) -> bool {
-        let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         match self {
             Self::Always => true,
             Self::Never => false,
-            Self::Auto => stream.is_terminal() && !refused,
+            Self::Auto => stream.is_terminal() && !no_color,
         }
     }
 }
 
-/// How to talk.
+/// Output settings.
 #[derive(Debug, Clone, Copy)]
 pub struct Output {
-    /// Machines read it.
+    /// Print JSON.
     pub json: bool,
     /// Only data and errors.
     pub quiet: bool,
@@ -46,7 +46,7 @@ pub struct Output {
 }
 
 impl Output {
-    /// One line of data, flushed: somebody may be waiting for it at the other end of a pipe.
+    /// Prints and flushes one line of data, since a reader may be waiting on a pipe.
     pub fn data(self, line: &str) -> Outcome<()> {
         let mut stdout = io::stdout().lock();
         let written = stdout
@@ -54,7 +54,7 @@ impl Output {
             .and_then(|()| stdout.write_all(b"\n"))
             .and_then(|()| stdout.flush());
         written.map_err(|error| match error.kind() {
-            io::ErrorKind::BrokenPipe => Failure::unread(),
+            io::ErrorKind::BrokenPipe => Failure::broken_pipe(),
             _ => Failure::io(
                 "cannot write to standard output",
                 &error,
@@ -63,17 +63,17 @@ impl Output {
         })
     }
 
-    /// Whatever a person may want to know; machines and the quiet are spared.
-    pub fn talk(self, line: &str) {
+    /// Prints an informational line to stderr, except in quiet or JSON mode.
+    pub fn info(self, line: &str) {
         if !self.quiet && !self.json {
-            // Nobody can be told that the place to tell things is gone.
+            // Ignore a closed stderr.
             let _ = writeln!(io::stderr().lock(), "{}", plain::visible(line));
         }
     }
 
-    /// Why the command did not do what it was asked.
+    /// Prints a failure to stderr.
     pub fn failure(self, failure: &Failure) {
-        let text = if self.json && !failure.what.is_empty() {
+        let text = if self.json && !failure.message.is_empty() {
             failure.json() + "\n"
         } else {
             failure.human(self.color.on(&io::stderr()))
@@ -81,7 +81,7 @@ impl Output {
         let _ = io::stderr().lock().write_all(text.as_bytes());
     }
 
-    /// Paints words for standard output.
+    /// The terminal style for stdout.
     pub fn paint(self) -> human::Paint {
         let stdout = io::stdout();
         let size = rustix::termios::tcgetwinsize(&stdout).ok();

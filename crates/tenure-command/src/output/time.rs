@@ -7,7 +7,8 @@ use serde::Serialize;
 use tenure_core::{Span, WallTime};
 pub use tenure_serve::json::{millis, rfc3339};
 
-/// When a line was said: for people, and comparable among the processes of one machine.
+/// The timestamp of an output line: wall time, and a monotonic time that is comparable across
+/// processes on one host.
 #[derive(Debug, Serialize)]
 pub struct Stamp {
     /// Wall time.
@@ -17,22 +18,23 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// The present moment.
+    /// The current time.
     pub fn now() -> Self {
-        let (at, mono_ns) = (tenure_quorum::clock::wall(), tenure_quorum::clock::monotonic_nanos());
+        let at = tenure_quorum::clock::wall();
+        let mono_ns = tenure_quorum::clock::monotonic_nanos();
         Self { at: rfc3339(at), mono_ns }
     }
 }
 
-/// The time of day in UTC, with the date when it is not of today, for people.
+/// Formats the UTC time of day, with the date if it is 12 hours or more in the past.
 pub fn clock(at: WallTime, now: WallTime) -> String {
     let format =
         if now.since(at) < Duration::from_hours(12) { "%H:%M:%SZ" } else { "%F %H:%M:%SZ" };
     stamp(at).strftime(format).to_string()
 }
 
-/// The time of day with milliseconds, out of what [`rfc3339`] wrote.
-pub fn of_day(at: &str) -> &str {
+/// Extracts the time of day, with milliseconds, from the output of [`rfc3339`].
+pub fn time_of_day(at: &str) -> &str {
     at.get(11..23).unwrap_or(at)
 }
 
@@ -41,17 +43,17 @@ fn stamp(at: WallTime) -> Timestamp {
     Timestamp::from_microsecond(micros).unwrap_or(Timestamp::MAX)
 }
 
-/// A duration as people read it.
+/// Formats a duration for humans.
 pub fn span(length: Duration) -> String {
     Span(length).to_string()
 }
 
-/// Like [`span`], for measured milliseconds, as JSON has them.
+/// Like [`span`], for the fractional milliseconds used in JSON.
 pub fn span_of_millis(millis: f64) -> String {
     span(Duration::try_from_secs_f64(millis / 1e3).unwrap_or_default())
 }
 
-/// Milliseconds with their parts, for measurements.
+/// Converts a duration to fractional milliseconds.
 #[allow(clippy::cast_precision_loss)] // microseconds of a measurement fit
 pub fn precise_millis(length: Duration) -> f64 {
     length.as_micros() as f64 / 1e3
@@ -74,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_measured_is_cut_and_not_rounded_up() {
+    fn measurements_are_truncated() {
         assert_eq!(precise_millis(Duration::from_nanos(2_345_678)), 2.345);
         assert_eq!(span_of_millis(4236.4), "4.2 s");
     }

@@ -1,4 +1,4 @@
-//! What a store can promise, as data: printed, compared, demanded.
+//! The guarantees of a store, as data that can be printed, compared and required.
 
 use alloc::string::String;
 use core::{fmt, time::Duration};
@@ -8,19 +8,19 @@ use crate::{
     timing::{Drift, Ttl, grantor_deadline},
 };
 
-/// Whether a promise holds on a store as it is configured.
+/// Whether a store, as configured, provides a guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Guarantee {
-    /// Always.
+    /// Unconditionally.
     Yes,
     /// As long as this condition holds.
     If(String),
-    /// Not, for this reason.
+    /// Not provided, for this reason.
     No(String),
 }
 
 impl Guarantee {
-    /// Holds without any condition.
+    /// Whether the guarantee is unconditional.
     #[must_use]
     pub fn is_certain(&self) -> bool {
         *self == Self::Yes
@@ -37,60 +37,60 @@ impl fmt::Display for Guarantee {
     }
 }
 
-/// What a store, as configured, can promise.
+/// The guarantees and limits of a store, as configured.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Capabilities {
-    /// The store, for people: `redis`, `etcd`, ...
+    /// The store's display name: `redis`, `etcd`, ...
     pub store: String,
-    /// Shortest lease that it can keep.
+    /// The minimum ttl that the store supports.
     pub shortest_ttl: Duration,
-    /// Leases are multiples of this; a ttl is rounded up to one.
+    /// The ttl granularity. A ttl is rounded up to a multiple of this.
     pub ttl_step: Duration,
-    /// The clock that ends a lease.
+    /// The clock that expires leases.
     pub expired_by: String,
-    /// At most one valid holder at any instant of true time.
+    /// At most one valid holder at any instant of real time.
     pub one_holder: Guarantee,
-    /// Tokens only go up, through crashes and failovers of the store too.
+    /// Tokens only increase, even across crashes and failovers of the store.
     pub monotonic_token: Guarantee,
-    /// The store pushes changes, so nobody need ask.
+    /// The store pushes changes, so polling is unnecessary.
     pub pushed: Guarantee,
     /// Candidates are granted in the order of their arrival.
     pub queue: bool,
     /// Leadership can be handed to a named candidate.
     pub transfer: bool,
-    /// The store itself lets a lease live longer than the ttl by the drift, as the embedded
-    /// quorum does; otherwise the holder must take off more.
+    /// The store extends each lease by the drift margin, as the embedded quorum does. Otherwise the
+    /// holder must subtract a larger margin.
     pub pads_leases: bool,
-    /// Longest time without a leader after a holder was killed, beyond the ttl.
+    /// Maximum time without a leader after the holder was killed, in addition to the ttl.
     pub expiry_delay: Duration,
 }
 
 impl Capabilities {
-    /// The lease that the store keeps when this one is asked for.
+    /// The effective ttl for a requested one.
     ///
     /// # Errors
-    /// The shortest one that works, when this one is too short.
-    pub fn lease(&self, asked: Ttl) -> Result<Ttl, Duration> {
+    /// The minimum ttl, if the requested one is too short.
+    pub fn lease(&self, requested: Ttl) -> Result<Ttl, Duration> {
         let step = self.ttl_step.as_millis().max(1);
-        let rounded = asked.get().as_millis().div_ceil(step) * step;
+        let rounded = requested.get().as_millis().div_ceil(step) * step;
         let rounded = Duration::from_millis(u64::try_from(rounded).unwrap_or(u64::MAX));
-        if asked.get() < self.shortest_ttl {
+        if requested.get() < self.shortest_ttl {
             return Err(self.shortest_ttl);
         }
         Ttl::new(rounded).map_err(|_| self.shortest_ttl)
     }
 
-    /// Longest time without a leader after the process that held it, or its host, died.
+    /// Maximum time without a leader after the holder's process or host died.
     #[must_use]
     pub fn worst_failover(&self, ttl: Ttl) -> Duration {
         let drift = if self.pads_leases { Drift::default() } else { Drift::from_ppm(0) };
         grantor_deadline(Moment::default(), ttl, drift).since(Moment::default()) + self.expiry_delay
     }
 
-    /// Checks a guarantee that a user demands by name.
+    /// Checks a guarantee that the user requires by name.
     ///
     /// # Errors
-    /// The reason, in words, when the store cannot give it, or there is none of that name.
+    /// A message, if the store does not provide the guarantee or the name is unknown.
     pub fn require(&self, name: &str) -> Result<(), String> {
         let guarantee = match name {
             "one-holder" => &self.one_holder,

@@ -1,4 +1,4 @@
-//! Hints that the keeper has not fetched yet.
+//! Change hints that the lease worker has not fetched yet.
 
 use alloc::collections::BTreeSet;
 use core::{
@@ -9,71 +9,71 @@ use core::{
 use super::Change;
 use crate::{ElectionName, SessionId};
 
-/// What a store was told and has not passed on yet ([`super::Backend::changed`]).
+/// Buffers a store's notifications for [`super::Backend::changed`].
 ///
-/// Each hint is kept once, and beyond [`Hints::MOST`] elections only the fact that there were many,
-/// so a slow reader costs no more room. There is one reader; the store keeps the hints behind a
-/// lock, since other tasks add to them.
+/// Hints are deduplicated, and more than [`Hints::MAX_ELECTIONS`] elections collapse into a single
+/// hint, so memory stays bounded with a slow reader. There is one reader. The store keeps the
+/// buffer behind a lock, because other tasks add to it.
 #[derive(Debug, Default)]
 pub struct Hints {
     elections: BTreeSet<ElectionName>,
-    gone: BTreeSet<SessionId>,
-    everything: bool,
-    reader: Option<Waker>,
+    ended_sessions: BTreeSet<SessionId>,
+    all_changed: bool,
+    waker: Option<Waker>,
 }
 
 impl Hints {
-    /// Elections that are remembered one by one.
-    pub const MOST: usize = 1024;
+    /// Maximum number of elections that are tracked individually.
+    pub const MAX_ELECTIONS: usize = 1024;
 
-    /// This election may have changed.
+    /// Records that this election may have changed.
     pub fn changed(&mut self, election: ElectionName) {
         self.elections.insert(election);
-        if self.elections.len() > Self::MOST {
-            self.everything = true;
+        if self.elections.len() > Self::MAX_ELECTIONS {
+            self.all_changed = true;
         }
         self.wake();
     }
 
-    /// Hints were missed: every election may have changed.
+    /// Records that hints were missed, so any election may have changed.
     pub fn everything(&mut self) {
-        self.everything = true;
+        self.all_changed = true;
         self.wake();
     }
 
-    /// The session is gone, and with it all that it held.
+    /// Records that the session has ended and lost all its holds.
     pub fn gone(&mut self, session: SessionId) {
-        self.gone.insert(session);
+        self.ended_sessions.insert(session);
         self.wake();
     }
 
     fn wake(&mut self) {
-        if self.everything {
+        if self.all_changed {
             self.elections.clear();
         }
-        if let Some(reader) = self.reader.take() {
-            reader.wake();
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
         }
     }
 
     fn take(&mut self) -> Option<Change> {
-        if let Some(session) = self.gone.pop_first() {
+        if let Some(session) = self.ended_sessions.pop_first() {
             return Some(Change::Gone(session));
         }
-        if mem::take(&mut self.everything) {
+        if mem::take(&mut self.all_changed) {
             return Some(Change::Everything);
         }
         let elections = mem::take(&mut self.elections);
         (!elections.is_empty()).then(|| Change::Elections(elections.into_iter().collect()))
     }
 
-    /// The next hint, sessions that are gone first. Nothing is taken before there is something
-    /// to give, so a reader may give up at any time; the last one that asked is woken.
+    /// Polls for the next hint, ended sessions first. Cancel safe: a hint is only removed when it
+    /// is returned. Only the waker of the latest call is woken.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Change> {
         match self.take() {
             Some(change) => Poll::Ready(change),
             None => {
-                self.reader = Some(cx.waker().clone());
+                self.waker = Some(cx.waker().clone());
                 Poll::Pending
             }
         }
@@ -96,23 +96,23 @@ mod tests {
         }
     }
 
-    fn name(at: usize) -> ElectionName {
-        ElectionName::new(format!("e{at}")).expect("a name")
+    fn name(index: usize) -> ElectionName {
+        ElectionName::new(format!("e{index}")).expect("a name")
     }
 
     #[test]
-    fn hints_are_gathered_and_their_reader_is_woken_once() {
+    fn hints_are_coalesced_and_wake_the_reader_once() {
         let woken = Arc::new(WakeCount::default());
         let waker = Waker::from(Arc::clone(&woken));
         let mut cx = Context::from_waker(&waker);
         let mut hints = Hints::default();
         assert_eq!(hints.poll(&mut cx), Poll::Pending);
-        for at in [2, 1, 2] {
-            hints.changed(name(at));
+        for index in [2, 1, 2] {
+            hints.changed(name(index));
         }
         let session = SessionId { process: Incarnation::from_random(1), number: 1 };
         hints.gone(session);
-        assert_eq!(woken.0.load(Ordering::SeqCst), 1, "it has not asked again");
+        assert_eq!(woken.0.load(Ordering::SeqCst), 1, "the reader has not polled again");
         assert_eq!(hints.poll(&mut cx), Poll::Ready(Change::Gone(session)));
         let both = Change::Elections(vec![name(1), name(2)]);
         assert_eq!(hints.poll(&mut cx), Poll::Ready(both));
@@ -120,11 +120,11 @@ mod tests {
     }
 
     #[test]
-    fn many_are_one() {
+    fn overflow_collapses_into_one_hint() {
         let mut cx = Context::from_waker(Waker::noop());
         let mut hints = Hints::default();
-        for at in 0..=Hints::MOST {
-            hints.changed(name(at));
+        for index in 0..=Hints::MAX_ELECTIONS {
+            hints.changed(name(index));
         }
         hints.changed(name(0));
         assert_eq!(hints.poll(&mut cx), Poll::Ready(Change::Everything));

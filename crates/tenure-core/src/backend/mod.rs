@@ -1,11 +1,11 @@
-//! The port through which elections are held on stores that know only leases: Redis, etcd,
-//! ZooKeeper, PostgreSQL, Kubernetes, a directory.
+//! The interface to external stores that only provide leases: Redis, etcd, ZooKeeper, PostgreSQL,
+//! Kubernetes and the file system.
 //!
-//! A store crate implements [`Backend`]: a handful of operations, each one round trip, each
-//! repeatable, none with a policy of its own. What to ask when, what an answer means, and what
-//! may be believed is decided by two machines that are the same for all stores:
-//! the contender ([`crate::candidate`]) and, between it and the store, the [`Registrar`], which
-//! answers a contender's commands from a store that has no queue, no sessions table and no log.
+//! A store crate implements [`Backend`]: a few idempotent operations of one round trip each,
+//! without any policy. Two state machines, shared by all stores, decide what to send, how to
+//! interpret responses and how long a lease is valid: the contender ([`crate::candidate`]) and the
+//! [`StoreAdapter`]. The latter executes the contender's commands on a store that has no queue,
+//! session table or log.
 
 mod capabilities;
 mod hints;
@@ -20,35 +20,40 @@ use core::{fmt, future::Future, pin::Pin, time::Duration};
 
 pub use capabilities::{Capabilities, Guarantee};
 pub use hints::Hints;
-pub use pem::{Pem, distrust, pem, saved_text};
+pub use pem::{PemKind, decode_text, normalize_pem, tls_error_hint};
 pub use record::Record;
-pub use registrar::{Effect, Registrar, Report, Step};
-pub use url::{Host, Login, Parts, Secret, StoreUrl};
+pub use registrar::{AdapterEffect, StoreAdapter, StoreOperation, StoreResponse};
+pub use url::{Host, Login, Secret, StoreUrl, UrlParts};
 
 use crate::{
     CandidateId, ElectionName, Incarnation, Leader, RequestId, Revision, SessionId, Sighting,
     Token, Value, candidate::Seen, ledger::Outcome, timing::Ttl,
 };
 
-/// An operation on its way.
+#[doc(hidden)]
+pub use crate::compat::backend::*;
+
+/// The future returned by a store operation.
 ///
-/// Cancel safety: dropping it leaves the outcome unknown, never half done.
+/// Cancel safety: if it is dropped, the outcome is unknown, but the operation is never half
+/// applied.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
 /// A store that can hold elections.
 ///
-/// Several operations may be under way at once: a renewal must never wait for another answer.
-/// Every operation may be repeated, and may take effect after its future was dropped.
+/// Operations may run concurrently: a renewal must never wait for another response. Every operation
+/// may be retried, and may take effect after its future was dropped.
 ///
-/// **A session that is not renewed must run out.** A contender forgets a session whose end the
-/// store did not confirm, and a process that dies says nothing: what either of them left behind
-/// (a lease, a place in a queue) has to end by itself about a ttl after its last renewal.
+/// **A session that is not renewed must expire.** A contender forgets a session even if the store
+/// did not confirm the close, and a crashed process sends nothing. Whatever they leave behind (a
+/// lease, a queue entry) must expire about one ttl after its last renewal.
 ///
-/// **Nothing stays held that nobody wants.** An acquisition may take effect after its election was
-/// left. A hold that is not renewed by name, but lasts as long as its session or its process, would
-/// keep everybody else from leading until then: such a store's crate has to prevent it or end it.
+/// **An abandoned tenure must not stay held.** An acquisition may take effect after the candidate
+/// has left the election. If a hold is not renewed individually, but lasts as long as its session
+/// or process, it would block all other candidates. The crate of such a store must prevent that or
+/// release the hold.
 pub trait Backend: fmt::Debug + Send + Sync {
-    /// What this store, as configured, can promise.
+    /// The guarantees of this store, as configured.
     fn capabilities(&self) -> &Capabilities;
 
     /// The timeout for operations that write, if it should differ from [`Connect::timeout`]: for a
@@ -57,61 +62,59 @@ pub trait Backend: fmt::Debug + Send + Sync {
         None
     }
 
-    /// Opens a session: from its receipt the store keeps it for at least `ttl`.
+    /// Opens a session. The store keeps it for at least `ttl` after receiving the request.
     fn open(&self, session: SessionId, ttl: Ttl) -> Answer<'_, ()>;
 
-    /// Ends a session and everything it holds or waits for. Nothing runs under it any more.
+    /// Closes a session, releasing its holds and queue entries. All its work has stopped.
     fn close(&self, session: SessionId) -> Answer<'_, ()>;
 
-    /// Contends: takes the election when it is free, and joins its queue when the store has one. A
-    /// session that holds it already gets the same token again and at least a whole ttl from the
-    /// receipt.
+    /// Acquires the election if it is free, and joins its queue if the store has one. If the
+    /// session already holds it, returns the same token and extends the lease to at least one ttl
+    /// from receipt of the request.
     fn acquire(&self, bid: Bid) -> Answer<'_, Holding>;
 
     /// Leaves the queue of an election that this session does not hold.
     fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()>;
 
-    /// Extends the session and these holds for at least a whole ttl from the receipt; names
-    /// those that this session does not hold (any more).
+    /// Extends the session and these holds to at least one ttl from receipt of the request. Returns
+    /// the elections that the session does not hold.
     fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>>;
 
-    /// Ends a tenure whose work has stopped, in favour of a candidate if the store can do that.
-    /// False when the session did not hold it with this token.
+    /// Releases a tenure whose work has stopped, to `successor` if the store supports that. Returns
+    /// false if the session did not hold it with this token.
     fn release(&self, hold: Hold, successor: Option<CandidateId>) -> Answer<'_, bool>;
 
-    /// Ends a tenure of another process that is proved dead, as its own release would have done;
-    /// whatever else that session had may end as well. A store that cannot do that does nothing:
-    /// the lease runs out.
+    /// Releases the tenure of another process that is proven dead. The other holds of that session
+    /// may end as well. A store that cannot do this does nothing, and the lease expires.
     fn bury(&self, _hold: Hold) -> Answer<'_, ()> {
         Box::pin(core::future::ready(Ok(())))
     }
 
-    /// How these elections stand, in the same order.
+    /// Reads the state of these elections, in the same order.
     fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>>;
 
-    /// The elections there are whose name begins with this, also those that nobody holds any more,
-    /// in any order.
+    /// Lists the elections with this name prefix, including vacant ones, in any order.
     fn list(&self, _prefix: String) -> Answer<'_, Vec<ElectionName>> {
-        let why = alloc::format!("{} does not list its elections", self.capabilities().store);
-        Box::pin(core::future::ready(Err(StoreError::Refused { why })))
+        let reason = alloc::format!("{} does not list its elections", self.capabilities().store);
+        Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
     }
 
-    /// Takes a slot of an election's work for a leader: records it, durably, unless the same or a
-    /// later one is recorded, in the order of their bytes. Gives what is recorded then: a leader
-    /// that finds its own slot and token there has taken it, however often it asked.
+    /// Claims a slot for a leader: records it durably, unless an equal or later slot (in byte
+    /// order) is recorded. Returns the slot recorded afterwards. If that has the caller's slot name
+    /// and token, the claim succeeded, so retries are safe.
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {
-        let why = alloc::format!("{} cannot record {}", self.capabilities().store, slot.name);
-        Box::pin(core::future::ready(Err(StoreError::Refused { why })))
+        let reason = alloc::format!("{} cannot record {}", self.capabilities().store, slot.name);
+        Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
     }
 
-    /// The slot that is recorded, for a process that does not lead; none when none was ever taken.
+    /// Reads the recorded slot without leading. Returns `None` if no slot was ever claimed.
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
-        // Lower than every other: it is recorded only where there is none.
+        // Sorts before every other name, so it is recorded only if there is no slot yet.
         let name = Value::new("!").unwrap_or_default();
-        let asked = Slot { election, name, token: Token::default() };
+        let probe = Slot { election, name, token: Token::default() };
         Box::pin(async move {
-            let recorded = self.take(asked.clone()).await?;
-            Ok(Some(recorded).filter(|recorded| recorded.name != asked.name))
+            let recorded = self.take(probe.clone()).await?;
+            Ok(Some(recorded).filter(|recorded| recorded.name != probe.name))
         })
     }
 
@@ -128,35 +131,35 @@ pub trait Backend: fmt::Debug + Send + Sync {
         _expected: Option<Vec<u8>>,
         _record: String,
     ) -> Answer<'_, bool> {
-        let why = alloc::format!("{} keeps no run records", self.capabilities().store);
-        Box::pin(core::future::ready(Err(StoreError::Refused { why })))
+        let reason = alloc::format!("{} keeps no run records", self.capabilities().store);
+        Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
     }
 
-    /// From now on, [`Backend::changed`] tells about this election too.
+    /// Subscribes to this election's changes, see [`Backend::changed`].
     fn follow(&self, election: ElectionName);
 
-    /// [`Backend::changed`] need not tell about it any more.
+    /// Unsubscribes from this election's changes.
     fn unfollow(&self, election: &ElectionName);
 
-    /// The next hint that something may have changed. A store that cannot push never answers;
-    /// the Registrar's own clocks find every change all the same, only later.
+    /// Waits for the next hint that something may have changed. Never completes if the store cannot
+    /// push notifications; polling still finds every change, only later.
     ///
-    /// Cancel safety: safe, a hint that arrives meanwhile is given by the next call.
+    /// Cancel safety: safe. A hint that arrives between calls is returned by the next one.
     fn changed(&self) -> Pin<Box<dyn Future<Output = Change> + Send + '_>>;
 }
 
-/// A candidacy, as a store must know it.
+/// A request to acquire an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bid {
     /// The candidate's session.
     pub session: SessionId,
-    /// The contest.
+    /// The election.
     pub election: ElectionName,
-    /// The name under which it contends.
+    /// The candidate's id.
     pub candidate: CandidateId,
-    /// What observers are told about it.
+    /// The value published to observers.
     pub value: Value,
-    /// Length of its lease.
+    /// The lease duration.
     pub ttl: Ttl,
 }
 
@@ -165,125 +168,127 @@ pub struct Bid {
 pub struct Hold {
     /// The session that holds it.
     pub session: SessionId,
-    /// The contest.
+    /// The election.
     pub election: ElectionName,
     /// The tenure's fencing token.
     pub token: Token,
-    /// Length of its lease.
+    /// The lease duration.
     pub ttl: Ttl,
 }
 
-/// A slot of an election's work, one tick of a schedule, say: the leader that takes it does that
-/// work, and nobody does it again.
+/// A unit of an election's work, such as one tick of a schedule. The leader that claims it does the
+/// work, and nobody repeats it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Slot {
-    /// The contest.
+    /// The election.
     pub election: ElectionName,
-    /// The slot. A later one is higher in the order of its bytes, as dates are.
+    /// The slot's name. Later slots must sort higher in byte order, as ISO dates do.
     pub name: Value,
-    /// The tenure that takes it.
+    /// The token of the tenure that claims it.
     pub token: Token,
 }
 
 impl Slot {
-    /// What is recorded after this slot was asked for while `before` was recorded.
+    /// The slot that is recorded after claiming this one while `recorded` is recorded.
     #[must_use]
-    pub fn after(self, before: Option<Self>) -> Self {
-        match before {
-            Some(before) if before.name >= self.name => before,
+    pub fn after(self, recorded: Option<Self>) -> Self {
+        match recorded {
+            Some(recorded) if recorded.name >= self.name => recorded,
             _ => self,
         }
     }
 
-    /// As one line, for stores that keep a text.
+    /// Encodes the slot as one line, for stores that keep text.
     #[must_use]
     pub fn to_text(&self) -> String {
         alloc::format!("{} {}", self.token, self.name)
     }
 
-    /// From such a line; none when it is something else.
+    /// Parses the output of [`Slot::to_text`]. Returns `None` if it is malformed.
     #[must_use]
     pub fn from_text(election: &ElectionName, text: &str) -> Option<Self> {
         let (token, name) = text.split_once(' ')?;
-        let (token, name) = (Token::new(token.parse().ok()?), Value::new(name).ok()?);
+        let token = Token::new(token.parse().ok()?);
+        let name = Value::new(name).ok()?;
         Some(Self { election: election.clone(), name, token })
     }
 }
 
-/// How an election stands in the store.
+/// The state of an election in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holding {
     /// The election's holder, if there is one.
     pub holder: Option<(SessionId, Leader)>,
-    /// Never goes back, and never below the token of a tenure that is or was held.
+    /// Never decreases, and is never below the token of a current or past tenure.
     pub revision: Revision,
-    /// Place in the queue of the session that asked, from 1; stores without a queue say 1.
+    /// The requesting session's position in the queue, from 1. Always 1 without a queue.
     pub position: u32,
-    /// After this long it is worth asking again, for example because the lease has run out by
-    /// then. None when the store tells of every change.
+    /// When to poll again, for example because the lease will have expired by then. `None` if the
+    /// store pushes every change.
     pub again: Option<Duration>,
 }
 
 impl Holding {
-    /// The token, when this session holds the election.
+    /// The token, if this session holds the election.
     #[must_use]
     pub fn token_of(&self, session: SessionId) -> Option<Token> {
-        self.holder.as_ref().filter(|(holder, _)| *holder == session).map(|(_, led)| led.token)
+        self.holder
+            .as_ref()
+            .filter(|(holder, _)| *holder == session)
+            .map(|(_, leader)| leader.token)
     }
 }
 
-/// A hint.
+/// A change notification from the store. It is only a hint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// These elections may have changed.
     Elections(Vec<ElectionName>),
     /// Any election may have changed; hints may have been missed.
     Everything,
-    /// The session is gone.
+    /// The session has ended.
     Gone(SessionId),
 }
 
-/// Why an operation has no answer.
+/// Why a store operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// The store could not be asked, or its answer did not come: what became of the operation
-    /// is unknown.
-    #[error("the store gives no answer: {why}")]
+    /// The request could not be sent, or no response arrived. The outcome is unknown.
+    #[error("the store is unavailable: {why}")]
     Unavailable {
-        /// In words.
+        /// The reason.
         why: String,
     },
-    /// The store answered that it cannot do this now; nothing was changed.
+    /// The store rejected the request. Nothing was changed.
     #[error("the store refuses: {why}")]
     Refused {
-        /// What the store said, why, and what to do about it.
+        /// The store's error, its cause and how to fix it.
         why: String,
     },
-    /// The store says that this session is over: whatever it held is lost.
-    #[error("the store does not know session {session} (any more)")]
+    /// The store reports that this session has ended. Everything it held is lost.
+    #[error("the store does not know session {session}")]
     NoSession {
         /// The session.
         session: SessionId,
     },
 }
 
-/// What a store is connected with.
+/// Options for connecting to a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Connect {
-    /// Where it is, and how: `redis://...`, `file:///...`.
+    /// The store's URL: `redis://...`, `file:///...`.
     pub url: StoreUrl,
-    /// This start of the process.
+    /// The id of this process.
     pub process: Incarnation,
-    /// Lease of its sessions, as asked for; [`Capabilities::lease`] says what the store makes
-    /// of it.
+    /// The requested session ttl. [`Capabilities::lease`] returns the effective one.
     pub ttl: Ttl,
-    /// Longest wait for one answer.
+    /// The timeout of one request.
     pub timeout: Duration,
-    /// Nobody is to contend through it: the ttl means nothing then.
+    /// The connection is only used to observe, so the ttl is irrelevant.
     pub only_looks: bool,
 }
 
-/// Why a store cannot be used. Nothing is held.
+/// Why connecting to a store failed. Nothing is held.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
     /// The URL cannot be used.
@@ -291,47 +296,47 @@ pub enum ConnectError {
     Url {
         /// The URL without its secrets.
         what: String,
-        /// What is wrong, and an example of what is right.
+        /// What is wrong, with an example of a valid URL.
         why: String,
     },
-    /// The store gives no answer; a later attempt may succeed.
-    #[error("{store} gives no answer: {why}")]
+    /// The store did not respond. A retry may succeed.
+    #[error("{store} is unavailable: {why}")]
     Unavailable {
-        /// Which store.
+        /// The store's name.
         store: String,
-        /// In words.
+        /// The reason.
         why: String,
     },
-    /// The store answers, but cannot be used.
+    /// The store responds, but cannot be used.
     #[error("{store} cannot be used: {why}")]
     Unusable {
-        /// Which store.
+        /// The store's name.
         store: String,
-        /// Why, and what to do about it.
+        /// The reason, and how to fix it.
         why: String,
     },
 }
 
-/// News from a store, whichever it is, for the contender and for observers.
+/// An event from any kind of store, for the contender and for observers.
 #[derive(Debug, Clone, PartialEq)]
-pub enum News {
+pub enum StoreEvent {
     /// The outcome of a request.
     Outcome(RequestId, Outcome),
-    /// A renewal, by its number, was acknowledged.
+    /// The renewal with this number was acknowledged.
     Renewed(SessionId, u64),
-    /// The session is not open (any more).
+    /// The session is not open.
     Gone(SessionId),
-    /// An election as it stands.
-    Seen(Box<Word>),
+    /// The current state of an election.
+    Seen(Box<ElectionUpdate>),
 }
 
-/// The store's word on one election.
+/// The state of one election, as reported by the store.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Word {
+pub struct ElectionUpdate {
     /// The election.
     pub election: ElectionName,
-    /// For observers.
+    /// The state for observers.
     pub sighting: Sighting,
-    /// For a contender; none when nothing follows for it.
+    /// The state for the contender. `None` if the contender must not act on this update.
     pub seen: Option<Seen>,
 }

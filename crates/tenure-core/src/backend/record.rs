@@ -1,12 +1,12 @@
-//! What a candidacy says of itself where a store keeps it.
+//! The stored form of a candidacy.
 
 use serde::{Deserialize, Serialize};
 
 use super::Bid;
 use crate::{CandidateId, Incarnation, Leader, SessionId, Token, Value, WallTime, timing::Ttl};
 
-/// A bid as a store keeps it, under whatever key or path: stores that know only bytes keep this
-/// as JSON.
+/// The stored form of a bid, without its key or path. Stores that hold only bytes encode it as
+/// JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     id: CandidateId,
@@ -14,14 +14,14 @@ pub struct Record {
     ttl_ms: Ttl,
     process: u64,
     session: u32,
-    /// When the candidate began to contend, by its own wall clock, in microseconds since 1970; for
-    /// a store that does not keep the time itself.
+    /// When the campaign started, by the candidate's wall clock, in microseconds since the epoch.
+    /// For stores that do not record a creation time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     since_us: Option<WallTime>,
 }
 
 impl Record {
-    /// The record of this bid; give `since` where the store does not say when a record was made.
+    /// Creates the record for a bid. Pass `since` if the store does not record a creation time.
     #[must_use]
     pub fn of(bid: &Bid, since: Option<WallTime>) -> Self {
         Self {
@@ -34,7 +34,7 @@ impl Record {
         }
     }
 
-    /// Whether the record says the same as this bid, apart from when the candidacy began.
+    /// Whether the record matches this bid, ignoring the start time.
     #[must_use]
     pub fn is_of(&self, bid: &Bid) -> bool {
         *self == Self::of(bid, self.since_us)
@@ -47,11 +47,11 @@ impl Record {
         SessionId { process, number: self.session }
     }
 
-    /// What observers are told once it leads. `made` is when the record was made by the store's
-    /// word, for a record that does not say so itself.
+    /// Converts the record to a [`Leader`]. `created` is the store's creation time, used if the
+    /// record has no start time.
     #[must_use]
-    pub fn leader(self, token: Token, made: WallTime) -> Leader {
+    pub fn leader(self, token: Token, created: WallTime) -> Leader {
         let Self { id, value, ttl_ms, since_us, .. } = self;
-        Leader { id, value, token, ttl: ttl_ms, since: since_us.unwrap_or(made) }
+        Leader { id, value, token, ttl: ttl_ms, since: since_us.unwrap_or(created) }
     }
 }

@@ -1,16 +1,16 @@
-//! Where a store is, as people write it; and the one type for it, which cannot print a password.
+//! Store URLs: tolerant parsing, and a type that never prints the password.
 //!
-//! Generated passwords hold `/ + = # ? @`, and nobody encodes them before the first error. So a
-//! URL is read as it was meant wherever there is one way to read it, and refused where there are
-//! two: after a wrong guess a part of the password would be looked up as a host.
+//! Generated passwords contain `/ + = # ? @`, and users rarely percent-encode them. A URL is
+//! therefore accepted if it has exactly one interpretation, and rejected if it is ambiguous: a
+//! wrong guess would resolve part of the password as a host name.
 
 use alloc::{borrow::ToOwned, format, string::String, vec::Vec};
 use core::fmt;
 
 use super::ConnectError;
 
-/// Names of settings that any store knows. Behind a question mark they are settings; anything else
-/// there may belong to a password.
+/// The query parameters of all stores, sorted. After a question mark these are settings; anything
+/// else may be part of a password.
 const SETTINGS: [&str; 42] = [
     "application_name",
     "ca",
@@ -56,20 +56,20 @@ const SETTINGS: [&str; 42] = [
     "username",
 ];
 
-/// The settings that say where in a store elections are kept, and are no secret.
-const PLACES: [&str; 8] =
+/// The settings that locate the elections within a store, and are not secret.
+const LOCATION_SETTINGS: [&str; 8] =
     ["cluster", "context", "db", "kubeconfig", "longest", "prefix", "schema", "table"];
 
-/// What to do when a URL cannot be read.
-const ENCODE: &str = "in user, password and settings write / as %2F, ? as %3F, # as %23, @ as %40, \
+/// The hint for a URL that cannot be parsed.
+const ENCODING_HINT: &str = "in user, password and settings write / as %2F, ? as %3F, # as %23, @ as %40, \
                       : as %3A and % as %25";
 
-/// A password; never shown.
+/// A password that is never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// The password itself, to log in with.
+    /// The plain password, for authentication.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
@@ -88,70 +88,70 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The URL of a store, without what came along when it was copied: blanks, line ends and quotes
-/// around it.
+/// A store URL, without the whitespace and quotes that copying may have added around it.
 ///
-/// `Display` and `Debug` show scheme, hosts and path, and less where it is not certain what is
-/// which: user, password and settings are never among that.
+/// `Display` and `Debug` show the scheme, hosts and path, or less if the URL is ambiguous. They
+/// never show the user, password or settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoreUrl(String);
 
-/// A host as a URL names it. An IPv6 address has no brackets here.
+/// A host in a URL. An IPv6 address is stored without brackets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
     /// Name or address.
     pub name: String,
-    /// None when it is the usual one.
+    /// `None` for the default port.
     pub port: Option<u16>,
 }
 
 impl Host {
     /// `HOST:PORT`, an IPv6 address in brackets.
     #[must_use]
-    pub fn at(&self, usual: u16) -> String {
-        let port = self.port.unwrap_or(usual);
-        match self.name.contains(':') {
-            true => format!("[{}]:{port}", self.name),
-            false => format!("{}:{port}", self.name),
+    pub fn at(&self, default_port: u16) -> String {
+        let port = self.port.unwrap_or(default_port);
+        if self.name.contains(':') {
+            format!("[{}]:{port}", self.name)
+        } else {
+            format!("{}:{port}", self.name)
         }
     }
 }
 
-/// A user, and the password behind a colon.
+/// The credentials in a URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
     /// May be empty.
     pub user: String,
-    /// None without a colon.
+    /// `None` if there is no colon.
     pub password: Option<Secret>,
 }
 
-/// Everything that a URL says, decoded.
+/// The decoded components of a URL.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Parts {
-    /// In small letters.
+pub struct UrlParts {
+    /// In lower case.
     pub scheme: String,
-    /// Before the @.
+    /// The credentials before the `@`.
     pub login: Option<Login>,
-    /// One or more; none for a socket file, and where the store has a usual place.
+    /// Empty for a socket file, or to use the store's default location.
     pub hosts: Vec<Host>,
-    /// Without its first slash.
+    /// Without the leading slash.
     pub path: String,
-    /// What follows a #, where that means something (`redis...://`).
+    /// The text after `#`, for schemes that use it (`redis...://`).
     pub fragment: String,
-    /// Names and values. They may be secrets, too.
+    /// The query parameters, which may contain secrets.
     pub settings: Vec<(String, String)>,
 }
 
-impl fmt::Debug for Parts {
+impl fmt::Debug for UrlParts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { scheme, hosts, path, .. } = self;
         write!(f, "Parts({scheme}, {hosts:?}, {path:?})")
     }
 }
 
-/// A URL in pieces, nothing decoded.
-struct Split<'a> {
+/// The components of a URL, not yet decoded.
+struct RawParts<'a> {
     scheme: &'a str,
     login: Option<&'a str>,
     hosts: &'a str,
@@ -162,20 +162,25 @@ struct Split<'a> {
 
 impl From<&str> for StoreUrl {
     fn from(text: &str) -> Self {
-        let around = |c: char| {
+        let is_padding = |c: char| {
             c.is_whitespace()
                 || c.is_control()
                 || "\"'`<>\u{feff}\u{200b}\u{201c}\u{201d}".contains(c)
         };
-        let text = text.trim_matches(around);
+        let text = text.trim_matches(is_padding);
         let Some((scheme, rest)) = text.split_once("://") else { return Self(text.to_owned()) };
         let scheme = scheme.to_ascii_lowercase();
-        // As etcdctl wants its endpoints: http://a:2379,http://b:2379. Behind a path it would be a part of that.
-        let again = format!(",{scheme}://");
-        let first = rest.split(&again).next().unwrap_or_default();
+        // Accept etcdctl's endpoint syntax: http://a:2379,http://b:2379. After a path, the repeated
+        // scheme is part of that path.
+        let repeated_scheme = format!(",{scheme}://");
+        let first = rest.split(&repeated_scheme).next().unwrap_or_default();
         let server = first.rsplit('@').next().unwrap_or_default().trim_end_matches('/');
-        let rest = if server.contains('/') { rest.to_owned() } else { rest.replace(&again, ",") };
-        let rest = if is_local(&scheme) { readable(&rest) } else { rest };
+        let rest = if server.contains('/') {
+            rest.to_owned()
+        } else {
+            rest.replace(&repeated_scheme, ",")
+        };
+        let rest = if is_local(&scheme) { normalize_path(&rest) } else { rest };
         Self(format!("{scheme}://{rest}"))
     }
 }
@@ -191,16 +196,16 @@ impl fmt::Display for StoreUrl {
         let plain = self.0.split('?').next().unwrap_or_default();
         let scheme = self.scheme();
         match self.split() {
-            _ if self.strange().is_some() => match scheme {
+            _ if self.invalid_char().is_some() => match scheme {
                 "" => f.write_str("this URL"),
                 _ => write!(f, "{scheme}://..."),
             },
             _ if is_local(scheme) => f.write_str(plain),
-            Some(Split { scheme, hosts, path: "", .. }) => {
+            Some(RawParts { scheme, hosts, path: "", .. }) => {
                 write!(f, "{scheme}://{hosts}")
             }
-            Some(Split { scheme, hosts, path, .. }) => write!(f, "{scheme}://{hosts}/{path}"),
-            // A quorum has no passwords, so nothing is hidden but what looks like one.
+            Some(RawParts { scheme, hosts, path, .. }) => write!(f, "{scheme}://{hosts}/{path}"),
+            // A quorum URL has no password, so it is hidden only if it seems to contain one.
             None if matches!(scheme, "" | "tenure") && !self.0.contains('@') => f.write_str(plain),
             None if scheme.is_empty() => f.write_str("this URL"),
             None => write!(f, "{scheme}://..."),
@@ -215,90 +220,93 @@ impl fmt::Debug for StoreUrl {
 }
 
 impl StoreUrl {
-    /// The whole URL with its secrets: to connect with, never to show to people.
+    /// The full URL including secrets. Use it to connect, never for display.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// Nothing was written.
+    /// Whether the URL is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Before `://`; empty when there is none.
+    /// The text before `://`, or an empty string.
     #[must_use]
     pub fn scheme(&self) -> &str {
         self.0.split_once("://").map_or("", |(scheme, _)| scheme)
     }
 
-    /// Where the elections are, for other programs: without user, password, and whatever else does
-    /// not say that.
+    /// The location of the elections, for other programs: the URL without credentials and unrelated
+    /// settings.
     #[must_use]
     pub fn without_secrets(&self) -> String {
-        let query = self.question_mark().map_or("", |at| &self.0[at + 1..]);
-        let named = |pair: &&str| PLACES.contains(&pair.split('=').next().unwrap_or_default());
-        let places: Vec<_> = match self.split() {
-            Some(_) => query.split(['&', '#']).filter(named).collect(),
+        let query = self.query_start().map_or("", |at| &self.0[at + 1..]);
+        let is_location =
+            |pair: &&str| LOCATION_SETTINGS.contains(&pair.split('=').next().unwrap_or_default());
+        let settings: Vec<_> = match self.split() {
+            Some(_) => query.split(['&', '#']).filter(is_location).collect(),
             None => Vec::new(),
         };
-        match places.is_empty() {
-            true => format!("{self}"),
-            false => format!("{self}?{}", places.join("&")),
+        if settings.is_empty() {
+            format!("{self}")
+        } else {
+            format!("{self}?{}", settings.join("&"))
         }
     }
 
-    /// Checks that the text can be a URL at all.
+    /// Rejects control characters, and credentials in a quorum URL.
     ///
     /// # Errors
-    /// [`ConnectError::Url`] with what is wrong, without its secrets.
+    /// [`ConnectError::Url`] with the reason. It contains no secrets.
     pub fn check(&self) -> Result<(), ConnectError> {
-        if let Some(strange) = self.strange() {
-            let name = match strange {
+        if let Some(invalid) = self.invalid_char() {
+            let name = match invalid {
                 '\r' => "a carriage return (\\r, as files with Windows line ends have it)",
                 '\n' => "a line end (\\n)",
                 '\t' => "a tab",
                 '\0' => "a zero byte",
                 _ => "a control character",
             };
-            let code = u32::from(strange);
+            let code = u32::from(invalid);
             return Err(self.refused(format!("it holds {name}, U+{code:04X}; take it out")));
         }
         if matches!(self.scheme(), "" | "tenure") && self.0.contains('@') {
-            let why = "there is an @ in it: a quorum of Tenure nodes (tenure://HOST:PORT) has no \
+            let reason = "there is an @ in it: a quorum of Tenure nodes (tenure://HOST:PORT) has no \
                        users and passwords, and other stores need their scheme, as in \
                        redis://user:password@host";
-            return Err(self.refused(why.to_owned()));
+            return Err(self.refused(reason.to_owned()));
         }
         Ok(())
     }
 
-    /// Takes it apart.
+    /// Parses the URL into its components.
     ///
     /// # Errors
-    /// As [`StoreUrl::check`], and when it is not certain what is which.
-    pub fn parts(&self) -> Result<Parts, ConnectError> {
+    /// As [`StoreUrl::check`], and if the URL is malformed or ambiguous.
+    pub fn parts(&self) -> Result<UrlParts, ConnectError> {
         self.check()?;
         let Some(split) = self.split() else {
-            return Err(self.refused(match self.0.contains('@') {
-                true => format!("it is not certain where its password ends: {ENCODE}"),
-                false => format!(
+            return Err(self.refused(if self.0.contains('@') {
+                format!("it is not certain where its password ends: {ENCODING_HINT}")
+            } else {
+                format!(
                     "behind :// it needs HOST or HOST:PORT (IPv6 as [::1]:PORT), several with \
-                     commas; and if a password is there, {ENCODE}, and @HOST follows it"
-                ),
+                     commas; and if a password is there, {ENCODING_HINT}, and @HOST follows it"
+                )
             }));
         };
         let text = |text: &str| {
-            decoded(text).ok_or_else(|| self.refused(String::from("a %XX in it is not UTF-8")))
+            decode_utf8(text).ok_or_else(|| self.refused(String::from("a %XX in it is not UTF-8")))
         };
-        // A blank that was encoded is meant, a line end never is.
-        let visible = |part: &str| {
+        // An encoded space is intentional; an encoded line break never is.
+        let decode_printable = |part: &str| {
             let part = text(part)?;
             match part.chars().find(|c| c.is_control()) {
                 None => Ok(part),
-                Some(strange) => {
-                    let code = u32::from(strange);
+                Some(invalid) => {
+                    let code = u32::from(invalid);
                     Err(self
                         .refused(format!("it holds an encoded control character, U+{code:04X}")))
                 }
@@ -314,77 +322,77 @@ impl StoreUrl {
         let pairs = split.query.split('&').filter(|pair| !pair.is_empty());
         let settings = pairs.map(|pair| -> Result<(String, String), ConnectError> {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            Ok((name.to_owned(), visible(value.trim())?))
+            Ok((name.to_owned(), decode_printable(value.trim())?))
         });
         let hosts = split.hosts.split(',').filter(|host| !host.is_empty());
-        Ok(Parts {
+        Ok(UrlParts {
             scheme: split.scheme.to_owned(),
             login: login.transpose()?,
             hosts: hosts.filter_map(|text| host(split.scheme, text)).collect(),
-            path: visible(split.path)?,
-            fragment: visible(split.fragment)?,
+            path: decode_printable(split.path)?,
+            fragment: decode_printable(split.fragment)?,
             settings: settings.collect::<Result<_, _>>()?,
         })
     }
 
-    /// Takes a setting out: the URL without it, and its values.
+    /// Removes a setting. Returns the remaining URL and the setting's values.
     #[must_use]
     pub fn without(&self, name: &str) -> (Self, Vec<String>) {
-        let Some(at) = self.question_mark() else { return (self.clone(), Vec::new()) };
+        let Some(at) = self.query_start() else { return (self.clone(), Vec::new()) };
         let pairs = self.0[at + 1..].split('&').filter(|pair| !pair.is_empty());
-        let is_it = |pair: &&str| pair.split_once('=').is_some_and(|(given, _)| given == name);
-        let (found, rest): (Vec<_>, Vec<_>) = pairs.partition(is_it);
-        let values = found.iter().filter_map(|pair| decoded(pair.split_once('=')?.1));
+        let has_name = |pair: &&str| pair.split_once('=').is_some_and(|(key, _)| key == name);
+        let (found, rest): (Vec<_>, Vec<_>) = pairs.partition(has_name);
+        let values = found.iter().filter_map(|pair| decode_utf8(pair.split_once('=')?.1));
         let base = &self.0[..at];
-        let url = match rest.is_empty() {
-            true => base.to_owned(),
-            false => format!("{base}?{}", rest.join("&")),
-        };
+        let url =
+            if rest.is_empty() { base.to_owned() } else { format!("{base}?{}", rest.join("&")) };
         (Self(url), values.collect())
     }
 
-    /// An error about this URL.
+    /// Creates an error for this URL.
     #[must_use]
-    pub fn refused(&self, why: String) -> ConnectError {
-        ConnectError::Url { what: format!("{self}"), why }
+    pub fn refused(&self, reason: String) -> ConnectError {
+        ConnectError::Url { what: format!("{self}"), why: reason }
     }
 
-    /// A character that nobody means.
-    fn strange(&self) -> Option<char> {
+    /// The first control or zero-width character.
+    fn invalid_char(&self) -> Option<char> {
         self.0.chars().find(|c| c.is_control() || "\u{feff}\u{200b}".contains(*c))
     }
 
-    /// Where the settings begin.
-    fn question_mark(&self) -> Option<usize> {
+    /// The index of the `?` that starts the settings.
+    fn query_start(&self) -> Option<usize> {
         let mut marks = self.0.match_indices('?').map(|(at, _)| at);
         let at = self.0.rfind('@').filter(|_| !is_local(self.scheme()));
         marks.find(|mark| at.is_none_or(|at| *mark > at) || are_settings(&self.0[mark + 1..]))
     }
 
-    /// None when there is no way to read it, or more than one.
-    fn split(&self) -> Option<Split<'_>> {
+    /// Returns `None` if the URL is malformed or ambiguous.
+    fn split(&self) -> Option<RawParts<'_>> {
         let (scheme, rest) = self.0.split_once("://")?;
-        let begins = scheme.len() + 3;
-        let mark = self.question_mark();
+        let start = scheme.len() + 3;
+        let mark = self.query_start();
         let (head, query) = match mark {
-            Some(mark) => (&self.0[begins..mark], &self.0[mark + 1..]),
+            Some(mark) => (&self.0[start..mark], &self.0[mark + 1..]),
             None => (rest, ""),
         };
-        let (login, place) = match head.rsplit_once('@') {
-            Some((login, place)) => (Some(login), place),
+        let (login, location) = match head.rsplit_once('@') {
+            Some((login, location)) => (Some(login), location),
             None => (None, head),
         };
-        let (mut place, mut query, mut fragment) = (place, query, "");
+        let mut location = location;
+        let mut query = query;
+        let mut fragment = "";
         if scheme.contains("redis") || scheme.starts_with("valkey+") {
-            if let Some((before, behind)) = place.split_once('#') {
-                (place, fragment) = (before, behind);
-            } else if let Some((before, behind)) = query.split_once('#') {
-                (query, fragment) = (before, behind);
+            if let Some((before, after)) = location.split_once('#') {
+                (location, fragment) = (before, after);
+            } else if let Some((before, after)) = query.split_once('#') {
+                (query, fragment) = (before, after);
             }
         }
-        let (hosts, path) = place.split_once('/').unwrap_or((place, ""));
-        let certain = login.is_none_or(|login| !has_other_meaning(scheme, login, head));
-        (certain && are_hosts(scheme, hosts)).then_some(Split {
+        let (hosts, path) = location.split_once('/').unwrap_or((location, ""));
+        let is_unambiguous = login.is_none_or(|login| !is_ambiguous_login(scheme, login, head));
+        (is_unambiguous && are_hosts(scheme, hosts)).then_some(RawParts {
             scheme,
             login,
             hosts,
@@ -395,14 +403,14 @@ impl StoreUrl {
     }
 }
 
-/// Whether what seems to be a login is a host and a path, with an @ further on.
-fn has_other_meaning(scheme: &str, login: &str, head: &str) -> bool {
+/// Whether the apparent login could also be a host and a path that contains an `@`.
+fn is_ambiguous_login(scheme: &str, login: &str, head: &str) -> bool {
     let Some(end) = login.find(['/', '?', '#']) else { return false };
     let hosts = login[..end].rsplit_once('@').map_or(&login[..end], |(_, hosts)| hosts);
     let mut rest = head[end..].chars();
     let follows = match rest.next() {
         Some('/') => match scheme {
-            // The number of a database.
+            // A database number.
             "redis" | "rediss" | "valkey" | "valkeys" => {
                 rest.take_while(|c| *c != '?').all(|c| c.is_ascii_digit())
             }
@@ -415,7 +423,7 @@ fn has_other_meaning(scheme: &str, login: &str, head: &str) -> bool {
     follows && are_hosts(scheme, hosts)
 }
 
-/// Whether all of it is settings that some store knows.
+/// Whether the query consists only of known settings.
 fn are_settings(query: &str) -> bool {
     query.split('&').all(|pair| {
         pair.split_once('=').is_some_and(|(name, _)| SETTINGS.binary_search(&name).is_ok())
@@ -428,11 +436,10 @@ fn is_local(scheme: &str) -> bool {
 }
 
 fn are_hosts(scheme: &str, hosts: &str) -> bool {
-    match hosts.is_empty() {
-        true => ["postgres", "unix", "socket", "k8s", "kubernetes"]
-            .iter()
-            .any(|kind| scheme.contains(kind)),
-        false => hosts.split(',').all(|text| host(scheme, text).is_some()),
+    if hosts.is_empty() {
+        ["postgres", "unix", "socket", "k8s", "kubernetes"].iter().any(|kind| scheme.contains(kind))
+    } else {
+        hosts.split(',').all(|text| host(scheme, text).is_some())
     }
 }
 
@@ -453,19 +460,20 @@ fn host(scheme: &str, text: &str) -> Option<Host> {
         None => None,
         Some(port) => Some(port.parse::<u16>().ok().filter(|port| *port > 0)?),
     };
-    let name = decoded(name)?;
-    // PostgreSQL's way to name the directory of a socket: %2Frun%2Fpostgresql.
+    let name = decode_utf8(name)?;
+    // PostgreSQL's syntax for a socket directory: %2Frun%2Fpostgresql.
     let is_socket = scheme.starts_with("postgres") && name.starts_with('/');
-    let fine = |c: char| c.is_alphanumeric() || "._-".contains(c);
-    let fits = is_socket || text.starts_with('[') || name.chars().all(fine);
+    let is_host_char = |c: char| c.is_alphanumeric() || "._-".contains(c);
+    let is_valid = is_socket || text.starts_with('[') || name.chars().all(is_host_char);
     // libpq takes a port without a host for the local socket: postgres://:5433/app.
     let is_local_port = scheme.starts_with("postgres") && port.is_some();
-    (fits && (is_local_port || !name.is_empty())).then_some(Host { name, port })
+    (is_valid && (is_local_port || !name.is_empty())).then_some(Host { name, port })
 }
 
-/// Bytes written as %XX become what they mean. A % without two digits behind it stays.
-fn unescaped(text: &str, keep: &[u8]) -> Vec<u8> {
-    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+/// Decodes %XX escapes, except for bytes in `keep`. A % without two hex digits is left as is.
+fn percent_decode(text: &str, keep: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut rest = text.as_bytes();
     while let [first, more @ ..] = rest {
         let digits = more.get(..2).filter(|_| *first == b'%');
         let digits = digits.filter(|digits| digits.iter().all(u8::is_ascii_hexdigit));
@@ -485,21 +493,22 @@ fn unescaped(text: &str, keep: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn decoded(text: &str) -> Option<String> {
-    String::from_utf8(unescaped(text, &[])).ok()
+fn decode_utf8(text: &str) -> Option<String> {
+    String::from_utf8(percent_decode(text, &[])).ok()
 }
 
-/// Decodes a path, so that `a%20b` and `a b` are one. What would change its meaning stays encoded,
-/// so decoding it again changes nothing.
-fn readable(rest: &str) -> String {
-    let read = |text: &str, more: &[u8]| {
-        // Some mean something else to a shell.
-        let kept: Vec<u8> = (0..b' ').chain(*b"%?#$;\x7f").chain(more.iter().copied()).collect();
-        String::from_utf8(unescaped(text, &kept)).unwrap_or_else(|_| text.to_owned())
+/// Decodes a path, so that `a%20b` equals `a b`. Characters that would change its meaning stay
+/// encoded, so this is idempotent.
+fn normalize_path(rest: &str) -> String {
+    let decode = |text: &str, reserved: &[u8]| {
+        // Some of these are special to a shell.
+        let kept: Vec<u8> =
+            (0..b' ').chain(*b"%?#$;\x7f").chain(reserved.iter().copied()).collect();
+        String::from_utf8(percent_decode(text, &kept)).unwrap_or_else(|_| text.to_owned())
     };
     match rest.split_once('?') {
-        Some((path, settings)) => format!("{}?{}", read(path, b""), read(settings, b"&=")),
-        None => read(rest, b""),
+        Some((path, settings)) => format!("{}?{}", decode(path, b""), decode(settings, b"&=")),
+        None => decode(rest, b""),
     }
 }
 

@@ -1,9 +1,9 @@
-//! One contest of a contender.
+//! A contender's state in one election.
 //!
-//! A contest waits for the answer to its campaign before it says anything else about it, so a
-//! withdrawal can never overtake the campaign it takes back. **Invariant:** a tenure that this
-//! process gave up, or that it was told is over or revoked, is never led again, whatever
-//! arrives late: its token is *burnt*.
+//! A contest sends nothing else until its campaign is answered, so a withdrawal can never overtake
+//! the campaign that it cancels. **Invariant:** a tenure that this process gave up, or that was
+//! reported as ended or revoked, is never resumed, whatever arrives late: tokens up to the last one
+//! seen are not accepted again.
 
 use alloc::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use crate::{
     ledger::{Command, Outcome, Refusal, Standing},
 };
 
-/// Where a contest stands.
+/// The phase of a contest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// Not contending.
@@ -31,16 +31,16 @@ pub enum Phase {
 /// How a tenure was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// The lease ran out by this process's own clock.
+    /// The lease expired by this process's own clock.
     Expired,
-    /// The store said that the session is not open.
+    /// The store reported that the session is not open.
     SessionGone,
     /// An operator revoked the tenure.
     Evicted,
-    /// The store says that the tenure is over.
+    /// The store reported that the tenure has ended.
     Ended,
-    /// The leader itself gave it up. A contender is never told so: it is for a program that still
-    /// has a handle of that tenure.
+    /// The leader resigned. The contender never emits this: it is for applications that still have
+    /// a handle to that tenure.
     Resigned,
 }
 
@@ -58,59 +58,59 @@ impl Loss {
     }
 }
 
-/// How a tenure or a campaign is ended by this process's own word.
+/// How this process voluntarily ends a tenure or campaign.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// Give up and leave the contest.
+    /// Resign and leave the election.
     Resign,
-    /// Give up and contend again from the end of the queue.
+    /// Resign and rejoin at the end of the queue.
     Requeue,
     /// Hand over to a candidate and stay in the queue.
     Transfer(CandidateId),
-    /// Give way as asked and stay in the queue.
+    /// Yield to a handover request and stay in the queue.
     Yield,
-    /// Confirm an eviction; the store strikes this process from the queue.
+    /// Confirm an eviction. The store removes this process from the queue.
     Confirm,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum State {
-    /// Wants to contend and has not said so to the store.
+    /// The campaign has not been sent yet.
     Idle,
-    /// The campaign is not answered; `leaving` when the application wants out by now.
+    /// The campaign is pending. `leaving` is set if the application has resigned since.
     Joining {
         leaving: bool,
     },
     Waiting,
-    /// Another contender was granted this tenure, and its work may run.
+    /// Resuming a tenure that was granted to another contender. Its work may be running.
     Resuming {
         token: Token,
     },
     Leading {
         token: Token,
-        asked: bool,
+        handover_requested: bool,
     },
     Stopping {
         token: Option<Token>,
         ending: Ending,
     },
-    /// Evicted: the work must stop, then the store is told.
+    /// Evicted: the work must stop before the eviction is confirmed to the store.
     Revoked {
         token: Token,
     },
-    /// The application has not yet said that its work has stopped.
+    /// The application has not yet reported that its work has stopped.
     Lost,
 }
 
 /// What the contender does next for a contest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Move {
+pub(super) enum Transition {
     Wait,
-    /// The grant came after the lease ran out: whether it still holds must be known soon.
-    AskAtOnce,
-    /// The candidate is out of the contest, as the application wished.
+    /// The grant arrived after local expiry: renew now to learn whether it still holds.
+    RenewNow,
+    /// The candidate has left, as the application requested.
     Leave,
-    /// The candidate is out of the contest; the application was told why.
+    /// The candidate was removed, and the application has been notified.
     Forget,
     Rejoin,
     End(Ending),
@@ -123,15 +123,14 @@ pub(super) struct Contest {
     value: Value,
     standing: Standing,
     state: State,
-    /// The request whose answer counts; answers to earlier ones say nothing new.
+    /// The latest request. Responses to earlier ones are ignored.
     request: Option<u64>,
-    /// Tokens up to this one are over for this session.
-    burnt: Token,
-    /// The store's latest word. An answer may have been under way for longer than it.
+    /// This session accepts no new grant with a token up to this one.
+    last_token: Token,
+    /// The latest update from the store. It may be newer than a response that arrives after it.
     latest: Option<Seen>,
-    /// The lease ran out and is good again since the campaign was asked for: its answer may be from before,
-    /// and says nothing.
-    unsure: bool,
+    /// The lease expired and recovered since the campaign was sent, so its response may be stale.
+    response_may_be_stale: bool,
 }
 
 impl Contest {
@@ -140,7 +139,7 @@ impl Contest {
         candidate: CandidateId,
         value: Value,
         standing: Standing,
-        burnt: Token,
+        last_token: Token,
     ) -> Self {
         Self {
             election,
@@ -149,15 +148,15 @@ impl Contest {
             standing,
             state: State::Idle,
             request: None,
-            burnt,
+            last_token,
             latest: None,
-            unsure: false,
+            response_may_be_stale: false,
         }
     }
 
-    /// Goes on with the last tenure that it knows of.
+    /// Resumes the tenure with the last known token.
     pub(super) fn resuming(self) -> Self {
-        Self { state: State::Resuming { token: self.burnt }, ..self }
+        Self { state: State::Resuming { token: self.last_token }, ..self }
     }
 
     pub(super) fn phase(&self) -> Phase {
@@ -170,23 +169,23 @@ impl Contest {
         }
     }
 
-    pub(super) fn burnt(&self) -> Token {
-        self.burnt
+    pub(super) fn last_token(&self) -> Token {
+        self.last_token
     }
 
-    /// Whether nothing of the application runs under a tenure of this contest.
+    /// Whether no application work runs under a tenure of this contest.
     pub(super) fn is_stopped(&self) -> bool {
         !matches!(self.phase(), Phase::Leading | Phase::Lost)
     }
 
-    /// Whether the application wants to be out of it for good.
+    /// Whether the application has asked to leave the election.
     pub(super) fn is_leaving(&self) -> bool {
         let resigning = matches!(self.state, State::Stopping { ending: Ending::Resign, .. });
         resigning || self.state == State::Joining { leaving: true }
     }
 
-    /// From now on only the answer to this request counts.
-    pub(super) fn awaits(&mut self, request: u64) {
+    /// From now on, only the response to this request is accepted.
+    pub(super) fn set_pending_request(&mut self, request: u64) {
         self.request = Some(request);
     }
 
@@ -197,7 +196,7 @@ impl Contest {
             return None;
         }
         self.state = State::Joining { leaving: false };
-        self.unsure = false;
+        self.response_may_be_stale = false;
         Some(Command::Campaign {
             session,
             election: self.election.clone(),
@@ -225,95 +224,99 @@ impl Contest {
         }
     }
 
-    // Wishes of the application
+    // Application requests
 
-    /// The application wants out, and its work has stopped.
-    pub(super) fn resign(&mut self) -> Move {
+    /// The application leaves the election. Its work has stopped.
+    pub(super) fn resign(&mut self) -> Transition {
         match &mut self.state {
-            State::Idle => Move::Leave,
+            State::Idle => Transition::Leave,
             State::Joining { leaving } => {
                 *leaving = true;
-                Move::Wait
+                Transition::Wait
             }
-            State::Stopping { ending: Ending::Resign, .. } => Move::Wait,
+            State::Stopping { ending: Ending::Resign, .. } => Transition::Wait,
             State::Waiting
             | State::Resuming { .. }
             | State::Leading { .. }
             | State::Stopping { .. }
             | State::Revoked { .. }
-            | State::Lost => Move::End(Ending::Resign),
+            | State::Lost => Transition::End(Ending::Resign),
         }
     }
 
     /// The application wants to hand over, and its work has stopped.
-    pub(super) fn transfer(&mut self, to: CandidateId) -> Move {
+    pub(super) fn transfer(&mut self, to: CandidateId) -> Transition {
         match self.state {
-            State::Resuming { .. } | State::Leading { .. } => Move::End(Ending::Transfer(to)),
-            // Too late to hand anything over; what holds is that the work has stopped.
+            State::Resuming { .. } | State::Leading { .. } => Transition::End(Ending::Transfer(to)),
+            // Too late for a handover, but the work has stopped.
             _ => self.work_stopped(),
         }
     }
 
-    /// The application's work has stopped: what to tell the store, if anything.
-    pub(super) fn work_stopped(&mut self) -> Move {
+    /// The application's work has stopped.
+    pub(super) fn work_stopped(&mut self) -> Transition {
         match self.state {
-            State::Leading { asked: true, .. } => Move::End(Ending::Yield),
-            State::Revoked { .. } => Move::End(Ending::Confirm),
+            State::Leading { handover_requested: true, .. } => Transition::End(Ending::Yield),
+            State::Revoked { .. } => Transition::End(Ending::Confirm),
             State::Lost => self.rejoin(),
-            _ => Move::Wait,
+            _ => Transition::Wait,
         }
     }
 
-    // News from the store
+    // Store events
 
-    /// The store's answer; `valid` tells whether the session's deadline lies ahead.
-    pub(super) fn answered(
+    /// Handles a response. `valid` is whether the session's deadline is still in the future.
+    pub(super) fn on_response(
         &mut self,
         request: u64,
         session: SessionId,
         valid: bool,
         outcome: &Outcome,
-        told: &mut VecDeque<Action>,
-    ) -> Move {
+        actions: &mut VecDeque<Action>,
+    ) -> Transition {
         if self.request != Some(request) {
-            return Move::Wait;
+            return Transition::Wait;
         }
         self.request = None;
         match self.state {
-            State::Joining { leaving: false } => self.joined(session, valid, outcome, told),
-            State::Joining { leaving: true } => self.joined_in_vain(outcome),
-            State::Stopping { .. } => self.ended(outcome),
-            _ => Move::Wait,
+            State::Joining { leaving: false } => {
+                self.on_campaign_response(session, valid, outcome, actions)
+            }
+            State::Joining { leaving: true } => self.on_cancelled_campaign_response(outcome),
+            State::Stopping { .. } => self.on_end_response(outcome),
+            _ => Transition::Wait,
         }
     }
 
-    fn joined(
+    fn on_campaign_response(
         &mut self,
         session: SessionId,
         valid: bool,
         outcome: &Outcome,
-        told: &mut VecDeque<Action>,
-    ) -> Move {
+        actions: &mut VecDeque<Action>,
+    ) -> Transition {
         self.state = State::Waiting;
         let election = self.election.clone();
         match outcome {
-            Outcome::Waiting { .. } | Outcome::Leading { .. } if self.unsure => self.rejoin(),
-            Outcome::Leading { token } => self.joined_as_leader(session, *token, valid, told),
+            Outcome::Waiting { .. } | Outcome::Leading { .. } if self.response_may_be_stale => {
+                self.rejoin()
+            }
+            Outcome::Leading { token } => self.joined_as_leader(session, *token, valid, actions),
             Outcome::Waiting { position } => {
-                told.push_back(Action::Tell(Notice::Waiting { election, position: *position }));
-                Move::Wait
+                actions.push_back(Action::Tell(Notice::Waiting { election, position: *position }));
+                Transition::Wait
             }
             Outcome::Refused(refusal) => {
                 let refusal = refusal.clone();
-                told.push_back(Action::Tell(Notice::Refused { election, refusal }));
-                Move::Forget
+                actions.push_back(Action::Tell(Notice::Refused { election, refusal }));
+                Transition::Forget
             }
             Outcome::Done
             | Outcome::Asked { .. }
             | Outcome::Taken { .. }
             | Outcome::Member { .. }
             | Outcome::Transacted(_)
-            | Outcome::NotTransacted(_) => Move::Wait,
+            | Outcome::NotTransacted(_) => Transition::Wait,
         }
     }
 
@@ -322,191 +325,206 @@ impl Contest {
         session: SessionId,
         token: Token,
         valid: bool,
-        told: &mut VecDeque<Action>,
-    ) -> Move {
+        actions: &mut VecDeque<Action>,
+    ) -> Transition {
         let newer = self.latest.as_ref().filter(|seen| seen.revision.get() > token.get());
-        let over = newer.is_some_and(|seen| seen.holder != Some((session, token)));
-        if over || token <= self.burnt {
-            // The answer was overtaken by what is known, or the store has kept a tenure that
-            // was given up here: nothing runs under it.
-            self.burnt = self.burnt.max(token);
+        let has_ended = newer.is_some_and(|seen| seen.holder != Some((session, token)));
+        if has_ended || token <= self.last_token {
+            // The response is stale, or the store still has a tenure that this process gave up. No
+            // work runs under it.
+            self.last_token = self.last_token.max(token);
             self.state = State::Stopping { token: Some(token), ending: Ending::Requeue };
-            return Move::End(Ending::Requeue);
+            return Transition::End(Ending::Requeue);
         }
         if newer.is_some() {
-            return self.review(session, valid, told);
+            return self.reconcile(session, valid, actions);
         }
-        self.granted(token, valid, told)
+        self.on_grant(token, valid, actions)
     }
 
-    /// The campaign is answered after the application wanted out: nothing ran under it.
-    fn joined_in_vain(&mut self, outcome: &Outcome) -> Move {
+    /// Handles a campaign response that arrived after the application resigned. No work ran.
+    fn on_cancelled_campaign_response(&mut self, outcome: &Outcome) -> Transition {
         match *outcome {
             Outcome::Leading { token } => {
-                self.burnt = self.burnt.max(token);
+                self.last_token = self.last_token.max(token);
                 self.state = State::Stopping { token: Some(token), ending: Ending::Resign };
-                Move::End(Ending::Resign)
+                Transition::End(Ending::Resign)
             }
-            Outcome::Refused(_) => Move::Leave,
-            _ => Move::End(Ending::Resign),
+            Outcome::Refused(_) => Transition::Leave,
+            _ => Transition::End(Ending::Resign),
         }
     }
 
-    fn granted(&mut self, token: Token, valid: bool, told: &mut VecDeque<Action>) -> Move {
-        // A grant that comes after the lease ran out is no leadership.
+    fn on_grant(
+        &mut self,
+        token: Token,
+        valid: bool,
+        actions: &mut VecDeque<Action>,
+    ) -> Transition {
+        // A grant that arrives after the lease expired does not make this process the leader.
         if !valid {
-            return Move::AskAtOnce;
+            return Transition::RenewNow;
         }
-        self.burnt = token;
-        self.state = State::Leading { token, asked: false };
-        told.push_back(Action::Tell(Notice::Elected { election: self.election.clone(), token }));
-        Move::Wait
+        self.last_token = token;
+        self.state = State::Leading { token, handover_requested: false };
+        actions.push_back(Action::Tell(Notice::Elected { election: self.election.clone(), token }));
+        Transition::Wait
     }
 
-    /// The store's word; `valid` tells whether the session's deadline lies ahead.
-    pub(super) fn seen(
+    /// Handles an update. `valid` is whether the session's deadline is still in the future.
+    pub(super) fn on_update(
         &mut self,
         session: SessionId,
         valid: bool,
         seen: &Seen,
-        told: &mut VecDeque<Action>,
-    ) -> Move {
+        actions: &mut VecDeque<Action>,
+    ) -> Transition {
         if self.latest.as_ref().is_some_and(|latest| latest.revision > seen.revision) {
-            return Move::Wait;
+            return Transition::Wait;
         }
         self.latest = Some(seen.clone());
-        self.review(session, valid, told)
+        self.reconcile(session, valid, actions)
     }
 
-    /// The lease had run out, and is good again. Nothing ran under it, but the store may have elected this
-    /// process meanwhile, and struck it from the queue: it contends once more, which changes nothing if it
-    /// still stands there.
-    pub(super) fn sure_again(&mut self, session: SessionId, told: &mut VecDeque<Action>) -> Move {
+    /// The lease is valid again after local expiry. No work ran, but the store may have elected
+    /// this process and removed it from the queue meanwhile. Campaign again, which is a no-op if it
+    /// is still queued.
+    pub(super) fn on_session_recovered(
+        &mut self,
+        session: SessionId,
+        actions: &mut VecDeque<Action>,
+    ) -> Transition {
         match self.state {
-            State::Resuming { .. } => self.review(session, true, told),
+            State::Resuming { .. } => self.reconcile(session, true, actions),
             State::Waiting => self.rejoin(),
             State::Joining { .. } => {
-                self.unsure = true;
-                Move::Wait
+                self.response_may_be_stale = true;
+                Transition::Wait
             }
-            _ => Move::Wait,
+            _ => Transition::Wait,
         }
     }
 
-    /// Draws the consequences of the store's latest word.
-    fn review(&mut self, session: SessionId, valid: bool, told: &mut VecDeque<Action>) -> Move {
-        let Some(seen) = self.latest.clone() else { return Move::Wait };
-        let mine = seen.holder.filter(|(holder, _)| *holder == session).map(|(_, token)| token);
+    /// Reconciles the state with the latest update from the store.
+    fn reconcile(
+        &mut self,
+        session: SessionId,
+        valid: bool,
+        actions: &mut VecDeque<Action>,
+    ) -> Transition {
+        let Some(seen) = self.latest.clone() else { return Transition::Wait };
+        let own_token =
+            seen.holder.filter(|(holder, _)| *holder == session).map(|(_, token)| token);
         if matches!(self.state, State::Joining { leaving: false } | State::Waiting)
-            && let Some(token) = mine.filter(|token| *token > self.burnt)
+            && let Some(token) = own_token.filter(|token| *token > self.last_token)
         {
             if seen.revoked {
-                // Nothing ran under it yet, so the eviction can be confirmed at once.
-                self.burnt = token;
+                // No work has started yet, so the eviction can be confirmed immediately.
+                self.last_token = token;
                 self.state = State::Revoked { token };
-                return Move::End(Ending::Confirm);
+                return Transition::End(Ending::Confirm);
             }
-            let next = self.granted(token, valid, told);
-            if next != Move::Wait {
+            let next = self.on_grant(token, valid, actions);
+            if next != Transition::Wait {
                 return next;
             }
         }
         if self.state == State::Waiting
-            && let Some(token) = mine.filter(|token| *token <= self.burnt)
+            && let Some(token) = own_token.filter(|token| *token <= self.last_token)
         {
-            // The store went back to before this tenure was given up here: nothing runs under
-            // it, and nobody else is elected while its lease is renewed.
+            // The store rolled back to before this tenure was given up. No work runs under it, and
+            // nobody else is elected while its lease is renewed.
             self.state = State::Stopping { token: Some(token), ending: Ending::Requeue };
-            return Move::End(Ending::Requeue);
+            return Transition::End(Ending::Requeue);
         }
         if let State::Resuming { token } = self.state
             && seen.revision.get() >= token.get()
         {
-            if mine != Some(token) || seen.revoked {
-                self.review_tenure(token, false, mine, &seen, told);
+            if own_token != Some(token) || seen.revoked {
+                self.reconcile_tenure(token, false, own_token, &seen, actions);
             } else if valid {
-                self.granted(token, valid, told);
+                self.on_grant(token, valid, actions);
             }
         }
-        if let State::Leading { token, asked } = self.state
-            // What is older than the grant says nothing about it.
+        if let State::Leading { token, handover_requested } = self.state
+            // Ignore updates that are older than the grant.
             && seen.revision.get() >= token.get()
         {
-            self.review_tenure(token, asked, mine, &seen, told);
+            self.reconcile_tenure(token, handover_requested, own_token, &seen, actions);
         }
-        Move::Wait
+        Transition::Wait
     }
 
-    fn review_tenure(
+    fn reconcile_tenure(
         &mut self,
         token: Token,
-        asked: bool,
-        mine: Option<Token>,
+        handover_requested: bool,
+        own_token: Option<Token>,
         seen: &Seen,
-        told: &mut VecDeque<Action>,
+        actions: &mut VecDeque<Action>,
     ) {
         let election = self.election.clone();
-        let notice = if mine != Some(token) {
+        let notice = if own_token != Some(token) {
             self.state = State::Lost;
             Notice::Lost { election, token, loss: Loss::Ended }
         } else if seen.revoked {
             self.state = State::Revoked { token };
             Notice::Lost { election, token, loss: Loss::Evicted }
-        } else if seen.handover && !asked {
-            self.state = State::Leading { token, asked: true };
+        } else if seen.handover && !handover_requested {
+            self.state = State::Leading { token, handover_requested: true };
             Notice::HandoverAsked { election, token }
         } else {
             return;
         };
-        told.push_back(Action::Tell(notice));
+        actions.push_back(Action::Tell(notice));
     }
 
-    /// The store answered an ending.
-    fn ended(&mut self, outcome: &Outcome) -> Move {
-        let State::Stopping { token, ending } = &mut self.state else { return Move::Wait };
+    /// Handles the response to a resignation, withdrawal or handover.
+    fn on_end_response(&mut self, outcome: &Outcome) -> Transition {
+        let State::Stopping { token, ending } = &mut self.state else { return Transition::Wait };
         let led = token.is_some();
         match (outcome, &ending) {
-            // The withdrawal met a grant: the tenure is given back before it was ever used.
+            // The withdrawal raced with a grant: release the unused tenure.
             (Outcome::Refused(Refusal::Leads { token: granted, .. }), _) => {
-                self.burnt = self.burnt.max(*granted);
+                self.last_token = self.last_token.max(*granted);
                 *token = Some(*granted);
-                Move::End(Ending::Resign)
+                Transition::End(Ending::Resign)
             }
-            // The tenure ended in another way, perhaps one that left the candidacy standing.
+            // The tenure ended in another way, which may have left the candidate queued.
             (Outcome::Refused(Refusal::NotLeader { .. }), Ending::Resign) if led => {
                 *token = None;
-                Move::End(Ending::Resign)
+                Transition::End(Ending::Resign)
             }
-            (_, Ending::Resign) => Move::Leave,
+            (_, Ending::Resign) => Transition::Leave,
             (Outcome::Refused(Refusal::NotLeader { .. }), _) => self.rejoin(),
-            // The work has stopped, so leading on without it would hold everybody up.
+            // The work has stopped, so keeping the tenure would block all other candidates.
             (Outcome::Refused(_), Ending::Transfer(_) | Ending::Yield) => {
-                Move::End(Ending::Requeue)
+                Transition::End(Ending::Requeue)
             }
-            // Also after a hand-over, which leaves the candidate in the queue unless it was
-            // evicted meanwhile: a campaign that stands already changes nothing.
+            // A handover leaves the candidate queued unless it was evicted meanwhile. Rejoin in
+            // either case: a repeated campaign is a no-op.
             _ => self.rejoin(),
         }
     }
 
-    fn rejoin(&mut self) -> Move {
+    fn rejoin(&mut self) -> Transition {
         self.state = State::Idle;
-        Move::Rejoin
+        Transition::Rejoin
     }
 
-    /// The session is lost, and with it whatever it carried.
+    /// Handles the loss of the session, and with it of any tenure.
     pub(super) fn lose(&mut self, loss: Loss) -> Option<Notice> {
-        // Late words about the lost session are known by its id; a fresh session starts anew.
+        // Late messages for the lost session are recognized by its id, so the state can be reset.
         self.request = None;
-        self.burnt = Token::default();
+        self.last_token = Token::default();
         self.latest = None;
-        self.unsure = false;
+        self.response_may_be_stale = false;
         match core::mem::replace(&mut self.state, State::Idle) {
             State::Resuming { token } | State::Leading { token, .. } => {
                 self.state = State::Lost;
                 Some(Notice::Lost { election: self.election.clone(), token, loss })
             }
-            // The application was told already and has not said that its work has stopped.
+            // The application was already notified, and has not reported that its work has stopped.
             State::Revoked { .. } | State::Lost => {
                 self.state = State::Lost;
                 None

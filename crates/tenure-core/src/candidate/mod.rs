@@ -1,32 +1,31 @@
-//! What one contending process may believe about itself, and until when.
+//! The client state machine: whether this process leads, and until when.
 //!
-//! A [`Contender`] is one process with one session and any number of contests. Everything that
-//! can end leadership (the lease running out, the session gone, an eviction, a hand-over, its
-//! own resignation) is an input to this one machine, so no cached flag can disagree with it.
+//! A [`Contender`] is one process with one session and any number of contests. Everything that can
+//! end leadership (lease expiry, session loss, eviction, handover, resignation) is an input to this
+//! one state machine, so no cached flag can disagree with it.
 //!
-//! Its methods come in four kinds: wishes of the application (`campaign`, `resign`, ...), news
-//! from the store (`answered`, `renewed`, `seen`, ...), [`Contender::tick`] for the passing of
-//! time, and [`Contender::poll`], which must be called after each of them until it gives
-//! nothing. Moments given to it never go back.
+//! There are four kinds of methods: application requests (`campaign`, `resign`, ...), store events
+//! (`answered`, `renewed`, `seen`, ...), [`Contender::tick`] for timers, and [`Contender::poll`],
+//! which must be drained after each of the others. The time passed in must never decrease.
 //!
-//! **Invariant:** a contest is `Leading` only while a grant of the present session is known
-//! *and* the session's deadline lies ahead. The deadline counts from the sending of the renewal
-//! that was acknowledged ([`crate::timing`]).
+//! **Invariant:** a contest is `Leading` only while a grant to the current session is known *and*
+//! the session's deadline has not passed. The deadline counts from when the acknowledged renewal
+//! was sent ([`crate::timing`]).
 
 mod contest;
-mod length;
 mod session;
 mod ticket;
+mod ttl_change;
 
 use alloc::{collections::BTreeMap, collections::VecDeque, vec::Vec};
 use core::time::Duration;
 
-use contest::{Contest, Ending, Move};
+use contest::{Contest, Ending, Transition};
 pub use contest::{Loss, Phase};
-use length::Retiming;
 use serde::{Deserialize, Serialize};
-use session::{Lifeline, Patience, Renewal};
+use session::{GracePeriod, Renewal, SessionState};
 pub use ticket::Ticket;
+use ttl_change::TtlChange;
 
 use crate::{
     CandidateId, ElectionName, Incarnation, Moment, RequestId, Revision, SessionId, Token, Value,
@@ -34,14 +33,14 @@ use crate::{
     timing::{Drift, Ttl, adaptive::TtlRange},
 };
 
-/// What the store says about one election, as a contender needs to know it.
+/// The part of an election's state that a contender needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// Number of the last change to the election.
+    /// The revision of the last change to the election.
     pub revision: Revision,
     /// The session that holds it, and its token.
     pub holder: Option<(SessionId, Token)>,
-    /// The holder is asked to hand over.
+    /// A handover was requested.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub handover: bool,
     /// The holder's tenure is revoked.
@@ -49,12 +48,12 @@ pub struct Seen {
     pub revoked: bool,
 }
 
-/// What the shell must do.
+/// An action that the caller must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Send a command until it is answered; repeat it unchanged when the answer may be lost.
+    /// Send a command, and retry it unchanged until there is a response.
     Ask {
-        /// Names the request for the store.
+        /// The id by which the store deduplicates retries.
         request: RequestId,
         /// The command.
         command: Command,
@@ -63,73 +62,72 @@ pub enum Action {
     Renew {
         /// The session to renew.
         session: SessionId,
-        /// Names this renewal in its acknowledgement.
+        /// Identifies this renewal in its acknowledgement.
         renewal: u64,
     },
-    /// Tell the application.
+    /// Notify the application.
     Tell(Notice),
 }
 
-/// What the application is told.
+/// A notification for the application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// The candidate contends and waits; the first in line has position 1.
+    /// The candidate is queued.
     Waiting {
-        /// The contest.
+        /// The election.
         election: ElectionName,
-        /// Place in the order of succession when it joined.
+        /// The position in the order of succession when it joined, from 1.
         position: u32,
     },
     /// The candidate leads now.
     Elected {
-        /// The contest.
+        /// The election.
         election: ElectionName,
         /// The tenure's fencing token.
         token: Token,
     },
-    /// The leader is asked to hand over: stop the work, then call [`Contender::stopped`].
+    /// A handover was requested: stop the work, then call [`Contender::stopped`].
     HandoverAsked {
-        /// The contest.
+        /// The election.
         election: ElectionName,
         /// The tenure that is to end.
         token: Token,
     },
-    /// The candidate does not lead any more. If its work still runs, that must stop now, and
-    /// [`Contender::stopped`] must be called when it has.
+    /// The candidate no longer leads. Stop the work immediately, then call [`Contender::stopped`].
     Lost {
-        /// The contest.
+        /// The election.
         election: ElectionName,
         /// The tenure that ended.
         token: Token,
-        /// Why.
+        /// The reason.
         loss: Loss,
     },
-    /// The candidate left the contest as it wished.
+    /// The candidate has left the election, as requested.
     Left {
-        /// The contest.
+        /// The election.
         election: ElectionName,
     },
-    /// The store refused to let the candidate contend; the shell may try again later.
+    /// The store refused the campaign. The caller may retry later.
     Refused {
-        /// The contest.
+        /// The election.
         election: ElectionName,
-        /// Why.
+        /// The reason.
         refusal: Refusal,
     },
 }
 
-/// One process that contends.
+/// The election state of one process.
 #[derive(Debug)]
 pub struct Contender {
     process: Incarnation,
-    lifeline: Lifeline,
+    session_state: SessionState,
     contests: BTreeMap<ElectionName, Contest>,
-    /// Tokens that are over for the present session, of contests that were left.
-    burnt: BTreeMap<ElectionName, Token>,
-    /// What each unanswered request was for.
-    asked: BTreeMap<u64, PendingRequest>,
+    /// The current session's last ended token in each election that it has left.
+    ended_tokens: BTreeMap<ElectionName, Token>,
+    /// Requests without a response, by number.
+    pending: BTreeMap<u64, PendingRequest>,
     next_request: u64,
-    asks_on: bool,
+    keep_expired_session: bool,
     closing: bool,
     actions: VecDeque<Action>,
 }
@@ -148,36 +146,36 @@ enum Purpose {
     Close,
 }
 
-/// Left contests whose last token is remembered: a sighting that old does not arrive any more.
-const MAX_BURNT: usize = 1024;
+/// Maximum number of left elections whose last token is kept. Older updates no longer arrive.
+const MAX_ENDED_TOKENS: usize = 1024;
 
 impl Contender {
-    /// A contender that has no session yet and opens one with its first campaign. Its lease has
-    /// the length given, or follows what its renewals go through between two bounds.
+    /// Creates a contender, which opens a session with its first campaign. The ttl is either fixed,
+    /// or adapts to renewal latency within a range.
     #[must_use]
     pub fn new(process: Incarnation, ttl: impl Into<TtlRange>, drift: Drift) -> Self {
         Self {
             process,
-            lifeline: Lifeline::new(ttl.into(), drift),
+            session_state: SessionState::new(ttl.into(), drift),
             contests: BTreeMap::new(),
-            burnt: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            ended_tokens: BTreeMap::new(),
+            pending: BTreeMap::new(),
             next_request: 1,
-            asks_on: false,
+            keep_expired_session: false,
             closing: false,
             actions: VecDeque::new(),
         }
     }
 
-    /// Who only waits loses nothing when the lease runs out by its own clock. With this it keeps its
-    /// session then, and its places in the queues, until the store says that the session is gone.
-    /// Only for a store that answers every renewal.
+    /// Keeps the session and its queue positions after local lease expiry, until the store reports
+    /// that the session has ended. Applies only while the process leads nothing, so that expiry
+    /// costs nothing. Requires a store that responds to every renewal.
     #[must_use]
-    pub fn asking_on(self) -> Self {
-        Self { asks_on: true, ..self }
+    pub fn keep_session_while_waiting(self) -> Self {
+        Self { keep_expired_session: true, ..self }
     }
 
-    /// The next thing to do, until there is none.
+    /// Returns the next action. Call it until it returns `None`.
     pub fn poll(&mut self) -> Option<Action> {
         self.actions.pop_front()
     }
@@ -185,37 +183,37 @@ impl Contender {
     /// When [`Contender::tick`] must be called at the latest.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.lifeline.next_deadline()
+        self.session_state.next_deadline()
     }
 
-    /// The present session and until when this process may believe in it.
+    /// The current session, and until when its lease is valid locally.
     #[must_use]
     pub fn validity(&self) -> Option<(SessionId, Moment)> {
-        self.lifeline.validity()
+        self.session_state.validity()
     }
 
-    /// Length of the lease that is in force: what renewals count with.
+    /// The ttl currently used to compute deadlines.
     #[must_use]
     pub fn ttl(&self) -> Ttl {
-        self.lifeline.ttl()
+        self.session_state.ttl()
     }
 
-    /// Where one contest stands.
+    /// The phase of one contest.
     #[must_use]
     pub fn phase(&self, election: &ElectionName) -> Phase {
         self.contests.get(election).map_or(Phase::Observing, Contest::phase)
     }
 
-    /// Whether this contest is being left, which the store has not confirmed yet.
+    /// Whether a request to leave this election is still unconfirmed.
     #[must_use]
     pub fn is_leaving(&self, election: &ElectionName) -> bool {
         self.contests.get(election).is_some_and(Contest::is_leaving)
     }
 
-    // Wishes of the application
+    // Application requests
 
-    /// Starts to contend. Contending for an election that it is in already changes nothing,
-    /// also while it is still leaving: wait for [`Notice::Left`] first.
+    /// Starts a campaign. Does nothing if the contender is already in this election, or is still
+    /// leaving it: wait for [`Notice::Left`] first.
     pub fn campaign(
         &mut self,
         election: ElectionName,
@@ -228,190 +226,196 @@ impl Contender {
             return;
         }
         let name = election.clone();
-        let burnt = self.burnt.remove(&name).unwrap_or_default();
-        let contest = Contest::new(election, candidate, value, standing, burnt);
+        let last_token = self.ended_tokens.remove(&name).unwrap_or_default();
+        let contest = Contest::new(election, candidate, value, standing, last_token);
         self.contests.insert(name.clone(), contest);
         self.join_or_open(&name, now);
     }
 
-    /// The application wants to leave a contest; a leader's work must have stopped. With `to`,
-    /// leadership goes to that candidate and this one stays in the queue; if it does not lead (any
-    /// more), it has nothing to hand over and just stays.
+    /// Leaves an election. A leader's work must have stopped. With `to`, transfers leadership to
+    /// that candidate and stays in the queue; a candidate that does not lead just stays.
     pub fn resign(&mut self, election: &ElectionName, to: Option<CandidateId>) {
         let Some(contest) = self.contests.get_mut(election) else { return };
         let next = match to {
             Some(to) => contest.transfer(to),
             None => {
                 let next = contest.resign();
-                if self.lifeline.is_in_doubt() {
+                if self.session_state.is_expired_locally() {
                     let others_wait = self.contests.len() > 1;
-                    let patience = if others_wait { Patience::Lease } else { Patience::None };
-                    self.lifeline.hurry(patience);
+                    let grace = if others_wait { GracePeriod::OneTtl } else { GracePeriod::None };
+                    self.session_state.limit_grace_period(grace);
                 }
                 next
             }
         };
-        self.go_on(election, next);
+        self.apply_transition(election, next);
     }
 
-    /// The work of a tenure that was lost, revoked or asked to be handed over has stopped.
+    /// Reports that the work has stopped after a loss, revocation or handover request.
     pub fn stopped(&mut self, election: &ElectionName, now: Moment) {
         let Some(contest) = self.contests.get_mut(election) else { return };
         match contest.work_stopped() {
-            Move::Rejoin => self.join_or_open(election, now),
-            next => self.go_on(election, next),
+            Transition::Rejoin => self.join_or_open(election, now),
+            next => self.apply_transition(election, next),
         }
     }
 
-    /// Leaves everything: the work of every tenure must have stopped.
+    /// Leaves all elections and closes the session. All work must have stopped.
     pub fn close(&mut self) {
         self.closing = true;
         self.contests.clear();
-        if let Some(session) = self.lifeline.forget() {
+        if let Some(session) = self.session_state.forget() {
             self.close_session(session);
         }
     }
 
-    /// The lease is to have another length, or other bounds. What is in force changes when the
-    /// store has agreed, see [`Contender::ttl`].
+    /// Requests a different ttl or range. See [`Contender::ttl`] for the effective value, which
+    /// follows once the store agrees.
     pub fn set_ttl(&mut self, ttl: impl Into<TtlRange>) {
-        self.lifeline.set_range(ttl.into());
+        self.session_state.set_range(ttl.into());
     }
 
-    /// Stopping the work takes so long, and must be done when the lease is over: one that adapts is
-    /// long enough for both, that and late renewals.
+    /// Sets the time needed to stop the work before the lease expires. An adaptive ttl covers both
+    /// this reserve and late renewals.
     pub fn set_reserve(&mut self, reserve: Duration) {
-        self.lifeline.set_reserve(reserve);
+        self.session_state.set_reserve(reserve);
     }
 
-    // News from the store
+    // Store events
 
-    /// The answer to a request of [`Action::Ask`]. Answers for an older session are dropped.
+    /// Handles the response to an [`Action::Ask`]. Responses for an older session are ignored.
     pub fn answered(&mut self, request: RequestId, outcome: &Outcome, now: Moment) {
         if request.process != self.process {
             return;
         }
-        let Some(asked) = self.asked.remove(&request.number) else { return };
-        if !self.lifeline.is_current(asked.session) {
+        let Some(pending) = self.pending.remove(&request.number) else { return };
+        if !self.session_state.is_current(pending.session) {
             return;
         }
         if let Outcome::Refused(Refusal::NoSession { session }) = outcome {
             self.session_gone(*session, now);
             return;
         }
-        match asked.purpose {
-            Purpose::Open => self.opened(outcome, now),
+        match pending.purpose {
+            Purpose::Open => self.on_open_response(outcome, now),
             Purpose::Contest(election) => {
-                self.contest_answered(&election, request.number, outcome, now);
+                self.on_contest_response(&election, request.number, outcome, now);
             }
-            Purpose::Retime => self.lifeline.retimed(*outcome == Outcome::Done),
+            Purpose::Retime => self.session_state.on_ttl_change_response(*outcome == Outcome::Done),
             Purpose::Close => {}
         }
     }
 
-    /// A renewal was acknowledged with proof that the store's leader led after receiving it.
+    /// Handles a renewal acknowledgement, which proves that the store's leader still led after
+    /// receiving the renewal.
     ///
-    /// Whatever the store knew when it *received* the renewal about the elections that this process
-    /// contends for, also about those that have struck it off, must have been passed to
-    /// [`Contender::seen`] before: an eviction waits only for renewals
-    /// that were received before it, so an acknowledgement that came without news of the
-    /// eviction would let this process believe for longer than the eviction waits.
+    /// Everything that the store knew about this process's elections when it *received* the renewal
+    /// must already have been passed to [`Contender::seen`], including for elections that have
+    /// removed this candidate. An eviction only waits out renewals received before it, so an
+    /// acknowledgement that overtook the eviction would keep the lease valid locally for longer
+    /// than the eviction waits.
     pub fn renewed(&mut self, session: SessionId, renewal: u64, now: Moment) {
-        if self.lifeline.is_current(session) && self.lifeline.acknowledged(Renewal(renewal), now) {
-            self.sure_again(session);
+        if self.session_state.is_current(session)
+            && self.session_state.acknowledged(Renewal(renewal), now)
+        {
+            self.on_session_recovered(session);
         }
     }
 
-    /// How long the last renewal took, from its sending to [`Contender::renewed`]. Told once; none
-    /// when it came too late to count.
+    /// Takes the latency of the last renewal, from sending to [`Contender::renewed`]. `None` if it
+    /// was already taken, or the acknowledgement came too late to count.
     pub fn renewal_took(&mut self) -> Option<Duration> {
-        self.lifeline.renewal_took()
+        self.session_state.take_latency()
     }
 
-    /// The store says that a session is not open.
+    /// Handles the store's report that a session is not open.
     pub fn session_gone(&mut self, session: SessionId, now: Moment) {
-        if self.lifeline.is_current(session) {
+        if self.session_state.is_current(session) {
             self.lose_session(Loss::SessionGone, now);
         }
     }
 
-    /// The store's latest word on an election.
+    /// Handles an update of an election's state.
     pub fn seen(&mut self, election: &ElectionName, seen: &Seen, now: Moment) {
-        let Some((session, deadline)) = self.lifeline.validity() else { return };
+        let Some((session, deadline)) = self.session_state.validity() else { return };
         let Some(contest) = self.contests.get_mut(election) else { return };
-        let next = contest.seen(session, deadline > now, seen, &mut self.actions);
-        self.go_on(election, next);
+        let next = contest.on_update(session, deadline > now, seen, &mut self.actions);
+        self.apply_transition(election, next);
     }
 
-    /// Time has passed: renews, and ends what has run out.
+    /// Runs the timers: sends renewals and detects expiry.
     pub fn tick(&mut self, now: Moment) {
-        self.lifeline.measure(now);
-        if self.lifeline.has_expired(now) && !self.goes_on_asking(now) {
+        self.session_state.measure(now);
+        if self.session_state.has_expired(now) && !self.keeps_expired_session(now) {
             self.lose_session(Loss::Expired, now);
         }
-        if self.lifeline.retry_due(now) {
+        if self.session_state.retry_due(now) {
             self.open(now);
         }
-        if let Some((session, Retiming { ttl, number })) = self.lifeline.retiming(now) {
+        if let Some((session, TtlChange { ttl, number })) = self.session_state.ttl_change(now) {
             let command = Command::Retime { session, ttl, number };
-            self.ask(session, Purpose::Retime, command);
+            self.send(session, Purpose::Retime, command);
         }
-        if let Some((session, renewal)) = self.lifeline.renewal_due(now) {
+        if let Some((session, renewal)) = self.session_state.renewal_due(now) {
             self.actions.push_back(Action::Renew { session, renewal: renewal.0 });
         }
     }
 
-    // Inside
+    // Internals
 
-    /// The lease has run out. Whether the store is asked on all the same.
-    fn goes_on_asking(&mut self, now: Moment) -> bool {
-        if !self.lifeline.is_in_doubt() {
-            let waits = |contest: &Contest| contest.is_stopped() && !contest.is_leaving();
-            if !self.asks_on || self.contests.is_empty() || !self.contests.values().all(waits) {
+    /// Called after local expiry. Returns whether to keep renewing the session anyway.
+    fn keeps_expired_session(&mut self, now: Moment) -> bool {
+        if !self.session_state.is_expired_locally() {
+            let is_waiting = |contest: &Contest| contest.is_stopped() && !contest.is_leaving();
+            if !self.keep_expired_session
+                || self.contests.is_empty()
+                || !self.contests.values().all(is_waiting)
+            {
                 return false;
             }
-            self.lifeline.doubt();
+            self.session_state.keep_after_expiry();
         }
-        self.lifeline.has_patience(now)
+        self.session_state.within_grace_period(now)
     }
 
-    /// The store has counted with the session all the time.
-    fn sure_again(&mut self, session: SessionId) {
+    /// The store kept the session open, although it had expired locally.
+    fn on_session_recovered(&mut self, session: SessionId) {
         let elections: Vec<_> = self.contests.keys().cloned().collect();
         for election in elections {
             let Some(contest) = self.contests.get_mut(&election) else { continue };
-            let next = contest.sure_again(session, &mut self.actions);
-            self.go_on(&election, next);
+            let next = contest.on_session_recovered(session, &mut self.actions);
+            self.apply_transition(&election, next);
         }
     }
 
     fn open(&mut self, now: Moment) {
-        if self.closing || self.lifeline.is_opening() {
+        if self.closing || self.session_state.is_opening() {
             return;
         }
-        // Naming the old session says that nothing runs under it any more.
+        // Superseding the old session declares that all its work has stopped.
         let all_stopped = self.contests.values().all(Contest::is_stopped);
-        let (session, old) = self.lifeline.begin(self.process, now);
+        let (session, old) = self.session_state.begin(self.process, now);
         let command = Command::OpenSession {
             session,
-            ttl: self.lifeline.ttl(),
+            ttl: self.session_state.ttl(),
             supersedes: old.filter(|_| all_stopped),
         };
-        self.ask(session, Purpose::Open, command);
+        self.send(session, Purpose::Open, command);
     }
 
-    fn opened(&mut self, outcome: &Outcome, now: Moment) {
+    fn on_open_response(&mut self, outcome: &Outcome, now: Moment) {
         match outcome {
-            // So late that little or nothing is left of the lease: take a fresh one.
-            Outcome::Done if !self.lifeline.opened(now) => {
+            // The response came so late that little or none of the lease is left. Open a new
+            // session.
+            Outcome::Done if !self.session_state.opened(now) => {
                 return self.lose_session(Loss::Expired, now);
             }
             Outcome::Done => {}
-            // The store is full, or the number was used by a request of ours that was believed
-            // lost: try a fresh one a little later.
-            _ => return self.lifeline.retry_later(now),
+            // The store is full, or a request that we considered lost has used this session number.
+            // Retry later with a new one.
+            _ => return self.session_state.retry_later(now),
         }
-        let Some(session) = self.lifeline.open_session() else { return };
+        let Some(session) = self.session_state.open_session() else { return };
         let elections: Vec<_> = self.contests.keys().cloned().collect();
         for election in elections {
             self.join(session, &election);
@@ -421,25 +425,25 @@ impl Contender {
     fn join(&mut self, session: SessionId, election: &ElectionName) {
         let Some(contest) = self.contests.get_mut(election) else { return };
         let Some(command) = contest.join(session) else { return };
-        self.ask_for(session, election, command);
+        self.send_for_contest(session, election, command);
     }
 
-    fn contest_answered(
+    fn on_contest_response(
         &mut self,
         election: &ElectionName,
         number: u64,
         outcome: &Outcome,
         now: Moment,
     ) {
-        let Some((session, deadline)) = self.lifeline.validity() else { return };
+        let Some((session, deadline)) = self.session_state.validity() else { return };
         let Some(contest) = self.contests.get_mut(election) else { return };
         let valid = deadline > now;
-        let next = contest.answered(number, session, valid, outcome, &mut self.actions);
-        self.go_on(election, next);
+        let next = contest.on_response(number, session, valid, outcome, &mut self.actions);
+        self.apply_transition(election, next);
     }
 
     fn join_or_open(&mut self, election: &ElectionName, now: Moment) {
-        match self.lifeline.open_session() {
+        match self.session_state.open_session() {
             Some(session) => self.join(session, election),
             None => self.open(now),
         }
@@ -447,25 +451,25 @@ impl Contender {
 
     fn end(&mut self, election: &ElectionName, ending: Ending) {
         let Some(contest) = self.contests.get_mut(election) else { return };
-        // Without a session nothing is held; what an older one held ends with its lease.
-        let Some(session) = self.lifeline.open_session() else { return self.leave(election) };
+        // Without a session nothing is held. The holds of an older session expire with its lease.
+        let Some(session) = self.session_state.open_session() else { return self.leave(election) };
         let command = contest.end(session, ending);
-        self.ask_for(session, election, command);
+        self.send_for_contest(session, election, command);
     }
 
-    fn go_on(&mut self, election: &ElectionName, next: Move) {
+    fn apply_transition(&mut self, election: &ElectionName, next: Transition) {
         match next {
-            Move::Wait => {}
-            Move::AskAtOnce => self.lifeline.hurry(Patience::Renewal),
-            // Without an open session, one is being opened, and every contest joins it then.
-            Move::Rejoin => {
-                if let Some(session) = self.lifeline.open_session() {
+            Transition::Wait => {}
+            Transition::RenewNow => self.session_state.limit_grace_period(GracePeriod::OneRenewal),
+            // Otherwise a session is being opened, and every contest joins once it is open.
+            Transition::Rejoin => {
+                if let Some(session) = self.session_state.open_session() {
                     self.join(session, election);
                 }
             }
-            Move::End(ending) => self.end(election, ending),
-            Move::Leave => self.leave(election),
-            Move::Forget => self.forget(election),
+            Transition::End(ending) => self.end(election, ending),
+            Transition::Leave => self.leave(election),
+            Transition::Forget => self.forget(election),
         }
     }
 
@@ -476,30 +480,30 @@ impl Contender {
 
     fn forget(&mut self, election: &ElectionName) {
         let Some(contest) = self.contests.remove(election) else { return };
-        if contest.burnt() == Token::default() {
+        if contest.last_token() == Token::default() {
             return;
         }
-        self.burnt.insert(election.clone(), contest.burnt());
-        if self.burnt.len() > MAX_BURNT {
-            let oldest = self.burnt.iter().min_by_key(|(_, token)| **token);
+        self.ended_tokens.insert(election.clone(), contest.last_token());
+        if self.ended_tokens.len() > MAX_ENDED_TOKENS {
+            let oldest = self.ended_tokens.iter().min_by_key(|(_, token)| **token);
             if let Some(oldest) = oldest.map(|(election, _)| election.clone()) {
-                self.burnt.remove(&oldest);
+                self.ended_tokens.remove(&oldest);
             }
         }
     }
 
     fn close_session(&mut self, session: SessionId) {
         let command = Command::CloseSession { session, reason: SessionEnd::Closed };
-        self.ask(session, Purpose::Close, command);
+        self.send(session, Purpose::Close, command);
     }
 
     fn lose_session(&mut self, loss: Loss, now: Moment) {
-        let nothing_ran =
-            self.lifeline.is_in_doubt() && self.contests.values().all(Contest::is_stopped);
-        let lost = self.lifeline.forget();
+        let nothing_ran = self.session_state.is_expired_locally()
+            && self.contests.values().all(Contest::is_stopped);
+        let lost = self.session_state.forget();
         let leaving = self.contests.iter().filter(|(_, contest)| contest.is_leaving());
         let leaving: Vec<_> = leaving.map(|(election, _)| election.clone()).collect();
-        // What was asked for last may still be granted, and not every store ends that by time.
+        // The last campaign may still be granted, and not every store expires such a grant.
         let may_hold = loss == Loss::Expired && !leaving.is_empty();
         for election in leaving {
             self.leave(&election);
@@ -507,34 +511,34 @@ impl Contender {
         for contest in self.contests.values_mut() {
             self.actions.extend(contest.lose(loss).map(Action::Tell));
         }
-        self.burnt.clear();
-        // Contests that were only waiting go on under a fresh session at once; those that led
-        // follow when their work has stopped.
+        self.ended_tokens.clear();
+        // Waiting contests continue under a new session immediately. Those that led follow when
+        // their work has stopped.
         if self.contests.is_empty() {
-            // No later session will say that nothing runs under this one.
+            // No later session will supersede this one.
             if let Some(session) = lost.filter(|_| may_hold) {
                 self.close_session(session);
             }
-        } else if self.lifeline.may_begin(self.process, now) {
+        } else if self.session_state.may_begin(self.process, now) {
             self.open(now);
         } else if let Some(session) = lost.filter(|_| nothing_ran) {
-            // The lost session may have been elected. The next session, which would say that
-            // nothing runs under the lost one, comes later.
+            // The lost session may have been elected, and the session that would supersede it is
+            // delayed by backoff.
             self.close_session(session);
         }
     }
 
-    fn ask_for(&mut self, session: SessionId, election: &ElectionName, command: Command) {
-        let number = self.ask(session, Purpose::Contest(election.clone()), command);
+    fn send_for_contest(&mut self, session: SessionId, election: &ElectionName, command: Command) {
+        let number = self.send(session, Purpose::Contest(election.clone()), command);
         if let Some(contest) = self.contests.get_mut(election) {
-            contest.awaits(number);
+            contest.set_pending_request(number);
         }
     }
 
-    fn ask(&mut self, session: SessionId, purpose: Purpose, command: Command) -> u64 {
+    fn send(&mut self, session: SessionId, purpose: Purpose, command: Command) -> u64 {
         let number = self.next_request;
         self.next_request += 1;
-        self.asked.insert(number, PendingRequest { session, purpose });
+        self.pending.insert(number, PendingRequest { session, purpose });
         let request = RequestId { process: self.process, number };
         self.actions.push_back(Action::Ask { request, command });
         number

@@ -1,24 +1,24 @@
-//! The session of a contender: opened, renewed, lost.
+//! A contender's session: opening, renewal and expiry.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-use super::length::{Length, Retiming};
+use super::ttl_change::{TtlChange, TtlState};
 use crate::{
     Incarnation, Moment, SessionId,
     timing::{
         Drift, Ttl,
-        adaptive::{Pace, TtlRange},
+        adaptive::{TtlEstimator, TtlRange},
         holder_deadline,
     },
 };
 
-/// Renewals that may be under way at once; older ones are forgotten. Their acknowledgements would only
-/// tell how slow the store is.
-const MAX_RENEWALS: usize = 32;
+/// Older in-flight renewals are forgotten. Their acknowledgements would only show how slow the
+/// store is.
+const MAX_PENDING_RENEWALS: usize = 32;
 
-/// The pause between sessions that are never renewed doubles at most this often.
-const LONGEST_PAUSE: u32 = 3;
+/// Limits the backoff between sessions that are never renewed.
+const MAX_BACKOFF_DOUBLINGS: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Renewal(pub(super) u64);
@@ -27,7 +27,7 @@ pub(super) struct Renewal(pub(super) u64);
 enum State {
     Closed,
     Refused { retry: Moment },
-    Opening { session: SessionId, follows: Option<SessionId>, first_sent: Moment },
+    Opening { session: SessionId, previous: Option<SessionId>, first_sent: Moment },
     Open(OpenSession),
 }
 
@@ -36,88 +36,87 @@ struct OpenSession {
     session: SessionId,
     deadline: Moment,
     next_renewal: Moment,
-    /// When the last renewal that was acknowledged was sent, and when the next one was planned
-    /// then.
+    /// When the last acknowledged renewal was sent, and when the next one was then scheduled.
     confirmed: Moment,
     planned: Moment,
-    doubt: Option<Doubt>,
-    /// Something has happened that cannot wait for the next renewal.
-    hurries: bool,
-    patience: Patience,
+    local_expiry: Option<LocalExpiry>,
+    /// Renew immediately instead of waiting for the next interval.
+    renew_now: bool,
+    grace: GracePeriod,
 }
 
-/// The lease has run out by this process's clock. The store may still count with the session, so it
-/// is asked on: what cannot be renewed could not be opened anew either.
+/// The lease has expired by this process's clock. The store may still have the session, so renewals
+/// continue: if they fail, opening a new session would fail too.
 #[derive(Debug, Clone, Copy)]
-struct Doubt {
-    /// When the session is given up all the same.
+struct LocalExpiry {
+    /// When the session is abandoned anyway.
     until: Option<Moment>,
 }
 
-/// For how long the store is asked on when the lease has run out.
+/// How long renewals continue after local expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Patience {
-    /// Until the store says that the session is gone.
-    Endless,
-    /// Somebody wants to leave, who would have to wait for the answer.
-    Lease,
-    /// The store has granted something, and elects nobody else while it counts on this session.
-    Renewal,
-    /// Nobody contends any more.
+pub(super) enum GracePeriod {
+    /// Until the store reports that the session has ended.
+    Unlimited,
+    /// A contest is leaving, and would have to wait for the response.
+    OneTtl,
+    /// The store has granted an election, and elects nobody else while this session is open.
+    OneRenewal,
+    /// No contest is left.
     None,
 }
 
-/// A renewal under way: when it was sent, and the length that it counts with.
+/// A renewal in flight, with its send time and the ttl in effect then.
 type PendingRenewal = (Renewal, Moment, Ttl);
 
-/// The session and until when it may be believed in.
+/// The session, and until when its lease is valid locally.
 #[derive(Debug)]
-pub(super) struct Lifeline {
-    pace: Pace,
-    length: Length,
+pub(super) struct SessionState {
+    estimator: TtlEstimator,
+    ttl_state: TtlState,
     drift: Drift,
     state: State,
     sessions: u32,
-    /// Sessions in a row of which no renewal was acknowledged, the present one included.
-    stillborn: u32,
+    /// Consecutive sessions without an acknowledged renewal, including the current one.
+    unrenewed_sessions: u32,
     last: Option<SessionId>,
     renewals: u64,
-    under_way: VecDeque<PendingRenewal>,
-    /// How long the last renewal took that was acknowledged, until somebody has asked.
-    took: Option<Duration>,
+    in_flight: VecDeque<PendingRenewal>,
+    /// The latency of the last acknowledged renewal, until it is taken.
+    last_latency: Option<Duration>,
 }
 
-impl Lifeline {
+impl SessionState {
     pub(super) fn new(range: TtlRange, drift: Drift) -> Self {
-        let pace = Pace::begin(range);
+        let estimator = TtlEstimator::begin(range);
         Self {
-            length: Length::new(pace.wanted()),
-            pace,
+            ttl_state: TtlState::new(estimator.wanted()),
+            estimator,
             drift,
             state: State::Closed,
             sessions: 0,
-            stillborn: 0,
+            unrenewed_sessions: 0,
             last: None,
             renewals: 0,
-            under_way: VecDeque::new(),
-            took: None,
+            in_flight: VecDeque::new(),
+            last_latency: None,
         }
     }
 
-    /// The length that renewals count with.
+    /// The ttl used to compute deadlines.
     pub(super) fn ttl(&self) -> Ttl {
-        self.length.counting()
+        self.ttl_state.effective()
     }
 
     pub(super) fn set_range(&mut self, range: TtlRange) {
-        self.pace.set_range(range);
+        self.estimator.set_range(range);
     }
 
     pub(super) fn set_reserve(&mut self, reserve: Duration) {
-        self.pace.set_reserve(reserve);
+        self.estimator.set_reserve(reserve);
     }
 
-    /// A fresh session id, and the one it follows.
+    /// Starts opening a session. Returns its id and that of the previous session.
     pub(super) fn begin(
         &mut self,
         process: Incarnation,
@@ -125,45 +124,48 @@ impl Lifeline {
     ) -> (SessionId, Option<SessionId>) {
         self.sessions += 1;
         let session = SessionId { process, number: self.sessions };
-        let follows = self.last.replace(session);
-        self.state = State::Opening { session, follows, first_sent: now };
-        self.under_way.clear();
-        self.length = Length::new(self.pace.wanted());
-        (session, follows)
+        let previous = self.last.replace(session);
+        self.state = State::Opening { session, previous, first_sent: now };
+        self.in_flight.clear();
+        self.ttl_state = TtlState::new(self.estimator.wanted());
+        (session, previous)
     }
 
-    /// The store opened it. False when so much time has passed since the request was first
-    /// sent that the lease is over already, or that a fresh session is the better start.
+    /// The store opened the session. Returns false if that took so long that the lease has expired,
+    /// or so little is left that a new session is better.
     pub(super) fn opened(&mut self, now: Moment) -> bool {
         let State::Opening { session, first_sent, .. } = self.state else { return false };
-        self.stillborn += 1;
+        self.unrenewed_sessions += 1;
         let deadline = holder_deadline(first_sent, self.ttl(), self.drift);
         let confirmed = first_sent;
-        let (next_renewal, planned, doubt, hurries) = (now, now, None, false);
+        let next_renewal = now;
+        let planned = now;
+        let local_expiry = None;
+        let renew_now = false;
         self.state = State::Open(OpenSession {
             session,
             deadline,
             next_renewal,
             confirmed,
             planned,
-            doubt,
-            hurries,
-            patience: Patience::Endless,
+            local_expiry,
+            renew_now,
+            grace: GracePeriod::Unlimited,
         });
         let in_time = deadline > now;
-        if !in_time && self.stillborn > 1 {
-            // Once, the store may have been away. Twice, it needs so long, and no lease that is shorter
-            // would ever begin.
-            self.pace.lost(now.since(first_sent));
+        if !in_time && self.unrenewed_sessions > 1 {
+            // Once may be an outage. Twice means that the store is this slow, and a shorter lease
+            // would never start.
+            self.estimator.lost(now.since(first_sent));
         }
-        // The request waited for the store to come up. A tenure that began under what is left of
-        // this lease could end before its first renewal is answered.
+        // The request waited for the store to come up. A tenure that started on the rest of this
+        // lease could expire before the first renewal is acknowledged.
         let mostly_spent = now.since(first_sent) > self.ttl().get() / 2;
-        in_time && (!mostly_spent || self.stillborn > 1)
+        in_time && (!mostly_spent || self.unrenewed_sessions > 1)
     }
 
-    /// Takes over a session that another contender has opened. Nothing is believed until a renewal is
-    /// acknowledged, for which it waits a lease.
+    /// Takes over a session that another contender opened. The lease is not valid until a renewal
+    /// is acknowledged, which may take up to one ttl.
     pub(super) fn resume(&mut self, session: SessionId, now: Moment) {
         (self.sessions, self.last) = (session.number, Some(session));
         self.state = State::Open(OpenSession {
@@ -172,30 +174,30 @@ impl Lifeline {
             next_renewal: now,
             confirmed: now,
             planned: now,
-            doubt: Some(Doubt { until: None }),
-            hurries: false,
-            patience: Patience::Lease,
+            local_expiry: Some(LocalExpiry { until: None }),
+            renew_now: false,
+            grace: GracePeriod::OneTtl,
         });
     }
 
-    /// The store refused to open it, so the one before it is still the last that was open.
+    /// The store refused to open the session, so the previous one is still the last that was open.
     pub(super) fn retry_later(&mut self, now: Moment) {
-        if let State::Opening { follows, .. } = self.state {
-            self.last = follows;
+        if let State::Opening { previous, .. } = self.state {
+            self.last = previous;
         }
         self.state = State::Refused { retry: now + self.ttl().renew_interval() };
     }
 
-    /// Takes a fresh session at `now`, or later when the last ones did not live long enough to be
-    /// renewed: a store that cannot keep up is not helped by a thousand processes that all ask for
-    /// the next one at once. False when it is to be later.
+    /// Returns whether a new session may be opened now. If recent sessions expired before their
+    /// first renewal, schedules it with backoff instead, so that a thousand processes do not all
+    /// retry at once against an overloaded store.
     pub(super) fn may_begin(&mut self, process: Incarnation, now: Moment) -> bool {
-        let Some(doublings) = self.stillborn.checked_sub(3) else { return true };
-        let longest = self.ttl().renew_interval() * (2 << doublings.min(LONGEST_PAUSE));
-        // Each process at another moment of the second half.
-        let spread = process.get().rotate_left(self.sessions) % 1024;
-        let pause = longest / 2 + longest / 2048 * u32::try_from(spread).unwrap_or(0);
-        self.state = State::Refused { retry: now + pause };
+        let Some(doublings) = self.unrenewed_sessions.checked_sub(3) else { return true };
+        let max_backoff = self.ttl().renew_interval() * (2 << doublings.min(MAX_BACKOFF_DOUBLINGS));
+        // Jitter: each process picks a different point in the second half of the interval.
+        let jitter = process.get().rotate_left(self.sessions) % 1024;
+        let backoff = max_backoff / 2 + max_backoff / 2048 * u32::try_from(jitter).unwrap_or(0);
+        self.state = State::Refused { retry: now + backoff };
         false
     }
 
@@ -203,130 +205,131 @@ impl Lifeline {
         matches!(self.state, State::Refused { retry } if retry <= now)
     }
 
-    /// True when this ends a doubt.
+    /// Returns true if this recovers the session from local expiry.
     pub(super) fn acknowledged(&mut self, renewal: Renewal, now: Moment) -> bool {
-        let Some(at) = self.under_way.iter().position(|(known, ..)| *known == renewal) else {
+        let Some(index) = self.in_flight.iter().position(|(known, ..)| *known == renewal) else {
             return false;
         };
-        let (_, sent, counted) = self.under_way[at];
-        self.under_way.drain(..=at);
+        let (_, sent, sent_ttl) = self.in_flight[index];
+        self.in_flight.drain(..=index);
         let State::Open(open) = &mut self.state else { return false };
-        // A lease that has run out stays lost, whatever arrives afterwards, unless nothing was led
-        // under it.
-        if open.deadline <= now && open.doubt.is_none() {
+        // An expired lease stays lost whatever arrives later, unless nothing was led under it.
+        if open.deadline <= now && open.local_expiry.is_none() {
             return false;
         }
-        // Never longer than was agreed when it was sent, nor than what is agreed by now.
-        let ttl = counted.min(self.length.counting());
+        // Use the smaller of the ttl at send time and the current one.
+        let ttl = sent_ttl.min(self.ttl_state.effective());
         let deadline = holder_deadline(sent, ttl, self.drift);
         if deadline.max(open.deadline) <= now {
-            self.pace.lost(now.since(sent));
+            self.estimator.lost(now.since(sent));
             return false;
         }
-        self.stillborn = 0;
+        self.unrenewed_sessions = 0;
         open.deadline = open.deadline.max(deadline);
-        open.patience = Patience::Endless;
-        let doubt = open.doubt.take();
-        self.took = Some(now.since(sent));
-        // How long a doubt has lasted was counted when it began.
-        let overdue = if doubt.is_some() { Duration::ZERO } else { now.since(open.planned) };
-        self.pace.acknowledged(now.since(sent), overdue);
+        open.grace = GracePeriod::Unlimited;
+        let local_expiry = open.local_expiry.take();
+        self.last_latency = Some(now.since(sent));
+        // A local expiry was already measured when it began.
+        let overdue = if local_expiry.is_some() { Duration::ZERO } else { now.since(open.planned) };
+        self.estimator.acknowledged(now.since(sent), overdue);
         open.confirmed = open.confirmed.max(sent);
-        open.planned = open.confirmed + counted.renew_interval();
-        doubt.is_some()
+        open.planned = open.confirmed + sent_ttl.renew_interval();
+        local_expiry.is_some()
     }
 
-    /// The lease has run out, and nothing was led under it: the store is asked on.
-    pub(super) fn doubt(&mut self) {
+    /// Keeps renewing an expired session under which nothing was led.
+    pub(super) fn keep_after_expiry(&mut self) {
         if let State::Open(open) = &mut self.state {
-            open.doubt = Some(Doubt { until: None });
+            open.local_expiry = Some(LocalExpiry { until: None });
         }
     }
 
-    pub(super) fn is_in_doubt(&self) -> bool {
-        matches!(&self.state, State::Open(OpenSession { doubt: Some(_), .. }))
+    pub(super) fn is_expired_locally(&self) -> bool {
+        matches!(&self.state, State::Open(OpenSession { local_expiry: Some(_), .. }))
     }
 
-    /// Whether a doubt may go on.
-    pub(super) fn has_patience(&mut self, now: Moment) -> bool {
+    /// Whether a locally expired session may still be kept.
+    pub(super) fn within_grace_period(&mut self, now: Moment) -> bool {
         let ttl = self.ttl();
-        let State::Open(OpenSession { doubt: Some(doubt), patience, .. }) = &mut self.state else {
+        let State::Open(OpenSession { local_expiry: Some(expiry), grace, .. }) = &mut self.state
+        else {
             return false;
         };
-        let left = match patience {
-            Patience::Endless => return true,
-            Patience::Lease => ttl.get(),
-            Patience::Renewal => ttl.renew_interval(),
-            Patience::None => return false,
+        let remaining = match grace {
+            GracePeriod::Unlimited => return true,
+            GracePeriod::OneTtl => ttl.get(),
+            GracePeriod::OneRenewal => ttl.renew_interval(),
+            GracePeriod::None => return false,
         };
-        let until = doubt.until.map_or(now + left, |until| until.min(now + left));
-        doubt.until = Some(until);
+        let until = expiry.until.map_or(now + remaining, |until| until.min(now + remaining));
+        expiry.until = Some(until);
         now < until
     }
 
-    /// The store is asked at once, and no longer than this, if the lease has run out.
-    pub(super) fn hurry(&mut self, patience: Patience) {
+    /// Shortens the grace period after local expiry, and if it changed, renews immediately.
+    pub(super) fn limit_grace_period(&mut self, grace: GracePeriod) {
         if let State::Open(open) = &mut self.state {
-            open.hurries |= patience > open.patience;
-            open.patience = patience.max(open.patience);
+            open.renew_now |= grace > open.grace;
+            open.grace = grace.max(open.grace);
         }
     }
 
-    pub(super) fn renewal_took(&mut self) -> Option<Duration> {
-        self.took.take()
+    pub(super) fn take_latency(&mut self) -> Option<Duration> {
+        self.last_latency.take()
     }
 
     pub(super) fn renewal_due(&mut self, now: Moment) -> Option<(SessionId, Renewal)> {
         let ttl = self.ttl();
         let State::Open(open) = &mut self.state else { return None };
-        let is_due = core::mem::take(&mut open.hurries) || now >= open.next_renewal;
+        let is_due = core::mem::take(&mut open.renew_now) || now >= open.next_renewal;
         if !is_due {
             return None;
         }
         open.next_renewal = now + ttl.renew_interval();
         self.renewals += 1;
         let renewal = Renewal(self.renewals);
-        if self.under_way.len() >= MAX_RENEWALS {
-            self.under_way.pop_front();
+        if self.in_flight.len() >= MAX_PENDING_RENEWALS {
+            self.in_flight.pop_front();
         }
-        self.under_way.push_back((renewal, now, ttl));
+        self.in_flight.push_back((renewal, now, ttl));
         Some((open.session, renewal))
     }
 
-    /// Time has passed: notes how late this process woke and, when the lease has run out, how long
-    /// that was.
+    /// Records how late this process woke up and, if the lease has expired, how long it lasted.
     pub(super) fn measure(&mut self, now: Moment) {
         let State::Open(open) = &self.state else { return };
-        let in_doubt = open.doubt.is_some();
-        let due = if in_doubt { open.next_renewal } else { open.next_renewal.min(open.deadline) };
+        let expired_locally = open.local_expiry.is_some();
+        let due =
+            if expired_locally { open.next_renewal } else { open.next_renewal.min(open.deadline) };
         let late = now.since(due);
-        let ran_out = open.deadline <= now && !in_doubt;
-        let ran_out = ran_out.then(|| open.deadline.since(open.confirmed));
-        self.pace.woke_late(late);
-        if let Some(gap) = ran_out {
-            self.pace.lost(gap);
+        let expired = open.deadline <= now && !expired_locally;
+        let expired = expired.then(|| open.deadline.since(open.confirmed));
+        self.estimator.woke_late(late);
+        if let Some(gap) = expired {
+            self.estimator.lost(gap);
         }
     }
 
-    /// What to ask the store for, when the lease should have another length by now.
-    pub(super) fn retiming(&mut self, now: Moment) -> Option<(SessionId, Retiming)> {
+    /// The request to send, if the ttl should change now.
+    pub(super) fn ttl_change(&mut self, now: Moment) -> Option<(SessionId, TtlChange)> {
         let State::Open(open) = &mut self.state else { return None };
-        if open.deadline <= now && open.doubt.is_none() {
+        if open.deadline <= now && open.local_expiry.is_none() {
             return None;
         }
         let OpenSession { deadline, confirmed, .. } = *open;
         let drift = self.drift;
-        // What is believed would be believed with the shorter length as well.
+        // Whether the current deadline would also be valid with the shorter ttl.
         let covered = |ttl| deadline <= holder_deadline(confirmed, ttl, drift);
-        let retiming = self.length.next(self.pace.wanted(), covered);
+        let ttl_change = self.ttl_state.next(self.estimator.wanted(), covered);
         // A shorter lease is renewed sooner.
-        open.next_renewal = open.next_renewal.min(now + self.length.counting().renew_interval());
-        Some((open.session, retiming?))
+        open.next_renewal =
+            open.next_renewal.min(now + self.ttl_state.effective().renew_interval());
+        Some((open.session, ttl_change?))
     }
 
-    /// The store has answered [`Lifeline::retiming`].
-    pub(super) fn retimed(&mut self, done: bool) {
-        self.length.answered(done);
+    /// Handles the response to [`SessionState::ttl_change`].
+    pub(super) fn on_ttl_change_response(&mut self, accepted: bool) {
+        self.ttl_state.on_response(accepted);
     }
 
     pub(super) fn has_expired(&self, now: Moment) -> bool {
@@ -335,10 +338,10 @@ impl Lifeline {
 
     pub(super) fn lose(&mut self) {
         self.state = State::Closed;
-        self.under_way.clear();
+        self.in_flight.clear();
     }
 
-    /// Gives the session up and names it, when there is one to close.
+    /// Abandons the session. Returns its id if there is one to close.
     pub(super) fn forget(&mut self) -> Option<SessionId> {
         let session = match self.state {
             State::Closed | State::Refused { .. } => None,
@@ -354,11 +357,11 @@ impl Lifeline {
         matches!(self.state, State::Opening { .. })
     }
 
-    pub(super) fn is_current(&self, named: SessionId) -> bool {
+    pub(super) fn is_current(&self, id: SessionId) -> bool {
         match self.state {
             State::Closed | State::Refused { .. } => false,
             State::Opening { session, .. } | State::Open(OpenSession { session, .. }) => {
-                session == named
+                session == id
             }
         }
     }
@@ -376,13 +379,15 @@ impl Lifeline {
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         match self.state {
-            State::Open(OpenSession { deadline, next_renewal, doubt, hurries, .. }) => {
-                Some(match doubt {
-                    None => deadline.min(next_renewal),
-                    Some(_) if hurries => deadline,
-                    Some(Doubt { until }) => until.map_or(next_renewal, |it| it.min(next_renewal)),
-                })
-            }
+            State::Open(OpenSession {
+                deadline, next_renewal, local_expiry, renew_now, ..
+            }) => Some(match local_expiry {
+                None => deadline.min(next_renewal),
+                Some(_) if renew_now => deadline,
+                Some(LocalExpiry { until }) => {
+                    until.map_or(next_renewal, |until| until.min(next_renewal))
+                }
+            }),
             State::Refused { retry } => Some(retry),
             State::Closed | State::Opening { .. } => None,
         }
@@ -395,29 +400,29 @@ mod tests {
 
     #[test]
     fn a_session_that_opens_with_less_than_half_its_lease_is_replaced_once() {
-        let mut lifeline = Lifeline::new(Ttl::try_from(1_000).unwrap().into(), Drift::default());
+        let mut state = SessionState::new(Ttl::try_from(1_000).unwrap().into(), Drift::default());
         let mut now = Moment::from_nanos(1);
         let mut is_kept = || {
-            lifeline.begin(Incarnation::from_random(1), now);
+            state.begin(Incarnation::from_random(1), now);
             now = now + Duration::from_millis(900);
-            lifeline.opened(now)
+            state.opened(now)
         };
         assert!(!is_kept());
         assert!(is_kept(), "a store that is always this slow can still be used");
     }
 
     #[test]
-    fn a_store_that_needs_longer_than_a_lease_to_open_one_is_asked_for_a_longer_one() {
+    fn ttl_grows_if_opening_takes_longer_than_the_ttl() {
         let ms = Duration::from_millis;
         let [shortest, longest] = [2_000, 5_000].map(|ms| Ttl::try_from(ms).unwrap());
         let range = TtlRange::new(shortest, longest).unwrap();
-        let mut lifeline = Lifeline::new(range, Drift::default());
+        let mut state = SessionState::new(range, Drift::default());
         let mut now = Moment::from_nanos(1);
         let mut opened_after_three_seconds = || {
-            lifeline.begin(Incarnation::from_random(1), now);
-            let ttl = lifeline.ttl().get();
+            state.begin(Incarnation::from_random(1), now);
+            let ttl = state.ttl().get();
             now = now + ms(3_000);
-            (ttl, lifeline.opened(now))
+            (ttl, state.opened(now))
         };
         assert_eq!(opened_after_three_seconds(), (ms(2_000), false));
         assert_eq!(opened_after_three_seconds(), (ms(2_000), false));

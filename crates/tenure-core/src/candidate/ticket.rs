@@ -1,11 +1,11 @@
-//! A tenure that goes on in another contender.
+//! Resuming a tenure in another contender.
 //!
-//! A port that holds a lease for a program in another process may end while that program works.
-//! The program takes a [`Ticket`] to another port, whose contender renews the same session. For a
-//! while both may do so, and neither knows what the other has promised.
+//! A port that holds a lease for a program in another process may exit while that program is
+//! working. The program presents a [`Ticket`] to another port, whose contender renews the same
+//! session. For a while both may renew it, and neither knows which deadline the other has promised.
 //!
-//! **Invariant:** once a ticket is out, a contender hears that the work has stopped only when the
-//! program says so or is dead. In every other case its shell drops it without a word.
+//! **Invariant:** once a ticket is issued, a contender is notified that the work has stopped only
+//! if the program reports that or is dead. In every other case the contender is silently dropped.
 
 use core::{fmt, str::FromStr};
 
@@ -15,22 +15,24 @@ use crate::{
     timing::Ttl,
 };
 
-/// What another contender needs to go on with a tenure. Its session must carry nothing else, and
-/// have a lease of a fixed length.
+/// What another contender needs to resume a tenure. The session must hold nothing else, and have a
+/// fixed ttl.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ticket {
-    /// The session that carries the tenure.
+    /// The session that holds the tenure.
     pub session: SessionId,
-    /// The tenure.
+    /// The tenure's token.
     pub token: Token,
-    /// Length of the session's lease.
+    /// The session's ttl.
     pub ttl: Ttl,
 }
 
 impl fmt::Display for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { session: SessionId { process, number }, token, ttl } = self;
-        let (process, token, ttl) = (process.get(), token.get(), ttl.get().as_millis());
+        let process = process.get();
+        let token = token.get();
+        let ttl = ttl.get().as_millis();
         write!(f, "{process:x}-{number:x}-{token:x}-{ttl:x}")
     }
 }
@@ -40,24 +42,26 @@ impl FromStr for Ticket {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut parts = text.split('-').map(|part| u64::from_str_radix(part, 16).ok());
-        let mut read = || {
-            let (process, number) = (parts.next()??, u32::try_from(parts.next()??).ok()?);
+        let mut parse = || {
+            let process = parts.next()??;
+            let number = u32::try_from(parts.next()??).ok()?;
             let session = SessionId { process: Incarnation::from_random(process), number };
-            let (token, ttl) = (Token::new(parts.next()??), Ttl::try_from(parts.next()??).ok()?);
+            let token = Token::new(parts.next()??);
+            let ttl = Ttl::try_from(parts.next()??).ok()?;
             (parts.next().is_none() && !session.is_lease()).then_some(Self { session, token, ttl })
         };
-        read().ok_or("no check has given this key")
+        parse().ok_or("no check has given this key")
     }
 }
 
 impl Contender {
-    /// Goes on with the tenure of a ticket, in a contender that is new and was made with the
-    /// ticket's process and lease. It leads when a renewal is acknowledged and the store has named
-    /// that tenure; otherwise it is told [`super::Notice::Lost`]. The shell follows the election
-    /// before it sends the first renewal.
+    /// Resumes a ticket's tenure. The contender must be new, and created with the ticket's process
+    /// id and ttl. It leads once a renewal is acknowledged and the store has confirmed the tenure;
+    /// otherwise it emits [`super::Notice::Lost`]. The caller must follow the election before
+    /// sending the first renewal.
     ///
-    /// `random` keeps its requests apart from those of other contenders with the same session: the
-    /// store answers a number that it knows as it did before.
+    /// `random` separates its request numbers from those of other contenders with the same session,
+    /// because the store answers a known number with the cached outcome.
     pub fn resume(
         &mut self,
         ticket: Ticket,
@@ -66,9 +70,9 @@ impl Contender {
         random: u64,
         now: Moment,
     ) {
-        // Numbers from 2^63 on belong to the client below the contender.
+        // Numbers from 2^63 up are reserved for the underlying client.
         self.next_request = (random >> 2) | (1 << 32);
-        self.lifeline.resume(ticket.session, now);
+        self.session_state.resume(ticket.session, now);
         let contest = Contest::new(election.clone(), candidate, value, standing, ticket.token);
         self.contests.insert(election, contest.resuming());
     }
@@ -81,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ticket_is_read_as_it_was_written_and_nothing_else_is_one() {
+    fn ticket_round_trips_and_malformed_text_is_rejected() {
         let session = SessionId { process: Incarnation::from_random(u64::MAX), number: 3 };
         let ttl = Ttl::try_from(4800).unwrap();
         let ticket = Ticket { session, token: Token::new(1 << 40), ttl };

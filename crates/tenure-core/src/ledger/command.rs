@@ -1,4 +1,4 @@
-//! What can be asked of a ledger.
+//! The commands that a ledger accepts.
 
 use core::time::Duration;
 use serde::{Deserialize, Serialize};
@@ -11,11 +11,11 @@ use crate::{
     CandidateId, ElectionName, SessionId, Token, Value, WallTime, timing::Ttl, work::WorkReport,
 };
 
-/// How a candidate stands in the order of succession: eligible first, then priority, then
-/// rank, then arrival.
+/// A candidate's sort key in the order of succession: eligibility, then priority, then rank, then
+/// arrival.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Standing {
-    /// Whether the candidate may be granted the election at all: not while its replica lags, say.
+    /// Whether the candidate may be elected. For example, false while its replica lags.
     pub eligible: bool,
     /// Higher is preferred.
     pub priority: i32,
@@ -35,20 +35,20 @@ impl Default for Standing {
 pub enum SessionEnd {
     /// The session's process closed it, after its work had stopped.
     Closed,
-    /// The session's lease ran out.
+    /// The session's lease expired.
     Expired {
-        /// For how long nothing was heard from the session.
+        /// The time since the last renewal.
         silent: Duration,
     },
-    /// The session's process was seen dead by somebody who held its pidfd.
+    /// The process's death was observed through its pidfd.
     Died {
-        /// When the death was seen.
+        /// When the death was observed.
         observed: WallTime,
     },
 }
 
-/// One request to the ledger. Every command says who asks and for which token, so that it can
-/// be repeated, and so that a late one cannot hit the next tenure.
+/// A request to the ledger. Commands name their session and token, so that they can be retried and
+/// a delayed one cannot affect the next tenure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
@@ -56,179 +56,177 @@ pub enum Command {
     OpenSession {
         /// The new session.
         session: SessionId,
-        /// Length of its lease.
+        /// The session's ttl.
         ttl: Ttl,
-        /// An older session of the same process under which nothing runs any more: it is
-        /// closed by the same command, so a process that lost its session need not wait for
-        /// its own lease to run out.
+        /// An older session of the same process whose work has stopped. This command closes it, so
+        /// a process that lost its session need not wait for its own lease to expire.
         supersedes: Option<SessionId>,
     },
-    /// Changes the length of a session's lease. To lengthen it, the holder asks first and counts
-    /// with it afterwards; to shorten it, the holder stops counting with the longer one first.
+    /// Changes a session's ttl. The holder uses a longer ttl only after this succeeds, and a
+    /// shorter one before sending this.
     Retime {
         /// The session.
         session: SessionId,
-        /// The new length of its lease.
+        /// The new ttl.
         ttl: Ttl,
-        /// Counts the session's changes from 1: one that comes late, after a later one, changes
-        /// nothing.
+        /// The sequence number within the session, from 1. An out-of-order request has no effect.
         number: u32,
     },
     /// Ends a session and everything it holds or waits for.
     CloseSession {
         /// The session that ends.
         session: SessionId,
-        /// Why.
+        /// The reason.
         reason: SessionEnd,
     },
-    /// Starts to contend. Under a later session of the same process it takes the place of the
-    /// older one, and says that nothing runs under a tenure of that one any more.
+    /// Joins an election. Replaces the candidacy of an older session of the same process, and
+    /// declares that the work of that session's tenure has stopped.
     Campaign {
         /// The candidate's session.
         session: SessionId,
-        /// The contest.
+        /// The election.
         election: ElectionName,
-        /// The name under which it contends.
+        /// The candidate's id.
         candidate: CandidateId,
-        /// What observers are told about it.
+        /// The value published to observers.
         value: Value,
-        /// The candidate's place in the order of succession.
+        /// The candidate's eligibility, priority and rank.
         standing: Standing,
     },
-    /// Stops contending without leading.
+    /// Leaves an election that the session does not lead.
     Withdraw {
         /// The candidate's session.
         session: SessionId,
-        /// The contest.
+        /// The election.
         election: ElectionName,
     },
-    /// Changes a candidate's place in the order of succession.
+    /// Changes a candidate's standing.
     Stand {
         /// The candidate's session.
         session: SessionId,
-        /// The contest.
+        /// The election.
         election: ElectionName,
-        /// The candidate's new place.
+        /// The new standing.
         standing: Standing,
     },
-    /// The leader gives up, its work has stopped, and it no longer contends.
+    /// The leader ends its tenure and leaves the election. Its work has stopped.
     Resign {
         /// The leader's session.
         session: SessionId,
-        /// The contest.
+        /// The election.
         election: ElectionName,
         /// The tenure that ends.
         token: Token,
     },
-    /// The leader hands over to a named candidate, its work has stopped, and it stays a
-    /// candidate at the end of the queue.
+    /// The leader hands over to a named candidate and moves to the end of the queue. Its work has
+    /// stopped.
     Transfer {
         /// The leader's session.
         session: SessionId,
-        /// The contest.
+        /// The election.
         election: ElectionName,
         /// The tenure that ends.
         token: Token,
         /// The next leader.
         to: CandidateId,
     },
-    /// Asks the leader to hand over; it leads on until it yields.
+    /// Requests a handover. The leader keeps leading until it yields.
     Reserve {
-        /// The contest.
+        /// The election.
         election: ElectionName,
-        /// The next leader; without a name, the first in the order of succession.
+        /// The next leader. Defaults to the first in the order of succession.
         to: Option<CandidateId>,
-        /// Only if this tenure still lasts.
+        /// Apply only if this is the current token.
         if_token: Option<Token>,
     },
-    /// A candidate that waits asks the leader to hand over to it, if its priority is higher and
-    /// nobody has asked before.
+    /// Requests a handover to a waiting candidate, if its priority is higher than the leader's and
+    /// no handover is pending.
     Preempt {
-        /// The contest.
+        /// The election.
         election: ElectionName,
-        /// The candidate that asks.
+        /// The requesting candidate.
         candidate: CandidateId,
     },
-    /// Takes a [`Command::Reserve`] back.
+    /// Cancels a [`Command::Reserve`].
     CancelReserve {
-        /// The contest.
+        /// The election.
         election: ElectionName,
     },
-    /// The leader answers a [`Command::Reserve`] or an eviction: its work has stopped. It stays
-    /// a candidate at the end of the queue, unless it was evicted.
+    /// The leader confirms a [`Command::Reserve`] or an eviction: its work has stopped. It moves to
+    /// the end of the queue, unless it was evicted.
     Yield {
         /// The leader's session.
         session: SessionId,
-        /// The contest.
+        /// The election.
         election: ElectionName,
         /// The tenure that ends.
         token: Token,
     },
-    /// Revokes the present tenure. The successor is granted once the leader has yielded, died,
-    /// or can no longer believe in its lease ([`Command::FinishEviction`]).
+    /// Revokes the current tenure. The successor is elected once the leader has yielded or died, or
+    /// its lease can no longer be valid ([`Command::FinishEviction`]).
     Evict {
-        /// The contest.
+        /// The election.
         election: ElectionName,
-        /// Only if this tenure still lasts.
+        /// Apply only if this is the current token.
         if_token: Option<Token>,
-        /// For how long the evicted candidate may not contend.
+        /// How long the evicted candidate is banned.
         ban: Option<Duration>,
     },
-    /// The keeper of the clocks says that the evicted leader can no longer believe.
+    /// Proposed by the quorum leader once the evicted leader's lease can no longer be valid.
     FinishEviction {
-        /// The contest.
+        /// The election.
         election: ElectionName,
         /// The revoked tenure.
         token: Token,
     },
-    /// A ban is over: the keeper of the clocks says so, or an operator.
+    /// Ends a ban. Proposed by the quorum leader when the ban expires, or by an operator.
     LiftBan {
-        /// The contest.
+        /// The election.
         election: ElectionName,
         /// The candidate that may contend again.
         candidate: CandidateId,
     },
-    /// No new leader is granted until [`Command::Resume`]; the present one stays.
+    /// Elects no new leader until [`Command::Resume`]. The current leader stays.
     Pause {
-        /// The contest.
+        /// The election.
         election: ElectionName,
     },
     /// Ends a [`Command::Pause`].
     Resume {
-        /// The contest.
+        /// The election.
         election: ElectionName,
     },
-    /// Removes an election that nobody needs, with its history and the slot that was taken last.
+    /// Deletes an idle election, with its history and last claimed slot.
     Forget {
-        /// The contest.
+        /// The election.
         election: ElectionName,
     },
-    /// The leader changes what observers are told about it.
+    /// The leader changes its published value.
     Proclaim {
         /// The leader's session.
         session: SessionId,
-        /// The contest.
+        /// The election.
         election: ElectionName,
         /// The token of the leader's tenure.
         token: Token,
         /// The new value.
         value: Value,
     },
-    /// Takes a slot of the election's work for the present leader: it is recorded unless the
-    /// same or a later one is, and is answered with what is recorded then.
+    /// Claims a slot for the current leader: records it unless an equal or later one is recorded.
+    /// The outcome is the slot recorded afterwards.
     Take {
-        /// The contest.
+        /// The election.
         election: ElectionName,
-        /// The tenure that takes it.
+        /// The token of the claiming tenure.
         token: Token,
-        /// The slot; a later one is higher in the order of its bytes.
+        /// The slot. Later slots sort higher in byte order.
         slot: Value,
     },
-    /// Changes the nodes of the cluster.
+    /// Changes the cluster's membership.
     Member(MemberChange),
     /// Compares, reads, writes and deletes records.
     Transact(Transaction),
-    /// Gives records more room, or less. What is there stays.
+    /// Changes the size limits of records. Existing records are kept.
     LimitRecords(Limits),
     /// Records the run of a job or the state of a service.
     Report {
@@ -239,12 +237,12 @@ pub enum Command {
         /// The report.
         report: WorkReport,
     },
-    /// A new quorum leader records that no node witnessed this time.
+    /// A new quorum leader records a period in which there may have been no quorum.
     RecordOutage(super::Outage),
 }
 
 impl Command {
-    /// The session that speaks, when one does.
+    /// The session that the command belongs to, if any.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         match self {
@@ -276,7 +274,7 @@ impl Command {
         }
     }
 
-    /// Whether only the keeper of the clocks may propose it, never a client.
+    /// Whether only nodes may propose this command, never a client.
     #[must_use]
     pub fn is_internal(&self) -> bool {
         matches!(

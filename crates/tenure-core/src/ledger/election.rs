@@ -1,79 +1,79 @@
-//! One contest: its candidates in order, its present tenure, its past ones.
+//! One election: its candidates, current tenure and history.
 
 use alloc::vec::Vec;
 use core::{cmp::Reverse, time::Duration};
 use serde::{Deserialize, Serialize};
 
-use super::{PastTenure, Standing, history::History, shared::CopyOnWrite};
+use super::{PastTenure, Standing, copy_on_write::CopyOnWrite, history::History};
 use crate::{
     CandidateId, Leader, Revision, SessionId, Token, Value, WallTime, timing::Ttl, work::Work,
 };
 
-/// One contender, waiting or leading.
+/// A candidate, waiting or leading.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidate {
-    /// The name under which the candidate contends.
+    /// The candidate's id.
     pub id: CandidateId,
-    /// The session that carries it.
+    /// The candidate's session.
     pub session: SessionId,
-    /// What observers are told about it.
+    /// The value published to observers.
     pub value: Value,
-    /// The candidate's place in the order of succession.
+    /// The candidate's eligibility, priority and rank.
     pub standing: Standing,
-    /// Revision since which it waits; a leader that handed over starts again at the end.
+    /// The revision at which it was queued. A leader that hands over is queued again.
     pub arrived: Revision,
-    /// When the record by which it contends was created, if it contends as clients of etcd do.
+    /// The creation revision of its key, if it campaigns as etcd clients do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Revision>,
 }
 
-/// A hand-over that the leader was asked for.
+/// A pending handover request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
-    /// The next leader; without a name, the first in the order of succession.
+    /// The next leader. Defaults to the first in the order of succession.
     pub to: Option<CandidateId>,
 }
 
-/// An eviction under way.
+/// A pending eviction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocation {
-    /// For how long the evicted candidate may not contend.
+    /// How long the evicted candidate is banned.
     pub ban: Option<Duration>,
 }
 
-/// The present hold on an election.
+/// The current tenure of an election.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenure {
     /// The tenure's fencing token.
     pub token: Token,
     /// The leader.
     pub candidate: CandidateId,
-    /// The session that carries it.
+    /// The leader's session.
     pub session: SessionId,
     /// Wall time of the grant.
     pub since: WallTime,
-    /// For how long nobody led before this tenure; none when it is the first.
+    /// How long the election was vacant before this tenure. `None` for the first.
     pub gap: Option<Duration>,
-    /// Whether the leader was asked to hand over.
+    /// The pending handover request.
     pub handover: Option<Handover>,
-    /// Whether the tenure was revoked. The leader must stop; the successor waits until it has, or
-    /// until the leader can no longer believe in its lease.
+    /// Set if the tenure was revoked. The leader must stop. The successor waits until it has, or
+    /// until its lease can no longer be valid.
     pub revoked: Option<Revocation>,
 }
 
-/// A candidate that may not contend for now.
+/// A temporary ban of a candidate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ban {
     /// The banned candidate.
     pub candidate: CandidateId,
-    /// For how long in all; the keeper of the clocks counts it.
+    /// The total duration. The quorum leader runs the timer.
     pub length: Duration,
-    /// When the ban began, for people; none from an older version.
+    /// When the ban began, for display. `None` if written by an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<WallTime>,
 }
 
-/// One contest.
+/// The state of one election.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Election {
     pub(super) revision: Revision,
@@ -81,19 +81,18 @@ pub struct Election {
     pub(super) tenure: Option<Tenure>,
     pub(super) paused: bool,
     pub(super) bans: Vec<Ban>,
-    /// The candidate that a hand-over named while the election was paused: it is next when that is
-    /// over.
+    /// The successor named by a handover while the election was paused. It is elected on resume.
     pub(super) heir: Option<CandidateId>,
     pub(super) history: History,
-    /// Since when nobody leads, after somebody did.
+    /// Since when the election is vacant, if it has had a leader.
     pub(super) vacant_since: Option<WallTime>,
-    /// The last slot of its work that was taken, and the tenure that took it.
+    /// The last claimed slot, and the token that claimed it.
     #[serde(default)]
     pub(super) slot: Option<(Value, Token)>,
-    /// Since when nobody contends.
+    /// Since when the election has no candidates.
     pub(super) idle_since: Option<Revision>,
-    /// Whether the last leader was a lease without a process, as clients of etcd have. For those who look
-    /// only: a node that has its state from an older one does not know.
+    /// Whether the last leader was a lease without a process, as etcd clients use. For display
+    /// only: a node that got its state from an older version does not have it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(super) was_lease: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -101,25 +100,25 @@ pub struct Election {
 }
 
 impl Election {
-    /// Number of the last change to this election.
+    /// The revision of the last change to this election.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// The present tenure.
+    /// The current tenure.
     #[must_use]
     pub fn tenure(&self) -> Option<&Tenure> {
         self.tenure.as_ref()
     }
 
-    /// Whether no new leader is granted for now.
+    /// Whether electing a new leader is paused.
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.paused
     }
 
-    /// Candidates that may not contend for now.
+    /// The active bans.
     #[must_use]
     pub fn bans(&self) -> &[Ban] {
         &self.bans
@@ -130,7 +129,7 @@ impl Election {
         self.history.as_slice().iter()
     }
 
-    /// The last slot of its work that was taken, and the tenure that took it.
+    /// The last claimed slot, and the token that claimed it.
     #[must_use]
     pub fn slot(&self) -> Option<(&Value, Token)> {
         self.slot.as_ref().map(|(slot, token)| (slot, *token))
@@ -142,59 +141,62 @@ impl Election {
         self.work.as_deref()
     }
 
-    /// How much it matters that somebody leads: as much as can be while somebody contends, or an operator has
-    /// it paused. Afterwards as much as the last leader led for long: it may be missed. None when nobody is
-    /// expected back: it is a job or a lock, or it was held by a client of etcd, whose locks are free
-    /// most of the time.
+    /// Ranks how important it is that this election has a leader. The maximum while it has
+    /// candidates or is paused; otherwise the length of the last tenure, since a long-running
+    /// leader may be missed. `None` if no leader is expected: for a job, a lock, or an election
+    /// last held by an etcd client, whose locks are free most of the time.
     #[must_use]
-    pub fn matters(&self) -> Option<Duration> {
+    pub fn importance(&self) -> Option<Duration> {
         if !self.candidates.is_empty() || self.paused {
             return Some(Duration::MAX);
         }
         let last = self.history().next_back()?;
-        let is_done =
+        let is_intermittent =
             self.slot.is_some() || self.was_lease || self.work().is_some_and(Work::is_intermittent);
-        (!is_done).then(|| last.ended.since(last.started))
+        (!is_intermittent).then(|| last.ended.since(last.started))
     }
 
     /// The waiting candidates, the next leader first.
     #[must_use]
     pub fn waiting(&self) -> Vec<&Candidate> {
-        let leads = self.tenure.as_ref().map(|tenure| tenure.session);
-        let mut waiting: Vec<_> =
-            self.candidates.iter().filter(|candidate| Some(candidate.session) != leads).collect();
-        waiting.sort_by_key(|candidate| succession(candidate));
+        let leader_session = self.tenure.as_ref().map(|tenure| tenure.session);
+        let mut waiting: Vec<_> = self
+            .candidates
+            .iter()
+            .filter(|candidate| Some(candidate.session) != leader_session)
+            .collect();
+        waiting.sort_by_key(|candidate| succession_key(candidate));
         waiting
     }
 
-    /// How many waiting candidates come before that of a session.
+    /// The number of waiting candidates ahead of this session's.
     pub(super) fn ahead_of(&self, session: SessionId) -> usize {
-        let leads = self.tenure.as_ref().map(|tenure| tenure.session);
-        let Some(own) = self.candidate(session).map(succession) else { return 0 };
-        let waiting = self.candidates.iter().filter(|other| Some(other.session) != leads);
-        waiting.filter(|other| succession(other) < own).count()
+        let leader_session = self.tenure.as_ref().map(|tenure| tenure.session);
+        let Some(own) = self.candidate(session).map(succession_key) else { return 0 };
+        let waiting = self.candidates.iter().filter(|other| Some(other.session) != leader_session);
+        waiting.filter(|other| succession_key(other) < own).count()
     }
 
-    /// How many contend, the leader included.
+    /// The number of candidates, including the leader.
     #[must_use]
     pub fn candidates(&self) -> usize {
         self.candidates.len()
     }
 
-    /// The contender that a session carries.
+    /// This session's candidate.
     #[must_use]
     pub fn candidate(&self, session: SessionId) -> Option<&Candidate> {
         self.candidates.iter().find(|candidate| candidate.session == session)
     }
 
-    /// The contender of that name.
+    /// The candidate with this id.
     #[must_use]
     pub fn candidate_named(&self, id: &CandidateId) -> Option<&Candidate> {
-        // Mostly it has just joined.
+        // Search from the end: usually it has just joined.
         self.candidates.iter().rfind(|candidate| candidate.id == *id)
     }
 
-    /// The leader as observers are told.
+    /// The leader as published to observers.
     pub(super) fn leader(&self, ttl: impl Fn(SessionId) -> Option<Ttl>) -> Option<Leader> {
         let tenure = self.tenure.as_ref()?;
         let candidate = self.candidate(tenure.session)?;
@@ -207,39 +209,39 @@ impl Election {
         })
     }
 
-    /// The next leader: the one that a hand-over names if it may lead, else the first in the order
-    /// of succession. `avoid` is passed over as long as there is somebody else.
+    /// The next leader: the handover's target if it is eligible, otherwise the first in the order
+    /// of succession. `avoid` is chosen only if there is nobody else.
     pub(super) fn successor(
         &self,
-        named: Option<&CandidateId>,
+        preferred: Option<&CandidateId>,
         avoid: Option<SessionId>,
     ) -> Option<&Candidate> {
         let eligible = || self.candidates.iter().filter(|candidate| candidate.standing.eligible);
-        named
+        preferred
             .and_then(|id| eligible().find(|candidate| candidate.id == *id))
             .or_else(|| {
                 eligible()
                     .filter(|candidate| Some(candidate.session) != avoid)
-                    .min_by_key(|candidate| succession(candidate))
+                    .min_by_key(|candidate| succession_key(candidate))
             })
-            .or_else(|| eligible().min_by_key(|candidate| succession(candidate)))
+            .or_else(|| eligible().min_by_key(|candidate| succession_key(candidate)))
     }
 
-    /// The session whose candidate leads next if the present leader is gone, as things stand now.
+    /// The session that would be elected if the current leader left now.
     #[must_use]
     pub fn next_in_line(&self) -> Option<SessionId> {
-        let leads = self.tenure.as_ref().map(|tenure| tenure.session);
-        let next = self.successor(None, leads)?.session;
-        (Some(next) != leads).then_some(next)
+        let leader_session = self.tenure.as_ref().map(|tenure| tenure.session);
+        let next = self.successor(None, leader_session)?.session;
+        (Some(next) != leader_session).then_some(next)
     }
 
-    /// Whether somebody contends by a key: nobody else may be granted the election then.
+    /// Whether a candidate campaigns by key. If so, only such a candidate may be elected.
     pub(super) fn is_contested_by_key(&self) -> bool {
         self.candidates.iter().any(|candidate| candidate.key.is_some())
     }
 
     /// Adds a tenure that has ended to the history. Its run is lost unless it has a result.
-    pub(super) fn remember(&mut self, past: PastTenure) {
+    pub(super) fn push_history(&mut self, past: PastTenure) {
         if let Some(job) = self.work.as_mut().and_then(|work| work.job.as_mut()) {
             job.end_tenure(past.token, Some(past.ended));
         }
@@ -255,9 +257,9 @@ impl Election {
     }
 }
 
-/// Sort key of the order of succession: first candidates with keys, in the order of these; then
-/// eligible ones, then priority, then rank, then arrival.
-fn succession(candidate: &Candidate) -> (bool, Option<Revision>, Reverse<Standing>, Revision) {
+/// Sort key for the order of succession: candidates with keys first, by creation revision; then
+/// eligibility, priority, rank and arrival.
+fn succession_key(candidate: &Candidate) -> (bool, Option<Revision>, Reverse<Standing>, Revision) {
     let Candidate { key, standing, arrived, .. } = candidate;
     (key.is_none(), *key, Reverse(*standing), *arrived)
 }

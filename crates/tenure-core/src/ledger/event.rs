@@ -1,4 +1,4 @@
-//! What changed. Logs, watches, history and the live view are all fed from this one enum.
+//! Ledger events. Logs, watches, history and the live view all use this one enum.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -13,9 +13,9 @@ use crate::{
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Number of the change.
+    /// The revision of the change.
     pub revision: Revision,
-    /// Wall time stamped by the proposer of the command behind it.
+    /// The timestamp of the command that caused it.
     pub at: WallTime,
     /// What changed.
     pub kind: EventKind,
@@ -26,9 +26,9 @@ pub struct Event {
 #[serde(tag = "event", rename_all = "snake_case")]
 #[allow(missing_docs)] // the fields are the vocabulary of the glossary
 pub enum EventKind {
-    /// A process began its liveness relation.
+    /// A session was opened.
     SessionOpened { session: SessionId, ttl: Ttl },
-    /// The lease of a session has another length.
+    /// A session's ttl changed.
     SessionRetimed { session: SessionId, ttl: Ttl },
     /// A session ended with everything it held.
     SessionClosed { session: SessionId, reason: SessionEnd },
@@ -36,7 +36,7 @@ pub enum EventKind {
     CandidateJoined { election: ElectionName, candidate: CandidateId },
     /// A candidate stopped contending.
     CandidateLeft { election: ElectionName, candidate: CandidateId },
-    /// A candidate's place in the order of succession changed.
+    /// A candidate's standing changed.
     Stood { election: ElectionName, candidate: CandidateId },
     /// A tenure began.
     Elected {
@@ -52,40 +52,41 @@ pub enum EventKind {
     Ended { election: ElectionName, candidate: CandidateId, token: Token, reason: EndReason },
     /// The leader was asked to hand over.
     HandoverAsked { election: ElectionName, token: Token, to: Option<CandidateId> },
-    /// The leader is no longer asked to hand over.
+    /// A handover request was cancelled.
     HandoverCancelled { election: ElectionName, token: Token },
-    /// The present tenure was revoked and ends as soon as nobody can believe in it.
+    /// The current tenure was revoked. It ends once its leader has stopped or its lease has
+    /// expired.
     Revoked { election: ElectionName, candidate: CandidateId, token: Token },
     /// A ban ended.
     BanLifted { election: ElectionName, candidate: CandidateId },
-    /// The leader changed what observers are told.
+    /// The leader changed its published value.
     Proclaimed { election: ElectionName, token: Token, value: Value },
-    /// No new leader is granted for now.
+    /// Electing new leaders was paused.
     Paused { election: ElectionName },
-    /// New leaders are granted again.
+    /// Electing new leaders was resumed.
     Resumed { election: ElectionName },
     /// A node joined, without a vote yet.
     MemberAdded { id: NodeId, name: NodeName, address: String },
     /// A node began to receive the log.
     MemberEnrolled { id: NodeId, name: NodeName },
-    /// A node got its vote.
+    /// A learner became a voter.
     MemberPromoted { id: NodeId, name: NodeName },
-    /// A node gave its vote up and goes on receiving the log.
+    /// A voter became a learner.
     MemberDemoted { id: NodeId, name: NodeName },
-    /// A node is in another zone than before, or has another address.
+    /// A node's zone or address changed.
     MemberLocated { id: NodeId, at: Location },
-    /// A node was removed for good.
+    /// A node was removed permanently.
     MemberRemoved { id: NodeId, name: NodeName },
-    /// A node was first heard of with this data directory.
+    /// A node's data directory was recorded for the first time.
     MemberSeen { id: NodeId },
-    /// The log may hold more than before.
+    /// The cluster version was raised.
     VersionRaised { version: u16 },
     /// Records were written or deleted.
     Recorded { changes: u32 },
 }
 
 impl EventKind {
-    /// The election it concerns, when it concerns one.
+    /// The affected election, if any.
     #[must_use]
     pub fn election(&self) -> Option<&ElectionName> {
         match self {
@@ -116,7 +117,7 @@ impl EventKind {
         }
     }
 
-    /// The session that holds the election from now on, when it was granted.
+    /// The elected session, if this event is a grant.
     #[must_use]
     pub fn successor(&self) -> Option<SessionId> {
         match self {
@@ -125,7 +126,7 @@ impl EventKind {
         }
     }
 
-    /// Whether the event concerns the nodes.
+    /// Whether this is a membership event.
     #[must_use]
     pub fn is_about_members(&self) -> bool {
         matches!(
@@ -141,8 +142,8 @@ impl EventKind {
         )
     }
 
-    /// Whether the event changes neither who leads nor what the leader must know. Only clients that
-    /// record every change hear of it, a little later and together with others of its kind.
+    /// Whether the event affects neither who leads nor what the leader must know. Such events are
+    /// batched, and only sent to clients that subscribe to every change.
     #[must_use]
     pub fn can_wait(&self) -> bool {
         matches!(

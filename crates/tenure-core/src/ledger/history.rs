@@ -1,23 +1,23 @@
-//! Tenures that are over.
+//! Past tenures.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{HISTORY_LENGTH, shared::CopyOnWrite};
+use super::{HISTORY_LENGTH, copy_on_write::CopyOnWrite};
 use crate::{CandidateId, Token, WallTime};
 
 /// Why a tenure ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EndReason {
-    /// The leader gave up.
+    /// The leader resigned.
     Resigned,
     /// The leader handed over to a candidate.
     Transferred,
-    /// The leader's lease ran out.
+    /// The leader's lease expired.
     Expired,
-    /// The leader's process was seen dead.
+    /// The leader's process died.
     Died,
     /// An operator revoked the tenure.
     Evicted,
@@ -53,11 +53,11 @@ pub struct PastTenure {
     pub ended: WallTime,
     /// Why the tenure ended.
     pub reason: EndReason,
-    /// For how long nobody led before this tenure; none when it is the first.
+    /// How long the election was vacant before this tenure. `None` for the first.
     pub gap: Option<Duration>,
 }
 
-/// A time in which the cluster may have had no quorum, so that nobody witnessed who led.
+/// A period in which the cluster may have had no quorum, so leadership was not observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
     /// The last time at which a quorum is known to have worked. After a restart of all nodes that
@@ -74,18 +74,18 @@ pub(super) struct History(Option<CopyOnWrite<Vec<PastTenure>>>);
 impl History {
     pub(super) fn as_slice(&self) -> &[PastTenure] {
         match &self.0 {
-            Some(all) => all.as_slice(),
+            Some(tenures) => tenures.as_slice(),
             None => &[],
         }
     }
 
-    /// Adds the latest, and forgets the first when there are many.
+    /// Appends a tenure, dropping the oldest if the history is full.
     pub(super) fn push(&mut self, past: PastTenure) {
-        let all = self.0.get_or_insert_default();
-        if all.len() >= HISTORY_LENGTH {
-            all.remove(0);
+        let tenures = self.0.get_or_insert_default();
+        if tenures.len() >= HISTORY_LENGTH {
+            tenures.remove(0);
         }
-        all.push(past);
+        tenures.push(past);
     }
 }
 
@@ -97,8 +97,8 @@ impl Serialize for History {
 
 impl<'de> Deserialize<'de> for History {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let all = Vec::<PastTenure>::deserialize(deserializer)?;
-        Ok(Self((!all.is_empty()).then(|| all.into())))
+        let tenures = Vec::<PastTenure>::deserialize(deserializer)?;
+        Ok(Self((!tenures.is_empty()).then(|| tenures.into())))
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_keeps_what_it_had_and_reads_back_as_it_was_written() {
+    fn clone_is_independent_and_serialization_round_trips() {
         let past = |token| PastTenure {
             candidate: CandidateId::new("a").expect("a name of letters"),
             token: Token::new(token),
@@ -116,8 +116,9 @@ mod tests {
             reason: EndReason::Resigned,
             gap: None,
         };
-        let tokens =
-            |of: &History| of.as_slice().iter().map(|it| it.token.get()).collect::<Vec<_>>();
+        let tokens = |history: &History| {
+            history.as_slice().iter().map(|tenure| tenure.token.get()).collect::<Vec<_>>()
+        };
         let length = HISTORY_LENGTH as u64;
         let mut history = History::default();
         (1..=length).for_each(|token| history.push(past(token)));

@@ -1,4 +1,4 @@
-//! Which history a ledger is the result of.
+//! Identifies the log history that produced a ledger.
 
 use serde::{Deserialize, Serialize};
 

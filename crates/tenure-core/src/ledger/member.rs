@@ -1,4 +1,4 @@
-//! The nodes of the cluster.
+//! Cluster membership.
 
 use alloc::{collections::BTreeMap, format, string::String};
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{EventKind, Outcome, Refusal, Versions};
 use crate::{NodeId, NodeName, Zone};
 
-/// What a node is to the quorum.
+/// A node's role in the quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
@@ -14,8 +14,8 @@ pub enum Role {
     Voter,
     /// Receives the log and does not vote (yet).
     Learner,
-    /// Keeps no log: it serves the processes near it through a voter, and may be enrolled as a
-    /// learner when one is needed.
+    /// Keeps no log. Serves nearby processes through a voter, and may be enrolled as a learner when
+    /// one is needed.
     #[serde(rename = "member")]
     Relay,
 }
@@ -25,18 +25,17 @@ pub enum Role {
 pub struct Member {
     /// The node's name.
     pub name: NodeName,
-    /// Where the other nodes reach it, `host:port`.
+    /// The peer address, `host:port`.
     pub address: String,
-    /// What the node is to the quorum.
+    /// The node's role.
     pub role: Role,
-    /// The data directory it was first heard of with: a node that comes back with another one
-    /// has lost its history and must not vote under its old id.
+    /// The id of the data directory it was first seen with. A node that returns with a different
+    /// one has lost its log, and must not vote under its old id.
     pub directory: Option<u64>,
-    /// Where it is, if it says so.
+    /// The node's zone, if configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Zone>,
-    /// A voter that another one has replaced already: it gives its vote up as soon as a quorum is
-    /// there without it.
+    /// This voter has been replaced. It is demoted as soon as there is a quorum without it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub retiring: bool,
 }
@@ -47,19 +46,19 @@ impl Member {
     }
 }
 
-/// Where a node says that it is.
+/// The zone and address that a node advertises.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Location {
     /// The node's zone, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Zone>,
-    /// Where the other nodes reach it, `host:port`; none where they always did.
+    /// The peer address, `host:port`. `None` if it is unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
 }
 
 impl Location {
-    /// Whether this location is the one that the ledger has for the member.
+    /// Whether this location matches the member's recorded one.
     #[must_use]
     pub fn is_of(&self, member: &Member) -> bool {
         let same = |address: &String| *address == member.address;
@@ -67,34 +66,34 @@ impl Location {
     }
 }
 
-/// A change of the nodes. A change of votes, or of who receives the log, travels as a Raft
-/// membership entry, one at a time.
+/// A membership change. Changes to the voters or learners are Raft configuration changes, applied
+/// one at a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberChange {
-    /// A new node, which has no vote yet.
+    /// Adds a node that does not vote yet.
     Add {
-        /// The node's id, never used before. A [`Role::Relay`] gets the next free one when this one
-        /// is taken by then.
+        /// The node's id, never used before. A [`Role::Relay`] gets the next free id if this one is
+        /// taken by then.
         id: NodeId,
         /// The node's name, which must not be in use.
         name: NodeName,
-        /// Where the other nodes reach it.
+        /// The peer address.
         address: String,
-        /// The data directory it comes with.
+        /// The id of its data directory.
         directory: u64,
         /// [`Role::Learner`] or [`Role::Relay`].
         role: Role,
-        /// Where it is, if it says so.
+        /// The node's zone, if configured.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         zone: Option<Zone>,
     },
-    /// A relay begins to receive the log.
+    /// A relay becomes a learner.
     Enrol {
         /// The relay.
         id: NodeId,
     },
-    /// A learner gets its vote.
+    /// A learner becomes a voter.
     Promote {
         /// The learner.
         id: NodeId,
@@ -107,36 +106,36 @@ pub enum MemberChange {
         /// The voter.
         id: NodeId,
     },
-    /// A node says that it is elsewhere than before.
+    /// Updates a node's zone or address.
     Locate {
         /// The node.
         id: NodeId,
-        /// Where it is.
+        /// The new location.
         at: Location,
     },
-    /// A node leaves for good.
+    /// Removes a node permanently.
     Remove {
         /// The node.
         id: NodeId,
     },
-    /// A first node was heard of for the first time.
+    /// Records a founding node's data directory on first contact.
     Seen {
         /// The node.
         id: NodeId,
-        /// The data directory it came with.
+        /// The id of its data directory.
         directory: u64,
     },
-    /// All nodes speak a later version of the cluster: from here on the log may hold what needs it.
+    /// Raises the cluster version, once all nodes support it.
     Raise {
         /// The version.
         version: u16,
-        /// Highest id of a node that was asked: none may have joined since.
+        /// The highest node id at the time of the check. Refused if a node has joined since.
         highest: u64,
     },
 }
 
 impl MemberChange {
-    fn joins_the_log(&self) -> bool {
+    fn is_raft_change(&self) -> bool {
         !matches!(self, Self::Add { role: Role::Relay, .. })
     }
 }
@@ -145,17 +144,17 @@ impl MemberChange {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
     nodes: BTreeMap<NodeId, Member>,
-    /// Highest id ever used: ids are never used again.
+    /// The highest id ever used. Ids are never reused.
     highest: u64,
-    /// The version of the cluster; none is the first one, so that old and new programs write data
-    /// of that version alike, to the byte.
+    /// The cluster version. `None` for version 1, so that old and new releases write byte-identical
+    /// data for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     version: Option<u16>,
 }
 
 impl Members {
-    /// Most nodes of which [`Members::keep_known`] keeps something although they are no members.
-    pub const STRANGERS: usize = 16;
+    /// Maximum number of non-members that [`Members::keep_known`] retains.
+    pub const MAX_UNKNOWN_NODES: usize = 16;
 
     /// The first nodes of a cluster, all of them voters, numbered from 1 in the order given.
     #[must_use]
@@ -169,18 +168,18 @@ impl Members {
         members
     }
 
-    /// Only this node, known or new. Ids that others had are not used again.
+    /// A membership of only this node, existing or new. Ids of the other nodes are not reused.
     pub(super) fn reduced_to(&self, id: NodeId, node: Member) -> Self {
         Self { nodes: BTreeMap::from([(id, node)]), highest: self.highest.max(id.get()), ..*self }
     }
 
-    /// An id that no node has or had.
+    /// The next unused id.
     #[must_use]
     pub fn next_id(&self) -> NodeId {
         NodeId::new(self.highest + 1).expect("one more than a number is not zero")
     }
 
-    /// The version of the cluster: what its log may hold.
+    /// The cluster version, which determines the commands that the log may contain.
     #[must_use]
     pub fn version(&self) -> u16 {
         self.version.unwrap_or(Versions::FIRST.least)
@@ -209,29 +208,30 @@ impl Members {
         self.iter().find(|(_, member)| member.name == *name)
     }
 
-    /// Keeps what is remembered of members, and of a few nodes that may have joined without this
-    /// ledger knowing: those have the lowest ids. Whoever may speak as a node may claim any id that
-    /// was never used.
+    /// Retains the entries of members, and of the few unused ids that are lowest: those nodes may
+    /// have joined without this ledger knowing yet. The bound is needed because any authorized peer
+    /// can claim any unused id.
     pub fn keep_known<T>(&self, nodes: &mut BTreeMap<NodeId, T>) {
-        let (next, mut strangers) = (self.next_id(), 0);
+        let next = self.next_id();
+        let mut unknown = 0;
         nodes.retain(|id, _| {
-            strangers += usize::from(*id >= next);
-            self.get(*id).is_some() || (*id >= next && strangers <= Self::STRANGERS)
+            unknown += usize::from(*id >= next);
+            self.get(*id).is_some() || (*id >= next && unknown <= Self::MAX_UNKNOWN_NODES)
         });
     }
 
-    /// Number of nodes that vote.
+    /// The number of voters.
     #[must_use]
     pub fn voters(&self) -> usize {
         self.nodes.values().filter(|member| member.role == Role::Voter).count()
     }
 
-    /// Whether a change would be accepted, without making it.
+    /// Validates a change without applying it.
     ///
     /// # Errors
-    /// [`Refusal::Member`] with the reason in words.
+    /// [`Refusal::Member`] with the reason.
     pub fn check(&self, change: &MemberChange) -> Result<(), Refusal> {
-        let refuse = |why: String| Err(Refusal::Member { why });
+        let refuse = |reason: String| Err(Refusal::Member { why: reason });
         match change {
             MemberChange::Add { name, role: Role::Voter, .. } => {
                 refuse(format!("{name} must receive the log before it votes"))
@@ -240,18 +240,18 @@ impl Members {
                 if let Some((other, _)) = self.find(name) {
                     return refuse(format!("a node named {name} is a member already (id {other})"));
                 }
-                // The id of a relay is given here: many may be on their way at once.
-                if id.get() <= self.highest && change.joins_the_log() {
+                // A relay's id is assigned on apply, because many may be joining concurrently.
+                if id.get() <= self.highest && change.is_raft_change() {
                     return refuse(format!("node id {id} was used before"));
                 }
                 Ok(())
             }
             MemberChange::Promote { id, instead_of } => {
-                let member = self.present(*id)?;
+                let member = self.require_member(*id)?;
                 if member.role == Role::Relay {
                     return refuse(format!("{} must receive the log before it votes", member.name));
                 }
-                match instead_of.map(|id| self.present(id)).transpose()? {
+                match instead_of.map(|id| self.require_member(id)).transpose()? {
                     Some(Member { name, role: Role::Learner | Role::Relay, .. }) => {
                         refuse(format!("{name} does not vote: nobody can vote in its stead"))
                     }
@@ -261,23 +261,23 @@ impl Members {
                     _ => Ok(()),
                 }
             }
-            MemberChange::Demote { id } => match self.present(*id)? {
+            MemberChange::Demote { id } => match self.require_member(*id)? {
                 Member { name, role: Role::Relay, .. } => refuse(format!("{name} does not vote")),
                 Member { name, role: Role::Voter, .. } if self.voters() == 1 => {
                     refuse(format!("{name} is the last voter"))
                 }
                 _ => Ok(()),
             },
-            MemberChange::Remove { id } => match self.present(*id)? {
+            MemberChange::Remove { id } => match self.require_member(*id)? {
                 Member { name, role: Role::Voter, .. } if self.voters() == 1 => {
                     refuse(format!("{name} is the last voter"))
                 }
                 _ => Ok(()),
             },
             MemberChange::Enrol { id } | MemberChange::Locate { id, .. } => {
-                self.present(*id).map(drop)
+                self.require_member(*id).map(drop)
             }
-            MemberChange::Seen { id, directory } => match self.present(*id)? {
+            MemberChange::Seen { id, directory } => match self.require_member(*id)? {
                 member if member.directory.is_some_and(|known| known != *directory) => {
                     refuse(format!("{} is known with another data directory", member.name))
                 }
@@ -290,13 +290,13 @@ impl Members {
         }
     }
 
-    fn present(&self, id: NodeId) -> Result<&Member, Refusal> {
+    fn require_member(&self, id: NodeId) -> Result<&Member, Refusal> {
         self.nodes
             .get(&id)
             .ok_or_else(|| Refusal::Member { why: format!("node {id} is not a member") })
     }
 
-    /// Makes a change; the event is none when it had been made before.
+    /// Applies a change. There is no event if it was already applied.
     pub(super) fn apply(&mut self, change: MemberChange) -> (Outcome, Option<EventKind>) {
         if let Err(refusal) = self.check(&change) {
             return (Outcome::Refused(refusal), None);
@@ -323,9 +323,10 @@ impl Members {
                 (Outcome::Member { id }, event)
             }
             MemberChange::Promote { id, instead_of } => {
-                // Repeated for a node that votes already, it takes no other node's vote.
-                let learns = self.nodes.get(&id).is_some_and(|it| it.role == Role::Learner);
-                let other = instead_of.filter(|_| learns);
+                // A repeated promotion of a voter must not retire another node.
+                let is_learner =
+                    self.nodes.get(&id).is_some_and(|member| member.role == Role::Learner);
+                let other = instead_of.filter(|_| is_learner);
                 if let Some(other) = other.and_then(|other| self.nodes.get_mut(&other)) {
                     other.retiring = true;
                 }
@@ -338,9 +339,9 @@ impl Members {
             }
             MemberChange::Demote { id } => {
                 let event = self.nodes.get_mut(&id).and_then(|member| {
-                    let voted = member.role == Role::Voter;
+                    let was_voter = member.role == Role::Voter;
                     (member.role, member.retiring) = (Role::Learner, false);
-                    voted.then(|| EventKind::MemberDemoted { id, name: member.name.clone() })
+                    was_voter.then(|| EventKind::MemberDemoted { id, name: member.name.clone() })
                 });
                 (Outcome::Member { id }, event)
             }

@@ -1,35 +1,35 @@
-//! The reference meaning of leadership: a pure, deterministic state machine.
+//! The deterministic state machine that defines the semantics of elections.
 //!
-//! Replicated by Raft it is the embedded quorum; the test kit uses it as the oracle for other
-//! stores. [`Ledger::apply`] takes a command and the wall time that its proposer stamped into
-//! it, and gives back the outcome and the events. Two ledgers that apply the same commands in
-//! the same order are equal to the byte.
+//! Replicated with Raft, it is the embedded quorum; the test kit also uses it as the oracle for
+//! other stores. [`Ledger::apply`] takes a command and its proposer's timestamp, and returns the
+//! outcome and the events. Two ledgers that apply the same commands in the same order are
+//! byte-identical.
 //!
 //! Rules that the rest of Tenure relies on:
 //!
-//! - Every change has its own [`Revision`]; the token of a tenure is the revision of its grant.
-//!   So tokens strictly increase over *all* grants, also when one command makes many.
-//! - A tenure ends by its holder's own word (resign, transfer, yield, close), by proof of its
-//!   death, or by a lease that ran out. An eviction only *revokes*: the successor is granted
-//!   when the holder confirms or when its lease can no longer be believed in.
-//! - The end of one tenure and the grant of the next are one command.
+//! - Every change has its own [`Revision`], and a tenure's token is the revision of its grant.
+//!   So tokens strictly increase over *all* grants, even if one command makes many.
+//! - A tenure ends at its holder's request (resign, transfer, yield, close), by proof of its
+//!   death, or by lease expiry. An eviction only *revokes*: the successor is elected once the
+//!   holder confirms, or the lease can no longer be valid for the holder.
+//! - One command both ends a tenure and grants the next.
 //!
-//! **Invariant:** no deadline lives here. The node that proposes an expiry keeps the clock for it.
+//! **Invariant:** the ledger holds no deadlines. The node that proposes an expiry runs the timer.
 
-mod answered;
 mod apply;
 mod command;
+mod copy_on_write;
 mod election;
 mod event;
 mod history;
 mod lineage;
 mod member;
 mod outcome;
+mod outcome_cache;
 pub mod records;
 mod recovery;
 mod run_index;
 mod session;
-mod shared;
 mod version;
 
 use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
@@ -46,30 +46,30 @@ pub use session::Session;
 pub use version::Versions;
 
 use crate::{ByName, ElectionName, Incarnation, RequestId, Revision, SessionId, View, WallTime};
-use answered::RecentAnswers;
+use copy_on_write::CopyOnWrite;
+use outcome_cache::OutcomeCache;
 use records::Records;
 use run_index::RunIndex;
 use session::ClosedSessions;
-use shared::CopyOnWrite;
 
-/// Most sessions that may be open at once.
+/// Maximum number of open sessions.
 pub const MAX_SESSIONS: usize = 100_000;
-/// Most candidates of one election.
+/// Maximum number of candidates per election.
 pub const MAX_CANDIDATES: usize = 10_000;
-/// Most elections that are remembered. Beyond it, the election that has been without any
-/// candidate for longest is forgotten to make room for a new one.
+/// Maximum number of elections. At the limit, the election that has been idle longest is dropped to
+/// make room for a new one.
 pub const MAX_ELECTIONS: usize = 200_000;
-/// Past tenures that each election remembers.
+/// Number of past tenures kept per election.
 pub const HISTORY_LENGTH: usize = 32;
 /// Maximum number of run records of all jobs together. Beyond it, the oldest are dropped.
 pub const MAX_RUNS: usize = 500_000;
 
-/// What a command did.
+/// The result of applying a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// The answer to the command.
+    /// The response to the command.
     pub outcome: Outcome,
-    /// What changed, in order; each event has the next revision.
+    /// The changes, with consecutive revisions.
     pub events: Vec<Event>,
 }
 
@@ -77,24 +77,24 @@ pub struct Applied {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
     revision: Revision,
-    /// The latest wall time stamped into any command; history never runs backwards.
+    /// The latest timestamp of any command, so that history never runs backwards.
     now: WallTime,
     #[serde(with = "session::as_list")]
     sessions: BTreeMap<SessionId, CopyOnWrite<Session>>,
-    /// Sessions that were closed lately.
+    /// Recently closed sessions.
     retired: ClosedSessions,
     elections: ByName<Election>,
-    /// Elections without a candidate, by the revision since which they have none.
+    /// Elections without candidates, by the revision at which they became idle.
     idle: BTreeSet<(Revision, ElectionName)>,
-    /// Idle elections that are forgotten only after all others, because a slot of their work was
-    /// taken. They move here from `idle` when room is needed.
+    /// Idle elections with a claimed slot, which are dropped last. They move here from `idle` when
+    /// room is needed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     kept: BTreeSet<(Revision, ElectionName)>,
-    /// Highest revision of any election that was forgotten, so that no view goes back.
+    /// The highest revision of any dropped election, so that no view's revision decreases.
     forgotten: Revision,
     members: Members,
-    answered: RecentAnswers,
-    /// Not in a snapshot before there was one: older nodes know nothing of them.
+    answered: OutcomeCache,
+    /// Omitted from snapshots until first used, because older nodes do not support records.
     #[serde(default, skip_serializing_if = "Records::is_unused")]
     records: Records,
     #[serde(default, skip_serializing_if = "RunIndex::is_empty")]
@@ -115,39 +115,41 @@ impl Ledger {
 
     /// Applies one command.
     ///
-    /// `at` is the proposer's wall clock and is used for history only. With a `request`, a
-    /// command that was applied before is not applied again: the first answer is given again,
-    /// without events.
+    /// `at` is the proposer's wall clock, used only for history. With a `request` id, a duplicate
+    /// is not applied again: it returns the original outcome and no events.
     pub fn apply(&mut self, request: Option<RequestId>, at: WallTime, command: Command) -> Applied {
         self.now = self.now.max(at);
         let session = command.session();
         let writes_records = matches!(command, Command::Transact(_));
-        // Reports are idempotent. Remembering their outcomes would only displace those of others.
+        // Reports are idempotent. Caching their outcomes would only displace others.
         let request = request.filter(|_| !matches!(command, Command::Report { .. }));
-        let answered = request.and_then(|id| match writes_records {
-            true => self.records.answer(id),
-            false => self.answer_to(session, id),
+        let cached = request.and_then(|id| {
+            if writes_records {
+                self.records.cached_outcome(id)
+            } else {
+                self.cached_outcome(session, id)
+            }
         });
-        if let Some(outcome) = answered {
+        if let Some(outcome) = cached {
             return Applied { outcome, events: Vec::new() };
         }
-        let raises = matches!(command, Command::Member(MemberChange::Raise { .. }));
-        let mut step = apply::Step::new(self);
-        // Keys that contend because the version was raised are new, however old they are.
-        let before = Some(step.revision()).filter(|_| !raises);
-        let outcome = step.run(command);
-        let mut events = step.into_events();
-        self.records.follow(&events);
+        let raises_version = matches!(command, Command::Member(MemberChange::Raise { .. }));
+        let mut applier = apply::Applier::new(self);
+        // Keys that become candidates through a version upgrade count as new, whatever their age.
+        let before = Some(applier.revision()).filter(|_| !raises_version);
+        let outcome = applier.run(command);
+        let mut events = applier.into_events();
+        self.records.apply_events(&events);
         while let Some((election, sessions)) = self.records.next_contested() {
-            let mut step = apply::Step::new(self);
-            step.contest_by_keys(&election, sessions, before);
-            let more = step.into_events();
-            self.records.follow(&more);
+            let mut applier = apply::Applier::new(self);
+            applier.contest_by_keys(&election, sessions, before);
+            let more = applier.into_events();
+            self.records.apply_events(&more);
             events.extend(more);
         }
         match request {
-            Some(id) if writes_records => self.records.remember(id, &outcome, self.revision),
-            Some(id) => self.remember(session, id, outcome.clone()),
+            Some(id) if writes_records => self.records.cache_outcome(id, &outcome, self.revision),
+            Some(id) => self.cache_outcome(session, id, outcome.clone()),
             None => {}
         }
         Applied { outcome, events }
@@ -165,32 +167,32 @@ impl Ledger {
         &self.outages
     }
 
-    /// The answer to a request that belongs to no session, if it was carried out lately.
+    /// The cached outcome of a recent request without a session.
     #[must_use]
     pub fn answered(&self, request: RequestId) -> Option<Outcome> {
         self.answered.get(request)
     }
 
-    fn answer_to(&self, session: Option<SessionId>, id: RequestId) -> Option<Outcome> {
-        // An answer that was given while the session was not open lies with the common ones.
+    fn cached_outcome(&self, session: Option<SessionId>, id: RequestId) -> Option<Outcome> {
+        // If the session was not open at the time, the outcome is in the shared cache.
         let session = session.and_then(|session| self.sessions.get(&session));
         session.and_then(|session| session.answered.get(id)).or_else(|| self.answered.get(id))
     }
 
-    fn remember(&mut self, session: Option<SessionId>, id: RequestId, outcome: Outcome) {
+    fn cache_outcome(&mut self, session: Option<SessionId>, id: RequestId, outcome: Outcome) {
         match session.and_then(|session| self.sessions.get_mut(&session)) {
-            Some(session) => session.answered.push(id, outcome, RecentAnswers::PER_SESSION),
-            None => self.answered.push(id, outcome, RecentAnswers::WITHOUT_SESSION),
+            Some(session) => session.answered.push(id, outcome, OutcomeCache::PER_SESSION),
+            None => self.answered.push(id, outcome, OutcomeCache::WITHOUT_SESSION),
         }
     }
 
-    /// Number of the last applied change.
+    /// The revision of the last applied change.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// One election, when it is known.
+    /// The election with this name, if it exists.
     #[must_use]
     pub fn election(&self, name: &ElectionName) -> Option<&Election> {
         self.elections.get(name)
@@ -204,13 +206,13 @@ impl Ledger {
         self.elections.sorted(prefix).into_iter()
     }
 
-    /// All elections, in no order that means anything; there may be very many.
+    /// All elections, in arbitrary order. There may be very many.
     #[must_use]
     pub fn all_elections(&self) -> &ByName<Election> {
         &self.elections
     }
 
-    /// One session, when it is open.
+    /// The session with this id, if it is open.
     #[must_use]
     pub fn session(&self, id: SessionId) -> Option<&Session> {
         self.sessions.get(&id).map(|session| &**session)
@@ -228,7 +230,7 @@ impl Ledger {
         self.sessions.range(first..=last).map(|(&id, _)| id)
     }
 
-    /// Settings and notes beside the elections.
+    /// The key-value records.
     #[must_use]
     pub fn records(&self) -> &Records {
         &self.records
@@ -240,14 +242,13 @@ impl Ledger {
         &self.members
     }
 
-    /// The version of the cluster: what its log may hold.
+    /// The cluster version, which determines the commands that the log may contain.
     #[must_use]
     pub fn version(&self) -> u16 {
         self.members.version()
     }
 
-    /// Who leads an election, as far as this ledger goes; an election that was never heard of
-    /// is vacant.
+    /// The election's leader according to this ledger. An unknown election is vacant.
     #[must_use]
     pub fn view(&self, name: &ElectionName) -> (View, Revision) {
         match self.elections.get(name) {

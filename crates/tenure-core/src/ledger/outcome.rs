@@ -1,4 +1,4 @@
-//! The answer to a command.
+//! The outcome of a command.
 
 use alloc::{boxed::Box, string::String};
 use serde::{Deserialize, Serialize};
@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 use super::records::{RecordRefusal, Transacted};
 use crate::{CandidateId, ElectionName, NodeId, SessionId, Token, Value};
 
-/// What became of a command.
+/// The outcome of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// What was asked for holds now, whether this command or an earlier one brought it about.
+    /// The requested state holds, through this command or an earlier one.
     Done,
     /// The candidate leads with this token.
     Leading {
         /// The token of its tenure.
         token: Token,
     },
-    /// The candidate waits; the first in line has position 1.
+    /// The candidate is queued.
     Waiting {
-        /// Place in the order of succession.
+        /// The position in the order of succession, from 1.
         position: u32,
     },
     /// The leader of this tenure was asked to hand over, or its tenure was revoked.
@@ -27,7 +27,7 @@ pub enum Outcome {
         /// The tenure that is to end.
         token: Token,
     },
-    /// The slot that is recorded, and the tenure that took it.
+    /// The recorded slot, and the tenure that claimed it.
     Taken {
         /// The slot.
         slot: Value,
@@ -39,15 +39,15 @@ pub enum Outcome {
         /// The node's id.
         id: NodeId,
     },
-    /// The transaction was carried out.
+    /// The transaction was applied.
     Transacted(Box<Transacted>),
-    /// The transaction cannot be carried out: nothing was changed.
+    /// The transaction was rejected. Nothing was changed.
     NotTransacted(RecordRefusal),
     /// Nothing was changed.
     Refused(Refusal),
 }
 
-/// Why a command changed nothing.
+/// Why a command was refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
@@ -55,63 +55,63 @@ pub enum Refusal {
     /// is lost.
     #[error("session {session} is not open (it expired, was closed, or its process died)")]
     NoSession {
-        /// The session named.
+        /// The session.
         session: SessionId,
     },
     /// A session of that process with the same or a higher number was open before.
     #[error("session {session} was used before: every session needs a fresh number")]
     SessionUsed {
-        /// The session named.
+        /// The session.
         session: SessionId,
     },
-    /// A later change of this session's lease was made before: the request was overtaken.
+    /// A newer request has already changed this session's ttl.
     #[error("the lease of session {session} was changed by a later request")]
     Overtaken {
-        /// The session named.
+        /// The session.
         session: SessionId,
     },
-    /// Nobody ever contended for this election.
+    /// The election does not exist.
     #[error("there is no election {election}")]
     NoElection {
-        /// The election named.
+        /// The election.
         election: ElectionName,
     },
     /// The session does not contend for this election.
     #[error("this session is not a candidate of {election}")]
     NotCandidate {
-        /// The election named.
+        /// The election.
         election: ElectionName,
     },
-    /// The session does not hold this tenure (any more). The lease is lost.
+    /// The session does not hold this tenure. The lease is lost.
     #[error("token {given} does not lead {election}{}", current_token(.current))]
     NotLeader {
-        /// The election named.
+        /// The election.
         election: ElectionName,
         /// The token given.
         given: Token,
-        /// The token of the present tenure.
+        /// The current token.
         current: Option<Token>,
     },
-    /// The leader tried to withdraw: it must resign, which says that its work has stopped.
+    /// The leader tried to withdraw. It must resign, which declares that its work has stopped.
     #[error("the leader of {election} must resign instead of withdrawing (token {token})")]
     Leads {
-        /// The election named.
+        /// The election.
         election: ElectionName,
         /// The token of the leader's tenure.
         token: Token,
     },
-    /// A condition on the token did not hold.
-    #[error("the condition on token {expected} does not hold{}", current_token(.current))]
+    /// The current token is not the expected one.
+    #[error("expected token {expected}, but {}", actual_token(.current))]
     TokenChanged {
-        /// The token the condition names.
+        /// The expected token.
         expected: Token,
-        /// The token of the present tenure.
+        /// The current token.
         current: Option<Token>,
     },
     /// Nobody leads.
     #[error("{election} has no leader")]
     Vacant {
-        /// The election named.
+        /// The election.
         election: ElectionName,
     },
     /// Another live process contends under the same id.
@@ -123,63 +123,63 @@ pub enum Refusal {
         holder: SessionId,
     },
     /// The named successor does not contend, or may not lead.
-    #[error("{candidate} is no eligible candidate of {election}")]
+    #[error("{candidate} is not an eligible candidate of {election}")]
     NoSuchCandidate {
-        /// The election named.
+        /// The election.
         election: ElectionName,
-        /// The successor named.
+        /// The requested successor.
         candidate: CandidateId,
     },
     /// There is nobody to hand over to.
     #[error("{election} has no other eligible candidate to hand over to")]
     NoSuccessor {
-        /// The election named.
+        /// The election.
         election: ElectionName,
     },
-    /// No hand-over was asked for and no eviction is under way.
+    /// No handover or eviction is pending.
     #[error("nobody asked the leader of {election} to hand over")]
     NothingReserved {
-        /// The election named.
+        /// The election.
         election: ElectionName,
     },
-    /// An operator evicted this candidate for a time.
+    /// An operator has temporarily banned this candidate.
     #[error("candidate {candidate} is banned from {election} by an operator for now")]
     Banned {
-        /// The election named.
+        /// The election.
         election: ElectionName,
         /// The banned candidate.
         candidate: CandidateId,
     },
-    /// The election cannot be forgotten.
+    /// The election cannot be deleted.
     #[error("{election} is in use: somebody contends for it, is banned from it, or it is paused")]
     InUse {
-        /// The election named.
+        /// The election.
         election: ElectionName,
     },
-    /// A bound of the ledger is reached.
+    /// A limit of the ledger is reached.
     #[error("{what}: the limit of {max} is reached")]
     Limit {
-        /// What there is too much of.
+        /// The limited resource.
         what: String,
-        /// How many are allowed.
+        /// The limit.
         max: u32,
     },
-    /// This store cannot do that; the embedded quorum can.
+    /// This store does not support the operation; the embedded quorum does.
     #[error("this store does not support {what}: a tenure:// quorum does")]
     Unsupported {
-        /// What was asked for.
+        /// The requested operation.
         what: String,
     },
-    /// The change of the members cannot be made.
+    /// The membership change is invalid.
     #[error("{why}")]
     Member {
-        /// In words.
+        /// The reason.
         why: String,
     },
-    /// The command cannot be carried out yet: ask again.
+    /// The command cannot be applied yet. Retry later.
     #[error("{why}")]
     Later {
-        /// In words.
+        /// The reason.
         why: String,
     },
 }
@@ -188,5 +188,12 @@ fn current_token(current: &Option<Token>) -> String {
     match current {
         Some(token) => alloc::format!(": token {token} does"),
         None => String::from(": nobody does"),
+    }
+}
+
+fn actual_token(current: &Option<Token>) -> String {
+    match current {
+        Some(token) => alloc::format!("the current token is {token}"),
+        None => String::from("there is no leader"),
     }
 }

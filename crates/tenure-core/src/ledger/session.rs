@@ -3,20 +3,20 @@
 use alloc::collections::{BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
-use super::{answered::RecentAnswers, shared::CopyOnWrite};
+use super::{copy_on_write::CopyOnWrite, outcome_cache::OutcomeCache};
 use crate::{ElectionName, Revision, SessionId, timing::Ttl};
 
-/// One process's liveness relation with the ledger.
+/// An open session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     pub(super) ttl: Ttl,
-    /// Number of the last change of the length; older data has none.
+    /// The sequence number of the last ttl change. Missing in older data.
     #[serde(default)]
     pub(super) retimed: u32,
     pub(super) opened: Revision,
     /// Elections it leads or waits for.
     pub(super) elections: BTreeSet<ElectionName>,
-    pub(super) answered: RecentAnswers,
+    pub(super) answered: OutcomeCache,
 }
 
 impl Session {
@@ -26,11 +26,11 @@ impl Session {
             retimed: 0,
             opened,
             elections: BTreeSet::new(),
-            answered: RecentAnswers::default(),
+            answered: OutcomeCache::default(),
         }
     }
 
-    /// Length of its lease.
+    /// The session's ttl.
     #[must_use]
     pub fn ttl(&self) -> Ttl {
         self.ttl
@@ -54,9 +54,9 @@ impl Session {
     }
 }
 
-/// Sessions that were closed lately, the latest of each process, oldest first. A delayed
-/// request to open one of them must not bring it back; were one forgotten too early, it would
-/// come back without anything that it held, and run out again.
+/// The latest closed session of each recent process, oldest first. A delayed open request must not
+/// revive one. If an entry is dropped too early, the session comes back without any holds, and
+/// expires again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct ClosedSessions(VecDeque<SessionId>);
@@ -82,7 +82,7 @@ impl ClosedSessions {
     }
 }
 
-/// Sessions as a list: not every format can write a map whose keys are no text.
+/// Serializes sessions as a list: not every format supports maps with non-string keys.
 pub(super) mod as_list {
     use alloc::{collections::BTreeMap, vec::Vec};
     use serde::{Deserialize, Deserializer, Serializer};

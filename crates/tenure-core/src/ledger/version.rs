@@ -1,36 +1,36 @@
-//! The version of a cluster: what its log may hold.
+//! The cluster version, which determines the commands that the log may contain.
 //!
-//! Every node applies every entry, so an entry that one of them cannot read in full would make
-//! their states differ. What came after the first release therefore needs a later version, and the
-//! cluster gets it by an entry of its own, once all its nodes speak it.
+//! Every node applies every entry, so states would diverge if one node could not fully decode an
+//! entry. Everything added after the first release therefore requires a later version. A log entry
+//! raises the version once all nodes support it.
 
 use alloc::format;
 use serde::{Deserialize, Serialize};
 
 use super::{Command, MemberChange, Refusal};
 
-/// The versions of a cluster that a program can work with.
+/// The range of cluster versions that a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
-    /// The lowest.
+    /// The minimum.
     pub least: u16,
-    /// The highest.
+    /// The maximum.
     pub most: u16,
 }
 
 impl Versions {
-    /// What a program speaks if it does not say so, and what every new cluster begins with.
+    /// Assumed for a peer that advertises no range. Every new cluster starts at this version.
     pub const FIRST: Self = Self { least: 1, most: 1 };
-    /// What this build speaks.
-    pub const HERE: Self = Self { least: 1, most: 4 };
+    /// The versions that this build supports.
+    pub const SUPPORTED: Self = Self { least: 1, most: 4 };
     /// From this version on, the ledger keeps the runs of jobs and the state of services.
     pub const WORK_REPORTS: u16 = 4;
-    /// From this version on, a client of etcd contends also by a key that names its lease with a sign.
+    /// From this version on, a campaign key may contain a negative lease id with a sign.
     pub(super) const SIGNED: u16 = 3;
-    /// From this version on, elections whose work is remembered are the last to be forgotten.
-    pub(super) const REMEMBERS: u16 = 3;
+    /// From this version on, idle elections with a claimed slot are dropped last.
+    pub(super) const KEEPS_SLOTS: u16 = 3;
 
-    /// Whether a program that speaks these can be part of a cluster of that version.
+    /// Whether the range includes this version.
     #[must_use]
     pub fn includes(self, version: u16) -> bool {
         (self.least..=self.most).contains(&version)
@@ -44,27 +44,26 @@ impl Default for Versions {
 }
 
 impl Command {
-    /// The lowest version of the cluster whose log may hold this: every field and every kind of
-    /// command that an older program would not read needs a later one.
+    /// The minimum cluster version for this command. Every command or field that an older build
+    /// cannot decode requires a later version.
     #[must_use]
-    pub fn needs(&self) -> u16 {
+    pub fn min_version(&self) -> u16 {
         match self {
             Self::Member(MemberChange::Raise { version, .. }) => *version,
             Self::Transact(_) | Self::LimitRecords(_) => 2,
             Self::Report { .. } | Self::RecordOutage(_) => Versions::WORK_REPORTS,
-            // A lease's leadership is a record, and its number may be taken again: an older program
-            // knows neither.
+            // Older builds support neither leader records for leases nor reusing a lease's number.
             Self::OpenSession { session, .. } if session.is_lease() => 2,
             _ => Versions::FIRST.least,
         }
     }
 
-    /// Whether a cluster of that version can take this.
+    /// Checks that a cluster of this version accepts the command.
     ///
     /// # Errors
-    /// [`Refusal::Later`], which says what is missing.
+    /// [`Refusal::Later`] with the required version.
     pub fn check_version(&self, version: u16) -> Result<(), Refusal> {
-        let needed = self.needs();
+        let needed = self.min_version();
         if needed <= version {
             return Ok(());
         }
@@ -93,36 +92,38 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_raised_once_never_lowered_and_not_past_a_node_that_was_not_asked() {
+    fn version_only_increases_and_requires_unchanged_membership() {
         let name = |name: &str| NodeName::new(name).expect("a name of letters");
         let founders = [(name("a"), String::from("a:1")), (name("b"), String::from("b:1"))];
         let mut ledger = Ledger::new(Members::founding(founders));
         assert_eq!(ledger.version(), 1);
-        // Data of the first version says nothing of it.
+        // Version 1 is not serialized.
         let written = serde_json::to_value(ledger.members()).expect("it can be written");
         assert!(written.get("version").is_none(), "{written}");
 
-        let asked = ledger.members().raise_to(2);
-        let (id, name, address) = (ledger.members().next_id(), name("c"), String::from("c:1"));
+        let proposal = ledger.members().raise_to(2);
+        let id = ledger.members().next_id();
+        let name = name("c");
+        let address = String::from("c:1");
         let role = crate::ledger::Role::Learner;
         let add = MemberChange::Add { id, name, address, directory: 3, role, zone: None };
         raise(&mut ledger, add);
         assert!(
-            matches!(raise(&mut ledger, asked), (Outcome::Refused(_), events) if events.is_empty())
+            matches!(raise(&mut ledger, proposal), (Outcome::Refused(_), events) if events.is_empty())
         );
         assert_eq!(ledger.version(), 1);
 
-        let asked = ledger.members().raise_to(2);
+        let proposal = ledger.members().raise_to(2);
         let raised = [EventKind::VersionRaised { version: 2 }];
-        assert_eq!(raise(&mut ledger, asked.clone()), (Outcome::Done, raised.to_vec()));
-        assert_eq!(raise(&mut ledger, asked), (Outcome::Done, Vec::new()));
+        assert_eq!(raise(&mut ledger, proposal.clone()), (Outcome::Done, raised.to_vec()));
+        assert_eq!(raise(&mut ledger, proposal), (Outcome::Done, Vec::new()));
         let lower = ledger.members().raise_to(1);
         assert_eq!(raise(&mut ledger, lower), (Outcome::Done, Vec::new()));
         assert_eq!(ledger.version(), 2);
     }
 
     #[test]
-    fn what_the_log_must_not_hold_yet_is_refused_with_what_is_missing() {
+    fn too_new_command_is_refused_with_the_required_version() {
         let ttl = Ttl::new(core::time::Duration::from_secs(1)).expect("a length");
         let open = |session| Command::OpenSession { session, ttl, supersedes: None };
         for later in [

@@ -1,4 +1,4 @@
-//! Text that is shared by all its clones: a name is chosen once and repeated a hundred times.
+//! Reference-counted strings: a name is created once and cloned many times.
 
 use alloc::sync::Arc;
 use core::{cmp::Ordering, fmt, marker::PhantomData, str::FromStr};
@@ -9,7 +9,7 @@ use serde::{
 
 use super::NameError;
 
-/// Text that never changes.
+/// An immutable string that is cheap to clone.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Text(Arc<str>);
 
@@ -46,7 +46,7 @@ impl Serialize for Text {
     }
 }
 
-/// Reads a text and checks it.
+/// Deserializes and validates a name.
 pub(super) fn deserialize<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,

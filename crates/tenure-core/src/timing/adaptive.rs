@@ -1,51 +1,52 @@
-//! How long a lease has to be, from what its renewals went through.
+//! Adapts the ttl to the observed renewal latency.
 //!
-//! A lease of `ttl` is renewed every `ttl / 4`, or sooner. It survives when two renewals in a row are lost
-//! and the third takes as long as any lately took: `ttl >= 3 * ttl / 4 + trip + late`, where
-//! `trip` is the longest time from a renewal to its acknowledgement and `late` the longest
-//! time by which this process woke too late for one. Solved for the ttl:
+//! A lease is renewed at least every `ttl / 4`. It must survive two lost renewals in a row and a
+//! third that is as slow as the slowest recent one: `ttl >= 3 * ttl / 4 + rtt + late`, where `rtt`
+//! is the maximum time from a renewal to its acknowledgement, and `late` is the maximum delay with
+//! which this process woke up for one. Solved for the ttl:
 //!
-//! `ttl = 4 * (trip + late)`
+//! `ttl = 4 * (rtt + late)`
 //!
-//! Besides, no lease is shorter than four thirds of the longest time by which an acknowledgement
-//! was overdue, for whatever reason: counted from the moment at which the next renewal was planned.
-//! A lease of that length would just have survived `ttl / 4 + overdue`.
+//! The ttl is also at least four thirds of the maximum time by which an acknowledgement was overdue
+//! for any reason, counted from when the next renewal was scheduled. Such a lease would just have
+//! survived `ttl / 4 + overdue`.
 //!
-//! Work that must have stopped when the lease is over needs a part of it for that, the *reserve*.
-//! What is left must outlast a renewal that is overdue as long as any was, and one that takes half
-//! as long again as `trip + late`: `ttl >= ttl / 4 + max(overdue, 3 / 2 * (trip + late)) + reserve`.
-//! Without a reserve that asks for nothing more.
+//! Work that must stop before the lease expires needs part of the ttl for that: the *reserve*. The
+//! rest must cover the most overdue renewal, and one that takes 1.5 times `rtt + late`: `ttl >= ttl
+//! / 4 + max(overdue, 3 / 2 * (rtt + late)) + reserve`. Without a reserve this adds no constraint.
 //!
-//! Sources: the need of a lease, `(k + 1) * interval + trip + stalls` with k lost renewals
-//! tolerated, is that of failure detectors with a bound on the heartbeat's delay (W. Chen,
-//! S. Toueg, M. Aguilera, "On the Quality of Service of Failure Detectors", DSN 2000); that a
-//! process judges its own slowness before it blames others is from A. Dadgar, J. Phillips,
-//! J. Currey, "Lifeguard: Local Health Awareness for More Accurate Failure Detection" (2018).
-//! The quantile is the highest one, the maximum: of all things that were seen, none would have
-//! cost the lease.
+//! Sources: the requirement `(k + 1) * interval + rtt + stalls`, which tolerates k lost renewals,
+//! is that of failure detectors with bounded heartbeat delay (W. Chen, S. Toueg, M. Aguilera, "On
+//! the Quality of Service of Failure Detectors", DSN 2000). Accounting for the process's own
+//! slowness is from A. Dadgar, J. Phillips, J. Currey, "Lifeguard: Local Health Awareness for More
+//! Accurate Failure Detection" (2018). The estimator uses the maximum instead of a lower quantile,
+//! so no observed delay would have lost the lease.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use super::Ttl;
 
-/// Acknowledgements that one slot of the memory covers. A lease is shortened at the end of a
-/// slot only, and to no less than half.
-pub const SLOT: u32 = 16;
-/// Slots that are remembered: what a lease needed counts for this many times [`SLOT`] renewals.
-pub const SLOTS: usize = 128;
-/// What a lease begins with, before anything is known about its renewals: enough for a busy
-/// machine and a slow network, and no long time without a leader.
-const FIRST: Ttl = Ttl(2_000);
+#[doc(hidden)]
+pub use crate::compat::timing_adaptive::*;
 
-/// Bounds between which the length of a lease follows what its renewals go through.
+/// Acknowledgements per slot of the sliding window. The ttl decreases only at the end of a slot,
+/// and by at most half.
+pub const SLOT: u32 = 16;
+/// Slots in the sliding window: a sample counts for this many times [`SLOT`] renewals.
+pub const SLOTS: usize = 128;
+/// The ttl before any renewal was measured: long enough for a busy host and a slow network, yet
+/// short enough for a quick failover.
+const INITIAL_TTL: Ttl = Ttl(2_000);
+
+/// The bounds of an adaptive ttl.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TtlRange {
     shortest: Ttl,
     longest: Ttl,
 }
 
-/// Bounds that are the wrong way round.
+/// The lower bound is greater than the upper bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a ttl from {shortest} to {longest}: the first must not be the longer one")]
 pub struct TtlRangeError {
@@ -56,17 +57,18 @@ pub struct TtlRangeError {
 }
 
 impl TtlRange {
-    /// The lease of a service when nobody chooses one: [`Ttl::USUAL`], and no other.
+    /// The default range of a service: fixed at [`Ttl::USUAL`].
     pub const USUAL: Self = Self { shortest: Ttl::USUAL, longest: Ttl::USUAL };
 
-    /// A lease between these two.
+    /// Creates a range with these bounds.
     ///
     /// # Errors
     /// [`TtlRangeError`] when `shortest` is above `longest`.
     pub fn new(shortest: Ttl, longest: Ttl) -> Result<Self, TtlRangeError> {
-        match shortest <= longest {
-            true => Ok(Self { shortest, longest }),
-            false => Err(TtlRangeError { shortest, longest }),
+        if shortest <= longest {
+            Ok(Self { shortest, longest })
+        } else {
+            Err(TtlRangeError { shortest, longest })
         }
     }
 
@@ -82,29 +84,30 @@ impl TtlRange {
         self.longest
     }
 
-    /// The length to begin with: two seconds, or the bound that is nearer.
+    /// The initial ttl: two seconds, clamped to the range.
     #[must_use]
     pub fn first(self) -> Ttl {
-        FIRST.clamp(self.shortest, self.longest)
+        INITIAL_TTL.clamp(self.shortest, self.longest)
     }
 
-    /// This range, but never shorter than `length`, as far as the upper bound allows.
+    /// Raises the lower bound to `length`, but not above the upper bound.
     #[must_use]
     pub fn at_least(self, length: Duration) -> Self {
         let shortest = whole_millis(length).clamp(self.shortest.0, self.longest.0);
         Self { shortest: Ttl(shortest), ..self }
     }
 
-    /// Whether there is nothing to choose.
+    /// Whether both bounds are equal.
     #[must_use]
     pub fn is_fixed(self) -> bool {
         self.shortest == self.longest
     }
 
-    /// The step at or above this length. Steps are a quarter apart, so that small changes of
-    /// what is measured change nothing, and are the same for every lease with these bounds.
+    /// Rounds up to the next step. Steps are 25% apart, so that small variations in latency change
+    /// nothing, and depend only on the bounds.
     fn step(self, at_least: Duration) -> Ttl {
-        let (shortest, longest) = (self.shortest.0, self.longest.0);
+        let shortest = self.shortest.0;
+        let longest = self.longest.0;
         let wanted = whole_millis(at_least);
         let mut step = shortest;
         while step < wanted && step < longest {
@@ -120,44 +123,44 @@ fn whole_millis(length: Duration) -> u32 {
 }
 
 impl From<Ttl> for TtlRange {
-    /// A lease of one length.
+    /// A fixed ttl.
     fn from(ttl: Ttl) -> Self {
         Self { shortest: ttl, longest: ttl }
     }
 }
 
-/// The worst of everything seen for a while.
+/// The maximum of each measurement over a period.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Peaks {
-    trip: Duration,
+    rtt: Duration,
     late: Duration,
     overdue: Duration,
 }
 
 impl Peaks {
-    fn or(self, other: Self) -> Self {
+    fn merge(self, other: Self) -> Self {
         Self {
-            trip: self.trip.max(other.trip),
+            rtt: self.rtt.max(other.rtt),
             late: self.late.max(other.late),
             overdue: self.overdue.max(other.overdue),
         }
     }
 
-    /// The lease that would have survived it, and had this much left to stop the work.
-    fn need(self, reserve: Duration) -> Duration {
-        let delay = self.trip.saturating_add(self.late);
-        let worse = delay.saturating_add(delay / 2);
-        let outlasts = self.overdue.max(worse).saturating_add(reserve);
-        delay.saturating_mul(4).max(outlasts.saturating_mul(4) / 3)
+    /// The ttl that survives these peaks, with `reserve` left to stop the work.
+    fn required_ttl(self, reserve: Duration) -> Duration {
+        let delay = self.rtt.saturating_add(self.late);
+        let padded_delay = delay.saturating_add(delay / 2);
+        let margin = self.overdue.max(padded_delay).saturating_add(reserve);
+        delay.saturating_mul(4).max(margin.saturating_mul(4) / 3)
     }
 }
 
-/// Measures what renewals go through, and says how long the lease should be.
+/// Estimates the required ttl from renewal latency.
 ///
-/// Longer at once, shorter slowly: after every [`SLOT`] acknowledgements it goes down to what the
-/// last [`SLOTS`] slots needed, but by no more than half.
+/// It increases immediately and decreases slowly: after every [`SLOT`] acknowledgements it drops to
+/// what the last [`SLOTS`] slots required, but by at most half.
 #[derive(Debug, Clone)]
-pub struct Pace {
+pub struct TtlEstimator {
     range: TtlRange,
     wanted: Ttl,
     /// How long it takes to stop the work.
@@ -168,15 +171,15 @@ pub struct Pace {
     filled: u32,
 }
 
-impl Pace {
-    /// Nothing was seen yet: the longest lease.
+impl TtlEstimator {
+    /// Creates an estimator that starts at the upper bound.
     #[must_use]
     pub fn new(range: TtlRange) -> Self {
         let slots = VecDeque::from([Peaks::default()]);
         Self { range, wanted: range.longest, reserve: Duration::ZERO, slots, filled: 0 }
     }
 
-    /// Nothing was seen yet, and [`TtlRange::first`] will do.
+    /// Creates an estimator that starts at [`TtlRange::first`].
     #[must_use]
     pub fn begin(range: TtlRange) -> Self {
         Self { wanted: range.first(), ..Self::new(range) }
@@ -188,45 +191,45 @@ impl Pace {
         self.range
     }
 
-    /// Other bounds from now on; what was seen still counts.
+    /// Changes the bounds, keeping the samples.
     pub fn set_range(&mut self, range: TtlRange) {
         self.range = range;
-        let need = self.need();
-        self.wanted = range.step(need.max(self.wanted.get()));
+        let required = self.required_ttl();
+        self.wanted = range.step(required.max(self.wanted.get()));
     }
 
-    /// Stopping the work takes so long, and must be done when the lease is over.
+    /// Sets the time needed to stop the work before the lease expires.
     pub fn set_reserve(&mut self, reserve: Duration) {
         self.reserve = reserve;
         self.lengthen();
     }
 
-    /// How long the lease should be now.
+    /// The target ttl.
     #[must_use]
     pub fn wanted(&self) -> Ttl {
         self.wanted
     }
 
-    /// The lease had this length by somebody else's measurements; only own ones shorten it.
+    /// Starts from a ttl that was measured elsewhere. Only local samples decrease it.
     pub fn begin_with(&mut self, length: Duration) {
         self.wanted = self.wanted.max(self.range.step(length));
     }
 
-    /// This process woke later than it had wished.
+    /// Records that this process woke up later than scheduled.
     pub fn woke_late(&mut self, late: Duration) {
-        self.saw(Peaks { late, ..Peaks::default() });
+        self.record(Peaks { late, ..Peaks::default() });
     }
 
-    /// A lease of this length has run out. What would have saved it is not known: the next one is
-    /// a third longer.
+    /// Records that a lease of this length expired. The ttl that would have sufficed is unknown, so
+    /// the next one is a third longer.
     pub fn lost(&mut self, lease: Duration) {
-        self.saw(Peaks { overdue: lease, ..Peaks::default() });
+        self.record(Peaks { overdue: lease, ..Peaks::default() });
     }
 
-    /// A renewal was acknowledged: `trip` after it was sent, and `overdue` after the moment at
-    /// which the renewal that follows the last acknowledged one was planned.
-    pub fn acknowledged(&mut self, trip: Duration, overdue: Duration) {
-        self.saw(Peaks { trip, overdue, ..Peaks::default() });
+    /// Records an acknowledgement that arrived `rtt` after its renewal was sent, and `overdue`
+    /// after the scheduled time of the renewal following the last acknowledged one.
+    pub fn acknowledged(&mut self, rtt: Duration, overdue: Duration) {
+        self.record(Peaks { rtt, overdue, ..Peaks::default() });
         if self.range.is_fixed() {
             return;
         }
@@ -235,34 +238,34 @@ impl Pace {
             return;
         }
         self.filled = 0;
-        let need = self.need();
-        self.wanted = self.wanted.min(self.range.step(need.max(self.wanted.get() / 2)));
+        let required = self.required_ttl();
+        self.wanted = self.wanted.min(self.range.step(required.max(self.wanted.get() / 2)));
         self.slots.push_back(Peaks::default());
         if self.slots.len() > SLOTS {
             self.slots.pop_front();
         }
     }
 
-    fn saw(&mut self, seen: Peaks) {
+    fn record(&mut self, sample: Peaks) {
         if self.range.is_fixed() {
             return;
         }
         if let Some(slot) = self.slots.back_mut() {
-            *slot = slot.or(seen);
+            *slot = slot.merge(sample);
         }
         self.lengthen();
     }
 
     fn lengthen(&mut self) {
-        let need = self.need();
-        if need > self.wanted.get() {
-            self.wanted = self.range.step(need);
+        let required = self.required_ttl();
+        if required > self.wanted.get() {
+            self.wanted = self.range.step(required);
         }
     }
 
-    /// All may come together, so what counts is the worst of each.
-    fn need(&self) -> Duration {
-        self.slots.iter().copied().fold(Peaks::default(), Peaks::or).need(self.reserve)
+    /// The worst cases may coincide, so use the maximum of each measurement.
+    fn required_ttl(&self) -> Duration {
+        self.slots.iter().copied().fold(Peaks::default(), Peaks::merge).required_ttl(self.reserve)
     }
 }
 

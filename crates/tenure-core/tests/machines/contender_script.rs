@@ -1,11 +1,12 @@
-//! Scripts for the contender: moments, wishes and news in, actions and notices out.
+//! Scripts for the contender: times, commands and updates in, actions and notices out.
 //!
-//! The lease is 1 s, with a drift of 1 %. `at +250ms` moves the clock and says nothing to the
-//! contender, `tick` lets it look. `ttl 4s` asks for another lease, `ttl 300ms to=4s` for one that
-//! adapts; what is in force is shown when it is not 1 s. `answer #2 leading 7` answers a request,
-//! `renewed 1` acknowledges a renewal, `seen demo rev=9 holder=s1:7 revoked` is the store's word,
-//! with `s1` for this process's first session and `other` for somebody else. `ask-on` comes first, for
-//! one that asks on when its lease has run out. `resume demo s1:7` begins a new contender with a ticket.
+//! The lease is 1 s, with a drift of 1 %. `at +250ms` advances the clock without calling the
+//! contender; `tick` calls it. `ttl 4s` requests another TTL, and `ttl 300ms to=4s` an adaptive
+//! one; the effective TTL is printed when it is not 1 s. `answer #2 leading 7` responds to a
+//! request, and `renewed 1` acknowledges a renewal. `seen demo rev=9 holder=s1:7 revoked` is an
+//! update from the store, where `s1` is this process's first session and `other` is another
+//! process. `ask-on`, as the first command, makes a waiting contender keep its session after local
+//! expiry. `resume demo s1:7` starts a new contender from a ticket.
 
 use std::fmt::Write;
 
@@ -16,13 +17,13 @@ use tenure_core::{
     timing::{Drift, Ttl, adaptive::TtlRange},
 };
 
-use crate::script::{Line, check_folder, duration, flat};
+use crate::script::{ScriptLine, check_folder, duration, format_flat};
 
 #[test]
-fn contender_scripts_give_what_was_recorded() {
+fn contender_scripts_match_snapshots() {
     check_folder("contender", || {
         let mut runner = Runner::default();
-        move |line: &Line<'_>| runner.run(line)
+        move |line: &ScriptLine<'_>| runner.run(line)
     });
 }
 
@@ -32,14 +33,14 @@ const OTHER: Incarnation = Incarnation::from_random(0xb << 32);
 struct Runner {
     contender: Contender,
     now: Moment,
-    contests: Vec<ElectionName>,
-    shown: String,
+    elections: Vec<ElectionName>,
+    last_status: String,
 }
 
 impl Default for Runner {
     fn default() -> Self {
         let now = Moment::default();
-        Self { contender: contender(), now, contests: Vec::new(), shown: String::new() }
+        Self { contender: contender(), now, elections: Vec::new(), last_status: String::new() }
     }
 }
 
@@ -48,7 +49,7 @@ fn contender() -> Contender {
 }
 
 impl Runner {
-    fn run(&mut self, line: &Line<'_>) -> String {
+    fn run(&mut self, line: &ScriptLine<'_>) -> String {
         match line.word(0) {
             "at" => {
                 let by = line.word(1).strip_prefix('+').expect("the clock only goes forward");
@@ -56,7 +57,7 @@ impl Runner {
                 return format!("it is {}", time(self.now));
             }
             "tick" => self.contender.tick(self.now),
-            "answer" => self.answer(line),
+            "answer" => self.respond(line),
             "renewed" => {
                 let renewal = line.word(1).parse().expect("the number of a renewal");
                 self.contender.renewed(self.session(line.option("of")), renewal, self.now);
@@ -64,8 +65,8 @@ impl Runner {
             "gone" => self.contender.session_gone(self.session(Some(line.word(1))), self.now),
             "close" => self.contender.close(),
             "ask-on" => {
-                let begun = core::mem::replace(&mut self.contender, contender());
-                self.contender = begun.asking_on();
+                let previous = core::mem::replace(&mut self.contender, contender());
+                self.contender = previous.keep_session_while_waiting();
             }
             "ttl" => {
                 let ttl = |at| Ttl::new(duration(line.word(at))).expect("a ttl");
@@ -78,28 +79,29 @@ impl Runner {
                     None => self.contender.set_ttl(ttl(1)),
                 }
             }
-            _ => self.about_contest(line),
+            _ => self.run_election_command(line),
         }
         self.outcome()
     }
 
-    fn about_contest(&mut self, line: &Line<'_>) {
+    fn run_election_command(&mut self, line: &ScriptLine<'_>) {
         let election = ElectionName::new(line.word(1)).expect("the name of an election");
         let candidate = |name| CandidateId::new(name).expect("the name of a candidate");
         match line.word(0) {
             "campaign" => {
                 let id = candidate(line.option("as").unwrap_or("a"));
-                let (value, standing) = (Value::default(), Standing::default());
-                self.contests.push(election.clone());
+                let value = Value::default();
+                let standing = Standing::default();
+                self.elections.push(election.clone());
                 self.contender.campaign(election, id, value, standing, self.now);
             }
             "resume" => {
                 let (session, token) = holder(line.word(2));
-                self.contender = contender().asking_on();
+                self.contender = contender().keep_session_while_waiting();
                 let ticket = Ticket { session, token, ttl: self.contender.ttl() };
-                self.contests.push(election.clone());
-                let how = (Value::default(), Standing::default());
-                self.contender.resume(ticket, (election, candidate("a")), how, 0, self.now);
+                self.elections.push(election.clone());
+                let settings = (Value::default(), Standing::default());
+                self.contender.resume(ticket, (election, candidate("a")), settings, 0, self.now);
             }
             "resign" => self.contender.resign(&election, line.option("to").map(candidate)),
             "stopped" => self.contender.stopped(&election, self.now),
@@ -116,7 +118,7 @@ impl Runner {
         }
     }
 
-    fn answer(&mut self, line: &Line<'_>) {
+    fn respond(&mut self, line: &ScriptLine<'_>) {
         let number = line.word(1).strip_prefix('#').and_then(|number| number.parse().ok());
         let request = RequestId { process: ME, number: number.expect("the number of a request") };
         let outcome = outcome(line, self.session(line.option("of")));
@@ -124,20 +126,20 @@ impl Runner {
     }
 
     fn session(&self, name: Option<&str>) -> SessionId {
-        let present = self.contender.validity().map(|(session, _)| session);
-        name.map(session).or(present).unwrap_or(SessionId { process: ME, number: 0 })
+        let current = self.contender.validity().map(|(session, _)| session);
+        name.map(session).or(current).unwrap_or(SessionId { process: ME, number: 0 })
     }
 
-    /// What the contender does now, and where it stands when that has changed.
+    /// The contender's pending actions, and its status if that has changed.
     fn outcome(&mut self) -> String {
         let mut text = String::new();
         while let Some(action) = self.contender.poll() {
-            writeln!(text, "{}", written(&action)).expect("a string");
+            writeln!(text, "{}", format_action(&action)).expect("a string");
         }
-        let mut standing = String::new();
-        self.contests.sort();
-        self.contests.dedup();
-        for name in &self.contests {
+        let mut status = String::new();
+        self.elections.sort();
+        self.elections.dedup();
+        for name in &self.elections {
             let phase = match self.contender.phase(name) {
                 Phase::Observing => "observing",
                 Phase::Waiting => "waiting",
@@ -145,42 +147,44 @@ impl Runner {
                 Phase::Stopping => "stopping",
                 Phase::Lost => "lost",
             };
-            write!(standing, "{name} {phase}, ").expect("a string");
+            write!(status, "{name} {phase}, ").expect("a string");
         }
         match self.contender.validity() {
             Some((session, until)) => {
-                write!(standing, "session s{} until {}", session.number, time(until)).and_then(
-                    |()| match self.contender.ttl().get().as_millis() {
+                write!(status, "session s{} until {}", session.number, time(until)).and_then(|()| {
+                    match self.contender.ttl().get().as_millis() {
                         1000 => Ok(()),
-                        other => write!(standing, ", {other} ms"),
-                    },
-                )
+                        other => write!(status, ", {other} ms"),
+                    }
+                })
             }
-            None => write!(standing, "no session"),
+            None => write!(status, "no session"),
         }
         .expect("a string");
-        if standing != self.shown {
-            writeln!(text, "= {standing}").expect("a string");
-            self.shown = standing;
+        if status != self.last_status {
+            writeln!(text, "= {status}").expect("a string");
+            self.last_status = status;
         }
         text
     }
 }
 
-fn written(action: &Action) -> String {
+fn format_action(action: &Action) -> String {
     match action {
         Action::Ask { request, command } => {
-            let plain = ["candidate=a", "standing", "eligible=true", "priority=0", "rank=0"];
-            let command = flat(command);
-            let words = command.split(' ').filter(|word| !plain.contains(word));
+            let defaults = ["candidate=a", "standing", "eligible=true", "priority=0", "rank=0"];
+            let command = format_flat(command);
+            let words = command.split(' ').filter(|word| !defaults.contains(word));
             format!("ask #{} {}", request.number, words.collect::<Vec<_>>().join(" "))
         }
-        Action::Renew { session, renewal } => format!("renew {renewal} session={}", flat(session)),
-        Action::Tell(notice) => told(notice),
+        Action::Renew { session, renewal } => {
+            format!("renew {renewal} session={}", format_flat(session))
+        }
+        Action::Tell(notice) => format_notice(notice),
     }
 }
 
-fn told(notice: &Notice) -> String {
+fn format_notice(notice: &Notice) -> String {
     match notice {
         Notice::Waiting { election, position } => format!("tell {election} waiting {position}"),
         Notice::Elected { election, token } => format!("tell {election} elected token={token}"),
@@ -195,7 +199,7 @@ fn told(notice: &Notice) -> String {
     }
 }
 
-fn outcome(line: &Line<'_>, session: SessionId) -> Outcome {
+fn outcome(line: &ScriptLine<'_>, session: SessionId) -> Outcome {
     let election = ElectionName::new("demo").expect("a name");
     let candidate = CandidateId::new("a").expect("a name");
     let token = || Token::new(line.word(3).parse().expect("a token"));

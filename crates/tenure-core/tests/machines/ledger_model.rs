@@ -1,7 +1,7 @@
-//! What must hold of a ledger, whatever is asked of it.
+//! The ledger's invariants under arbitrary commands.
 //!
-//! Random commands come from [`Op`]s: small choices that are made concrete against the ledger
-//! as it then is, so that most of them hit something, and many name what has just ended.
+//! Random commands come from [`Op`]s: small choices that are resolved against the current ledger,
+//! so that most of them hit live state, and many refer to something that has just ended.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -15,21 +15,21 @@ use tenure_core::{
     timing::Ttl,
 };
 
-/// One random choice. Sessions, elections and candidates are few, so that they meet.
+/// One random choice. There are few sessions, elections and candidates, so that they collide.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Op {
     kind: u8,
     process: u64,
     session: u32,
     election: u8,
-    /// Which other: successor, superseded session, token.
+    /// Selects the secondary argument: successor, superseded session or token.
     other: u8,
     number: u8,
-    /// Wall time in milliseconds; it jumps to and fro, as proposers' clocks do.
+    /// Wall time in milliseconds. It is not monotonic, like the clocks of different proposers.
     at: u64,
 }
 
-/// A sequence of them.
+/// A strategy for sequences of operations.
 pub(crate) fn ops(length: usize) -> impl Strategy<Value = Vec<Op>> {
     let op = (0u8..33, 0u64..4, 1u32..4, 0u8..3, any::<u8>(), any::<u8>(), 0u64..100_000);
     let op = op.prop_map(|(kind, process, session, election, other, number, at)| Op {
@@ -49,7 +49,7 @@ impl Op {
         WallTime::from_micros(1_000_000_000 + self.at * 1000)
     }
 
-    /// The command that this choice comes to. `tokens` are all that were ever given out.
+    /// Resolves this choice to a command. `tokens` are all tokens issued so far.
     pub(crate) fn command(self, ledger: &Ledger, tokens: &[Token]) -> Command {
         let election = ElectionName::new(format!("e{}", self.election)).expect("a name");
         let session = self.session(ledger, &election);
@@ -109,7 +109,7 @@ impl Op {
         }
     }
 
-    /// Most of the time the process's latest open session, or the leader's for its own words.
+    /// Usually the process's latest open session, or the leader's for leader commands.
     fn session(self, ledger: &Ledger, election: &ElectionName) -> SessionId {
         let tenure = ledger.election(election).and_then(|election| election.tenure());
         if let (17..=22, Some(tenure)) = (self.kind, tenure)
@@ -138,7 +138,7 @@ impl Op {
         }
     }
 
-    /// Most of the time the present token, else any earlier one, or one that never was.
+    /// Usually the current token, otherwise an earlier one or one that was never issued.
     fn token(
         self,
         ledger: &Ledger,
@@ -147,16 +147,16 @@ impl Op {
         tokens: &[Token],
     ) -> Token {
         let tenure = ledger.election(election).and_then(|election| election.tenure());
-        let present = tenure.filter(|t| t.session == session || self.other.is_multiple_of(2));
+        let current = tenure.filter(|t| t.session == session || self.other.is_multiple_of(2));
         let past = tokens.get(usize::from(self.number) % tokens.len().max(1));
-        let never = Token::new(u64::from(self.number));
+        let unissued = Token::new(u64::from(self.number));
         match self.other % 8 {
-            0..=5 => present.map(|tenure| tenure.token),
+            0..=5 => current.map(|tenure| tenure.token),
             6 => past.copied(),
             _ => None,
         }
         .or(past.copied())
-        .unwrap_or(never)
+        .unwrap_or(unissued)
     }
 
     fn standing(self) -> Standing {
@@ -172,7 +172,7 @@ fn named(number: u64) -> CandidateId {
     CandidateId::new(format!("c{number}")).expect("a name")
 }
 
-/// Tokens that these events gave out.
+/// The tokens issued by these events.
 pub(crate) fn grants(events: &[Event]) -> impl Iterator<Item = Token> {
     events.iter().filter_map(|event| match &event.kind {
         EventKind::Elected { leader, .. } => Some(leader.token),
@@ -180,7 +180,7 @@ pub(crate) fn grants(events: &[Event]) -> impl Iterator<Item = Token> {
     })
 }
 
-/// What must hold of any ledger.
+/// Checks the invariants of a ledger state.
 pub(crate) fn check_state(ledger: &Ledger) {
     let mut inverse = BTreeSet::new();
     for (name, election) in ledger.elections("") {
@@ -219,8 +219,9 @@ fn check_candidates(
     let leader = election.tenure().and_then(|tenure| election.candidate(tenure.session));
     let all: Vec<_> = election.waiting().into_iter().chain(leader).collect();
     assert_eq!(all.len(), election.candidates());
-    let next =
-        all.iter().find(|it| it.standing.eligible && leader.is_none_or(|leads| leads != **it));
+    let next = all.iter().find(|candidate| {
+        candidate.standing.eligible && leader.is_none_or(|leads| leads != **candidate)
+    });
     assert_eq!(election.next_in_line(), next.map(|next| next.session), "{name}: the next leader");
     for candidate in all {
         assert!(ids.insert(candidate.id.clone()), "{name}: two are called {}", candidate.id);
@@ -230,14 +231,15 @@ fn check_candidates(
     }
 }
 
-/// What must hold of one step.
+/// Checks the invariants of one state transition.
 pub(crate) fn check_step(before: &Ledger, command: &Command, applied: &Applied, after: &Ledger) {
     for (at, event) in applied.events.iter().enumerate() {
         let number = before.revision().get() + at as u64 + 1;
         assert_eq!(event.revision.get(), number, "revisions are not consecutive");
         if let EventKind::Elected { leader, election, gap, .. } = &event.kind {
             assert_eq!(leader.token.get(), number, "the token is not the revision of the grant");
-            // What was ended before this command began must have begun before its gap.
+            // The gap cannot reach back beyond the start of a tenure that ended before this
+            // command.
             let past = before.election(election).and_then(|e| e.history().last());
             if let (Some(gap), Some(past)) = (gap, past) {
                 assert!(*gap <= event.at.since(past.started), "the gap is longer than what was");
@@ -253,27 +255,27 @@ pub(crate) fn check_step(before: &Ledger, command: &Command, applied: &Applied, 
     }
     for (id, session) in before.sessions() {
         let now = after.session(id).map_or(session.ttl(), |now| now.ttl());
-        let meant = matches!(command, Command::Retime { session, .. } if *session == id);
-        assert!(meant || now == session.ttl(), "{command:?} changed the lease of {id}");
+        let is_target = matches!(command, Command::Retime { session, .. } if *session == id);
+        assert!(is_target || now == session.ttl(), "{command:?} changed the lease of {id}");
     }
     for (name, election) in before.elections("") {
         assert!(after.view(name).1 >= election.revision(), "the view of {name} went back");
         let Some(now) = after.election(name) else {
-            let asked = matches!(command, Command::Forget { election } if election == name);
+            let requested = matches!(command, Command::Forget { election } if election == name);
             let idle = election.candidates() == 0 && !election.is_paused();
-            assert!(asked && idle && election.bans().is_empty(), "{command:?} removed {name}");
+            assert!(requested && idle && election.bans().is_empty(), "{command:?} removed {name}");
             continue;
         };
         let Some(tenure) = election.tenure() else { continue };
-        if now.tenure().is_none_or(|present| present.token != tenure.token) {
+        if now.tenure().is_none_or(|current| current.token != tenure.token) {
             assert!(may_end(command, name, tenure), "{command:?} ended {tenure:?}");
             check_end(applied, tenure);
         }
     }
 }
 
-/// Whether a command is one of those that may end this tenure: the holder's own word, its
-/// death or expiry, or the end of an eviction. All of them name the session or the token.
+/// Whether a command may end this tenure: the holder's own request, its death or expiry, or the end
+/// of an eviction. All of them name the session or the token.
 fn may_end(command: &Command, name: &ElectionName, tenure: &Tenure) -> bool {
     match command {
         Command::CloseSession { session, .. } => *session == tenure.session,

@@ -1,9 +1,9 @@
 //! Scripts for the ledger: commands in, outcome and events out.
 //!
-//! A session is called `a1`: the first of process `a`. `at +10ms` moves the wall clock, `again`
-//! repeats the last request under its id (or one that was marked: `mark x`, `again mark=x`),
-//! `anew` repeats it under a fresh one, and `show demo` prints an election. Where a token is
-//! wanted, `held` stands for the present one.
+//! Session `a1` is the first session of process `a`. `at +10ms` advances the wall clock. `again`
+//! retries the last request under the same id (or a marked one: `mark x`, `again mark=x`), `anew`
+//! repeats it under a new id, and `show demo` prints an election. As a token, `held` stands for the
+//! current one.
 
 use std::{collections::BTreeMap, fmt::Write};
 
@@ -17,19 +17,19 @@ use tenure_core::{
     timing::Ttl,
 };
 
-use crate::script::{Line, check_folder, duration, flat};
+use crate::script::{ScriptLine, check_folder, duration, format_flat};
 
 #[test]
-fn ledger_scripts_give_what_was_recorded() {
+fn ledger_scripts_match_snapshots() {
     check_folder("ledger", || {
         let mut runner = Runner::default();
-        move |line: &Line<'_>| runner.run(line)
+        move |line: &ScriptLine<'_>| runner.run(line)
     });
 }
 
-/// The wall clock of every script starts here, so that it can be looked back from.
+/// Every script's wall clock starts here, so that earlier times can be expressed.
 const START: WallTime = WallTime::from_micros(1_000_000_000);
-/// Requests that belong to no session come from here.
+/// The process id for requests that belong to no session.
 const OPERATOR: Incarnation = Incarnation::from_random(0xff << 32);
 
 struct Runner {
@@ -49,7 +49,7 @@ impl Default for Runner {
 }
 
 impl Runner {
-    fn run(&mut self, line: &Line<'_>) -> String {
+    fn run(&mut self, line: &ScriptLine<'_>) -> String {
         match line.word(0) {
             "at" => {
                 let by = line.word(1).strip_prefix('+').expect("the clock only goes forward");
@@ -74,16 +74,16 @@ impl Runner {
             }
             "anew" => {
                 let (_, command) = self.last.clone().expect("a request to repeat");
-                self.ask(command)
+                self.submit(command)
             }
             _ => {
                 let command = self.command(line);
-                self.ask(command)
+                self.submit(command)
             }
         }
     }
 
-    fn ask(&mut self, command: Command) -> String {
+    fn submit(&mut self, command: Command) -> String {
         let process = command.session().map_or(OPERATOR, |session| session.process);
         let number = self.requests.entry(process).or_default();
         *number += 1;
@@ -96,17 +96,17 @@ impl Runner {
         let applied = self.ledger.apply(Some(request), self.now, command);
         let mut result = match &applied.outcome {
             Outcome::Refused(refusal) => format!("refused: {refusal}\n").replace("0000000", ""),
-            outcome => format!("{}\n", flat(outcome)),
+            outcome => format!("{}\n", format_flat(outcome)),
         };
         for event in applied.events {
-            let kind = flat(&event.kind);
+            let kind = format_flat(&event.kind);
             let kind: Vec<_> = kind.split(' ').filter(|word| !word.starts_with("since=")).collect();
             writeln!(result, "#{} {}", event.revision, kind.join(" ")).expect("a string");
         }
         result
     }
 
-    fn command(&self, line: &Line<'_>) -> Command {
+    fn command(&self, line: &ScriptLine<'_>) -> Command {
         match line.word(0) {
             "open" => Command::OpenSession {
                 session: session(line.word(1)),
@@ -152,11 +152,11 @@ impl Runner {
         }
     }
 
-    fn end(&self, line: &Line<'_>, reason: SessionEnd) -> Command {
+    fn end(&self, line: &ScriptLine<'_>, reason: SessionEnd) -> Command {
         Command::CloseSession { session: session(line.word(1)), reason }
     }
 
-    fn leader_command(&self, line: &Line<'_>) -> Command {
+    fn leader_command(&self, line: &ScriptLine<'_>) -> Command {
         let session = session(line.word(1));
         let election = election(line.word(2));
         let token = self.token(&election, line.word(3));
@@ -171,7 +171,7 @@ impl Runner {
         }
     }
 
-    fn operator_command(&self, line: &Line<'_>) -> Command {
+    fn operator_command(&self, line: &ScriptLine<'_>) -> Command {
         let election = election(line.word(1));
         let if_token = line.option("if-token").map(|text| self.token(&election, text));
         match line.word(0) {
@@ -216,7 +216,8 @@ impl Runner {
         let mut text = String::new();
         for (id, session) in self.ledger.sessions() {
             let elections: Vec<_> = session.elections().map(ElectionName::as_str).collect();
-            writeln!(text, "{} ttl={} {elections:?}", flat(&id), session.ttl()).expect("a string");
+            writeln!(text, "{} ttl={} {elections:?}", format_flat(&id), session.ttl())
+                .expect("a string");
         }
         text
     }
@@ -224,7 +225,7 @@ impl Runner {
     fn members(&self) -> String {
         let mut text = String::new();
         for (id, member) in self.ledger.members().iter() {
-            writeln!(text, "{id} {}", flat(member)).expect("a string");
+            writeln!(text, "{id} {}", format_flat(member)).expect("a string");
         }
         text
     }
@@ -233,14 +234,18 @@ impl Runner {
 fn details(election: &Election) -> String {
     let mut text = String::new();
     for waiting in election.waiting() {
-        let (id, session, arrived) = (&waiting.id, flat(&waiting.session), waiting.arrived);
+        let id = &waiting.id;
+        let session = format_flat(&waiting.session);
+        let arrived = waiting.arrived;
         writeln!(text, "waits: {id} ({session}) since #{arrived}").expect("a string");
     }
     for ban in election.bans() {
         writeln!(text, "banned: {} for {:?}", ban.candidate, ban.length).expect("a string");
     }
     for past in election.history() {
-        let (from, to, reason) = (time(past.started), time(past.ended), past.reason.as_str());
+        let from = time(past.started);
+        let to = time(past.ended);
+        let reason = past.reason.as_str();
         let gap = past.gap.map_or(String::new(), |gap| format!(", after a gap of {gap:?}"));
         writeln!(
             text,
@@ -271,11 +276,11 @@ fn candidate(name: &str) -> CandidateId {
     CandidateId::new(name).expect("the name of a candidate")
 }
 
-fn value(line: &Line<'_>) -> Value {
+fn value(line: &ScriptLine<'_>) -> Value {
     Value::new(line.option("value").unwrap_or_default()).expect("a value")
 }
 
-fn standing(line: &Line<'_>) -> Standing {
+fn standing(line: &ScriptLine<'_>) -> Standing {
     Standing {
         eligible: !line.has("ineligible"),
         priority: line.number("priority"),
@@ -283,7 +288,7 @@ fn standing(line: &Line<'_>) -> Standing {
     }
 }
 
-fn member_command(line: &Line<'_>) -> Command {
+fn member_command(line: &ScriptLine<'_>) -> Command {
     let node = |id: &str| id.parse().ok().and_then(NodeId::new).expect("the id of a node");
     let zone = |name| Zone::new(name).expect("the name of a zone");
     let id = node(line.word(1));

@@ -1,6 +1,5 @@
-//! Tests of the two machines of the core, the ledger and the contender, through their public
-//! face: scripts with recorded output, random command sequences, and both machines in one
-//! closed loop.
+//! Tests of the core's two state machines, the ledger and the contender, through their public API:
+//! snapshot scripts, random command sequences, and closed-loop simulations of both.
 
 // Helpers of tests outside of a `#[test]` function are not seen as tests by these lints.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]

@@ -1,8 +1,8 @@
-//! What the two script languages share: lines of words and options, and the recording.
+//! Shared by the two script languages: line parsing and snapshots.
 //!
-//! A script is a `.txt` file; beside it lies its record, a `.snap` file with every command and
-//! what came of it. To record anew: `INSTA_UPDATE=always cargo test -p tenure-core`. Commit a
-//! changed record only when you understand what changed it.
+//! A script is a `.txt` file. Next to it is a `.snap` snapshot with every command and its output.
+//! To update the snapshots: `INSTA_UPDATE=always cargo test -p tenure-core`. Commit a changed
+//! snapshot only when you understand what changed it.
 
 use std::{fmt::Write, fs, path::Path, time::Duration};
 
@@ -11,12 +11,12 @@ use serde_json::Value as Json;
 
 /// One command of a script, for example `campaign a1 demo as=a priority=5 ineligible`.
 #[derive(Clone)]
-pub(crate) struct Line<'a> {
+pub(crate) struct ScriptLine<'a> {
     words: Vec<&'a str>,
     options: Vec<(&'a str, &'a str)>,
 }
 
-impl<'a> Line<'a> {
+impl<'a> ScriptLine<'a> {
     fn parse(text: &'a str) -> Self {
         let (options, words): (Vec<_>, Vec<_>) =
             text.split_whitespace().partition(|word| word.contains('='));
@@ -24,9 +24,11 @@ impl<'a> Line<'a> {
         Self { words, options }
     }
 
-    /// The word at this place; the command itself is word 0.
-    pub(crate) fn word(&self, at: usize) -> &'a str {
-        self.words.get(at).unwrap_or_else(|| panic!("word {at} is missing in {:?}", self.words))
+    /// The word at this index; the command itself is word 0.
+    pub(crate) fn word(&self, index: usize) -> &'a str {
+        self.words
+            .get(index)
+            .unwrap_or_else(|| panic!("word {index} is missing in {:?}", self.words))
     }
 
     pub(crate) fn has(&self, word: &str) -> bool {
@@ -34,7 +36,7 @@ impl<'a> Line<'a> {
     }
 
     pub(crate) fn option(&self, key: &str) -> Option<&'a str> {
-        self.options.iter().find(|(known, _)| *known == key).map(|(_, value)| *value)
+        self.options.iter().find(|(name, _)| *name == key).map(|(_, value)| *value)
     }
 
     pub(crate) fn number<T: std::str::FromStr + Default>(&self, key: &str) -> T {
@@ -57,8 +59,11 @@ pub(crate) fn duration(text: &str) -> Duration {
     Duration::from_millis(millis.unwrap_or_else(|_| panic!("{text} is not a duration")))
 }
 
-/// Runs every script of a folder with a fresh `run` and compares with the records.
-pub(crate) fn check_folder<R: FnMut(&Line<'_>) -> String>(folder: &str, start: impl Fn() -> R) {
+/// Runs every script in a folder with a fresh runner, and compares the output with the snapshots.
+pub(crate) fn check_folder<R: FnMut(&ScriptLine<'_>) -> String>(
+    folder: &str,
+    start: impl Fn() -> R,
+) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/machines/scripts").join(folder);
     let mut scripts: Vec<_> = fs::read_dir(&root)
         .expect("the folder of scripts can be read")
@@ -79,7 +84,7 @@ pub(crate) fn check_folder<R: FnMut(&Line<'_>) -> String>(folder: &str, start: i
     }
 }
 
-fn record(script: &str, mut run: impl FnMut(&Line<'_>) -> String) -> String {
+fn record(script: &str, mut run: impl FnMut(&ScriptLine<'_>) -> String) -> String {
     let mut record = String::new();
     for line in script.lines().map(str::trim) {
         if line.is_empty() || line.starts_with('#') {
@@ -87,16 +92,15 @@ fn record(script: &str, mut run: impl FnMut(&Line<'_>) -> String) -> String {
             continue;
         }
         writeln!(record, "> {line}").expect("writing to a string");
-        for result in run(&Line::parse(line)).lines() {
+        for result in run(&ScriptLine::parse(line)).lines() {
             writeln!(record, "  {result}").expect("writing to a string");
         }
     }
     record
 }
 
-/// A value as one line, `name field=value ...`, whatever its type: a field that is nothing is
-/// left out, and so is an empty text.
-pub(crate) fn flat(value: &impl Serialize) -> String {
+/// Formats any value as one line, `name field=value ...`, omitting null fields and empty strings.
+pub(crate) fn format_flat(value: &impl Serialize) -> String {
     let json = serde_json::to_value(value).expect("it can be written as JSON");
     let mut line = String::new();
     flatten(&mut line, "", &json);
@@ -133,7 +137,8 @@ fn scalar(json: &Json) -> Option<String> {
             if let (Some(process), Some(number)) = (field("process"), field("number")) {
                 return Some(format!("{:x}{number}", process >> 32));
             }
-            let (seconds, nanos) = (field("secs")?, field("nanos")?);
+            let seconds = field("secs")?;
+            let nanos = field("nanos")?;
             Some(format!("{:?}", Duration::new(seconds, u32::try_from(nanos).ok()?)))
         }
         Json::Null | Json::Array(_) => None,

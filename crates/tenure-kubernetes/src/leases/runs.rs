@@ -4,7 +4,7 @@
 use hyper::Method;
 use tenure_core::{
     ElectionName,
-    backend::{StoreError, judge::Reply},
+    backend::{StoreError, judge::CasResponse},
 };
 
 use super::{LeaseEntry, Leases};
@@ -34,13 +34,16 @@ impl Leases {
         let mut updated = (*document).clone();
         object::annotate(&mut updated, RUNS, Some(record));
         let path = format!("{}/{}", self.path(), entry.name);
-        Ok(matches!(self.write(&entry, Method::PUT, &path, &updated).await?, Reply::Written(_)))
+        Ok(matches!(
+            self.write(&entry, Method::PUT, &path, &updated).await?,
+            CasResponse::Written(_)
+        ))
     }
 
     async fn document(&self, entry: &LeaseEntry) -> Result<Option<Document>, StoreError> {
         Ok(match self.read(entry).await? {
-            Reply::Read(lease) => lease.map(|lease| lease.document),
-            Reply::Written(_) | Reply::Conflict => None,
+            CasResponse::Read(lease) => lease.map(|lease| lease.document),
+            CasResponse::Written(_) | CasResponse::Conflict => None,
         })
     }
 }

@@ -1,76 +1,77 @@
-//! One run: events in the order of their time, and nothing else that moves.
+//! The discrete-event simulation engine.
 
-mod deeds;
+mod actions;
+mod monitor;
 mod network;
 mod resource;
-mod watch;
 
 use std::{collections::VecDeque, ops::Range};
 
-use tenure_world::{Chance, Clock, Schedule};
+use tenure_world::{Clock, Rng, Schedule};
 
+use monitor::Monitor;
 use network::Network;
-use resource::{Effect, Resource};
-use watch::Watch;
+use resource::{PendingWrite, Resource};
 
 use crate::{
-    Deed, MS, Timed, Whom,
-    port::{Belief, Hands, Machine},
-    story::{Change, MESSAGES, Message, Story, Write},
+    Action, MS, NodeSelector, TimedAction,
+    port::{Context, Machine, NodeView},
+    trace::{MAX_MESSAGES, Message, StateChange, Trace, Write},
 };
 
-/// A leader writes this often.
-const WORK: u64 = 100 * MS;
-/// From a leader to what it writes to.
-const TO_RESOURCE: u64 = 3 * MS;
+/// How often a leader writes to the resource.
+const WRITE_INTERVAL: u64 = 100 * MS;
+/// Latency from a leader to the resource.
+const WRITE_LATENCY: u64 = 3 * MS;
 
-/// What a run is made of.
+/// The parameters of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Setup {
-    /// Nodes in the election.
+pub struct RunConfig {
+    /// Number of nodes.
     pub nodes: usize,
-    /// Everything that is left to chance follows from it.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// How long the run takes, in milliseconds.
+    /// Length of the run, in milliseconds.
     pub length: u64,
-    /// What is done to the nodes. All of them start within the first 100 ms, unless their first
-    /// deed is that they start.
-    pub deeds: Vec<Timed>,
-    /// Whether what happens is kept, and not only counted: messages from this millisecond on.
+    /// The actions to apply. Every node starts within the first 100 ms, unless its first action is
+    /// a start.
+    pub deeds: Vec<TimedAction>,
+    /// If set, records a full trace, with messages from this millisecond on. Otherwise only
+    /// statistics are kept.
     pub recorded: Option<u64>,
 }
 
-impl Setup {
-    /// Nothing happens but the election.
+impl RunConfig {
+    /// A run without faults.
     #[must_use]
     pub const fn new(nodes: usize, seed: u64, length: u64) -> Self {
         Self { nodes, seed, length, deeds: Vec::new(), recorded: None }
     }
 }
 
-/// What happens later.
+/// A scheduled event.
 enum Event<M> {
-    Arrives { from: usize, to: usize, message: M },
-    Wakes { at: usize, life: u32 },
-    Starts(usize),
-    Works { at: usize, tenure: u64 },
-    Written(Effect),
-    Ends { at: usize, life: u32 },
-    Deed(usize),
+    Deliver { from: usize, to: usize, message: M },
+    Timer { index: usize, incarnation: u32 },
+    Start(usize),
+    Work { index: usize, tenure: u64 },
+    WriteArrived(PendingWrite),
+    Stop { index: usize, incarnation: u32 },
+    Action(usize),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Life {
+enum NodeStatus {
     Down,
-    Runs,
+    Running,
     Paused,
 }
 
-impl Life {
-    const fn word(self) -> &'static str {
+impl NodeStatus {
+    const fn as_str(self) -> &'static str {
         match self {
             Self::Down => "down",
-            Self::Runs => "runs",
+            Self::Running => "runs",
             Self::Paused => "paused",
         }
     }
@@ -78,294 +79,315 @@ impl Life {
 
 struct Node<M: Machine> {
     machine: M,
-    life: Life,
-    /// Counts its lives, so that nothing of an older one reaches it.
-    lives: u32,
+    status: NodeStatus,
+    /// Incremented on each start and stop, so that events for an earlier process are ignored.
+    incarnation: u32,
     clock: Clock,
-    wakes_at: u64,
-    /// What arrived while it stood still.
+    timer_at: u64,
+    /// Messages that arrived while the node was paused.
     inbox: VecDeque<(usize, M::Message)>,
     /// What the node was about to write when it was paused.
-    in_hand: Option<Effect>,
-    belief: Belief,
+    pending_write: Option<PendingWrite>,
+    view: NodeView,
     tenure: u64,
 }
 
 pub(crate) struct World<M: Machine> {
-    setup: Setup,
+    config: RunConfig,
     now: u64,
-    later: Schedule<Event<M::Message>>,
+    schedule: Schedule<Event<M::Message>>,
     nodes: Vec<Node<M>>,
     network: Network,
-    chance: Chance,
+    rng: Rng,
     resource: Resource,
-    watch: Watch,
+    monitor: Monitor,
     tenures: u64,
-    /// The last second before anything is done.
-    at_rest: Range<u64>,
+    /// The last second before the first action.
+    idle_window: Range<u64>,
     last_leader: Option<usize>,
-    /// The node that the last deed was done to.
-    same: usize,
-    recorded: u64,
-    story: Story,
+    /// The target of the last action.
+    last_target: usize,
+    message_count: u64,
+    trace: Trace,
 }
 
 impl<M: Machine> World<M> {
-    /// The first machines are the nodes; those after them are there for all, and nothing happens to
-    /// them.
-    pub(crate) fn new(setup: Setup, fenced: bool, machines: Vec<M>) -> Self {
-        let mut chance = Chance::new(setup.seed);
+    /// The first `setup.nodes` machines are the candidates. Any further ones are shared services,
+    /// which never fail.
+    pub(crate) fn new(config: RunConfig, fenced: bool, machines: Vec<M>) -> Self {
+        let mut rng = Rng::new(config.seed);
         let node = |machine| Node {
             machine,
-            life: Life::Down,
-            lives: 0,
+            status: NodeStatus::Down,
+            incarnation: 0,
             clock: Clock::new(0, 0, 0),
-            wakes_at: u64::MAX,
+            timer_at: u64::MAX,
             inbox: VecDeque::new(),
-            in_hand: None,
-            belief: Belief::default(),
+            pending_write: None,
+            view: NodeView::default(),
             tenure: 0,
         };
         let mut nodes: Vec<_> = machines.into_iter().map(node).collect();
         for node in &mut nodes {
-            // No two clocks show the same.
-            node.clock = Clock::new(0, 1_000_000 * MS + chance.below(1_000_000 * MS), 0);
+            // Give each clock a different offset.
+            node.clock = Clock::new(0, 1_000_000 * MS + rng.below(1_000_000 * MS), 0);
         }
-        let calm = setup.deeds.first().map_or(setup.length * MS, Timed::nanos);
+        let first_action_at = config.deeds.first().map_or(config.length * MS, TimedAction::nanos);
         let mut world = Self {
             now: 0,
-            later: Schedule::default(),
-            network: Network::new(setup.seed, nodes.len()),
-            chance,
+            schedule: Schedule::default(),
+            network: Network::new(config.seed, nodes.len()),
+            rng,
             resource: Resource::new(fenced),
-            watch: Watch::new(nodes.len()),
+            monitor: Monitor::new(nodes.len()),
             tenures: 0,
-            at_rest: calm.saturating_sub(1000 * MS)..calm,
+            idle_window: first_action_at.saturating_sub(1000 * MS)..first_action_at,
             last_leader: None,
-            same: 0,
-            recorded: 0,
-            story: Story { one_of: 1, ..Story::default() },
+            last_target: 0,
+            message_count: 0,
+            trace: Trace { one_of: 1, ..Trace::default() },
             nodes,
-            setup,
+            config,
         };
-        for at in 0..world.nodes.len() {
-            // Drawn for all, so that a deed changes nothing for the others.
-            let wait = if at < world.setup.nodes { world.chance.below(100 * MS) } else { 0 };
-            if !world.joins_later(at) {
-                world.after(wait, Event::Starts(at));
+        for index in 0..world.nodes.len() {
+            // Draw for every node, so that a late start does not change the others' start times.
+            let delay = if index < world.config.nodes { world.rng.below(100 * MS) } else { 0 };
+            if !world.joins_later(index) {
+                world.schedule_after(delay, Event::Start(index));
             }
         }
-        for index in 0..world.setup.deeds.len() {
-            let time = world.setup.deeds[index].nanos();
-            world.after(time, Event::Deed(index));
+        for index in 0..world.config.deeds.len() {
+            let time = world.config.deeds[index].nanos();
+            world.schedule_after(time, Event::Action(index));
         }
         world
     }
 
-    fn joins_later(&self, at: usize) -> bool {
-        let about = |timed: &&Timed| timed.deed.whom() == Some(Whom::Node(at));
-        let first = self.setup.deeds.iter().find(about);
-        first.is_some_and(|timed| matches!(timed.deed, Deed::Start(_)))
+    fn joins_later(&self, index: usize) -> bool {
+        let targets_node =
+            |action: &&TimedAction| action.deed.target() == Some(NodeSelector::Node(index));
+        let first = self.config.deeds.iter().find(targets_node);
+        first.is_some_and(|action| matches!(action.deed, Action::Start(_)))
     }
 
-    fn after(&mut self, wait: u64, what: Event<M::Message>) {
-        self.later.plan(self.now.saturating_add(wait), what);
+    fn schedule_after(&mut self, delay: u64, event: Event<M::Message>) {
+        self.schedule.plan(self.now.saturating_add(delay), event);
     }
 
     /// Runs to the end.
-    pub(crate) fn run(mut self) -> Story {
-        let end = self.setup.length.saturating_mul(MS);
-        while let Some((at, what)) = self.later.next(end) {
-            self.now = at;
-            self.happen(what);
+    pub(crate) fn run(mut self) -> Trace {
+        let end_ns = self.config.length.saturating_mul(MS);
+        while let Some((time, event)) = self.schedule.next(end_ns) {
+            self.now = time;
+            self.dispatch(event);
         }
-        self.watch.pass(end);
-        self.watch.tally.leaders = self.watch.leaders();
-        self.story.tally = self.watch.tally;
-        self.story
+        self.monitor.advance(end_ns);
+        self.monitor.stats.leaders = self.monitor.leaders();
+        self.trace.tally = self.monitor.stats;
+        self.trace
     }
 
-    fn happen(&mut self, what: Event<M::Message>) {
-        match what {
-            Event::Arrives { from, to, message } => match self.nodes[to].life {
-                Life::Runs => self.with(to, |machine, hands| machine.receive(from, message, hands)),
-                Life::Paused => self.nodes[to].inbox.push_back((from, message)),
-                Life::Down => {}
+    fn dispatch(&mut self, event: Event<M::Message>) {
+        match event {
+            Event::Deliver { from, to, message } => match self.nodes[to].status {
+                NodeStatus::Running => {
+                    self.step(to, |machine, ctx| machine.receive(from, message, ctx));
+                }
+                NodeStatus::Paused => self.nodes[to].inbox.push_back((from, message)),
+                NodeStatus::Down => {}
             },
-            Event::Wakes { at, life } => {
-                let node = &self.nodes[at];
-                if node.lives == life && node.life == Life::Runs && node.wakes_at == self.now {
-                    self.with(at, M::wake);
+            Event::Timer { index, incarnation } => {
+                let node = &self.nodes[index];
+                if node.incarnation == incarnation
+                    && node.status == NodeStatus::Running
+                    && node.timer_at == self.now
+                {
+                    self.step(index, M::wake);
                 }
             }
-            Event::Starts(at) => self.start(at),
-            Event::Works { at, tenure } => self.work(at, tenure),
-            Event::Written(written) => self.written(written),
-            Event::Ends { at, life } if self.nodes[at].lives == life => self.end(at),
-            Event::Ends { .. } => {}
-            Event::Deed(index) => self.carry_out(index),
+            Event::Start(index) => self.start(index),
+            Event::Work { index, tenure } => self.work(index, tenure),
+            Event::WriteArrived(write) => self.on_write(write),
+            Event::Stop { index, incarnation } if self.nodes[index].incarnation == incarnation => {
+                self.stop(index);
+            }
+            Event::Stop { .. } => {}
+            Event::Action(index) => self.apply_action(index),
         }
     }
 
-    fn start(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
-        if node.life != Life::Down {
+    fn start(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        if node.status != NodeStatus::Down {
             return;
         }
-        node.lives += 1;
-        node.life = Life::Runs;
-        node.wakes_at = u64::MAX;
-        self.with(at, M::start);
+        node.incarnation += 1;
+        node.status = NodeStatus::Running;
+        node.timer_at = u64::MAX;
+        self.step(index, M::start);
     }
 
-    fn end(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
-        node.life = Life::Down;
-        node.lives += 1;
+    fn stop(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        node.status = NodeStatus::Down;
+        node.incarnation += 1;
         node.inbox.clear();
-        node.in_hand = None;
-        node.belief = Belief::default();
-        self.show(at);
+        node.pending_write = None;
+        node.view = NodeView::default();
+        self.record_state(index);
     }
 
-    /// Lets a machine do something, and does what it wants.
-    fn with(&mut self, at: usize, act: impl FnOnce(&mut M, &mut Hands<M::Message>)) {
-        let node = &mut self.nodes[at];
-        let mut hands = Hands::new(node.clock.at(self.now));
-        act(&mut node.machine, &mut hands);
-        for (to, message) in hands.sent {
-            self.send(at, to, message);
+    /// Calls into a node's state machine, and applies its outputs.
+    fn step(&mut self, index: usize, callback: impl FnOnce(&mut M, &mut Context<M::Message>)) {
+        let node = &mut self.nodes[index];
+        let mut ctx = Context::new(node.clock.at(self.now));
+        callback(&mut node.machine, &mut ctx);
+        for (to, message) in ctx.outbox {
+            self.send(index, to, message);
         }
-        self.believe(at);
-        self.arm(at);
+        self.update_view(index);
+        self.arm_timer(index);
     }
 
     fn send(&mut self, from: usize, to: usize, message: M::Message) {
         let link = (from, to);
-        let arrives = self.network.arrival(link, self.now, M::CONNECTED, &mut self.chance);
+        let arrival = self.network.arrival(link, self.now, M::CONNECTED, &mut self.rng);
         if from != to {
-            self.watch.tally.messages += 1;
-            if self.at_rest.contains(&self.now) {
-                self.watch.tally.at_rest += 1;
+            self.monitor.stats.messages += 1;
+            if self.idle_window.contains(&self.now) {
+                self.monitor.stats.at_rest += 1;
             }
-            self.record(link, arrives, &message);
+            self.record(link, arrival, &message);
         }
-        if let Some(arrives) = arrives {
-            self.after(arrives - self.now, Event::Arrives { from, to, message });
+        if let Some(arrival) = arrival {
+            self.schedule_after(arrival - self.now, Event::Deliver { from, to, message });
         }
     }
 
-    fn record(&mut self, (from, to): (usize, usize), arrives: Option<u64>, message: &M::Message) {
-        if self.setup.recorded.is_none_or(|from| self.now < from * MS) {
+    fn record(&mut self, (from, to): (usize, usize), arrival: Option<u64>, message: &M::Message) {
+        if self.config.recorded.is_none_or(|from| self.now < from * MS) {
             return;
         }
-        // Of too many, every second one is kept, then every fourth: a picture of all of the run.
-        self.recorded += 1;
-        if !self.recorded.is_multiple_of(self.story.one_of) {
+        // When there are too many messages, sample every second one, then every fourth and so on,
+        // so that the trace covers the whole run.
+        self.message_count += 1;
+        if !self.message_count.is_multiple_of(self.trace.one_of) {
             return;
         }
-        if self.story.messages.len() >= MESSAGES {
-            self.story.one_of *= 2;
+        if self.trace.messages.len() >= MAX_MESSAGES {
+            self.trace.one_of *= 2;
             let mut index = 0;
-            self.story.messages.retain(|_| {
+            self.trace.messages.retain(|_| {
                 index += 1;
                 index % 2 == 0
             });
         }
         let name = M::name(message);
-        let known = self.story.words.iter().position(|word| *word == name);
-        let word = known.unwrap_or_else(|| {
-            self.story.words.push(name);
-            self.story.words.len() - 1
+        let known = self.trace.words.iter().position(|other| *other == name);
+        let name_index = known.unwrap_or_else(|| {
+            self.trace.words.push(name);
+            self.trace.words.len() - 1
         });
-        let narrow = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        let flight = arrives.map(|at| u32::try_from((at - self.now) / 1000).unwrap_or(u32::MAX));
-        let word = u16::try_from(word).unwrap_or(u16::MAX);
-        let message = Message(self.now / 1000, flight, narrow(from), narrow(to), word);
-        self.story.messages.push(message);
+        let to_u32 = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+        let latency_us =
+            arrival.map(|time| u32::try_from((time - self.now) / 1000).unwrap_or(u32::MAX));
+        let name_index = u16::try_from(name_index).unwrap_or(u16::MAX);
+        let message = Message(self.now / 1000, latency_us, to_u32(from), to_u32(to), name_index);
+        self.trace.messages.push(message);
     }
 
-    /// Looks at what a node believes now.
-    fn believe(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
-        let belief = node.machine.belief(node.clock.at(self.now));
-        if belief == node.belief {
+    /// Updates the node's view from its state machine.
+    fn update_view(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        let view = node.machine.belief(node.clock.at(self.now));
+        if view == node.view {
             return;
         }
-        let begins = belief.leads && !(node.belief.leads && node.belief.token == belief.token);
-        node.belief = belief;
-        if begins {
+        let became_leader = view.leads && !(node.view.leads && node.view.token == view.token);
+        node.view = view;
+        if became_leader {
             self.tenures += 1;
             node.tenure = self.tenures;
-            self.last_leader = Some(at);
+            self.last_leader = Some(index);
             let tenure = self.tenures;
-            self.after(0, Event::Works { at, tenure });
+            self.schedule_after(0, Event::Work { index, tenure });
         }
-        self.show(at);
+        self.record_state(index);
     }
 
-    fn show(&mut self, at: usize) {
-        if at >= self.setup.nodes {
+    fn record_state(&mut self, index: usize) {
+        if index >= self.config.nodes {
             return;
         }
-        let node = &self.nodes[at];
-        let shown = (node.life == Life::Runs).then_some((node.belief.leader, node.belief.leads));
-        self.watch.shows(at, shown, self.now);
-        if self.setup.recorded.is_some() {
-            let Belief { leader, leads, until, token, stands } = node.belief;
+        let node = &self.nodes[index];
+        let state =
+            (node.status == NodeStatus::Running).then_some((node.view.leader, node.view.leads));
+        self.monitor.update(index, state, self.now);
+        if self.config.recorded.is_some() {
+            let NodeView { leader, leads, until, token, stands } = node.view;
             let until = until.map(|until| node.clock.when(until) / 1000);
-            let life = node.life.word();
-            let change =
-                Change { at: self.now / 1000, node: at, life, stands, leader, leads, until, token };
-            self.story.changes.push(change);
+            let status = node.status.as_str();
+            let change = StateChange {
+                at: self.now / 1000,
+                node: index,
+                life: status,
+                stands,
+                leader,
+                leads,
+                until,
+                token,
+            };
+            self.trace.changes.push(change);
         }
     }
 
-    fn arm(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
+    fn arm_timer(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
         let Some(next) = node.machine.next_deadline() else { return };
         let next = node.clock.when(next).max(self.now + 1000);
-        // A call that is too early finds nothing to do and leads to the next one.
-        if next < node.wakes_at || node.wakes_at <= self.now {
-            node.wakes_at = next;
-            let life = node.lives;
-            self.after(next - self.now, Event::Wakes { at, life });
+        // An early wakeup is harmless: it finds nothing to do and arms the timer again.
+        if next < node.timer_at || node.timer_at <= self.now {
+            node.timer_at = next;
+            let incarnation = node.incarnation;
+            self.schedule_after(next - self.now, Event::Timer { index, incarnation });
         }
     }
 
-    /// A leader looks at its clock, and writes.
-    fn work(&mut self, at: usize, tenure: u64) {
-        let node = &self.nodes[at];
-        if node.tenure != tenure || node.life == Life::Down || !node.belief.leads {
+    /// Sends a write if the node still leads by its own clock.
+    fn work(&mut self, index: usize, tenure: u64) {
+        let node = &self.nodes[index];
+        if node.tenure != tenure || node.status == NodeStatus::Down || !node.view.leads {
             return;
         }
-        if node.life == Life::Runs
-            && let Some(written) = self.next_write(at)
+        if node.status == NodeStatus::Running
+            && let Some(write) = self.next_write(index)
         {
-            self.after(TO_RESOURCE, Event::Written(written));
+            self.schedule_after(WRITE_LATENCY, Event::WriteArrived(write));
         }
-        self.after(WORK, Event::Works { at, tenure });
+        self.schedule_after(WRITE_INTERVAL, Event::Work { index, tenure });
     }
 
-    /// What a node would write now.
-    fn next_write(&self, at: usize) -> Option<Effect> {
-        let node = &self.nodes[at];
-        let belief = node.machine.belief(node.clock.at(self.now));
-        let (tenure, left) = (node.tenure, self.now);
-        belief.leads.then_some(Effect { node: at, tenure, token: belief.token, left })
+    /// The write that the node would send now, if it leads.
+    fn next_write(&self, index: usize) -> Option<PendingWrite> {
+        let node = &self.nodes[index];
+        let view = node.machine.belief(node.clock.at(self.now));
+        let tenure = node.tenure;
+        let sent_at = self.now;
+        view.leads.then_some(PendingWrite { node: index, tenure, token: view.token, sent_at })
     }
 
-    fn written(&mut self, written: Effect) {
-        let verdict = self.resource.take(written);
-        match verdict {
-            crate::Verdict::Kept => {}
-            crate::Verdict::Overwrote => self.watch.tally.overwrote += 1,
-            crate::Verdict::Refused => self.watch.tally.refused += 1,
+    fn on_write(&mut self, on_write: PendingWrite) {
+        let outcome = self.resource.apply(on_write);
+        match outcome {
+            crate::WriteOutcome::Kept => {}
+            crate::WriteOutcome::Overwrote => self.monitor.stats.overwrote += 1,
+            crate::WriteOutcome::Refused => self.monitor.stats.refused += 1,
         }
-        if self.setup.recorded.is_some() {
-            let Effect { node, token, left, .. } = written;
-            let (at, arrived) = (left / 1000, self.now / 1000);
-            self.story.writes.push(Write { at, arrived, node, token, verdict });
+        if self.config.recorded.is_some() {
+            let PendingWrite { node, token, sent_at, .. } = on_write;
+            let sent_us = sent_at / 1000;
+            let arrived = self.now / 1000;
+            self.trace.writes.push(Write { at: sent_us, arrived, node, token, verdict: outcome });
         }
     }
 }

@@ -1,108 +1,110 @@
-//! What lies between the nodes: how long a message takes, and whether it arrives.
+//! The simulated network: latency, loss and partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure_world::{Chance, mixed};
+use tenure_world::{Rng, mixed};
 
 use crate::MS;
 
-/// A connection sends again after this long what the network has lost.
-const SENT_AGAIN: u64 = 200 * MS;
-/// To a node itself.
-const INSIDE: u64 = MS / 50;
+/// Delay before a connection retransmits a lost message.
+const RETRANSMIT_DELAY: u64 = 200 * MS;
+/// Latency of a message from a node to itself.
+const LOOPBACK_LATENCY: u64 = MS / 50;
 
 #[derive(Debug)]
 pub(super) struct Network {
     seed: u64,
-    /// Nodes with another number do not reach each other.
-    sides: Vec<u8>,
-    mute: BTreeSet<usize>,
-    slow: Vec<u64>,
-    lost: u32,
-    /// When the last message of a link arrives: nothing on a link overtakes. Kept only once that is
-    /// possible, because the links of a thousand nodes are a million.
-    last: Option<BTreeMap<(usize, usize), u64>>,
+    /// The partition of each node. Nodes in different partitions cannot reach each other.
+    partitions: Vec<u8>,
+    muted: BTreeSet<usize>,
+    extra_latency: Vec<u64>,
+    loss_permille: u32,
+    /// The last arrival time on each link, which keeps links FIFO. Allocated only once reordering
+    /// is possible, because a thousand nodes have a million links.
+    last_arrival: Option<BTreeMap<(usize, usize), u64>>,
 }
 
 impl Network {
     pub(super) fn new(seed: u64, nodes: usize) -> Self {
         Self {
             seed,
-            sides: vec![0; nodes],
-            mute: BTreeSet::new(),
-            slow: vec![0; nodes],
-            lost: 0,
-            last: None,
+            partitions: vec![0; nodes],
+            muted: BTreeSet::new(),
+            extra_latency: vec![0; nodes],
+            loss_permille: 0,
+            last_arrival: None,
         }
     }
 
-    /// From one node to another when nothing is wrong: 1 to 5 ms, and always the same on one link.
-    pub(super) fn usual(&self, from: usize, to: usize) -> u64 {
+    /// The latency of a healthy link: between 1 and 5 ms, and constant for each link.
+    pub(super) fn base_latency(&self, from: usize, to: usize) -> u64 {
         if from == to {
-            return INSIDE;
+            return LOOPBACK_LATENCY;
         }
         let pair = (from.min(to) as u64) << 32 | from.max(to) as u64;
         MS + mixed(self.seed.wrapping_mul(31) ^ mixed(pair)) % (4 * MS)
     }
 
-    /// When a message arrives that leaves now; none when it never does.
+    /// The arrival time of a message sent now, or `None` if it is lost.
     pub(super) fn arrival(
         &mut self,
         (from, to): (usize, usize),
         now: u64,
-        connected: bool,
-        chance: &mut Chance,
+        reliable: bool,
+        rng: &mut Rng,
     ) -> Option<u64> {
         if from == to {
-            return Some(now + INSIDE);
+            return Some(now + LOOPBACK_LATENCY);
         }
-        if self.sides[from] != self.sides[to] || self.mute.contains(&from) {
+        if self.partitions[from] != self.partitions[to] || self.muted.contains(&from) {
             return None;
         }
-        let mut at = now + self.usual(from, to) + self.slow[from] + self.slow[to];
-        while chance.permille(self.lost) {
-            if !connected {
+        let mut arrival =
+            now + self.base_latency(from, to) + self.extra_latency[from] + self.extra_latency[to];
+        while rng.permille(self.loss_permille) {
+            if !reliable {
                 return None;
             }
-            at += SENT_AGAIN;
+            arrival += RETRANSMIT_DELAY;
         }
-        if let Some(last) = &mut self.last {
+        if let Some(last) = &mut self.last_arrival {
             let last = last.entry((from, to)).or_default();
-            at = at.max(*last + 1);
-            *last = at;
+            arrival = arrival.max(*last + 1);
+            *last = arrival;
         }
-        Some(at)
+        Some(arrival)
     }
 
-    /// Cuts `away` off. Machines that serve all (`nodes` and above) stay with the larger side.
-    pub(super) fn cut(&mut self, away: &[usize], nodes: usize) {
-        let others = u8::from(away.len() * 2 > nodes);
-        self.sides.fill(others);
-        self.sides[..nodes].fill(0);
-        for at in away {
-            self.sides[*at] = 1;
+    /// Partitions `isolated` from the rest. Shared services (index `nodes` and above) stay with the
+    /// larger side.
+    pub(super) fn cut(&mut self, isolated: &[usize], nodes: usize) {
+        let service_partition = u8::from(isolated.len() * 2 > nodes);
+        self.partitions.fill(service_partition);
+        self.partitions[..nodes].fill(0);
+        for node in isolated {
+            self.partitions[*node] = 1;
         }
     }
 
-    pub(super) fn mute(&mut self, at: usize) {
-        self.mute.insert(at);
+    pub(super) fn mute(&mut self, node: usize) {
+        self.muted.insert(node);
     }
 
-    pub(super) fn slow(&mut self, at: usize, by: u64) {
-        self.slow[at] = by;
-        self.last.get_or_insert_default();
+    pub(super) fn slow(&mut self, node: usize, delay: u64) {
+        self.extra_latency[node] = delay;
+        self.last_arrival.get_or_insert_default();
     }
 
     pub(super) fn lose(&mut self, permille: u32) {
-        // All of them would be sent again for ever.
-        self.lost = permille.min(900);
-        self.last.get_or_insert_default();
+        // At 100% loss, retransmission would never end.
+        self.loss_permille = permille.min(900);
+        self.last_arrival.get_or_insert_default();
     }
 
     pub(super) fn heal(&mut self) {
-        self.sides.fill(0);
-        self.mute.clear();
-        self.slow.fill(0);
-        self.lost = 0;
+        self.partitions.fill(0);
+        self.muted.clear();
+        self.extra_latency.fill(0);
+        self.loss_permille = 0;
     }
 }

@@ -1,21 +1,21 @@
-//! What leaders write to: a file, a table, a queue. It keeps what comes, unless it has a fence.
+//! The shared resource that leaders write to. It accepts every write, unless it is fenced.
 
-use crate::story::Verdict;
+use crate::trace::WriteOutcome;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Effect {
+pub(super) struct PendingWrite {
     pub(super) node: usize,
-    /// Counts the times that a node began to lead.
+    /// A sequence number that increases each time a node becomes leader.
     pub(super) tenure: u64,
     pub(super) token: Option<u64>,
-    pub(super) left: u64,
+    pub(super) sent_at: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Resource {
     fenced: bool,
-    newest: u64,
-    highest: Option<u64>,
+    newest_tenure: u64,
+    highest_token: Option<u64>,
 }
 
 impl Resource {
@@ -23,16 +23,16 @@ impl Resource {
         Self { fenced, ..Self::default() }
     }
 
-    pub(super) fn take(&mut self, written: Effect) -> Verdict {
-        // A fence knows nothing but tokens.
-        if self.fenced && written.token < self.highest {
-            return Verdict::Refused;
+    pub(super) fn apply(&mut self, write: PendingWrite) -> WriteOutcome {
+        // A fence sees only tokens, not the true order of tenures.
+        if self.fenced && write.token < self.highest_token {
+            return WriteOutcome::Refused;
         }
-        self.highest = self.highest.max(written.token);
-        if written.tenure < self.newest {
-            return Verdict::Overwrote;
+        self.highest_token = self.highest_token.max(write.token);
+        if write.tenure < self.newest_tenure {
+            return WriteOutcome::Overwrote;
         }
-        self.newest = written.tenure;
-        Verdict::Kept
+        self.newest_tenure = write.tenure;
+        WriteOutcome::Kept
     }
 }

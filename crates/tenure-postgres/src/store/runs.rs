@@ -1,4 +1,5 @@
-//! Run records: the row `NAME!runs` of the table of slots. No election's name contains `!`.
+//! Run records, stored as the row `NAME!runs` of the slots table. Election names cannot contain
+//! `!`.
 
 use tenure_core::{ElectionName, backend::StoreError};
 use tokio_postgres::types::Type;
@@ -10,12 +11,12 @@ impl StoreState {
         &self,
         election: ElectionName,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        if !self.is_there(&self.sql.slots).await? {
+        if !self.table_exists(&self.sql.slots).await? {
             return Ok(None);
         }
         let query = format!("SELECT slot FROM {} WHERE election = $1", self.sql.slots);
-        let rows = self.work.ask(&query, &[(&key(&election), Type::TEXT)]).await;
-        let rows = rows.map_err(|error| self.about_slots(error))?;
+        let rows = self.work.query(&query, &[(&key(&election), Type::TEXT)]).await;
+        let rows = rows.map_err(|error| self.with_slots_hint(error))?;
         Ok(rows.first().map(|row| row.get::<_, String>("slot").into_bytes()))
     }
 
@@ -29,13 +30,13 @@ impl StoreState {
         let key = key(&election);
         let expected = expected.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         let params = [
-            (&self.lock_wait as _, Type::TEXT),
+            (&self.lock_timeout as _, Type::TEXT),
             (&key as _, Type::TEXT),
             (&record as _, Type::TEXT),
             (&expected as _, Type::TEXT),
         ];
-        let rows = self.work.ask(&self.sql.runs, &params).await;
-        Ok(!rows.map_err(|error| self.about_slots(error))?.is_empty())
+        let rows = self.work.query(&self.sql.runs, &params).await;
+        Ok(!rows.map_err(|error| self.with_slots_hint(error))?.is_empty())
     }
 }
 

@@ -1,4 +1,4 @@
-//! The addresses at which a client looks for a node, and which of them comes next.
+//! The node addresses that a client knows, and the order in which it tries them.
 //!
 //! The next address is the least recently tried; among untried ones, the nearest. So a node that was
 //! just lost comes last. Each round over the *primary* addresses ends with one *fallback* address:
@@ -23,7 +23,7 @@ struct History {
 }
 
 #[derive(Debug)]
-pub(super) struct List<A> {
+pub(super) struct AddressList<A> {
     pub(super) kind: ClientKind,
     preference: Option<u64>,
     given: Vec<A>,
@@ -32,14 +32,14 @@ pub(super) struct List<A> {
     /// Addresses that were in `voters` before, the latest first.
     former: Vec<A>,
     /// The address of the current or last connection.
-    served: Option<A>,
+    last_connected: Option<A>,
     histories: BTreeMap<A, History>,
     attempts: u64,
-    /// Attempts since [`List::begin_round`].
+    /// Attempts since [`AddressList::begin_round`].
     position: usize,
 }
 
-impl<A: Address> List<A> {
+impl<A: Address> AddressList<A> {
     pub(super) fn new(kind: ClientKind, given: Vec<A>, preference: Option<u64>) -> Self {
         Self {
             kind,
@@ -47,7 +47,7 @@ impl<A: Address> List<A> {
             given: ordered(given, preference),
             voters: Vec::new(),
             former: Vec::new(),
-            served: None,
+            last_connected: None,
             histories: BTreeMap::new(),
             attempts: 0,
             position: 0,
@@ -58,17 +58,18 @@ impl<A: Address> List<A> {
         &self.given
     }
 
-    /// The nodes that keep the log are at these addresses now.
-    pub(super) fn learn(&mut self, voters: Vec<A>) {
+    /// Updates the addresses of the nodes that keep the log.
+    pub(super) fn set_voters(&mut self, voters: Vec<A>) {
         if self.kind == ClientKind::Mirror {
             return;
         }
-        let before = std::mem::replace(&mut self.voters, ordered(voters, self.preference));
-        self.former.splice(0..0, before);
-        self.former.retain(|at| !self.voters.contains(at) && !self.given.contains(at));
+        let previous = std::mem::replace(&mut self.voters, ordered(voters, self.preference));
+        self.former.splice(0..0, previous);
+        self.former
+            .retain(|address| !self.voters.contains(address) && !self.given.contains(address));
         self.former.truncate(MAX_FORMER);
         let lists = [&self.given, &self.voters, &self.former];
-        self.histories.retain(|at, _| lists.iter().any(|list| list.contains(at)));
+        self.histories.retain(|address, _| lists.iter().any(|list| list.contains(address)));
     }
 
     /// The primary and the fallback addresses. A relay's contacts are fallbacks, because they may be
@@ -77,14 +78,19 @@ impl<A: Address> List<A> {
     fn groups(&self) -> (Vec<&A>, Vec<&A>) {
         let voters = &self.voters;
         let (primary, mut fallback) = if self.kind == ClientKind::Relay && !voters.is_empty() {
-            let contacts: Vec<_> = self.given.iter().filter(|at| !voters.contains(at)).collect();
-            if self.served.as_ref().is_some_and(|served| contacts.contains(&served)) {
+            let contacts: Vec<_> =
+                self.given.iter().filter(|address| !voters.contains(address)).collect();
+            if self
+                .last_connected
+                .as_ref()
+                .is_some_and(|last_connected| contacts.contains(&last_connected))
+            {
                 (contacts, voters.iter().collect())
             } else {
                 (voters.iter().collect(), contacts)
             }
         } else {
-            let others = voters.iter().filter(|at| !self.given.contains(at));
+            let others = voters.iter().filter(|address| !self.given.contains(address));
             (self.given.iter().chain(others).collect(), Vec::new())
         };
         fallback.extend(&self.former);
@@ -96,7 +102,7 @@ impl<A: Address> List<A> {
         primary.len() + fallback.len()
     }
 
-    fn round(&self) -> usize {
+    fn round_len(&self) -> usize {
         let (primary, fallback) = self.groups();
         (primary.len() + usize::from(!fallback.is_empty())).max(1)
     }
@@ -108,7 +114,7 @@ impl<A: Address> List<A> {
 
     /// Whether the next attempt is the first of a round.
     pub(super) fn is_round_start(&self) -> bool {
-        self.position.is_multiple_of(self.round())
+        self.position.is_multiple_of(self.round_len())
     }
 
     /// Whether a whole round has just been tried.
@@ -121,9 +127,11 @@ impl<A: Address> List<A> {
     pub(super) fn choose(&mut self, skip_current: bool) -> Option<A> {
         let (primary, fallback) = self.groups();
         let mut group =
-            if self.position % self.round() < primary.len() { primary } else { fallback };
+            if self.position % self.round_len() < primary.len() { primary } else { fallback };
         if skip_current && group.len() > 1 {
-            group.retain(|at| self.served.as_ref() != Some(*at) || !self.voters.contains(at));
+            group.retain(|address| {
+                self.last_connected.as_ref() != Some(*address) || !self.voters.contains(address)
+            });
         }
         let next = self.least_recent(group);
         self.position += 1;
@@ -137,17 +145,18 @@ impl<A: Address> List<A> {
             ClientKind::Relay => self.voters.first().into_iter().collect(),
             ClientKind::Client | ClientKind::Mirror => {
                 let mut primary = self.groups().0;
-                primary.retain(|at| self.history(at).distance.is_some_and(|d| d < distance));
+                primary
+                    .retain(|address| self.history(address).distance.is_some_and(|d| d < distance));
                 primary
             }
         };
-        better.retain(|at| Some(*at) != self.served.as_ref());
+        better.retain(|address| Some(*address) != self.last_connected.as_ref());
         self.least_recent(better)
     }
 
     fn least_recent(&self, group: Vec<&A>) -> Option<A> {
-        let oldest = group.into_iter().min_by_key(|at| {
-            let History { last_attempt, distance, .. } = self.history(at);
+        let oldest = group.into_iter().min_by_key(|address| {
+            let History { last_attempt, distance, .. } = self.history(address);
             (last_attempt, distance.is_none(), distance)
         });
         oldest.cloned()
@@ -158,7 +167,7 @@ impl<A: Address> List<A> {
     }
 
     /// Records an attempt. A name may resolve to several hosts: each attempt starts with another.
-    pub(super) fn note_attempt(&mut self, address: A) -> Target<A> {
+    pub(super) fn record_attempt(&mut self, address: A) -> Target<A> {
         self.attempts += 1;
         let history = self.histories.entry(address.clone()).or_default();
         history.last_attempt = self.attempts;
@@ -166,19 +175,21 @@ impl<A: Address> List<A> {
         Target { address, rotation: history.attempts - 1 }
     }
 
-    pub(super) fn note_distance(&mut self, address: A, distance: Distance) {
+    pub(super) fn record_distance(&mut self, address: A, distance: Distance) {
         self.histories.entry(address).or_default().distance = Some(distance);
     }
 
-    pub(super) fn note_served(&mut self, address: A, distance: Distance) {
-        self.served = Some(address.clone());
-        self.note_distance(address, distance);
+    pub(super) fn record_connected(&mut self, address: A, distance: Distance) {
+        self.last_connected = Some(address.clone());
+        self.record_distance(address, distance);
     }
 
     /// The connection is lost. The node's host may be dead, so its address comes last.
-    pub(super) fn note_lost(&mut self) {
+    pub(super) fn record_lost(&mut self) {
         self.attempts += 1;
-        if let Some(history) = self.served.as_ref().and_then(|at| self.histories.get_mut(at)) {
+        if let Some(history) =
+            self.last_connected.as_ref().and_then(|address| self.histories.get_mut(address))
+        {
             history.last_attempt = self.attempts;
         }
     }

@@ -1,4 +1,4 @@
-//! When a client makes which attempt. Addresses are port numbers.
+//! Tests of when a client makes which attempt. Addresses are port numbers.
 
 use std::collections::BTreeSet;
 
@@ -20,11 +20,12 @@ struct Client {
 }
 
 impl Client {
-    /// Was given address 7, knows the voters 1 and 2, and is one of `clients` at voter 1.
+    /// A client configured with address 7 that knows voters 1 and 2, and is one of `clients` at
+    /// voter 1.
     fn new(kind: ClientKind, clients: u32, seed: u64) -> Self {
         let mut finder = Finder::new(kind, vec![7], None, SECOND, seed);
         finder.learn(vec![1, 2]);
-        finder.list.note_attempt(1);
+        finder.list.record_attempt(1);
         let mut client = Self { finder, now: Moment::default() + SECOND, attempt: None };
         client.connect(1);
         client.finder.set_clients(clients);
@@ -34,7 +35,7 @@ impl Client {
     /// Reports something to the finder, as a shell does.
     fn report<T>(&mut self, event: impl FnOnce(&mut Finder<u16>, Moment) -> T) {
         event(&mut self.finder, self.now);
-        if let Some(attempt) = self.finder.advance(Facts::default(), self.now) {
+        if let Some(attempt) = self.finder.advance(FinderContext::default(), self.now) {
             self.attempt = Some(attempt);
         }
     }
@@ -70,7 +71,7 @@ impl Client {
     }
 
     fn delay(&self) -> Option<Duration> {
-        self.finder.next_deadline().map(|at| at.since(self.now))
+        self.finder.next_deadline().map(|deadline| deadline.since(self.now))
     }
 
     /// Lets time pass until the next deadline, and returns how long that took.
@@ -94,7 +95,7 @@ impl Client {
 /// Regression: two hundred relays reconnected while the next leader was being elected, which took ten
 /// times as long; and a thousand clients kept reconnecting while all responses were late.
 #[test]
-fn clients_of_one_node_are_staggered_and_leave_the_quorum_the_first_third_of_the_time() {
+fn clients_are_staggered_over_last_two_thirds_of_window() {
     let ms = Duration::from_millis;
     let lose: fn(&mut Client) = Client::lose;
     let late: fn(&mut Client) = Client::late;
@@ -118,7 +119,7 @@ fn clients_of_one_node_are_staggered_and_leave_the_quorum_the_first_third_of_the
         assert!((300..700).contains(&early), "{clients}: {early} in the first half");
     }
     for fault in [lose, late] {
-        let mut client = Client::new(ClientKind::Relay, FEW_CLIENTS, 1);
+        let mut client = Client::new(ClientKind::Relay, MAX_UNSTAGGERED_CLIENTS, 1);
         fault(&mut client);
         assert_eq!(client.target(), Some(2), "nobody waits in a small cluster");
     }
@@ -163,7 +164,7 @@ fn hurry_skips_the_stagger_but_not_the_backoff() {
 fn a_node_that_hangs_up_without_a_response_counts_as_a_failure() {
     let mut client = Client::new(ClientKind::Relay, 1, 1);
     client.lose();
-    let began = client.now;
+    let start = client.now;
     let mut tried = BTreeSet::new();
     for _ in 0..6 {
         let next = client.target().unwrap();
@@ -173,7 +174,7 @@ fn a_node_that_hangs_up_without_a_response_counts_as_a_failure() {
         client.wait();
     }
     assert_eq!(tried, [1, 2, 7].into());
-    assert!(client.now > began, "there was no backoff");
+    assert!(client.now > start, "there was no backoff");
 }
 
 /// Regression: each late response counted as an attempt, even weeks later. After a few, a relay that
@@ -259,7 +260,7 @@ fn during_an_outage_of_any_length_the_other_nodes_are_tried_at_short_intervals()
             client.fail();
             assert!(client.wait() <= max);
         }
-        // This attempt hangs. The next one starts beside it, but no third.
+        // This attempt hangs. A second one starts concurrently, but no third.
         let hanging = client.running().unwrap().id;
         while client.delay().is_some() {
             client.wait();
@@ -275,9 +276,9 @@ fn only_a_newly_found_nearer_node_ends_the_backoff() {
     let mut client = Client::new(ClientKind::Client, 1, 1);
     for (address, ends_backoff) in [(1, false), (7, true), (7, false)] {
         let finder = &mut client.finder;
-        finder.for_better.wait(client.now, &mut finder.jitter);
+        finder.better_backoff.wait(client.now, &mut finder.jitter);
         finder.set_distance(address, Distance::Here);
-        assert_eq!(finder.for_better.until() <= client.now, ends_backoff, "{address}");
+        assert_eq!(finder.better_backoff.until() <= client.now, ends_backoff, "{address}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! A line whose node is played by hand.
+//! Tests of the client connection against a scripted node.
 
 use tenure_core::{
     CandidateId, Incarnation, Token, Value,
@@ -12,34 +12,34 @@ const SESSION: SessionId = SessionId { process: Incarnation::from_random(1), num
 const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-struct Scene {
-    line: Line,
+struct Fixture {
+    line: ClientConnection,
     now: Moment,
-    /// The frame in which each request left last.
+    /// Maps each request to the frame number it was last sent with.
     frames: BTreeMap<u64, u64>,
 }
 
-impl Scene {
-    fn ask(&mut self, numbers: impl IntoIterator<Item = u64>, command: impl Fn(u64) -> Command) {
+impl Fixture {
+    fn submit(&mut self, numbers: impl IntoIterator<Item = u64>, command: impl Fn(u64) -> Command) {
         for number in numbers {
             let request = RequestId { process: SESSION.process, number };
-            self.line.ask(request, Wish::Command(command(number)), self.now);
+            self.line.submit(request, WriteRequest::Command(command(number)), self.now);
         }
     }
 
-    fn posted(&mut self) -> Vec<ClientFrame> {
-        let mut posted = Vec::new();
+    fn frames_sent(&mut self) -> Vec<ClientFrame> {
+        let mut frames_sent = Vec::new();
         self.line.send(self.now, |frame| {
-            posted.push(frame);
+            frames_sent.push(frame);
             Ok(())
         });
-        posted
+        frames_sent
     }
 
-    /// The requests that leave now.
+    /// The requests that are sent now.
     fn sent(&mut self) -> Vec<u64> {
-        let requests = self.posted().into_iter().filter_map(|frame| match frame.question {
-            Question::Wish { request, .. } => Some((request.number, frame.number)),
+        let requests = self.frames_sent().into_iter().filter_map(|frame| match frame.question {
+            ClientRequest::Wish { request, .. } => Some((request.number, frame.number)),
             _ => None,
         });
         let requests: Vec<_> = requests.collect();
@@ -48,14 +48,16 @@ impl Scene {
     }
 
     fn reply(&mut self, request: u64, reply: Reply) -> Option<Outcome> {
-        match self.line.answered(self.frames[&request], reply, self.now)? {
-            Verdict::Outcome(answered, _, outcome) if answered.number == request => Some(outcome),
+        match self.line.on_response(self.frames[&request], reply, self.now)? {
+            ContenderUpdate::Outcome(answered, _, outcome) if answered.number == request => {
+                Some(outcome)
+            }
             other => panic!("{other:?}"),
         }
     }
 
-    /// Answers a round. Gives the requests that leave in its place.
-    fn answer(&mut self, round: impl IntoIterator<Item = u64>) -> Vec<u64> {
+    /// Completes a round of requests. Returns the requests sent as a result.
+    fn complete(&mut self, round: impl IntoIterator<Item = u64>) -> Vec<u64> {
         let mut next = Vec::new();
         for request in round {
             assert_eq!(self.reply(request, Reply::Outcome(Outcome::Done)), Some(Outcome::Done));
@@ -64,10 +66,10 @@ impl Scene {
         next
     }
 
-    /// Answers round after round until the window is as wide as it gets.
+    /// Completes rounds until the window reaches its maximum.
     fn widen(&mut self, mut round: Vec<u64>) -> Vec<u64> {
         while round.len() < 64 {
-            round = self.answer(round);
+            round = self.complete(round);
         }
         round
     }
@@ -96,7 +98,7 @@ fn resignation(number: u64) -> Command {
     Command::Resign { session: SESSION, election: election(number), token: Token::new(number) }
 }
 
-fn farewell(_: u64) -> Command {
+fn close_session(_: u64) -> Command {
     Command::CloseSession { session: SESSION, reason: SessionEnd::Closed }
 }
 
@@ -105,145 +107,148 @@ fn denied() -> Reply {
 }
 
 #[test]
-fn of_ten_thousand_campaigns_few_are_under_way_and_nothing_else_waits_behind_them() {
-    let mut scene = Scene::default();
-    scene.ask(1..=10_000, campaign);
-    scene.ask([10_001], resignation);
+fn campaigns_are_windowed_and_do_not_block_other_requests() {
+    let mut scene = Fixture::default();
+    scene.submit(1..=10_000, campaign);
+    scene.submit([10_001], resignation);
     assert_eq!(scene.sent(), [1, 2, 3, 4, 5, 6, 7, 8, 10_001]);
-    assert_eq!(scene.answer([10_001]), []);
+    assert_eq!(scene.complete([10_001]), []);
     let round = scene.widen((1..=8).collect());
-    // Each answer makes room for one, in the order in which they came.
+    // Each response releases one request, in FIFO order.
     let first = round[0];
     assert_eq!(round, Vec::from_iter(first..first + 64));
     for number in first..=10_000 {
         let next = Some(number + 64).filter(|next| *next <= 10_000);
-        assert_eq!(scene.answer([number]), Vec::from_iter(next));
+        assert_eq!(scene.complete([number]), Vec::from_iter(next));
     }
     assert_eq!((scene.line.open_requests(), scene.line.next_deadline()), (0, None));
 }
 
-/// Regression: of a hundred elections that each of a thousand processes held, most were lost while the
-/// others were asked for, because renewals waited behind campaigns.
+/// Regression: a thousand processes with a hundred elections each lost most of them while
+/// campaigning for the rest, because renewals queued behind campaigns.
 #[test]
-fn a_quorum_that_answers_late_is_asked_for_less_at_a_time() {
-    let mut scene = Scene::default();
-    scene.ask(1..=10_000, campaign);
+fn late_responses_shrink_the_window() {
+    let mut scene = Fixture::default();
+    scene.submit(1..=10_000, campaign);
     let round = scene.sent();
     let mut round = scene.widen(round);
     for expected in [32, 16, 8, 4, 4] {
         scene.now = scene.now + SECOND;
-        // The repetitions.
+        // Drain the retransmissions.
         scene.sent();
-        round = scene.answer(round);
+        round = scene.complete(round);
         assert_eq!(round.len(), expected);
     }
-    // Neither late nor soon: a quorum that is so far away, or so busy, may stay so.
+    // Neither fast nor late: the window stays the same for a moderately distant or busy quorum.
     scene.now = scene.now + SECOND * 3 / 4;
-    assert_eq!(scene.answer([round[0]]).len(), 1);
+    assert_eq!(scene.complete([round[0]]).len(), 1);
 }
 
-/// Regression: ten thousand were asked for in vain before the first of the next session.
+/// Regression: ten thousand stale campaigns were sent before the new session's first.
 #[test]
-fn campaigns_of_a_lost_session_are_forgotten() {
-    let mut scene = Scene::default();
-    scene.ask(1..=10_000, campaign);
-    scene.ask([10_001], resignation);
+fn campaigns_of_lost_session_are_dropped() {
+    let mut scene = Fixture::default();
+    scene.submit(1..=10_000, campaign);
+    scene.submit([10_001], resignation);
     assert_eq!(scene.sent().len(), 9);
-    let (session, ttl) = (SessionId { number: 2, ..SESSION }, Ttl::try_from(1000).unwrap());
-    scene.ask([10_002], |_| Command::OpenSession { session, ttl, supersedes: None });
-    scene.ask([10_003], campaign);
+    let session = SessionId { number: 2, ..SESSION };
+    let ttl = Ttl::try_from(1000).unwrap();
+    scene.submit([10_002], |_| Command::OpenSession { session, ttl, supersedes: None });
+    scene.submit([10_003], campaign);
     assert_eq!(scene.sent(), [10_002, 10_003]);
     assert_eq!(scene.reply(1, Reply::Outcome(Outcome::Done)), None);
-    assert_eq!(scene.answer(10_001..=10_003), []);
+    assert_eq!(scene.complete(10_001..=10_003), []);
     assert_eq!(scene.line.open_requests(), 0);
 }
 
-/// Regression: a hundred processes that did so at once kept their quorum from electing its leader.
+/// Regression: a hundred processes resigning at once kept the quorum from electing its leader.
 #[test]
-fn whoever_gives_up_ten_thousand_elections_says_so_bit_by_bit_and_closes_its_session_at_once() {
-    let mut scene = Scene::default();
-    scene.ask(1..=10_000, resignation);
+fn resignations_are_windowed_but_session_close_is_immediate() {
+    let mut scene = Fixture::default();
+    scene.submit(1..=10_000, resignation);
     assert_eq!(scene.sent(), Vec::from_iter(1..=64));
-    assert_eq!(scene.answer([1]), [65]);
-    scene.ask([10_001], farewell);
+    assert_eq!(scene.complete([1]), [65]);
+    scene.submit([10_001], close_session);
     assert_eq!(scene.sent(), [10_001]);
     scene.line.forget_waiting(scene.now);
-    assert_eq!(scene.answer((2..=65).chain([10_001])), []);
+    assert_eq!(scene.complete((2..=65).chain([10_001])), []);
     assert_eq!(scene.line.open_requests(), 0);
 }
 
-/// Regression: hand-overs beyond the window were forgotten, and the first in the queue led.
+/// Regression: handovers beyond the window were dropped, so the first in the queue was elected.
 #[test]
-fn whoever_closes_its_session_says_before_for_whom_its_elections_are() {
-    let mut scene = Scene::default();
-    scene.ask(1..=100, resignation);
-    scene.ask(101..=2000, |number| {
-        let (token, to) = (Token::new(number), CandidateId::new("other").unwrap());
+fn handovers_are_sent_before_session_close() {
+    let mut scene = Fixture::default();
+    scene.submit(1..=100, resignation);
+    scene.submit(101..=2000, |number| {
+        let token = Token::new(number);
+        let to = CandidateId::new("other").unwrap();
         Command::Transfer { session: SESSION, election: election(number), token, to }
     });
     assert_eq!(scene.sent(), Vec::from_iter(1..=64));
-    scene.line.let_transfers_leave(scene.now);
-    scene.ask([2001], farewell);
+    scene.line.flush_transfers(scene.now);
+    scene.submit([2001], close_session);
     scene.line.forget_waiting(scene.now);
     let last = Vec::from_iter((101..=612).chain([2001]));
     assert_eq!(scene.sent(), last);
-    // The next node, too, gets the hand-overs before the session is closed.
+    // After a reconnect, the handovers still precede the session close.
     scene.reconnect();
     let all = Vec::from_iter((1..=64).chain(last));
     assert_eq!(scene.sent(), all);
-    assert_eq!(scene.answer(all), []);
+    assert_eq!(scene.complete(all), []);
     assert_eq!(scene.line.open_requests(), 0);
 }
 
 #[test]
-fn what_is_not_answered_is_sent_again_later_and_later_and_at_once_on_a_fresh_connection() {
-    let mut scene = Scene::default();
-    scene.ask([1], campaign);
+fn pending_request_is_resent_with_backoff_and_on_reconnect() {
+    let mut scene = Fixture::default();
+    scene.submit([1], campaign);
     assert_eq!(scene.sent(), [1]);
-    for pause in [1, 2, 4, 8, 8] {
-        scene.now = scene.now + SECOND * pause;
+    for backoff in [1, 2, 4, 8, 8] {
+        scene.now = scene.now + SECOND * backoff;
         assert_eq!(scene.line.next_deadline(), Some(scene.now));
         assert_eq!(scene.sent(), [1]);
     }
     scene.reconnect();
-    // The earlier copy may have overtaken the subscriptions: its answer does not count.
+    // The earlier copy may have overtaken the subscriptions, so its response is ignored.
     assert_eq!(scene.reply(1, Reply::Outcome(Outcome::Done)), None);
     assert_eq!(scene.sent(), [1]);
     assert_eq!(scene.line.next_deadline(), Some(scene.now + SECOND));
     assert_eq!(scene.reply(1, Reply::Unavailable { why: String::new() }), None);
-    assert_eq!(scene.line.next_deadline(), Some(scene.now + RETRY));
+    assert_eq!(scene.line.next_deadline(), Some(scene.now + RETRY_DELAY));
 }
 
-/// Regression: a thousand processes that were answered late asked for every campaign twice or more.
+/// Regression: with slow responses, a thousand processes sent every campaign twice or more.
 #[test]
-fn while_answers_are_late_what_is_under_way_is_repeated_later() {
-    let mut scene = Scene::default();
-    scene.ask([1], campaign);
+fn slow_responses_increase_retransmit_timeout() {
+    let mut scene = Fixture::default();
+    scene.submit([1], campaign);
     assert_eq!(scene.sent(), [1]);
     scene.now = scene.now + SECOND * 3 / 2;
-    scene.answer([1]);
-    scene.ask([2], campaign);
+    scene.complete([1]);
+    scene.submit([2], campaign);
     assert_eq!(scene.sent(), [2]);
     assert_eq!(scene.line.next_deadline(), Some(scene.now + SECOND * 3));
 }
 
-/// Regression: the campaign was sent ten times a second for good, and the program was never told.
+/// Regression: the campaign was resent ten times a second forever, and the application was never
+/// notified.
 #[test]
-fn a_campaign_that_the_node_does_not_take_is_refused() {
-    let mut scene = Scene::default();
-    scene.ask([1], campaign);
+fn denied_campaign_is_refused() {
+    let mut scene = Fixture::default();
+    scene.submit([1], campaign);
     scene.sent();
     let Some(Outcome::Refused(refusal)) = scene.reply(1, denied()) else { panic!("no refusal") };
     assert_eq!(refusal.to_string(), "it follows too many");
     assert_eq!(scene.line.open_requests(), 0);
 }
 
-/// Regression: the program heard that it does not contend, and an election that it had been given
-/// stayed without work for as long as it lived.
+/// Regression: the application saw a refusal, so an election that it had won stayed idle until it
+/// exited.
 #[test]
-fn a_campaign_that_another_node_may_have_carried_out_is_not_refused() {
-    let mut scene = Scene::default();
-    scene.ask([1], campaign);
+fn denied_campaign_stays_pending_if_possibly_applied() {
+    let mut scene = Fixture::default();
+    scene.submit([1], campaign);
     scene.sent();
     scene.reconnect();
     scene.sent();
@@ -251,78 +256,82 @@ fn a_campaign_that_another_node_may_have_carried_out_is_not_refused() {
     assert_eq!(scene.line.open_requests(), 1);
 }
 
-/// Regression: a thousand leaders whose renewals waited behind campaigns connected to another node
-/// each, which kept the quorum busy.
+/// Regression: a thousand leaders whose renewals queued behind campaigns all switched nodes, which
+/// kept the quorum busy.
 #[test]
-fn while_a_quorum_answers_other_things_no_other_way_is_looked_for() {
+fn busy_quorum_extends_renewal_timeout() {
     for (is_busy, late_after) in [(false, SECOND / 2), (true, SECOND * 3 / 2)] {
-        let mut scene = Scene::default();
+        let mut scene = Fixture::default();
         scene.line.renew(SESSION, 1, scene.now);
-        let number = scene.posted()[0].number;
-        let verdict = scene.line.answered(number, Reply::Renewed, scene.now);
-        assert_eq!(verdict, Some(Verdict::Renewed(SESSION, 1)));
+        let number = scene.frames_sent()[0].number;
+        let update = scene.line.on_response(number, Reply::Renewed, scene.now);
+        assert_eq!(update, Some(ContenderUpdate::Renewed(SESSION, 1)));
         let sent = scene.now + SECOND;
         scene.line.renew(SESSION, 2, sent);
         scene.now = sent;
         while !scene.line.is_late(scene.now) {
             scene.now = scene.line.next_deadline().unwrap();
             if is_busy {
-                scene.line.answered(0, Reply::Outcome(Outcome::Done), scene.now);
+                scene.line.on_response(0, Reply::Outcome(Outcome::Done), scene.now);
             }
         }
         assert_eq!(scene.now, sent + late_after);
-        assert!(!scene.line.is_late(scene.now + SECOND), "it is said once");
+        assert!(!scene.line.is_late(scene.now + SECOND), "reported only once");
     }
 }
 
 #[test]
-fn a_fresh_connection_follows_first_and_then_renews_and_asks_again() {
-    let mut scene = Scene::default();
+fn reconnect_subscribes_then_renews_then_resends() {
+    let mut scene = Fixture::default();
     scene.line.follow(&election(1), Interest::Contends);
-    scene.ask([1], campaign);
+    scene.submit([1], campaign);
     scene.line.renew(SESSION, 1, scene.now);
-    let renewal = scene.posted()[0].number;
+    let renewal = scene.frames_sent()[0].number;
     scene.reconnect();
-    let posted = scene.posted();
-    let questions: Vec<_> = posted.iter().map(|frame| &frame.question).collect();
+    let frames_sent = scene.frames_sent();
+    let requests: Vec<_> = frames_sent.iter().map(|frame| &frame.question).collect();
     assert!(
         matches!(
-            questions[..],
-            [Question::Subscribe { .. }, Question::Renew { .. }, Question::Wish { .. }]
+            requests[..],
+            [
+                ClientRequest::Subscribe { .. },
+                ClientRequest::Renew { .. },
+                ClientRequest::Wish { .. }
+            ]
         ),
-        "{posted:?}"
+        "{frames_sent:?}"
     );
-    assert_eq!(scene.line.answered(renewal, Reply::Renewed, scene.now), None);
-    let verdict = scene.line.answered(posted[1].number, Reply::Gone, scene.now);
-    assert_eq!(verdict, Some(Verdict::Gone(SESSION)));
+    assert_eq!(scene.line.on_response(renewal, Reply::Renewed, scene.now), None);
+    let update = scene.line.on_response(frames_sent[1].number, Reply::Gone, scene.now);
+    assert_eq!(update, Some(ContenderUpdate::Gone(SESSION)));
     assert!(!scene.line.awaits_renewal());
 }
 
-/// Regression: a node was asked once for each connection, whether there was room for that or not.
+/// Regression: subscriptions were sent once per connection, even if the buffer was full.
 #[test]
-fn what_is_followed_is_said_when_there_is_room() {
-    let mut scene = Scene::default();
+fn subscriptions_are_retried_after_full_buffer() {
+    let mut scene = Fixture::default();
     (1..=1000).for_each(|number| scene.line.follow(&election(number), Interest::Contends));
     scene.reconnect();
     scene.line.send(scene.now, |_| Err(Full));
-    assert_eq!(scene.posted(), []);
+    assert_eq!(scene.frames_sent(), []);
     scene.now = scene.line.next_deadline().unwrap();
-    let named = scene.posted().into_iter().map(|frame| match frame.question {
-        Question::Subscribe { elections, .. } => elections.len(),
+    let counts = scene.frames_sent().into_iter().map(|frame| match frame.question {
+        ClientRequest::Subscribe { elections, .. } => elections.len(),
         other => panic!("{other:?}"),
     });
-    assert_eq!(named.sum::<usize>(), 1000);
+    assert_eq!(counts.sum::<usize>(), 1000);
     assert_eq!(scene.line.next_deadline(), None);
 }
 
 /// Regression: a candidate without a session stayed at a node without a quorum for ever.
 #[test]
-fn a_request_that_must_be_retried_is_late_unless_the_quorum_responds_to_others() {
-    let mut scene = Scene::default();
-    scene.ask([1, 2], campaign);
+fn retried_request_is_late_unless_quorum_responds_to_others() {
+    let mut scene = Fixture::default();
+    scene.submit([1, 2], campaign);
     scene.sent();
     scene.now = scene.now + SECOND / 2;
-    scene.answer([1]);
+    scene.complete([1]);
     let mut late = Vec::new();
     for _ in 0..3 {
         scene.now = scene.line.next_deadline().unwrap();
@@ -331,6 +340,6 @@ fn a_request_that_must_be_retried_is_late_unless_the_quorum_responds_to_others()
     }
     assert_eq!(late, [false, true, true]);
     assert!(scene.line.awaits_quorum());
-    scene.answer([2]);
+    scene.complete([2]);
     assert!(!scene.line.awaits_quorum());
 }

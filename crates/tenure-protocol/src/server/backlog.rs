@@ -1,8 +1,8 @@
-//! What watchers have yet to be shown.
+//! Updates that have not been pushed to watchers yet.
 //!
-//! A process that watches a hundred thousand elections cannot hear of all at once: so much may not
-//! wait to be sent, and the node has heartbeats to answer. The backlog keeps only names, and gives
-//! them out in small pieces with a pause after each.
+//! A watcher of a hundred thousand elections cannot be sent all of them at once: they would
+//! overflow the send queue, and the node must keep responding to heartbeats. The backlog stores
+//! only names, and releases them in small batches with a delay after each.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,162 +11,171 @@ use tenure_core::{ByName, ElectionName, Moment, ledger::MAX_ELECTIONS};
 
 use crate::wire::Reply;
 
-/// Pushes in one piece.
-const PUSHES: usize = 256;
-/// Elections that are looked at for one piece: a client may watch few of them.
-const LOOKS: usize = 32 * PUSHES;
-/// The pause after a piece lasts so many times as long as the piece: watchers get a quarter of the
-/// node's thread at most, however slow the machine is.
-const REST: u32 = 3;
-/// The shortest pause. It doubles, up to the longest, while no client reads on.
-const PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// Answers that may wait for one client.
-const ANSWERS: usize = 1024;
+const MAX_PUSHES_PER_BATCH: usize = 256;
+/// A client may watch only a few of the elections that are scanned.
+const MAX_SCANNED_PER_BATCH: usize = 32 * MAX_PUSHES_PER_BATCH;
+/// The delay after a batch is this multiple of its duration, so watchers get at most a quarter of
+/// the node's thread, however slow the host is.
+const DELAY_FACTOR: u32 = 3;
+/// The delay doubles, up to the maximum, while no client is reading.
+const MIN_DELAY: Duration = Duration::from_millis(2);
+const MAX_DELAY: Duration = Duration::from_millis(500);
+/// Per client.
+const MAX_DEFERRED_RESPONSES: usize = 1024;
 
-/// What a client hears next.
+/// The next item to send to a client.
 #[derive(Debug, PartialEq)]
 pub(super) enum Entry {
     Election(ElectionName),
-    /// An election by its place among all.
+    /// An election by its index in the list of all elections.
     Nth(usize),
-    Answer(u64, Reply),
+    Response(u64, Reply),
 }
 
-/// What waits for one client.
+/// The backlog of one client.
 #[derive(Debug, Default)]
 struct Queue {
     elections: VecDeque<ElectionName>,
-    /// `elections` as a set: each election waits once.
-    waiting: ByName<()>,
-    /// Of all elections, those before this place wait as well. They leave from the last to the first,
-    /// because the last one takes the place of one that is forgotten.
-    all_before: usize,
-    /// Elections that have left.
+    /// `elections` as a set, for deduplication.
+    queued: ByName<()>,
+    /// All elections below this index are also queued. They are sent in descending order, because
+    /// removing an election moves the last one into its position.
+    scan_remaining: usize,
+    /// Number of elections dequeued so far.
     taken: usize,
-    /// Each answer with its number, and how many elections must have left before it.
-    answers: VecDeque<(usize, u64, Reply)>,
+    /// For each response: the value that `taken` must reach first, the request number and the
+    /// reply.
+    responses: VecDeque<(usize, u64, Reply)>,
 }
 
 impl Queue {
     fn take(&mut self) -> Option<Entry> {
-        if self.answers.front().is_some_and(|(after, ..)| *after <= self.taken) {
-            return self.answers.pop_front().map(|(_, number, reply)| Entry::Answer(number, reply));
+        if self.responses.front().is_some_and(|(after, ..)| *after <= self.taken) {
+            return self
+                .responses
+                .pop_front()
+                .map(|(_, number, reply)| Entry::Response(number, reply));
         }
-        if let Some(nth) = self.all_before.checked_sub(1) {
-            (self.all_before, self.taken) = (nth, self.taken + 1);
+        if let Some(nth) = self.scan_remaining.checked_sub(1) {
+            (self.scan_remaining, self.taken) = (nth, self.taken + 1);
             return Some(Entry::Nth(nth));
         }
         let election = self.elections.pop_front()?;
-        self.waiting.remove(&election);
+        self.queued.remove(&election);
         self.taken += 1;
         Some(Entry::Election(election))
     }
 
-    /// How many elections will have left after all that wait now.
+    /// The value of `taken` once all currently queued elections are dequeued.
     fn end(&self) -> usize {
-        self.taken + self.all_before + self.elections.len()
+        self.taken + self.scan_remaining + self.elections.len()
     }
 
     fn is_empty(&self) -> bool {
-        self.end() == self.taken && self.answers.is_empty()
+        self.end() == self.taken && self.responses.is_empty()
     }
 }
 
-/// The work of one piece so far.
+/// The work done so far in one batch.
 #[derive(Debug, Default)]
-pub(super) struct Piece {
+pub(super) struct Batch {
     pushes: usize,
-    looks: usize,
+    scanned: usize,
 }
 
-impl Piece {
+impl Batch {
     pub(super) fn has_room(&self) -> bool {
-        self.pushes < PUSHES && self.looks < LOOKS
+        self.pushes < MAX_PUSHES_PER_BATCH && self.scanned < MAX_SCANNED_PER_BATCH
     }
 
     pub(super) fn count(&mut self, is_pushed: bool) {
-        self.looks += 1;
+        self.scanned += 1;
         self.pushes += usize::from(is_pushed);
     }
 }
 
-/// What waits, by client.
+/// The backlogs of all clients.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     queues: BTreeMap<u64, Queue>,
     /// The client that heard last.
-    last: u64,
-    pause: Duration,
-    next_piece: Moment,
-    /// When the last piece began, until its frames have left.
-    began: Option<Moment>,
+    last_served: u64,
+    delay: Duration,
+    next_batch: Moment,
+    /// When the last batch started, until its frames have been written.
+    batch_start: Option<Moment>,
 }
 
 impl Backlog {
     fn queue(&mut self, client: u64) -> &mut Queue {
         if !self.queues.contains_key(&client) {
-            // A client that reads nothing must not keep this one waiting.
-            self.next_piece = self.next_piece - self.pause.saturating_sub(PAUSE);
-            self.pause = PAUSE;
+            // Reset the backoff: a stalled client must not delay this one.
+            self.next_batch = self.next_batch - self.delay.saturating_sub(MIN_DELAY);
+            self.delay = MIN_DELAY;
         }
         self.queues.entry(client).or_default()
     }
 
-    /// Whether more names may wait for a client. Elections are forgotten and others made, so without a
-    /// bound a watcher of a prefix that has stopped reading would collect names for ever.
+    /// Whether a client's queue can take more names. Elections come and go, so without a limit a
+    /// stalled prefix watcher would accumulate names forever.
     pub(super) fn has_room(&self, client: u64) -> bool {
         self.queues.get(&client).is_none_or(|queue| queue.elections.len() < MAX_ELECTIONS)
     }
 
-    /// Whether some client has yet to hear how this election stands.
-    pub(super) fn holds(&self, election: &ElectionName) -> bool {
-        self.queues.values().any(|queue| queue.waiting.contains(election))
+    /// Whether this election is queued for any client.
+    pub(super) fn contains(&self, election: &ElectionName) -> bool {
+        self.queues.values().any(|queue| queue.queued.contains(election))
     }
 
-    /// The client hears later how this election stands then.
+    /// Queues an election. The client receives its state as of the time of sending.
     pub(super) fn add(&mut self, client: u64, election: &ElectionName) {
         let queue = self.queue(client);
-        if queue.waiting.insert(election.clone(), ()).is_none() {
+        if queue.queued.insert(election.clone(), ()).is_none() {
             queue.elections.push_back(election.clone());
         }
     }
 
-    /// The client hears later of all elections, of which there are so many.
+    /// Queues all elections, given their count.
     pub(super) fn add_all(&mut self, client: u64, elections: usize) {
         let queue = self.queue(client);
-        queue.all_before = elections;
+        queue.scan_remaining = elections;
         let end = queue.end();
-        queue.answers.iter_mut().for_each(|(after, ..)| *after = end);
+        queue.responses.iter_mut().for_each(|(after, ..)| *after = end);
     }
 
-    /// Keeps an answer until the client has heard all that waits for it. Gives what to answer now.
-    pub(super) fn hold(&mut self, client: u64, number: u64, reply: Reply) -> Option<Reply> {
+    /// Defers a response until the client's current backlog is sent. Returns the reply to send
+    /// immediately, if any.
+    pub(super) fn defer_response(
+        &mut self,
+        client: u64,
+        number: u64,
+        reply: Reply,
+    ) -> Option<Reply> {
         let Some(queue) = self.queues.get_mut(&client) else { return Some(reply) };
-        if queue.answers.len() >= ANSWERS {
-            let why = String::from("this client has not read what it was told before");
-            return Some(Reply::Unavailable { why });
+        if queue.responses.len() >= MAX_DEFERRED_RESPONSES {
+            let reason = String::from("this client has too many unread updates");
+            return Some(Reply::Unavailable { why: reason });
         }
-        queue.answers.push_back((queue.end(), number, reply));
+        queue.responses.push_back((queue.end(), number, reply));
         None
     }
 
-    pub(super) fn forget(&mut self, client: u64) {
+    pub(super) fn remove_client(&mut self, client: u64) {
         self.queues.remove(&client);
     }
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        (!self.queues.is_empty()).then_some(self.next_piece)
+        (!self.queues.is_empty()).then_some(self.next_batch)
     }
 
-    pub(super) fn begin_piece(&self, now: Moment) -> Option<Piece> {
-        self.next_deadline().filter(|due| *due <= now).map(|_| Piece::default())
+    pub(super) fn begin_batch(&self, now: Moment) -> Option<Batch> {
+        self.next_deadline().filter(|due| *due <= now).map(|_| Batch::default())
     }
 
-    /// The clients for which something waits; the one that heard last comes last.
-    pub(super) fn in_turn(&self) -> Vec<u64> {
-        let others = self.queues.range(self.last + 1..);
-        others.chain(self.queues.range(..=self.last)).map(|(client, _)| *client).collect()
+    /// The clients with a backlog, starting after the one served last.
+    pub(super) fn round_robin(&self) -> Vec<u64> {
+        let others = self.queues.range(self.last_served + 1..);
+        others.chain(self.queues.range(..=self.last_served)).map(|(client, _)| *client).collect()
     }
 
     pub(super) fn take(&mut self, client: u64) -> Option<Entry> {
@@ -175,19 +184,20 @@ impl Backlog {
         if queue.is_empty() {
             self.queues.remove(&client);
         }
-        self.last = client;
+        self.last_served = client;
         entry
     }
 
-    pub(super) fn end_piece(&mut self, piece: &Piece, now: Moment) {
-        self.pause = if piece.looks > 0 { PAUSE } else { (self.pause * 2).min(LONGEST_PAUSE) };
-        (self.next_piece, self.began) = (now + self.pause, Some(now));
+    pub(super) fn end_batch(&mut self, batch: &Batch, now: Moment) {
+        self.delay = if batch.scanned > 0 { MIN_DELAY } else { (self.delay * 2).min(MAX_DELAY) };
+        (self.next_batch, self.batch_start) = (now + self.delay, Some(now));
     }
 
-    /// The frames of the last piece have left.
-    pub(super) fn rest(&mut self, now: Moment) {
-        if let Some(began) = self.began.take() {
-            self.next_piece = now + self.pause.max((now.since(began) * REST).min(LONGEST_PAUSE));
+    /// Reports that the frames of the last batch have been written.
+    pub(super) fn on_flushed(&mut self, now: Moment) {
+        if let Some(batch_start) = self.batch_start.take() {
+            self.next_batch =
+                now + self.delay.max((now.since(batch_start) * DELAY_FACTOR).min(MAX_DELAY));
         }
     }
 }
@@ -197,53 +207,56 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_waits_until_all_elections_were_shown_however_often_that_begins_anew() {
+    fn response_waits_for_full_scan_even_if_scan_restarts() {
         let mut backlog = Backlog::default();
         let name = |text: &str| ElectionName::new(text).unwrap();
         backlog.add(1, &name("a"));
         backlog.add_all(1, 2);
-        assert_eq!(backlog.hold(1, 7, Reply::Confirmed), None);
+        assert_eq!(backlog.defer_response(1, 7, Reply::Confirmed), None);
         assert_eq!(backlog.take(1), Some(Entry::Nth(1)));
         backlog.add_all(1, 2);
-        // Election b has changed since the question came.
+        // Election b changed after the request arrived.
         backlog.add(1, &name("b"));
         let expected = [
             Entry::Nth(1),
             Entry::Nth(0),
             Entry::Election(name("a")),
-            Entry::Answer(7, Reply::Confirmed),
+            Entry::Response(7, Reply::Confirmed),
             Entry::Election(name("b")),
         ];
         assert_eq!(std::iter::from_fn(|| backlog.take(1)).collect::<Vec<_>>(), expected);
         assert_eq!(backlog.next_deadline(), None);
     }
 
-    /// Regression: on a busy machine a piece took longer than the pause, and the node never rested.
+    /// Regression: on a busy host a batch took longer than the delay, so batches ran back to back.
     #[test]
-    fn the_pause_begins_when_a_piece_has_left_and_grows_with_its_length() {
-        let (mut backlog, began) = (Backlog::default(), Moment::from_nanos(1 << 40));
+    fn delay_starts_after_flush_and_scales_with_batch_duration() {
+        let mut backlog = Backlog::default();
+        let batch_start = Moment::from_nanos(1 << 40);
         backlog.add_all(1, 9);
-        let (mut piece, took) = (backlog.begin_piece(began).unwrap(), PAUSE * 5);
-        piece.count(true);
-        backlog.end_piece(&piece, began);
-        backlog.rest(began + took);
-        backlog.rest(began + took * 2);
-        assert_eq!(backlog.next_deadline(), Some(began + took * 4));
+        let mut batch = backlog.begin_batch(batch_start).unwrap();
+        let elapsed = MIN_DELAY * 5;
+        batch.count(true);
+        backlog.end_batch(&batch, batch_start);
+        backlog.on_flushed(batch_start + elapsed);
+        backlog.on_flushed(batch_start + elapsed * 2);
+        assert_eq!(backlog.next_deadline(), Some(batch_start + elapsed * 4));
     }
 
     #[test]
-    fn a_client_that_reads_nothing_is_looked_at_seldom_and_delays_no_other() {
-        let (mut backlog, mut now) = (Backlog::default(), Moment::from_nanos(1 << 40));
+    fn stalled_client_backs_off_without_delaying_others() {
+        let mut backlog = Backlog::default();
+        let mut now = Moment::from_nanos(1 << 40);
         backlog.add_all(1, 9);
         for _ in 0..10 {
-            let piece = backlog.begin_piece(now).unwrap();
-            backlog.end_piece(&piece, now);
-            assert!(backlog.begin_piece(now).is_none());
+            let batch = backlog.begin_batch(now).unwrap();
+            backlog.end_batch(&batch, now);
+            assert!(backlog.begin_batch(now).is_none());
             now = backlog.next_deadline().unwrap();
         }
-        backlog.end_piece(&Piece::default(), now);
-        assert_eq!(backlog.next_deadline(), Some(now + LONGEST_PAUSE));
+        backlog.end_batch(&Batch::default(), now);
+        assert_eq!(backlog.next_deadline(), Some(now + MAX_DELAY));
         backlog.add_all(2, 9);
-        assert_eq!(backlog.next_deadline(), Some(now + PAUSE));
+        assert_eq!(backlog.next_deadline(), Some(now + MIN_DELAY));
     }
 }

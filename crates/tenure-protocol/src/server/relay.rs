@@ -1,16 +1,19 @@
-//! How a node without a log serves its clients: it passes their questions on to a voter, and tells
-//! them what the voter says.
+//! The server side of a node without a log: forwards its clients' requests to a voter, and the
+//! voter's updates to its clients.
 //!
-//! Everything goes over one connection. Renewals gather into one keepalive, at most one of which is
-//! under way; its answer also proves that what the voter pushed is current.
+//! All traffic shares one connection. Renewals are batched into keepalives, with at most one in
+//! flight. A keepalive's response also proves that the voter's earlier pushes are current.
 //!
-//! **Invariant:** a relay judges no lease. The one thing that it says of its own is the proved
-//! death of a process that it serves.
+//! **Invariant:** a relay makes no decisions about leases. The only thing it reports on its own is
+//! the proven death of a process that it serves.
 
-mod forgetting;
-mod knowledge;
-mod leading;
+mod cache;
+mod local_leaders;
 mod renewals;
+mod timeouts;
+mod unsubscribes;
+
+pub use timeouts::RelayTimeouts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,74 +23,51 @@ use tenure_core::{
     candidate::Seen,
     ledger::{Command, Outcome, Role, Versions},
 };
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 
 use super::{
-    IN_ONE_FRAME,
-    audience::{Audience, Outlet, Urgency},
-    rights,
+    MAX_ELECTIONS_PER_FRAME, authorization,
+    client_registry::{ClientRegistry, FrameSink, Urgency},
     subscriptions::Scope,
 };
 use crate::{
-    requests::{Request, Requests},
-    wire::{ClientFrame, Interest, NodeFrame, Push, Question, Reply},
+    requests::{PendingRequest, PendingRequests},
+    wire::{ClientFrame, ClientRequest, Interest, NodeFrame, Push, Reply},
 };
-use forgetting::Forgetting;
-use knowledge::Knowledge;
-use leading::Leaders;
+use cache::ElectionCache;
+use local_leaders::LocalLeaders;
 use renewals::{KeepAlive, Renewal, Renewals};
+use unsubscribes::PendingUnsubscribes;
 
-/// Questions that may be open at once: enough for two hundred processes that each begin as many
-/// campaigns as they may.
-const MOST_OPEN: usize = 16_384;
-/// Why the relay takes no more questions.
-const CROWDED: &str = "this node has too many requests under way";
-/// Why the relay cannot say whether the cluster takes a wish, which another node may have taken
-/// already.
-const UNHEARD: &str = "no voter has said yet which version the cluster has";
-/// A lease of which renewals come faster than this may not last until it is this node's turn, among all
-/// that have lost the same voter, to look for another one.
-const SHORT: Duration = Duration::from_millis(400);
+/// Enough for two hundred processes that each have a full window of campaigns in flight.
+const MAX_PENDING: usize = 16_384;
+const TOO_MANY_REQUESTS: &str = "this node has too many requests under way";
+/// The relay cannot tell yet whether the cluster supports a write. It must not refuse it, because
+/// another node may have accepted it already.
+const VERSION_UNKNOWN: &str = "no voter has reported the cluster version yet";
+/// A lease that is renewed more often than this may expire during the reconnect stagger among all
+/// the relays that lost the same voter.
+const SHORT_RENEWAL_INTERVAL: Duration = Duration::from_millis(400);
 
-/// Times of a relay.
-#[derive(Debug, Clone, Copy)]
-pub struct Pace {
-    /// A keepalive is sent at least this often.
-    pub every: Duration,
-    /// Older knowledge is shown as unknown.
-    pub limit: Duration,
-    /// A question without an answer is given up after this.
-    pub patience: Duration,
-}
-
-impl Pace {
-    /// The times that suit a quorum with this election timeout.
-    #[must_use]
-    pub fn of(election_timeout: Duration) -> Self {
-        let every = election_timeout * 2;
-        Self { every, limit: every * 3, patience: Duration::from_secs(5) }
-    }
-}
-
-/// The shell must do this, in this order.
+/// Actions that the shell must perform, in order.
 #[derive(Debug, PartialEq)]
-pub enum Effect {
-    /// Send to the voter that is connected.
+pub enum RelayEffect {
+    /// Send this frame to the connected voter.
     Post(ClientFrame),
-    /// Where the voters are.
+    /// The voters' addresses.
     Voters(Vec<String>),
-    /// What this node is to the quorum; none when it was removed.
+    /// This node's role in the cluster; `None` if it was removed.
     Role(Option<Role>),
-    /// The voter has not answered a keepalive in time, or has answered one: without a quorum behind it,
-    /// it keeps its connections, and another voter must be found. Or there is no voter, and a short lease
-    /// waits for one.
+    /// True if a keepalive is overdue, false once one is confirmed. A voter without a quorum keeps
+    /// its connections open, so the shell must look for another. Also true if no voter is connected
+    /// and a short lease is waiting for one.
     Late(bool),
 }
 
-/// Who waits for the answer to a question, and since when.
+/// Who is waiting for a response, and since when.
 #[derive(Debug, Clone, Copy)]
-struct Asker {
-    /// The client and its number for the question; none for the relay itself.
+struct Requester {
+    /// The client and its request number; `None` for the relay's own requests.
     client: Option<(u64, u64)>,
     since: Moment,
 }
@@ -95,214 +75,238 @@ struct Asker {
 /// What a relay knows of the sessions of one client.
 #[derive(Debug, Default)]
 struct Sessions {
-    /// Sessions that it opened or renewed here, and when it last did: it has heard how their elections
-    /// stand.
-    renews: BTreeMap<SessionId, Moment>,
-    /// First renewals under way: it must hear every push until they are answered.
+    /// Sessions that the client opened or renewed here, with the last time it did. The client is up
+    /// to date on their elections.
+    last_renewed: BTreeMap<SessionId, Moment>,
+    /// Number of first renewals in flight. The client must receive every update until they
+    /// complete.
     catching_up: u32,
-    /// Contests that it has asked to leave, and has not asked to join since.
-    leaves: BTreeSet<ElectionName>,
+    /// Elections that the client has asked to leave, and has not asked to rejoin.
+    leaving: BTreeSet<ElectionName>,
 }
 
 /// A node without a log.
 ///
-/// The shell gives it what clients do and what the connection with a voter does. Then it calls
-/// [`Relay::flush`] and [`Relay::poll`], and does so again at [`Relay::next_deadline`].
+/// The shell feeds it events from clients and from the voter connection. It then calls
+/// [`Relay::flush`] and [`Relay::poll`], and again at [`Relay::next_deadline`].
 #[derive(Debug)]
 pub struct Relay<O> {
-    audience: Audience<O>,
+    registry: ClientRegistry<O>,
     clients: BTreeMap<u64, Sessions>,
-    /// A question without an answer is given up after this.
-    patience: Duration,
-    requests: Requests<Asker>,
+    request_timeout: Duration,
+    requests: PendingRequests<Requester>,
     renewals: Renewals,
-    forgetting: Forgetting,
-    knowledge: Knowledge,
-    /// The number of the last subscription that was sent again on this connection.
-    last_listing: Option<u64>,
-    leaders: Leaders,
-    /// The version of the cluster, once a voter has said it.
+    unsubscribes: PendingUnsubscribes,
+    cache: ElectionCache,
+    /// Frame number of the last subscription that was resent on this connection.
+    last_resubscribe: Option<u64>,
+    leaders: LocalLeaders,
+    /// The cluster version, once a voter has reported it.
     version: Option<u16>,
-    effects: VecDeque<Effect>,
+    effects: VecDeque<RelayEffect>,
 }
 
-impl<O: Outlet> Relay<O> {
+impl<O: FrameSink> Relay<O> {
     /// A relay without clients, which has not reached a voter yet.
-    pub fn new(outlet: O, pace: Pace) -> Self {
+    pub fn new(sink: O, timeouts: RelayTimeouts) -> Self {
         Self {
-            audience: Audience::new(outlet),
+            registry: ClientRegistry::new(sink),
             clients: BTreeMap::new(),
-            patience: pace.patience,
-            requests: Requests::of_relay(),
-            renewals: Renewals::new(pace.every),
-            forgetting: Forgetting::default(),
-            knowledge: Knowledge::new(pace.limit),
-            last_listing: None,
-            leaders: Leaders::default(),
+            request_timeout: timeouts.patience,
+            requests: PendingRequests::for_relay(),
+            renewals: Renewals::new(timeouts.every),
+            unsubscribes: PendingUnsubscribes::default(),
+            cache: ElectionCache::new(timeouts.limit),
+            last_resubscribe: None,
+            leaders: LocalLeaders::default(),
             version: None,
             effects: VecDeque::new(),
         }
     }
 
-    /// Where the frames for clients go.
-    pub fn outlet(&mut self) -> &mut O {
-        self.audience.outlet()
+    /// The sink for frames to clients.
+    pub fn sink(&mut self) -> &mut O {
+        self.registry.sink()
     }
 
-    /// The next thing to do, until there is none.
-    pub fn poll(&mut self) -> Option<Effect> {
+    /// Takes the next effect. Call until it returns `None`.
+    pub fn poll(&mut self) -> Option<RelayEffect> {
         self.effects.pop_front()
     }
 
-    /// What this node takes along when it begins to keep the log: its clients, and their questions
-    /// that have no answer.
-    pub fn hand_over(self) -> (Audience<O>, Vec<(u64, ClientFrame)>) {
-        let renewals = self.renewals.into_open().map(|renewal| {
-            let question = Question::Renew { session: renewal.session };
-            (renewal.client, ClientFrame { number: renewal.number, question })
+    /// Returns the clients and their pending requests, to carry over when this node starts to keep
+    /// the log.
+    pub fn into_parts(self) -> (ClientRegistry<O>, Vec<(u64, ClientFrame)>) {
+        let renewals = self.renewals.into_pending().map(|renewal| {
+            let request = ClientRequest::Renew { session: renewal.session };
+            (renewal.client, ClientFrame { number: renewal.number, question: request })
         });
-        let open = self.requests.into_open().filter_map(|Request { question, owner, .. }| {
-            owner.client.map(|(client, number)| (client, ClientFrame { number, question }))
-        });
-        let open = open.chain(renewals).chain(self.forgetting.into_waiting());
-        (self.audience, open.collect())
+        let pending = self.requests.into_pending().filter_map(
+            |PendingRequest { question, owner, .. }| {
+                owner.client.map(|(client, number)| (client, ClientFrame { number, question }))
+            },
+        );
+        let pending = pending.chain(renewals).chain(self.unsubscribes.into_deferred());
+        (self.registry, pending.collect())
     }
 
     // Clients
 
-    /// A process has connected.
+    /// Registers a newly connected process.
     pub fn client_up(&mut self, client: u64, process: Incarnation) {
-        self.audience.add(client, process, None);
+        self.registry.add(client, process, None);
         self.clients.insert(client, Sessions::default());
-        self.leaders.arrived(process, client);
+        self.leaders.add(process, client);
     }
 
-    /// The connection of a client has ended.
+    /// Removes a client whose connection has closed.
     pub fn client_down(&mut self, client: u64, now: Moment) {
-        let Some(process) = self.audience.client(client).map(|it| it.process) else { return };
-        self.leaders.left(process, client);
+        let Some(process) = self.registry.client(client).map(|entry| entry.process) else { return };
+        self.leaders.remove(process, client);
         self.clients.remove(&client);
-        self.requests.forget(|it| it.owner.client.is_some_and(|(asker, _)| asker == client), now);
-        self.renewals.forget(client);
-        let unwatched = self.audience.remove(client);
-        self.let_go(unwatched);
+        self.requests.forget(
+            |request| request.owner.client.is_some_and(|(requester, _)| requester == client),
+            now,
+        );
+        self.renewals.remove_client(client);
+        let unwatched = self.registry.remove(client);
+        self.unsubscribe(unwatched);
     }
 
-    /// Whether a voter has yet to hear of a death, after which somebody may lead.
+    /// Whether a death report, which may trigger a failover, is still pending.
     #[must_use]
     pub fn reports_a_death(&self) -> bool {
-        self.requests.iter().any(|(_, request)| matches!(request.question, Question::Died { .. }))
+        self.requests
+            .iter()
+            .any(|(_, request)| matches!(request.question, ClientRequest::Died { .. }))
     }
 
-    /// This node holds proof that a process is dead.
+    /// Reports that this node has proof of a process's death.
     pub fn died(&mut self, process: Incarnation, observed: WallTime, now: Moment) {
-        self.pass_on(None, Question::Died { process, observed }, now);
+        self.forward(None, ClientRequest::Died { process, observed }, now);
     }
 
-    /// A client asks.
-    pub fn asked(&mut self, client: u64, frame: ClientFrame, now: Moment) {
-        let Some(process) = self.audience.client(client).map(|it| it.process) else { return };
-        let Some(frame) = self.unless_held_up(client, frame) else { return };
-        let ClientFrame { number, question } = frame;
-        match question {
-            Question::Ping => self.answer(client, number, Reply::Pong),
-            Question::KeepAlive { .. } | Question::Died { .. } => {
-                let why = String::from("a node without a log serves processes, not nodes");
-                self.answer(client, number, Reply::Denied { why });
+    /// Handles a client request.
+    pub fn on_request(&mut self, client: u64, frame: ClientFrame, now: Moment) {
+        let Some(process) = self.registry.client(client).map(|entry| entry.process) else { return };
+        let Some(frame) = self.defer_if_needed(client, frame) else { return };
+        let ClientFrame { number, question: message } = frame;
+        match message {
+            ClientRequest::Ping => self.respond(client, number, Reply::Pong),
+            ClientRequest::KeepAlive { .. } | ClientRequest::Died { .. } => {
+                let reason = String::from("a node without a log serves processes, not nodes");
+                self.respond(client, number, Reply::Denied { why: reason });
             }
-            Question::View { election } if self.knowledge.can_show(&election) => {
-                let sighting = self.knowledge.sighting(&election, now);
-                self.answer(client, number, Reply::View(sighting));
+            ClientRequest::View { election } if self.cache.can_serve(&election) => {
+                let sighting = self.cache.sighting(&election, now);
+                self.respond(client, number, Reply::View(sighting));
             }
-            Question::Renew { session } => self.on_renew(client, number, session, now),
-            Question::Wish { request, wish } => {
-                let allowed = rights::check(Some(process), request.process, &wish);
-                let allowed = allowed.map_err(|why| Reply::Denied { why: why.to_owned() });
-                match allowed.and_then(|()| self.on_wish(client, &wish, now)) {
+            ClientRequest::Renew { session } => self.on_renew(client, number, session, now),
+            ClientRequest::Wish { request, wish: write } => {
+                let allowed = authorization::check(Some(process), request.process, &write);
+                let allowed = allowed.map_err(|reason| Reply::Denied { why: reason.to_owned() });
+                match allowed.and_then(|()| self.on_write(client, &write, now)) {
                     Ok(()) => {
-                        self.pass_on(Some((client, number)), Question::Wish { request, wish }, now);
+                        self.forward(
+                            Some((client, number)),
+                            ClientRequest::Wish { request, wish: write },
+                            now,
+                        );
                     }
-                    Err(reply) => self.answer(client, number, reply),
+                    Err(reply) => self.respond(client, number, reply),
                 }
             }
-            Question::Subscribe { elections, prefix, interest } => {
+            ClientRequest::Subscribe { elections, prefix, interest } => {
                 self.on_subscribe(client, number, elections, prefix, interest, now);
             }
-            Question::Unsubscribe { elections, prefix } => {
+            ClientRequest::Unsubscribe { elections, prefix } => {
                 let unwatched =
-                    self.audience.subscriptions.unwatch(client, &elections, prefix.as_deref());
-                self.answer(client, number, Reply::Accepted);
-                self.let_go(unwatched);
+                    self.registry.subscriptions.unwatch(client, &elections, prefix.as_deref());
+                self.respond(client, number, Reply::Accepted);
+                self.unsubscribe(unwatched);
             }
-            question => {
-                if question == Question::Voters {
-                    self.audience.follow_voters(client, number);
+            message => {
+                if message == ClientRequest::Voters {
+                    self.registry.subscribe_voters(client, number);
                 }
-                self.pass_on(Some((client, number)), question, now);
+                self.forward(Some((client, number)), message, now);
             }
         }
     }
 
-    /// Notes what a wish means for what its client must hear. Gives the answer to one that cannot go on.
-    fn on_wish(&mut self, client: u64, wish: &Wish, now: Moment) -> Result<(), Reply> {
-        let (Wish::Command(command), Some(sessions)) = (wish, self.clients.get_mut(&client)) else {
+    /// Updates the client's subscriptions for a write. Returns the reply if the write cannot be
+    /// forwarded.
+    fn on_write(&mut self, client: u64, write: &WriteRequest, now: Moment) -> Result<(), Reply> {
+        let (WriteRequest::Command(command), Some(sessions)) =
+            (write, self.clients.get_mut(&client))
+        else {
             return Ok(());
         };
-        // An older voter could not even read it.
+        // An older voter could not even decode it.
         let version = self.version.unwrap_or(Versions::FIRST.least);
         command.check_version(version).map_err(|refusal| match self.version {
             Some(_) => Reply::Outcome(Outcome::Refused(refusal)),
-            None => Reply::Unavailable { why: String::from(UNHEARD) },
+            None => Reply::Unavailable { why: String::from(VERSION_UNKNOWN) },
         })?;
         match command {
-            // Whoever holds a lease watches what it contends for.
+            // A lease holder watches its elections explicitly.
             _ if command.session().is_some_and(SessionId::is_lease) => {}
-            // The voter says how the contest stands before it answers.
+            // The voter sends the election's state before it responds.
             Command::Campaign { session, election, .. } => {
-                let subscriptions = &mut self.audience.subscriptions;
-                let room = subscriptions.has_room(client, &Scope::of(election));
-                room.map_err(|why| Reply::Denied { why })?;
+                let subscriptions = &mut self.registry.subscriptions;
+                let capacity = subscriptions.check_limits(client, &Scope::of(election));
+                capacity.map_err(|reason| Reply::Denied { why: reason })?;
                 subscriptions.contend(client, election.clone(), *session);
-                sessions.leaves.remove(election);
+                sessions.leaving.remove(election);
             }
             Command::Withdraw { election, .. } | Command::Resign { election, .. } => {
-                sessions.leaves.insert(election.clone());
+                sessions.leaving.insert(election.clone());
             }
             // A new session has joined no election yet, so it has missed nothing.
-            Command::OpenSession { session, .. } => _ = sessions.renews.insert(*session, now),
+            Command::OpenSession { session, .. } => _ = sessions.last_renewed.insert(*session, now),
             _ => {}
         }
         Ok(())
     }
 
-    /// The voter has answered a wish. Whoever is out of a contest hears no more of it, unless it has asked
-    /// to join again: of a request that was sent twice, the second answer comes later.
-    fn on_outcome(&mut self, client: u64, wish: &Wish, outcome: &Outcome) {
-        if let Wish::Command(
+    /// Handles the outcome of a write. A client that left an election is unsubscribed, unless it
+    /// has since asked to rejoin: the response to a duplicate request may arrive after that.
+    fn on_outcome(&mut self, client: u64, write: &WriteRequest, outcome: &Outcome) {
+        if let WriteRequest::Command(
             Command::Withdraw { session, election } | Command::Resign { session, election, .. },
-        ) = wish
+        ) = write
             && *outcome == Outcome::Done
-            && self.clients.get_mut(&client).is_some_and(|it| it.leaves.remove(election))
+            && self
+                .clients
+                .get_mut(&client)
+                .is_some_and(|sessions| sessions.leaving.remove(election))
         {
-            self.audience.subscriptions.withdraw(client, election, *session);
+            self.registry.subscriptions.withdraw(client, election, *session);
         }
     }
 
-    /// The first renewal is sent alone, so that the voter tells how all elections of the session
-    /// stand: the client may have come over from another node.
+    /// The first renewal is not batched, so that the voter sends the state of all the session's
+    /// elections: the client may have moved here from another node.
     fn on_renew(&mut self, client: u64, number: u64, session: SessionId, now: Moment) {
         let Some(sessions) = self.clients.get_mut(&client) else { return };
-        let before = sessions.renews.get_mut(&session).map(|at| std::mem::replace(at, now));
-        if session.is_lease() || before.is_some() {
-            let pause = before.map(|before| now.since(before)).filter(|pause| *pause < SHORT);
-            let late = pause.map(|pause| now + pause / 2);
-            if let Some(dropped) = self.renewals.add(&Renewal { client, number, session }, late) {
-                self.answer(client, dropped, Reply::Unavailable { why: String::from(CROWDED) });
+        let previous = sessions.last_renewed.get_mut(&session).map(|at| std::mem::replace(at, now));
+        if session.is_lease() || previous.is_some() {
+            let interval = previous
+                .map(|previous| now.since(previous))
+                .filter(|interval| *interval < SHORT_RENEWAL_INTERVAL);
+            let late_at = interval.map(|interval| now + interval / 2);
+            if let Some(dropped) = self.renewals.add(&Renewal { client, number, session }, late_at)
+            {
+                self.respond(
+                    client,
+                    dropped,
+                    Reply::Unavailable { why: String::from(TOO_MANY_REQUESTS) },
+                );
             }
             return self.keep_alive(now);
         }
         sessions.catching_up += 1;
-        self.pass_on(Some((client, number)), Question::Renew { session }, now);
+        self.forward(Some((client, number)), ClientRequest::Renew { session }, now);
     }
 
     fn on_subscribe(
@@ -315,102 +319,106 @@ impl<O: Outlet> Relay<O> {
         now: Moment,
     ) {
         let scope = Scope { elections: &elections, prefix: prefix.as_deref() };
-        if let Err(why) = self.audience.subscriptions.has_room(client, &scope) {
-            return self.answer(client, number, Reply::Denied { why });
+        if let Err(reason) = self.registry.subscriptions.check_limits(client, &scope) {
+            return self.respond(client, number, Reply::Denied { why: reason });
         }
         for election in &elections {
-            self.audience.subscriptions.follow(client, election.clone(), interest);
+            self.registry.subscriptions.subscribe(client, election.clone(), interest);
         }
         if let Some(prefix) = &prefix {
-            self.audience.subscriptions.follow_prefix(client, prefix.clone(), interest);
+            self.registry.subscriptions.subscribe_prefix(client, prefix.clone(), interest);
         }
-        if self.knowledge.has_voter() {
-            let question = Question::Subscribe { elections, prefix, interest };
-            return self.pass_on(Some((client, number)), question, now);
+        if self.cache.has_voter() {
+            let message = ClientRequest::Subscribe { elections, prefix, interest };
+            return self.forward(Some((client, number)), message, now);
         }
         for election in elections.iter().filter(|_| interest > Interest::Contends) {
-            self.audience.show_to(client, election, &self.knowledge.at(now));
+            self.registry.publish_to(client, election, &self.cache.view_at(now));
         }
-        self.answer(client, number, Reply::Subscribed);
+        self.respond(client, number, Reply::Subscribed);
     }
 
-    fn answer(&mut self, client: u64, number: u64, reply: Reply) {
-        self.audience.answer(client, number, reply);
+    fn respond(&mut self, client: u64, number: u64, reply: Reply) {
+        self.registry.respond(client, number, reply);
     }
 
     // The voter
 
-    fn pass_on(&mut self, client: Option<(u64, u64)>, question: Question, now: Moment) {
-        let asker = Asker { client, since: now };
-        if self.requests.iter().len() >= MOST_OPEN {
-            return self.end(asker, &question, Reply::Unavailable { why: String::from(CROWDED) });
+    fn forward(&mut self, client: Option<(u64, u64)>, message: ClientRequest, now: Moment) {
+        let requester = Requester { client, since: now };
+        if self.requests.iter().len() >= MAX_PENDING {
+            return self.complete(
+                requester,
+                &message,
+                Reply::Unavailable { why: String::from(TOO_MANY_REQUESTS) },
+            );
         }
-        self.requests.add(question, asker, now);
-        self.post_requests(now);
+        self.requests.add(message, requester, now);
+        self.send_due_requests(now);
     }
 
-    fn post_requests(&mut self, now: Moment) {
-        while self.knowledge.has_voter()
+    fn send_due_requests(&mut self, now: Moment) {
+        while self.cache.has_voter()
             && let Some(frame) = self.requests.next_due(now)
         {
-            self.effects.push_back(Effect::Post(frame));
+            self.effects.push_back(RelayEffect::Post(frame));
         }
     }
 
-    /// Asks the present voter once. Gives the number of the question.
-    fn post(&mut self, question: Question) -> u64 {
-        let number = self.requests.number();
-        self.effects.push_back(Effect::Post(ClientFrame { number, question }));
+    /// Sends a request to the current voter, without retries. Returns its frame number.
+    fn send_once(&mut self, message: ClientRequest) -> u64 {
+        let number = self.requests.next_number();
+        self.effects.push_back(RelayEffect::Post(ClientFrame { number, question: message }));
         number
     }
 
-    /// Sends what gathered, or an empty keepalive when the last one is old.
+    /// Sends the batched renewals, or an empty keepalive if the interval has elapsed.
     fn keep_alive(&mut self, now: Moment) {
-        if self.knowledge.has_voter() && self.renewals.are_due(now) {
-            let frame = self.renewals.send(self.requests.number(), now);
-            self.effects.push_back(Effect::Post(frame));
+        if self.cache.has_voter() && self.renewals.are_due(now) {
+            let frame = self.renewals.send(self.requests.next_number(), now);
+            self.effects.push_back(RelayEffect::Post(frame));
         }
     }
 
-    /// A voter is connected: everything open is asked there, what is followed is followed there.
+    /// Handles a new voter connection: resubscribes and resends all pending requests.
     pub fn connected(&mut self, now: Moment) {
         let mut by_name = BTreeMap::<Interest, Vec<_>>::new();
-        for (election, interest) in self.audience.subscriptions.elections() {
+        for (election, interest) in self.registry.subscriptions.elections() {
             by_name.entry(interest).or_default().push(election.clone());
         }
-        self.forgetting.begin_again();
-        self.knowledge.connected(|election| self.audience.subscriptions.is_observed(election));
+        self.unsubscribes.reset();
+        self.cache.connected(|election| self.registry.subscriptions.is_observed(election));
         let by_name = by_name.iter().flat_map(|(interest, names)| {
-            names.chunks(IN_ONE_FRAME).map(|names| (names.to_vec(), None, *interest))
+            names.chunks(MAX_ELECTIONS_PER_FRAME).map(|names| (names.to_vec(), None, *interest))
         });
-        let prefixes = self.audience.subscriptions.prefixes().into_iter();
+        let prefixes = self.registry.subscriptions.prefixes().into_iter();
         let prefixes: Vec<_> = prefixes
             .map(|(prefix, interest)| (Vec::new(), Some(prefix.to_owned()), interest))
             .collect();
         for (elections, prefix, interest) in by_name.chain(prefixes) {
-            let question = Question::Subscribe { elections, prefix, interest };
-            self.last_listing = Some(self.post(question));
+            let message = ClientRequest::Subscribe { elections, prefix, interest };
+            self.last_resubscribe = Some(self.send_once(message));
         }
         self.requests.connected(now);
-        self.post_requests(now);
-        let number = self.requests.number();
-        self.effects.extend(self.renewals.send_again(number, now).map(Effect::Post));
+        self.send_due_requests(now);
+        let number = self.requests.next_number();
+        self.effects.extend(self.renewals.resend(number, now).map(RelayEffect::Post));
         self.keep_alive(now);
     }
 
-    /// The connection with the voter has ended.
-    pub fn disconnected(&mut self, why: &str) {
-        self.forgetting.begin_again();
-        self.knowledge.disconnected(why);
+    /// Handles the loss of the voter connection.
+    pub fn disconnected(&mut self, reason: &str) {
+        self.unsubscribes.reset();
+        self.cache.disconnected(reason);
     }
 
-    /// The voter says something.
-    pub fn heard(&mut self, frame: NodeFrame, now: Moment) {
+    /// Handles a frame from the voter.
+    pub fn on_frame(&mut self, frame: NodeFrame, now: Moment) {
         match frame {
             NodeFrame::Push(push) => self.on_push(*push, now),
             NodeFrame::Contests(contests) => self.on_contests(&contests),
             NodeFrame::Board { .. } => {}
-            NodeFrame::Answer { number, reply } => self.on_answer(number, reply, now),
+            NodeFrame::Answer { number, reply } => self.on_response(number, reply, now),
         }
         self.keep_alive(now);
     }
@@ -420,150 +428,161 @@ impl<O: Outlet> Relay<O> {
         if let Some(seen) = push.seen() {
             self.on_contests(&[(election.clone(), seen)]);
         }
-        // The voter may tell no more of what nobody observes, so that is not remembered.
-        if self.audience.subscriptions.is_observed(&election) {
-            let push = self.knowledge.learn(push, now);
-            self.knowledge.make_room(|election| self.audience.needs(election));
-            self.audience.show(&election, Interest::Observes, Urgency::Now, || Some(push));
+        // Do not cache an unobserved election: the voter may stop sending updates for it.
+        if self.registry.subscriptions.is_observed(&election) {
+            let push = self.cache.update(push, now);
+            self.cache.evict_vacant(|election| self.registry.needs(election));
+            self.registry.publish(&election, Interest::Observes, Urgency::Now, || Some(push));
         }
     }
 
     fn on_contests(&mut self, contests: &[(ElectionName, Seen)]) {
-        // Only the voter knows where the sessions of these clients contend, and it says so now.
+        // Only the voter knows which elections these clients' sessions contend in, and it is
+        // sending them now.
         let catching_up = self.clients.iter().filter(|(_, sessions)| sessions.catching_up > 0);
         let catching_up: Vec<_> = catching_up.map(|(client, _)| *client).collect();
         for (election, seen) in contests {
             for client in &catching_up {
-                self.audience.subscriptions.follow(*client, election.clone(), Interest::Contends);
+                self.registry.subscriptions.subscribe(
+                    *client,
+                    election.clone(),
+                    Interest::Contends,
+                );
             }
-            // If no process here leads or led, a thousand would wake for nothing while the next leader
-            // needs the processor.
-            let concerns_us = self.leaders.learn(election, seen);
-            let when = if concerns_us { Urgency::Now } else { Urgency::Later };
-            self.audience.mark_all(election, seen, when);
+            // Defer unless a local process leads or led: a thousand processes would wake up
+            // needlessly while the next leader needs the CPU.
+            let affects_local_leader = self.leaders.update(election, seen);
+            let urgency = if affects_local_leader { Urgency::Now } else { Urgency::Later };
+            self.registry.notify_contenders(election, seen, urgency);
         }
     }
 
-    fn on_answer(&mut self, number: u64, reply: Reply, now: Moment) {
-        if let Some(keepalive) = self.renewals.answered(number) {
+    fn on_response(&mut self, number: u64, reply: Reply, now: Moment) {
+        if let Some(keepalive) = self.renewals.take_in_flight(number) {
             return self.on_alive(keepalive, reply, now);
         }
-        if self.last_listing == Some(number) {
-            for names in self.knowledge.take_unheard().chunks(IN_ONE_FRAME) {
-                let (elections, interest) = (names.to_vec(), Interest::Observes);
-                self.post(Question::Subscribe { elections, prefix: None, interest });
+        if self.last_resubscribe == Some(number) {
+            for names in self.cache.take_unconfirmed().chunks(MAX_ELECTIONS_PER_FRAME) {
+                let elections = names.to_vec();
+                let interest = Interest::Observes;
+                self.send_once(ClientRequest::Subscribe { elections, prefix: None, interest });
             }
             return;
         }
-        if self.forgetting.answered(number) {
-            // At once: of an older voter, which is not asked, nothing comes that would wake this node.
-            return self.ask_what_waited(now);
+        if self.unsubscribes.acknowledge(number) {
+            // Resume immediately. The request is never sent to an older voter, so no later frame
+            // would wake this node.
+            return self.process_deferred(now);
         }
-        let request = self.requests.answered(number, now);
-        self.post_requests(now);
-        let Some(Request { question, owner, .. }) = request else {
-            // The connection itself asks for them now and then.
+        let request = self.requests.complete(number, now);
+        self.send_due_requests(now);
+        let Some(PendingRequest { question: message, owner, .. }) = request else {
+            // The transport requests the voter addresses periodically on its own.
             if let Reply::Voters(addresses) = reply {
-                self.audience.learn_voters(&addresses);
-                self.effects.push_back(Effect::Voters(addresses));
+                self.registry.update_voters(&addresses);
+                self.effects.push_back(RelayEffect::Voters(addresses));
             }
             return;
         };
         if let Reply::Confirmed | Reply::Renewed = reply {
-            self.knowledge.confirm(owner.since);
+            self.cache.confirm(owner.since);
         }
-        self.end(owner, &question, reply);
+        self.complete(owner, &message, reply);
     }
 
     fn on_alive(&mut self, keepalive: KeepAlive, reply: Reply, now: Moment) {
         let KeepAlive { sent, renewals, .. } = keepalive;
         let Reply::Alive { gone, role, version, .. } = reply else {
             for Renewal { client, number, .. } in renewals {
-                self.answer(client, number, reply.clone());
+                self.respond(client, number, reply.clone());
             }
             return;
         };
-        self.effects.push_back(Effect::Late(false));
+        self.effects.push_back(RelayEffect::Late(false));
         self.version = Some(version);
-        self.knowledge.confirm(sent);
-        self.watch_freshness(now);
+        self.cache.confirm(sent);
+        self.check_freshness(now);
         for Renewal { client, number, session } in renewals {
             let alive = !gone.contains(&session);
-            self.answer(client, number, if alive { Reply::Renewed } else { Reply::Gone });
+            self.respond(client, number, if alive { Reply::Renewed } else { Reply::Gone });
         }
-        self.effects.push_back(Effect::Role(role));
+        self.effects.push_back(RelayEffect::Role(role));
     }
 
-    /// A question is answered, by the voter or by this node.
-    fn end(&mut self, asker: Asker, question: &Question, reply: Reply) {
-        let Some((client, number)) = asker.client else { return };
-        if let (Question::Renew { session }, Some(sessions)) =
-            (question, self.clients.get_mut(&client))
+    /// Completes a request, with a reply from the voter or from this node.
+    fn complete(&mut self, requester: Requester, message: &ClientRequest, reply: Reply) {
+        let Some((client, number)) = requester.client else { return };
+        if let (ClientRequest::Renew { session }, Some(sessions)) =
+            (message, self.clients.get_mut(&client))
         {
             sessions.catching_up = sessions.catching_up.saturating_sub(1);
             if reply == Reply::Renewed {
-                sessions.renews.insert(*session, asker.since);
+                sessions.last_renewed.insert(*session, requester.since);
             }
         }
-        if let (Question::Wish { wish, .. }, Reply::Outcome(outcome)) = (question, &reply) {
-            self.on_outcome(client, wish, outcome);
+        if let (ClientRequest::Wish { wish: write, .. }, Reply::Outcome(outcome)) =
+            (message, &reply)
+        {
+            self.on_outcome(client, write, outcome);
         }
-        self.answer(client, number, reply);
+        self.respond(client, number, reply);
     }
 
     // Time
 
-    /// Sends what is due, and gives up what is too late.
+    /// Sends whatever is due, and times out expired requests.
     pub fn flush(&mut self, now: Moment) {
-        self.ask_what_waited(now);
+        self.process_deferred(now);
         self.keep_alive(now);
-        let are_late = match self.knowledge.has_voter() {
-            true => self.renewals.are_late(now),
-            false => self.renewals.wait_too_long(now),
+        let are_late = if self.cache.has_voter() {
+            self.renewals.are_late(now)
+        } else {
+            self.renewals.short_lease_overdue(now)
         };
         if are_late {
-            self.effects.push_back(Effect::Late(true));
+            self.effects.push_back(RelayEffect::Late(true));
         }
-        while let Some((number, _)) = self.oldest().filter(|(_, until)| *until <= now)
-            && let Some(Request { question, owner, .. }) = self.requests.remove(number, now)
+        while let Some((number, _)) = self.oldest().filter(|(_, deadline)| *deadline <= now)
+            && let Some(PendingRequest { question, owner, .. }) = self.requests.remove(number, now)
         {
-            let why = self.knowledge.why_unknown();
-            self.end(owner, &question, Reply::Unavailable { why });
+            let reason = self.cache.unknown_reason();
+            self.complete(owner, &question, Reply::Unavailable { why: reason });
         }
-        self.post_requests(now);
-        self.audience.flush();
-        self.watch_freshness(now);
-        self.audience.work_off(&self.knowledge.at(now), now);
+        self.send_due_requests(now);
+        self.registry.flush();
+        self.check_freshness(now);
+        self.registry.drain_backlog(&self.cache.view_at(now), now);
     }
 
-    /// The frames of the last flush have left. A shell in which that takes time says so, and watchers
-    /// that are behind then wait in proportion.
+    /// Reports that the frames of the last flush have been written. If that takes time in this
+    /// shell, the delay for lagging watchers scales with it.
     pub fn flushed(&mut self, now: Moment) {
-        self.audience.rest(now);
+        self.registry.on_flushed(now);
     }
 
-    /// The number of the oldest open question, and when it is given up.
+    /// The number of the oldest pending request, and when it times out.
     fn oldest(&self) -> Option<(u64, Moment)> {
         let oldest = self.requests.iter().next();
-        oldest.map(|(number, request)| (number, request.owner.since + self.patience))
+        oldest.map(|(number, request)| (number, request.owner.since + self.request_timeout))
     }
 
     /// When [`Relay::flush`] must be called at the latest.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
-        let keepalive = match self.knowledge.has_voter() {
-            true => Some(self.renewals.next_deadline()),
-            false => self.renewals.patience(),
+        let keepalive = if self.cache.has_voter() {
+            Some(self.renewals.next_deadline())
+        } else {
+            self.renewals.short_lease_deadline()
         };
-        let late = self.oldest().map(|(_, until)| until);
-        let backlog = self.audience.next_deadline();
-        [keepalive, self.knowledge.next_deadline(), late, backlog].into_iter().flatten().min()
+        let timeout = self.oldest().map(|(_, deadline)| deadline);
+        let backlog = self.registry.next_deadline();
+        [keepalive, self.cache.next_deadline(), timeout, backlog].into_iter().flatten().min()
     }
 
-    /// Tells watchers when this node begins or ceases to know.
-    fn watch_freshness(&mut self, now: Moment) {
-        if self.knowledge.has_turned(now) {
-            self.audience.show_freshness(&self.knowledge.at(now));
+    /// Notifies watchers when this node's view becomes current or stale.
+    fn check_freshness(&mut self, now: Moment) {
+        if self.cache.freshness_changed(now) {
+            self.registry.publish_freshness(&self.cache.view_at(now));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Which client follows which elections.
+//! Tracks which clients subscribe to which elections.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,10 +9,10 @@ use tenure_core::{ByName, ElectionName, SessionId, ledger::MAX_ELECTIONS};
 
 use crate::wire::Interest;
 
-/// Beginnings of names that one client may follow. Each is compared with every change.
-const PREFIXES: usize = 64;
+/// Maximum number of prefixes per client. Each is compared with every change.
+const MAX_PREFIXES: usize = 64;
 
-/// What a client wants to follow.
+/// The target of a subscription.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scope<'a> {
     pub(super) elections: &'a [ElectionName],
@@ -25,62 +25,63 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// [`Follower::contends`] of a client that does not, and of one for which this node cannot tell which of
-/// its sessions do.
-const NOBODY: u32 = 0;
-const SOMEBODY: u32 = u32::MAX;
+/// Sentinels for [`Subscriber::contends`]: the client does not contend, or this node cannot tell
+/// which of its sessions do.
+const NO_SESSION: u32 = 0;
+const ANY_SESSION: u32 = u32::MAX;
 
-/// A client that follows an election by its name, and why. There may be very many.
+/// A client's subscription to one election by name. There may be very many.
 #[derive(Debug, Clone, Copy)]
-struct Follower {
+struct Subscriber {
     client: u64,
-    /// The number of the session of its process that contends.
+    /// The number of the contending session of the client's process.
     contends: u32,
     /// Whether the client observes or records the election, if it does either.
     watches: Option<Interest>,
 }
 
-impl Follower {
+impl Subscriber {
     fn interest(&self) -> Option<Interest> {
-        self.watches.or((self.contends != NOBODY).then_some(Interest::Contends))
+        self.watches.or((self.contends != NO_SESSION).then_some(Interest::Contends))
     }
 }
 
-/// Elections that one client follows.
+/// The subscriptions of one client.
 #[derive(Debug, Default)]
-struct Interests {
+struct ClientSubscriptions {
     elections: BTreeSet<ElectionName>,
     prefixes: BTreeMap<String, Interest>,
 }
 
-/// What the last client has ceased to observe or record, by the name or the beginning of the name.
+/// Elections and prefixes that have lost their last observer or recorder.
 #[derive(Debug, Default)]
-pub(super) struct Leftovers {
+pub(super) struct Unwatched {
     pub(super) elections: Vec<ElectionName>,
     pub(super) prefixes: Vec<String>,
 }
 
-/// Clients by what they follow.
+/// All subscriptions, indexed by client and by election.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    clients: BTreeMap<u64, Interests>,
-    /// In the order of the clients; as a rule there are few.
-    followers: ByName<Vec<Follower>>,
-    /// Clients that follow at least one prefix.
+    clients: BTreeMap<u64, ClientSubscriptions>,
+    /// Sorted by client; usually short.
+    subscribers: ByName<Vec<Subscriber>>,
+    /// Clients with at least one prefix subscription.
     by_prefix: BTreeSet<u64>,
 }
 
 impl Subscriptions {
-    /// Whether a client may follow this, too, or why not. Nobody needs to name more elections than
-    /// there can be.
-    pub(super) fn has_room(&self, client: u64, scope: &Scope<'_>) -> Result<(), String> {
-        let none = Interests::default();
-        let followed = self.clients.get(&client).unwrap_or(&none);
-        let (known, named) = (followed.elections.len(), scope.elections.len());
+    /// Checks that a subscription stays within the per-client limits. No client needs to name more
+    /// elections than can exist.
+    pub(super) fn check_limits(&self, client: u64, scope: &Scope<'_>) -> Result<(), String> {
+        let empty = ClientSubscriptions::default();
+        let subscribed = self.clients.get(&client).unwrap_or(&empty);
+        let known = subscribed.elections.len();
+        let named = scope.elections.len();
         if known + named > MAX_ELECTIONS {
-            // A client that follows that many may name some of them again.
+            // A client at the limit may repeat existing subscriptions.
             let new: BTreeSet<_> = scope.elections.iter().collect();
-            let new = new.into_iter().filter(|name| !followed.elections.contains(*name)).count();
+            let new = new.into_iter().filter(|name| !subscribed.elections.contains(*name)).count();
             if known + new > MAX_ELECTIONS {
                 return Err(format!(
                     "one client may follow {MAX_ELECTIONS} elections by their names: follow a \
@@ -90,133 +91,146 @@ impl Subscriptions {
         }
         let Some(prefix) = scope.prefix else { return Ok(()) };
         if prefix.len() > ElectionName::MAX_BYTES {
-            let longest = ElectionName::MAX_BYTES;
-            return Err(format!("no name is longer than {longest} bytes, and this prefix is"));
+            let max_len = ElectionName::MAX_BYTES;
+            return Err(format!("the prefix exceeds the maximum name length of {max_len} bytes"));
         }
-        if followed.prefixes.len() >= PREFIXES && !followed.prefixes.contains_key(prefix) {
+        if subscribed.prefixes.len() >= MAX_PREFIXES && !subscribed.prefixes.contains_key(prefix) {
             return Err(format!(
-                "one client may follow {PREFIXES} prefixes: follow a shorter one, or use another \
+                "one client may follow {MAX_PREFIXES} prefixes: follow a shorter one, or use another \
                  connection"
             ));
         }
         Ok(())
     }
 
-    pub(super) fn follow(&mut self, client: u64, election: ElectionName, interest: Interest) {
-        self.change(client, election, |follower| match interest {
-            Interest::Contends => follower.contends = SOMEBODY,
-            watches => follower.watches = follower.watches.max(Some(watches)),
+    pub(super) fn subscribe(&mut self, client: u64, election: ElectionName, interest: Interest) {
+        self.update(client, election, |subscriber| match interest {
+            Interest::Contends => subscriber.contends = ANY_SESSION,
+            watches => subscriber.watches = subscriber.watches.max(Some(watches)),
         });
     }
 
-    /// A client contends under this session of its own process.
+    /// Records that a client contends under this session of its own process.
     pub(super) fn contend(&mut self, client: u64, election: ElectionName, session: SessionId) {
-        self.change(client, election, |follower| {
-            let is_alone = [NOBODY, session.number].contains(&follower.contends);
-            follower.contends = if is_alone { session.number } else { SOMEBODY };
+        self.update(client, election, |subscriber| {
+            let is_alone = [NO_SESSION, session.number].contains(&subscriber.contends);
+            subscriber.contends = if is_alone { session.number } else { ANY_SESSION };
         });
     }
 
-    /// A client contends no more under this session.
+    /// Records that a client no longer contends under this session.
     pub(super) fn withdraw(&mut self, client: u64, election: &ElectionName, session: SessionId) {
-        self.lessen(client, election, |follower| {
-            if follower.contends == session.number {
-                follower.contends = NOBODY;
+        self.downgrade(client, election, |subscriber| {
+            if subscriber.contends == session.number {
+                subscriber.contends = NO_SESSION;
             }
         });
     }
 
-    /// Nobody contends any more.
+    /// Removes all contenders of an election.
     pub(super) fn end_contest(&mut self, election: &ElectionName) {
         for client in self.contenders(election) {
-            self.lessen(client, election, |follower| follower.contends = NOBODY);
+            self.downgrade(client, election, |subscriber| subscriber.contends = NO_SESSION);
         }
     }
 
-    /// A client neither observes nor records these any more. Gives what nobody does now.
+    /// Stops observing and recording these for a client. Returns those left without a watcher.
     pub(super) fn unwatch(
         &mut self,
         client: u64,
         elections: &[ElectionName],
         prefix: Option<&str>,
-    ) -> Leftovers {
-        let mut unwatched = Leftovers::default();
+    ) -> Unwatched {
+        let mut unwatched = Unwatched::default();
         for election in elections {
             let is_watched = self.is_watched(election);
-            self.lessen(client, election, |follower| follower.watches = None);
+            self.downgrade(client, election, |subscriber| subscriber.watches = None);
             if is_watched && !self.is_watched(election) {
                 unwatched.elections.push(election.clone());
             }
         }
-        if let (Some(prefix), Some(followed)) = (prefix, self.clients.get_mut(&client)) {
-            let ended = followed.prefixes.remove_entry(prefix);
-            if followed.prefixes.is_empty() {
+        if let (Some(prefix), Some(subscribed)) = (prefix, self.clients.get_mut(&client)) {
+            let ended = subscribed.prefixes.remove_entry(prefix);
+            if subscribed.prefixes.is_empty() {
                 self.by_prefix.remove(&client);
             }
             let ended = ended.map(|(prefix, _)| prefix);
-            unwatched.prefixes.extend(ended.filter(|prefix| !self.is_followed(prefix)));
+            unwatched.prefixes.extend(ended.filter(|prefix| !self.has_prefix(prefix)));
         }
         unwatched
     }
 
     /// Whether a client observes or records this election by its name.
     pub(super) fn is_watched(&self, election: &ElectionName) -> bool {
-        let mut followers = self.followers.get(election).into_iter().flatten();
-        followers.any(|follower| follower.watches.is_some())
+        let mut subscribers = self.subscribers.get(election).into_iter().flatten();
+        subscribers.any(|subscriber| subscriber.watches.is_some())
     }
 
-    /// Whether a client contends for it.
+    /// Whether any client contends in this election.
     pub(super) fn is_contended(&self, election: &ElectionName) -> bool {
-        let mut followers = self.followers.get(election).into_iter().flatten();
-        followers.any(|follower| follower.contends != NOBODY)
+        let mut subscribers = self.subscribers.get(election).into_iter().flatten();
+        subscribers.any(|subscriber| subscriber.contends != NO_SESSION)
     }
 
-    /// Whether a client follows all elections whose name begins so.
-    fn is_followed(&self, prefix: &str) -> bool {
-        let mut followed = self.by_prefix.iter().filter_map(|client| self.clients.get(client));
-        followed.any(|it| it.prefixes.contains_key(prefix))
+    /// Whether any client subscribes to exactly this prefix.
+    fn has_prefix(&self, prefix: &str) -> bool {
+        let mut subscribed = self.by_prefix.iter().filter_map(|client| self.clients.get(client));
+        subscribed.any(|entry| entry.prefixes.contains_key(prefix))
     }
 
-    /// Whether a client observes or records it, for whatever reason.
+    /// Whether any client observes or records this election, by name or by prefix.
     pub(super) fn is_observed(&self, election: &ElectionName) -> bool {
         !self.watchers(election).is_empty()
     }
 
-    /// Changes why a client follows an election.
-    fn change(&mut self, client: u64, election: ElectionName, change: impl FnOnce(&mut Follower)) {
-        let followers = self.followers.get_or_default(&election);
-        let at = match followers.binary_search_by_key(&client, |follower| follower.client) {
-            Ok(at) => at,
-            Err(at) => {
-                followers.insert(at, Follower { client, contends: NOBODY, watches: None });
-                at
+    /// Creates or updates a client's subscription to an election.
+    fn update(
+        &mut self,
+        client: u64,
+        election: ElectionName,
+        update: impl FnOnce(&mut Subscriber),
+    ) {
+        let subscribers = self.subscribers.get_or_default(&election);
+        let index = match subscribers.binary_search_by_key(&client, |subscriber| subscriber.client)
+        {
+            Ok(index) => index,
+            Err(index) => {
+                subscribers
+                    .insert(index, Subscriber { client, contends: NO_SESSION, watches: None });
+                index
             }
         };
-        change(&mut followers[at]);
+        update(&mut subscribers[index]);
         self.clients.entry(client).or_default().elections.insert(election);
     }
 
-    /// Like [`Self::change`], for a client that follows already. A client that has no reason left
-    /// to follow is forgotten.
-    fn lessen(&mut self, client: u64, election: &ElectionName, change: impl FnOnce(&mut Follower)) {
-        let Some(followers) = self.followers.get_mut(election) else { return };
-        let place = followers.binary_search_by_key(&client, |follower| follower.client);
-        let Ok(at) = place else { return };
-        change(&mut followers[at]);
-        if followers[at].interest().is_some() {
+    /// Like [`Self::update`], but only for an existing subscription, which is removed if no
+    /// interest remains.
+    fn downgrade(
+        &mut self,
+        client: u64,
+        election: &ElectionName,
+        update: impl FnOnce(&mut Subscriber),
+    ) {
+        let Some(subscribers) = self.subscribers.get_mut(election) else { return };
+        let found = subscribers.binary_search_by_key(&client, |subscriber| subscriber.client);
+        let Ok(index) = found else { return };
+        update(&mut subscribers[index]);
+        if subscribers[index].interest().is_some() {
             return;
         }
-        followers.remove(at);
-        if followers.is_empty() {
-            self.followers.remove(election);
+        subscribers.remove(index);
+        if subscribers.is_empty() {
+            self.subscribers.remove(election);
         }
-        if let Some(followed) = self.clients.get_mut(&client) {
-            followed.elections.remove(election);
+        if let Some(subscribed) = self.clients.get_mut(&client) {
+            subscribed.elections.remove(election);
         }
     }
 
-    /// Nobody contends by a prefix: a push says all that a contender must know.
-    pub(super) fn follow_prefix(&mut self, client: u64, prefix: String, interest: Interest) {
+    /// A prefix subscription is at least an observer's: a push includes everything a contender
+    /// needs.
+    pub(super) fn subscribe_prefix(&mut self, client: u64, prefix: String, interest: Interest) {
         let interest = interest.max(Interest::Observes);
         self.by_prefix.insert(client);
         let prefixes = &mut self.clients.entry(client).or_default().prefixes;
@@ -226,102 +240,114 @@ impl Subscriptions {
 
     /// Whether a client observes or records an election.
     pub(super) fn watches(&self, client: u64, election: &ElectionName) -> bool {
-        let mut prefixes = self.clients.get(&client).into_iter().flat_map(|it| it.prefixes.keys());
+        let mut prefixes =
+            self.clients.get(&client).into_iter().flat_map(|entry| entry.prefixes.keys());
         prefixes.any(|prefix| election.as_str().starts_with(prefix))
-            || self.follower(client, election).is_some_and(|follower| follower.watches.is_some())
+            || self
+                .subscriber(client, election)
+                .is_some_and(|subscriber| subscriber.watches.is_some())
     }
 
-    /// Whether a client follows an election because it contends, whatever else it does.
+    /// Whether a client contends in an election, regardless of whether it also watches it.
     pub(super) fn contends(&self, client: u64, election: &ElectionName) -> bool {
-        self.follower(client, election).is_some_and(|follower| follower.contends != NOBODY)
+        self.subscriber(client, election)
+            .is_some_and(|subscriber| subscriber.contends != NO_SESSION)
     }
 
-    fn follower(&self, client: u64, election: &ElectionName) -> Option<&Follower> {
-        let followers = self.followers.get(election)?;
-        let at = followers.binary_search_by_key(&client, |follower| follower.client).ok()?;
-        followers.get(at)
+    fn subscriber(&self, client: u64, election: &ElectionName) -> Option<&Subscriber> {
+        let subscribers = self.subscribers.get(election)?;
+        let index =
+            subscribers.binary_search_by_key(&client, |subscriber| subscriber.client).ok()?;
+        subscribers.get(index)
     }
 
-    /// A client has gone. Gives what nobody observes or records now.
-    pub(super) fn forget(&mut self, client: u64) -> Leftovers {
+    /// Removes a client. Returns the elections and prefixes left without a watcher.
+    pub(super) fn remove_client(&mut self, client: u64) -> Unwatched {
         self.by_prefix.remove(&client);
-        let Interests { elections, prefixes } = self.clients.remove(&client).unwrap_or_default();
-        let mut unwatched = Leftovers::default();
+        let ClientSubscriptions { elections, prefixes } =
+            self.clients.remove(&client).unwrap_or_default();
+        let mut unwatched = Unwatched::default();
         for election in elections {
             let is_watched = self.is_watched(&election);
-            if let Some(followers) = self.followers.get_mut(&election) {
-                followers.retain(|follower| follower.client != client);
-                if followers.is_empty() {
-                    self.followers.remove(&election);
+            if let Some(subscribers) = self.subscribers.get_mut(&election) {
+                subscribers.retain(|subscriber| subscriber.client != client);
+                if subscribers.is_empty() {
+                    self.subscribers.remove(&election);
                 }
             }
             if is_watched && !self.is_watched(&election) {
                 unwatched.elections.push(election);
             }
         }
-        let prefixes = prefixes.into_keys().filter(|prefix| !self.is_followed(prefix));
+        let prefixes = prefixes.into_keys().filter(|prefix| !self.has_prefix(prefix));
         unwatched.prefixes.extend(prefixes);
         unwatched
     }
 
     /// The clients that contend in an election.
     pub(super) fn contenders(&self, election: &ElectionName) -> Vec<u64> {
-        let all = self.followers.get(election).into_iter().flatten();
-        all.filter(|follower| follower.contends != NOBODY).map(|it| it.client).collect()
+        let all = self.subscribers.get(election).into_iter().flatten();
+        all.filter(|subscriber| subscriber.contends != NO_SESSION)
+            .map(|subscriber| subscriber.client)
+            .collect()
     }
 
     /// The clients that observe or record an election, each once.
     pub(super) fn watchers(&self, election: &ElectionName) -> Vec<(u64, Interest)> {
-        let by_name = self.followers.get(election).into_iter().flatten();
-        let by_name = by_name.filter_map(|follower| Some((follower.client, follower.watches?)));
-        let mut followers: Vec<_> = by_name.collect();
+        let by_name = self.subscribers.get(election).into_iter().flatten();
+        let by_name =
+            by_name.filter_map(|subscriber| Some((subscriber.client, subscriber.watches?)));
+        let mut subscribers: Vec<_> = by_name.collect();
         for client in &self.by_prefix {
-            let Some(followed) = self.clients.get(client) else { continue };
-            let prefixes = followed.prefixes.iter();
+            let Some(subscribed) = self.clients.get(client) else { continue };
+            let prefixes = subscribed.prefixes.iter();
             let matching = prefixes.filter(|(prefix, _)| election.as_str().starts_with(*prefix));
             if let Some(interest) = matching.map(|(_, interest)| *interest).max() {
-                add(&mut followers, *client, interest);
+                add(&mut subscribers, *client, interest);
             }
         }
-        followers
+        subscribers
     }
 
-    /// Elections that somebody follows by name, and how much.
+    /// Elections subscribed to by name, each with the highest interest.
     pub(super) fn elections(&self) -> impl Iterator<Item = (&ElectionName, Interest)> {
         let interest =
-            |followers: &[Follower]| followers.iter().filter_map(Follower::interest).max();
-        self.followers.iter().filter_map(move |(name, all)| Some((name, interest(all)?)))
+            |subscribers: &[Subscriber]| subscribers.iter().filter_map(Subscriber::interest).max();
+        self.subscribers.iter().filter_map(move |(name, all)| Some((name, interest(all)?)))
     }
 
     /// Elections in which a client contends.
     pub(super) fn contended(&self) -> Vec<ElectionName> {
-        self.named(|follower| follower.contends != NOBODY)
+        self.named(|subscriber| subscriber.contends != NO_SESSION)
     }
 
     /// Elections that a client observes or records by their name.
     pub(super) fn watched_by_name(&self) -> Vec<ElectionName> {
-        self.named(|follower| follower.watches.is_some())
+        self.named(|subscriber| subscriber.watches.is_some())
     }
 
-    fn named(&self, wanted: impl Fn(&Follower) -> bool) -> Vec<ElectionName> {
-        let named = self.followers.iter().filter(|(_, all)| all.iter().any(&wanted));
+    fn named(&self, predicate: impl Fn(&Subscriber) -> bool) -> Vec<ElectionName> {
+        let named = self.subscribers.iter().filter(|(_, all)| all.iter().any(&predicate));
         named.map(|(election, _)| election.clone()).collect()
     }
 
-    /// The beginnings of names that each client watches.
+    /// All prefix subscriptions, with their clients.
     pub(super) fn watched_by_prefix(&self) -> Vec<(u64, String)> {
-        let followed = self.by_prefix.iter().filter_map(|it| self.clients.get_key_value(it));
-        let prefixes = followed.flat_map(|(client, followed)| {
-            followed.prefixes.keys().map(|prefix| (*client, prefix.clone()))
+        let subscribed =
+            self.by_prefix.iter().filter_map(|client| self.clients.get_key_value(client));
+        let prefixes = subscribed.flat_map(|(client, subscribed)| {
+            subscribed.prefixes.keys().map(|prefix| (*client, prefix.clone()))
         });
         prefixes.collect()
     }
 
-    /// Beginnings of names that somebody follows, and how much.
+    /// Subscribed prefixes, each with the highest interest.
     pub(super) fn prefixes(&self) -> BTreeMap<&str, Interest> {
         let mut all = BTreeMap::new();
         for client in &self.by_prefix {
-            for (prefix, interest) in self.clients.get(client).iter().flat_map(|it| &it.prefixes) {
+            for (prefix, interest) in
+                self.clients.get(client).iter().flat_map(|entry| &entry.prefixes)
+            {
                 let known = all.entry(prefix.as_str()).or_insert(*interest);
                 *known = (*interest).max(*known);
             }
@@ -330,10 +356,10 @@ impl Subscriptions {
     }
 }
 
-fn add(followers: &mut Vec<(u64, Interest)>, client: u64, interest: Interest) {
-    match followers.binary_search_by_key(&client, |(follower, _)| *follower) {
-        Ok(at) => followers[at].1 = interest.max(followers[at].1),
-        Err(at) => followers.insert(at, (client, interest)),
+fn add(subscribers: &mut Vec<(u64, Interest)>, client: u64, interest: Interest) {
+    match subscribers.binary_search_by_key(&client, |(subscriber, _)| *subscriber) {
+        Ok(index) => subscribers[index].1 = interest.max(subscribers[index].1),
+        Err(index) => subscribers.insert(index, (client, interest)),
     }
 }
 
@@ -350,46 +376,47 @@ mod tests {
     }
 
     #[test]
-    fn one_client_follows_as_many_elections_as_there_can_be() {
+    fn client_can_subscribe_to_at_most_max_elections() {
         let mut subscriptions = Subscriptions::default();
         let all = names(0, MAX_ELECTIONS);
         let scope = |elections| Scope { elections, prefix: None };
-        assert_eq!(subscriptions.has_room(1, &scope(&all)), Ok(()));
+        assert_eq!(subscriptions.check_limits(1, &scope(&all)), Ok(()));
         for name in all.clone() {
-            subscriptions.follow(1, name, Interest::Observes);
+            subscriptions.subscribe(1, name, Interest::Observes);
         }
-        // Again, as after a while without an answer.
-        assert_eq!(subscriptions.has_room(1, &scope(&all)), Ok(()));
+        // Repeat the request, as after a timeout.
+        assert_eq!(subscriptions.check_limits(1, &scope(&all)), Ok(()));
         let another = names(MAX_ELECTIONS, 1);
-        let told = subscriptions.has_room(1, &scope(&another)).unwrap_err();
-        assert!(told.contains("200000") && told.contains("prefix"), "{told}");
-        assert_eq!(subscriptions.has_room(2, &scope(&another)), Ok(()));
+        let error = subscriptions.check_limits(1, &scope(&another)).unwrap_err();
+        assert!(error.contains("200000") && error.contains("prefix"), "{error}");
+        assert_eq!(subscriptions.check_limits(2, &scope(&another)), Ok(()));
         // Elections that a client no longer watches, or no longer contends for, make room.
         subscriptions.unwatch(1, &all[1..], None);
-        assert_eq!(subscriptions.has_room(1, &scope(&all[1..])), Ok(()));
+        assert_eq!(subscriptions.check_limits(1, &scope(&all[1..])), Ok(()));
         for name in &all[1..] {
-            subscriptions.follow(1, name.clone(), Interest::Contends);
+            subscriptions.subscribe(1, name.clone(), Interest::Contends);
         }
-        assert!(subscriptions.has_room(1, &scope(&another)).is_err());
+        assert!(subscriptions.check_limits(1, &scope(&another)).is_err());
         subscriptions.end_contest(&all[1]);
-        assert_eq!(subscriptions.has_room(1, &scope(&another)), Ok(()));
-        subscriptions.forget(1);
-        assert!(subscriptions.followers.is_empty());
+        assert_eq!(subscriptions.check_limits(1, &scope(&another)), Ok(()));
+        subscriptions.remove_client(1);
+        assert!(subscriptions.subscribers.is_empty());
     }
 
     #[test]
-    fn whoever_watches_no_more_goes_on_as_a_contender_and_the_other_way_round() {
+    fn watching_and_contending_end_independently() {
         let mut subscriptions = Subscriptions::default();
-        let (name, others) = (names(0, 1).remove(0), [(2_u64, Interest::Observes)]);
+        let name = names(0, 1).remove(0);
+        let others = [(2_u64, Interest::Observes)];
         let session = |number| SessionId { process: Incarnation::from_random(1), number };
-        subscriptions.follow(2, name.clone(), Interest::Observes);
-        subscriptions.follow(1, name.clone(), Interest::Records);
+        subscriptions.subscribe(2, name.clone(), Interest::Observes);
+        subscriptions.subscribe(1, name.clone(), Interest::Records);
         subscriptions.contend(1, name.clone(), session(1));
         assert_eq!(subscriptions.watchers(&name), [(1, Interest::Records), others[0]]);
         subscriptions.unwatch(1, slice::from_ref(&name), None);
         assert_eq!(subscriptions.watchers(&name), others);
         assert_eq!(subscriptions.contenders(&name), [1]);
-        // Another session that contends, too: the end of one is not that of the other.
+        // With two contending sessions, withdrawing one must not unsubscribe the other.
         subscriptions.withdraw(1, &name, session(2));
         assert!(subscriptions.contends(1, &name));
         subscriptions.contend(1, name.clone(), session(2));
@@ -401,23 +428,23 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_are_few_and_no_longer_than_names() {
+    fn prefix_count_and_length_are_limited() {
         let mut subscriptions = Subscriptions::default();
         let room = |subscriptions: &Subscriptions, prefix: &str| {
-            subscriptions.has_room(1, &Scope { elections: &[], prefix: Some(prefix) })
+            subscriptions.check_limits(1, &Scope { elections: &[], prefix: Some(prefix) })
         };
         assert!(room(&subscriptions, &"x".repeat(256)).is_err());
-        for number in 0..PREFIXES {
+        for number in 0..MAX_PREFIXES {
             let prefix = format!("p{number}/");
             assert_eq!(room(&subscriptions, &prefix), Ok(()));
-            subscriptions.follow_prefix(1, prefix, Interest::Observes);
+            subscriptions.subscribe_prefix(1, prefix, Interest::Observes);
         }
         assert_eq!(room(&subscriptions, "p7/"), Ok(()));
         assert!(room(&subscriptions, "q/").is_err());
-        assert_eq!(subscriptions.prefixes().len(), PREFIXES);
+        assert_eq!(subscriptions.prefixes().len(), MAX_PREFIXES);
         subscriptions.unwatch(1, &[], Some("p7/"));
         assert_eq!(room(&subscriptions, "q/"), Ok(()));
-        subscriptions.forget(1);
+        subscriptions.remove_client(1);
         assert!(subscriptions.prefixes().is_empty());
     }
 }

@@ -1,7 +1,7 @@
-//! How a node that keeps the log serves its clients: what they ask of its replica, and what they
-//! hear of its ledger.
+//! The server side of a node that keeps the log: passes client requests to its replica, and ledger
+//! changes to its clients.
 
-mod reads;
+mod reader;
 mod records;
 mod traces;
 
@@ -13,414 +13,459 @@ use tenure_core::{
     WallTime,
     ledger::{Command, Event, EventKind, Ledger, Outcome, Refusal, Role},
 };
-use tenure_replica::{Answer, Ask, Input, Now, Replica, Wish};
+use tenure_replica::{Input, Now, Replica, ReplicaRequest, ReplicaResponse, WriteRequest};
 
 use super::{
-    audience::{Audience, MANY, Outlet, Urgency, Views},
-    rights,
+    authorization,
+    client_registry::{ClientRegistry, ElectionViews, FrameSink, MAX_BURST, Urgency},
     subscriptions::Scope,
 };
 use crate::wire::{
-    AboutRecords, ClientFrame, ClusterView, ElectionDetail, Interest, Push, Question, Reply, Times,
+    ClientFrame, ClientRequest, ClusterView, ElectionDetail, Interest, LatencyHistogram, Push,
+    RecordsRequest, Reply,
 };
-use reads::{Reads, seen};
-use records::Readers;
-use traces::Traces;
+use reader::{LedgerReader, seen};
+use records::LongPolls;
+use traces::FailoverTraces;
 
-/// Why the replica was asked.
+/// The kind of a request that is pending at the replica.
 #[derive(Debug)]
-enum Purpose {
+enum RequestKind {
     Campaign(ElectionName),
     Renewal(SessionId),
-    /// The renewals that a relay has gathered.
+    /// A batch of renewals from a relay.
     KeepAlive(Vec<SessionId>),
-    Records(Box<AboutRecords>),
+    Records(Box<RecordsRequest>),
     Other,
 }
 
-/// The part of a voter or learner that faces its clients.
+/// The client-facing part of a voter or learner.
 ///
-/// The shell gives it what clients do ([`Voter::client_up`], [`Voter::asked`],
-/// [`Voter::client_down`]) and what the replica puts out ([`Voter::answered`],
-/// [`Voter::published`]), in their order. Then it calls [`Voter::flush`], and does so again at
+/// The shell feeds it client events ([`Voter::client_up`], [`Voter::on_request`],
+/// [`Voter::client_down`]) and replica output ([`Voter::on_replica_response`],
+/// [`Voter::published`]), in order. It then calls [`Voter::flush`], and again at
 /// [`Voter::next_deadline`].
 #[derive(Debug)]
 pub struct Voter<O> {
-    audience: Audience<O>,
-    /// The node does not know who leads when the quorum's last word is older.
-    limit: Duration,
-    /// Whether the node knew who leads at the last flush.
-    knows: bool,
-    /// Since the last flush, watchers may have been shown the opposite of `knows`.
-    has_wavered: bool,
-    /// The questions that the replica has, by client and number, and when each came.
-    open: BTreeMap<(u64, u64), (Purpose, Moment)>,
-    /// The client through which a session is renewed: it contends wherever the session does.
-    carriers: BTreeSet<(SessionId, u64)>,
-    readers: Readers,
-    traces: Traces,
+    registry: ClientRegistry<O>,
+    /// The view is stale when the last quorum contact is older than this.
+    max_staleness: Duration,
+    /// Whether the view was current at the last flush.
+    is_fresh: bool,
+    /// Since the last flush, watchers may have been sent the opposite freshness.
+    freshness_flapped: bool,
+    /// Requests pending at the replica, by client and number, with their arrival times.
+    pending: BTreeMap<(u64, u64), (RequestKind, Moment)>,
+    /// The clients through which each session is renewed. They contend wherever the session does.
+    renewers: BTreeSet<(SessionId, u64)>,
+    readers: LongPolls,
+    traces: FailoverTraces,
     /// How long renewals waited for a quorum.
-    renewals: Times,
+    renewals: LatencyHistogram,
 }
 
-impl<O: Outlet> Voter<O> {
-    /// Serves these clients. The node says that it does not know who leads when the quorum's last
-    /// word is older than `limit`.
-    pub fn new(audience: Audience<O>, limit: Duration) -> Self {
+impl<O: FrameSink> Voter<O> {
+    /// Creates a voter for these clients. It reports leaders as unknown when the last quorum
+    /// contact is older than `max_staleness`.
+    pub fn new(registry: ClientRegistry<O>, max_staleness: Duration) -> Self {
         Self {
-            audience,
-            limit,
-            knows: false,
-            has_wavered: false,
-            open: BTreeMap::new(),
-            carriers: BTreeSet::new(),
-            readers: Readers::default(),
-            traces: Traces::default(),
-            renewals: Times::default(),
+            registry,
+            max_staleness,
+            is_fresh: false,
+            freshness_flapped: false,
+            pending: BTreeMap::new(),
+            renewers: BTreeSet::new(),
+            readers: LongPolls::default(),
+            traces: FailoverTraces::default(),
+            renewals: LatencyHistogram::default(),
         }
     }
 
-    /// Where the frames for clients go.
-    pub fn outlet(&mut self) -> &mut O {
-        self.audience.outlet()
+    /// The sink for frames to clients.
+    pub fn sink(&mut self) -> &mut O {
+        self.registry.sink()
     }
 
-    /// Whether the node knew who leads at the last flush.
+    /// Whether the node's view was current at the last flush.
     #[must_use]
-    pub fn knows(&self) -> bool {
-        self.knows
+    pub fn is_fresh(&self) -> bool {
+        self.is_fresh
     }
 
     /// Whether a client of this node renews that session.
     #[must_use]
     pub fn serves(&self, session: SessionId) -> bool {
-        !self.carriers_of(session).is_empty()
+        !self.renewers_of(session).is_empty()
     }
 
     /// How long renewals have waited for a quorum.
     #[must_use]
-    pub fn renewals(&self) -> &Times {
+    pub fn renewals(&self) -> &LatencyHistogram {
         &self.renewals
     }
 
     // Clients
 
-    /// A process has connected, or a relay.
+    /// Registers a newly connected process or relay.
     pub fn client_up(&mut self, client: u64, process: Incarnation, relay: Option<NodeId>) {
-        self.audience.add(client, process, relay);
+        self.registry.add(client, process, relay);
     }
 
-    /// The connection of a client has ended.
+    /// Removes a client whose connection has closed.
     pub fn client_down(&mut self, client: u64) {
-        self.audience.remove(client);
-        self.readers.forget(client);
-        self.carriers.retain(|(_, carrier)| *carrier != client);
-        let open = self.open.range((client, 0)..=(client, u64::MAX)).map(|(key, _)| *key);
-        open.collect::<Vec<_>>().iter().for_each(|key| _ = self.open.remove(key));
+        self.registry.remove(client);
+        self.readers.remove_client(client);
+        self.renewers.retain(|(_, renewer)| *renewer != client);
+        let keys = self.pending.range((client, 0)..=(client, u64::MAX)).map(|(key, _)| *key);
+        keys.collect::<Vec<_>>().iter().for_each(|key| _ = self.pending.remove(key));
     }
 
-    /// A client asks. Gives whether the replica has work to do about it, which [`Input::Tick`] begins.
-    /// The shell answers [`Question::Cluster`] itself, by [`Voter::answer_cluster`].
-    pub fn asked(
+    /// Handles a client request. Returns whether it gave the replica work, which [`Input::Tick`]
+    /// starts. The shell handles [`ClientRequest::Cluster`] itself, with [`Voter::answer_cluster`].
+    pub fn on_request(
         &mut self,
         replica: &mut Replica,
         client: u64,
         frame: ClientFrame,
         now: Now,
     ) -> bool {
-        let ClientFrame { number, question } = frame;
-        match self.take_in(replica, (client, number), question, now) {
-            Step::Ask(ask, purpose) => {
-                self.open.insert((client, number), (purpose, now.moment));
-                replica.ask(client, number, ask, now);
+        let ClientFrame { number, question: message } = frame;
+        match self.dispatch(replica, (client, number), message, now) {
+            Dispatch::ToReplica(request, kind) => {
+                self.pending.insert((client, number), (kind, now.moment));
+                replica.ask(client, number, request, now);
                 return true;
             }
-            Step::Answer(reply) => self.audience.answer(client, number, reply),
-            Step::Wait => {}
+            Dispatch::Respond(reply) => self.registry.respond(client, number, reply),
+            Dispatch::Wait => {}
         }
         false
     }
 
-    /// Answers [`Question::Cluster`], for which only the shell knows all.
+    /// Responds to [`ClientRequest::Cluster`], which needs information that only the shell has.
     pub fn answer_cluster(&mut self, client: u64, number: u64, view: ClusterView) {
-        self.audience.answer(client, number, Reply::Cluster(Box::new(view)));
+        self.registry.respond(client, number, Reply::Cluster(Box::new(view)));
     }
 
-    fn take_in(
+    fn dispatch(
         &mut self,
         replica: &mut Replica,
         (client, number): (u64, u64),
-        question: Question,
+        message: ClientRequest,
         now: Now,
-    ) -> Step {
-        let reads = self.reads(replica, now.moment);
-        let confirm = |sessions, purpose| Step::Ask(Ask::Confirm(sessions), purpose);
-        Step::Answer(match question {
-            Question::Wish { request, wish } => return self.on_wish(reads, client, request, wish),
-            Question::Renew { session } => {
-                return confirm(vec![session], Purpose::Renewal(session));
+    ) -> Dispatch {
+        let reader = self.reader(replica, now.moment);
+        let confirm = |sessions, kind| Dispatch::ToReplica(ReplicaRequest::Confirm(sessions), kind);
+        Dispatch::Respond(match message {
+            ClientRequest::Wish { request, wish: write } => {
+                return self.on_write(reader, client, request, write);
             }
-            Question::KeepAlive { sessions } => {
-                return confirm(sessions.clone(), Purpose::KeepAlive(sessions));
+            ClientRequest::Renew { session } => {
+                return confirm(vec![session], RequestKind::Renewal(session));
             }
-            Question::Confirm => return confirm(Vec::new(), Purpose::Other),
-            Question::TransferQuorum { to } => return transfer(replica.ledger(), to.as_ref()),
-            Question::Records(AboutRecords::Follow { since, keys }) => {
-                self.readers.ask((client, number), since, keys, now.moment);
-                return Step::Wait;
+            ClientRequest::KeepAlive { sessions } => {
+                return confirm(sessions.clone(), RequestKind::KeepAlive(sessions));
             }
-            Question::Records(about @ AboutRecords::Find { present: false, .. }) => {
-                records::read(replica, &about)
+            ClientRequest::Confirm => return confirm(Vec::new(), RequestKind::Other),
+            ClientRequest::TransferQuorum { to } => return transfer(replica.ledger(), to.as_ref()),
+            ClientRequest::Records(RecordsRequest::Follow { since, keys }) => {
+                self.readers.add((client, number), since, keys, now.moment);
+                return Dispatch::Wait;
             }
-            Question::Records(about) => return confirm(Vec::new(), Purpose::Records(about.into())),
-            Question::Died { process, observed } if self.audience.is_relay(client) => {
+            ClientRequest::Records(query @ RecordsRequest::Find { present: false, .. }) => {
+                records::read(replica, &query)
+            }
+            ClientRequest::Records(query) => {
+                return confirm(Vec::new(), RequestKind::Records(query.into()));
+            }
+            ClientRequest::Died { process, observed } if self.registry.is_relay(client) => {
                 replica.handle(Input::Died { process, observed }, now);
                 Reply::Accepted
             }
-            Question::Died { .. } => denied("only a node may prove deaths"),
-            Question::Subscribe { elections, prefix, interest } => {
-                self.on_subscribe(reads, client, &elections, prefix, interest)
+            ClientRequest::Died { .. } => denied("only a node may prove deaths"),
+            ClientRequest::Subscribe { elections, prefix, interest } => {
+                self.on_subscribe(reader, client, &elections, prefix, interest)
             }
-            Question::Unsubscribe { elections, prefix } => {
-                self.audience.subscriptions.unwatch(client, &elections, prefix.as_deref());
+            ClientRequest::Unsubscribe { elections, prefix } => {
+                self.registry.subscriptions.unwatch(client, &elections, prefix.as_deref());
                 Reply::Accepted
             }
-            Question::View { election } => Reply::View(reads.sighting(&election)),
-            Question::List { prefix, most: Some(most), .. } => reads.watched(&prefix, most),
-            Question::List { prefix, after, most: None } => reads.list(&prefix, after.as_ref()),
-            Question::Jobs(query) => reads.jobs(&query),
-            Question::Detail { election, after } => {
-                let traces = if after == 0 { self.traces.of(&election) } else { Vec::new() };
-                let detail = reads.detail(&election, after);
+            ClientRequest::View { election } => Reply::View(reader.sighting(&election)),
+            ClientRequest::List { prefix, most: Some(most), .. } => {
+                reader.list_most_important(&prefix, most)
+            }
+            ClientRequest::List { prefix, after, most: None } => {
+                reader.list(&prefix, after.as_ref())
+            }
+            ClientRequest::Jobs(query) => reader.jobs(&query),
+            ClientRequest::Detail { election, after } => {
+                let traces =
+                    if after == 0 { self.traces.for_election(&election) } else { Vec::new() };
+                let detail = reader.detail(&election, after);
                 Reply::Detail(detail.map(|detail| Box::new(ElectionDetail { traces, ..detail })))
             }
-            Question::Voters => {
-                self.audience.follow_voters(client, number);
+            ClientRequest::Voters => {
+                self.registry.subscribe_voters(client, number);
                 Reply::Voters(voters(replica.ledger()))
             }
-            Question::Ping => Reply::Pong,
-            Question::Cluster => denied("this node does not describe its cluster"),
+            ClientRequest::Ping => Reply::Pong,
+            ClientRequest::Cluster => denied("this node does not describe its cluster"),
         })
     }
 
-    fn on_wish(&mut self, reads: Reads<'_>, client: u64, request: RequestId, wish: Wish) -> Step {
-        let Some(asker) = self.audience.client(client) else { return Step::Wait };
-        // A relay has compared the names already.
-        let speaks_for = asker.relay.is_none().then_some(asker.process);
-        if let Err(why) = rights::check(speaks_for, request.process, &wish) {
-            return Step::Answer(denied(why));
+    fn on_write(
+        &mut self,
+        reader: LedgerReader<'_>,
+        client: u64,
+        request: RequestId,
+        write: WriteRequest,
+    ) -> Dispatch {
+        let Some(sender) = self.registry.client(client) else { return Dispatch::Wait };
+        // A relay has already checked the process id.
+        let client_process = sender.relay.is_none().then_some(sender.process);
+        if let Err(reason) = authorization::check(client_process, request.process, &write) {
+            return Dispatch::Respond(denied(reason));
         }
-        let Wish::Command(Command::Campaign { election, .. }) = &wish else {
-            return Step::Ask(Ask::Wish(request, wish), Purpose::Other);
+        let WriteRequest::Command(Command::Campaign { election, .. }) = &write else {
+            return Dispatch::ToReplica(ReplicaRequest::Wish(request, write), RequestKind::Other);
         };
-        if let Err(why) = self.has_room(client, &Scope::of(election)) {
-            return Step::Answer(Reply::Denied { why });
+        if let Err(reason) = self.check_limits(client, &Scope::of(election)) {
+            return Dispatch::Respond(Reply::Denied { why: reason });
         }
-        // The campaign may have been granted through another node, and revoked since: the ledger
-        // would answer it as it did then.
-        self.contend(reads, client, election);
-        let purpose = Purpose::Campaign(election.clone());
-        Step::Ask(Ask::Wish(request, wish), purpose)
+        // The campaign may have been granted through another node and revoked since, and the ledger
+        // would return the cached grant. So notify the client of the current state.
+        self.contend(reader, client, election);
+        let kind = RequestKind::Campaign(election.clone());
+        Dispatch::ToReplica(ReplicaRequest::Wish(request, write), kind)
     }
 
     fn on_subscribe(
         &mut self,
-        reads: Reads<'_>,
+        reader: LedgerReader<'_>,
         client: u64,
         elections: &[ElectionName],
         prefix: Option<String>,
         interest: Interest,
     ) -> Reply {
-        if let Err(why) = self.has_room(client, &Scope { elections, prefix: prefix.as_deref() }) {
-            return Reply::Denied { why };
+        if let Err(reason) =
+            self.check_limits(client, &Scope { elections, prefix: prefix.as_deref() })
+        {
+            return Reply::Denied { why: reason };
         }
-        self.has_wavered |= reads.knows() != self.knows;
+        self.freshness_flapped |= reader.is_fresh() != self.is_fresh;
         for election in elections {
             if interest == Interest::Contends {
-                self.contend(reads, client, election);
+                self.contend(reader, client, election);
             } else {
-                self.audience.subscriptions.follow(client, election.clone(), interest);
-                self.audience.show_to(client, election, &reads);
+                self.registry.subscriptions.subscribe(client, election.clone(), interest);
+                self.registry.publish_to(client, election, &reader);
             }
         }
         if let Some(prefix) = prefix {
-            self.audience.subscriptions.follow_prefix(client, prefix.clone(), interest);
-            self.audience.show_below(client, &prefix, &reads);
+            self.registry.subscriptions.subscribe_prefix(client, prefix.clone(), interest);
+            self.registry.publish_prefix(client, &prefix, &reader);
         }
         Reply::Subscribed
     }
 
-    /// A relay follows for all the processes behind it, and has counted what each of them does.
-    fn has_room(&self, client: u64, scope: &Scope<'_>) -> Result<(), String> {
-        match self.audience.is_relay(client) {
-            true => Ok(()),
-            false => self.audience.subscriptions.has_room(client, scope),
+    /// A relay subscribes for all the processes behind it, and enforces the limits for each itself.
+    fn check_limits(&self, client: u64, scope: &Scope<'_>) -> Result<(), String> {
+        if self.registry.is_relay(client) {
+            Ok(())
+        } else {
+            self.registry.subscriptions.check_limits(client, scope)
         }
     }
 
-    /// A client contends from now on, and has yet to hear how the contest stands. A relay may have
-    /// heard that already, but not the process behind it.
-    fn contend(&mut self, reads: Reads<'_>, client: u64, election: &ElectionName) {
-        self.audience.subscriptions.follow(client, election.clone(), Interest::Contends);
-        self.audience.mark(client, election, &seen(reads.ledger(), election), reads.urgency());
+    /// Subscribes a client as a contender and queues a notification. A relay may already have the
+    /// state, but the process behind it does not.
+    fn contend(&mut self, reader: LedgerReader<'_>, client: u64, election: &ElectionName) {
+        self.registry.subscriptions.subscribe(client, election.clone(), Interest::Contends);
+        self.registry.notify(client, election, &seen(reader.ledger(), election), reader.urgency());
     }
 
     /// Like [`Self::contend`], unless the client contends already and so has missed nothing.
-    fn keep_contending(&mut self, reads: Reads<'_>, client: u64, election: &ElectionName) {
-        if !self.audience.subscriptions.contends(client, election) {
-            self.contend(reads, client, election);
+    fn ensure_contending(
+        &mut self,
+        reader: LedgerReader<'_>,
+        client: u64,
+        election: &ElectionName,
+    ) {
+        if !self.registry.subscriptions.contends(client, election) {
+            self.contend(reader, client, election);
         }
     }
 
-    /// A process may contend for another election with each piece of work, so a contest is forgotten
-    /// with its last candidate. Its marks stay.
+    /// A process may use a new election for each work item, so contender subscriptions are dropped
+    /// when the last candidate leaves. Pending notifications are kept.
     fn forget_if_over(&mut self, ledger: &Ledger, election: &ElectionName) {
         if ledger.election(election).is_none_or(|election| election.candidates() == 0) {
-            self.audience.subscriptions.end_contest(election);
+            self.registry.subscriptions.end_contest(election);
         }
     }
 
     // The replica
 
-    /// The replica answers what a client has asked.
-    pub fn answered(
+    /// Handles the replica's response to a client request.
+    pub fn on_replica_response(
         &mut self,
         replica: &Replica,
         (client, number): (u64, u64),
-        answer: Answer,
+        response: ReplicaResponse,
         now: Moment,
     ) {
-        let Some((purpose, asked)) = self.open.remove(&(client, number)) else { return };
-        if matches!(purpose, Purpose::Renewal(_) | Purpose::KeepAlive(_)) {
-            self.renewals.add(now.since(asked));
+        let Some((kind, received_at)) = self.pending.remove(&(client, number)) else { return };
+        if matches!(kind, RequestKind::Renewal(_) | RequestKind::KeepAlive(_)) {
+            self.renewals.add(now.since(received_at));
         }
-        let (reads, ledger) = (self.reads(replica, now), replica.ledger());
-        let reply = match (purpose, answer) {
-            (_, Answer::Unavailable { why }) => Reply::Unavailable { why },
-            (_, Answer::Accepted) => Reply::Accepted,
-            (Purpose::Campaign(election), Answer::Outcome(outcome)) => {
+        let reader = self.reader(replica, now);
+        let ledger = replica.ledger();
+        let reply = match (kind, response) {
+            (_, ReplicaResponse::Unavailable { why: reason }) => Reply::Unavailable { why: reason },
+            (_, ReplicaResponse::Accepted) => Reply::Accepted,
+            (RequestKind::Campaign(election), ReplicaResponse::Outcome(outcome)) => {
                 match outcome {
                     Outcome::Refused(_) => self.forget_if_over(ledger, &election),
-                    // The last of the others may have left while the campaign was under way.
-                    _ => self.keep_contending(reads, client, &election),
+                    // The last other candidate may have left while the campaign was in flight.
+                    _ => self.ensure_contending(reader, client, &election),
                 }
                 Reply::Outcome(outcome)
             }
-            (_, Answer::Outcome(outcome)) => Reply::Outcome(outcome),
-            (Purpose::Renewal(session), Answer::Confirmed { gone }) => {
-                // A relay renews a session alone when its process has just come over to that relay.
-                if let Some(it) = ledger.session(session).filter(|_| self.audience.is_relay(client))
+            (_, ReplicaResponse::Outcome(outcome)) => Reply::Outcome(outcome),
+            (RequestKind::Renewal(session), ReplicaResponse::Confirmed { gone }) => {
+                // A relay sends an unbatched renewal when the process has just moved to that relay.
+                if let Some(state) =
+                    ledger.session(session).filter(|_| self.registry.is_relay(client))
                 {
-                    it.elections().for_each(|election| self.contend(reads, client, election));
+                    state.elections().for_each(|election| self.contend(reader, client, election));
                 }
-                self.carry(reads, client, session);
+                self.register_renewer(reader, client, session);
                 if gone.contains(&session) { Reply::Gone } else { Reply::Renewed }
             }
-            (Purpose::KeepAlive(sessions), Answer::Confirmed { gone }) => {
-                sessions.into_iter().for_each(|session| self.carry(reads, client, session));
-                let relay = self.audience.client(client).and_then(|client| client.relay);
-                let role = relay.and_then(|id| ledger.members().get(id)).map(|it| it.role);
-                let clients = u32::try_from(self.audience.clients().len()).unwrap_or(u32::MAX);
+            (RequestKind::KeepAlive(sessions), ReplicaResponse::Confirmed { gone }) => {
+                sessions
+                    .into_iter()
+                    .for_each(|session| self.register_renewer(reader, client, session));
+                let relay = self.registry.client(client).and_then(|client| client.relay);
+                let role = relay.and_then(|id| ledger.members().get(id)).map(|member| member.role);
+                let clients = u32::try_from(self.registry.clients().len()).unwrap_or(u32::MAX);
                 Reply::Alive { gone, role, version: ledger.version(), clients }
             }
-            (Purpose::Records(about), Answer::Confirmed { .. }) => records::read(replica, &about),
-            (_, Answer::Confirmed { .. }) => Reply::Confirmed,
+            (RequestKind::Records(query), ReplicaResponse::Confirmed { .. }) => {
+                records::read(replica, &query)
+            }
+            (_, ReplicaResponse::Confirmed { .. }) => Reply::Confirmed,
         };
-        self.audience.answer(client, number, reply);
+        self.registry.respond(client, number, reply);
     }
 
-    /// A client is about to hear that a session is renewed. If it has come over from another node,
-    /// it has yet to hear how the contests of that session stand: an eviction waits for the
-    /// renewals from before it, and for no others.
-    fn carry(&mut self, reads: Reads<'_>, client: u64, id: SessionId) {
-        let Some(session) = reads.ledger().session(id) else { return };
-        if self.carriers.insert((id, client)) {
-            session.elections().for_each(|election| self.keep_contending(reads, client, election));
+    /// Called before a renewal is acknowledged. A client that moved here from another node must
+    /// first be notified of the state of the session's elections: an eviction waits out only the
+    /// renewals that preceded it.
+    fn register_renewer(&mut self, reader: LedgerReader<'_>, client: u64, id: SessionId) {
+        let Some(session) = reader.ledger().session(id) else { return };
+        if self.renewers.insert((id, client)) {
+            session
+                .elections()
+                .for_each(|election| self.ensure_contending(reader, client, election));
         }
     }
 
-    fn carriers_of(&self, session: SessionId) -> Vec<u64> {
-        let carriers = self.carriers.range((session, 0)..=(session, u64::MAX));
-        carriers.map(|(_, client)| *client).collect()
+    fn renewers_of(&self, session: SessionId) -> Vec<u64> {
+        let renewers = self.renewers.range((session, 0)..=(session, u64::MAX));
+        renewers.map(|(_, client)| *client).collect()
     }
 
-    /// The replica has applied these changes, or a snapshot if there are none.
+    /// Publishes events that the replica has applied. An empty slice means a snapshot was
+    /// installed.
     pub fn published(&mut self, replica: &Replica, events: &[Event], now: Now) {
-        let reads = self.reads(replica, now.moment);
-        self.has_wavered |= reads.knows() != self.knows;
+        let reader = self.reader(replica, now.moment);
+        self.freshness_flapped |= reader.is_fresh() != self.is_fresh;
         self.traces.applied(events, now.wall);
         if events.is_empty() || events.iter().any(|event| event.kind.is_about_members()) {
-            self.audience.learn_voters(&voters(replica.ledger()));
+            self.registry.update_voters(&voters(replica.ledger()));
         }
         if events.is_empty() {
-            return self.installed(reads);
+            return self.on_snapshot(reader);
         }
-        self.mark_contests(reads, events, now.wall);
-        // A node that told watchers of thousands of changes at once would miss its heartbeats.
-        let when = if events.len() > MANY { Urgency::Later } else { Urgency::Now };
+        self.notify_contenders(reader, events, now.wall);
+        // Pushing thousands of changes at once would make the node miss its heartbeats.
+        let urgency = if events.len() > MAX_BURST { Urgency::Later } else { Urgency::Now };
         for (election, events) in by_election(events) {
-            let least = if matter(events) { Interest::Observes } else { Interest::Records };
-            let push = || Some(Push { events: events.to_vec(), ..reads.push(election)? });
-            self.audience.show(election, least, when, push);
+            let min_interest =
+                if affect_leadership(events) { Interest::Observes } else { Interest::Records };
+            let push = || Some(Push { events: events.to_vec(), ..reader.push(election)? });
+            self.registry.publish(election, min_interest, urgency, push);
         }
     }
 
-    /// Marks what has changed for contenders, and tells the next leaders before a crowd of others.
-    fn mark_contests(&mut self, reads: Reads<'_>, events: &[Event], wall: WallTime) {
-        let (ledger, when) = (reads.ledger(), reads.urgency());
-        for (election, _) in by_election(events).filter(|(_, events)| matter(events)) {
-            self.audience.mark_all(election, &seen(ledger, election), when);
+    /// Queues notifications for contenders, and sends those of new leaders ahead of all others.
+    fn notify_contenders(&mut self, reader: LedgerReader<'_>, events: &[Event], wall: WallTime) {
+        let ledger = reader.ledger();
+        let urgency = reader.urgency();
+        for (election, _) in by_election(events).filter(|(_, events)| affect_leadership(events)) {
+            self.registry.notify_contenders(election, &seen(ledger, election), urgency);
         }
         let mut successors = BTreeSet::new();
         for event in events {
             match &event.kind {
                 EventKind::CandidateJoined { election, candidate } => {
-                    self.joined(reads, election, candidate);
+                    self.on_candidate_joined(reader, election, candidate);
                 }
                 EventKind::CandidateLeft { election, .. } => self.forget_if_over(ledger, election),
                 EventKind::Elected { election, session, .. }
-                    if when == Urgency::Now && self.serves(*session) =>
+                    if urgency == Urgency::Now && self.serves(*session) =>
                 {
-                    successors.extend(self.carriers_of(*session));
-                    self.traces.told(election, wall);
+                    successors.extend(self.renewers_of(*session));
+                    self.traces.record_notified(election, wall);
                 }
                 EventKind::SessionClosed { session, .. } => {
-                    for client in self.carriers_of(*session) {
-                        self.carriers.remove(&(*session, client));
+                    for client in self.renewers_of(*session) {
+                        self.renewers.remove(&(*session, client));
                     }
                 }
                 _ => {}
             }
         }
         for client in successors {
-            self.audience.send_marks(client);
-            self.audience.outlet().hurry(client);
+            self.registry.send_notifications(client);
+            self.registry.sink().hurry(client);
         }
     }
 
     /// A session may join through another node than the one that renews it.
-    fn joined(&mut self, reads: Reads<'_>, election: &ElectionName, candidate: &CandidateId) {
-        let joined = reads.ledger().election(election).and_then(|it| it.candidate_named(candidate));
-        for client in joined.map(|it| self.carriers_of(it.session)).unwrap_or_default() {
-            self.keep_contending(reads, client, election);
+    fn on_candidate_joined(
+        &mut self,
+        reader: LedgerReader<'_>,
+        election: &ElectionName,
+        candidate: &CandidateId,
+    ) {
+        let entry =
+            reader.ledger().election(election).and_then(|found| found.candidate_named(candidate));
+        for client in entry.map(|found| self.renewers_of(found.session)).unwrap_or_default() {
+            self.ensure_contending(reader, client, election);
         }
     }
 
-    /// A snapshot has taken the place of changes that this node never saw, evictions among them.
-    fn installed(&mut self, reads: Reads<'_>) {
-        self.carriers.clear();
-        for election in self.audience.subscriptions.contended() {
-            self.audience.mark_all(&election, &seen(reads.ledger(), &election), reads.urgency());
+    /// Resyncs clients after a snapshot, which may hide changes such as evictions.
+    fn on_snapshot(&mut self, reader: LedgerReader<'_>) {
+        self.renewers.clear();
+        for election in self.registry.subscriptions.contended() {
+            self.registry.notify_contenders(
+                &election,
+                &seen(reader.ledger(), &election),
+                reader.urgency(),
+            );
         }
-        self.audience.show_everything(&reads);
+        self.registry.publish_all(&reader);
     }
 
-    /// This node has seen a process die. Only its traces of failovers need that.
+    /// Records that this node saw a process die. Used only for failover traces.
     pub fn saw_death(&mut self, process: Incarnation, at: WallTime) {
-        self.traces.died(process, at);
+        self.traces.record_death(process, at);
     }
 
-    /// This node has heard who leads the quorum. Only its traces of failovers need that.
+    /// Records that this node learned of a quorum leader. Used only for failover traces.
     pub fn saw_quorum_leader(&mut self, at: WallTime) {
         self.traces.quorum_led(at);
     }
@@ -429,81 +474,85 @@ impl<O: Outlet> Voter<O> {
 
     /// Sends what is due.
     pub fn flush(&mut self, replica: &Replica, now: Moment) {
-        let reads = self.reads(replica, now);
+        let reader = self.reader(replica, now);
         if replica.contact_age(now).is_some() {
             self.traces.up_to_date(replica.ledger().revision());
         }
-        if reads.knows() {
-            self.audience.release_marks();
+        if reader.is_fresh() {
+            self.registry.release_notifications();
         }
-        self.audience.flush();
-        let has_turned = std::mem::replace(&mut self.knows, reads.knows()) != self.knows;
-        if std::mem::take(&mut self.has_wavered) || has_turned {
-            self.audience.show_freshness(&reads);
+        self.registry.flush();
+        let freshness_changed =
+            std::mem::replace(&mut self.is_fresh, reader.is_fresh()) != self.is_fresh;
+        if std::mem::take(&mut self.freshness_flapped) || freshness_changed {
+            self.registry.publish_freshness(&reader);
         }
         for (client, number, reply) in self.readers.due(replica, now) {
-            self.audience.answer(client, number, reply);
+            self.registry.respond(client, number, reply);
         }
         if !replica.has_to_apply() {
-            self.audience.work_off(&reads, now);
+            self.registry.drain_backlog(&reader, now);
         }
     }
 
-    /// The frames of the last flush have left. A shell in which that takes time says so, and watchers
-    /// that are behind then wait in proportion.
+    /// Reports that the frames of the last flush have been written. If that takes time in this
+    /// shell, the delay for lagging watchers scales with it.
     pub fn flushed(&mut self, now: Moment) {
-        self.audience.rest(now);
+        self.registry.on_flushed(now);
     }
 
     /// When [`Voter::flush`] must be called at the latest.
     #[must_use]
     pub fn next_deadline(&self, replica: &Replica, now: Moment) -> Option<Moment> {
-        let age = replica.contact_age(now).filter(|_| self.knows);
-        let unknown = age.map(|age| now + self.limit.saturating_sub(age) + Duration::from_nanos(1));
-        let deadlines = [unknown, self.readers.next_deadline(), self.audience.next_deadline()];
+        let age = replica.contact_age(now).filter(|_| self.is_fresh);
+        let stale_at =
+            age.map(|age| now + self.max_staleness.saturating_sub(age) + Duration::from_nanos(1));
+        let deadlines = [stale_at, self.readers.next_deadline(), self.registry.next_deadline()];
         deadlines.into_iter().flatten().min()
     }
 
-    fn reads<'a>(&self, replica: &'a Replica, now: Moment) -> Reads<'a> {
-        Reads::new(replica, self.limit, now)
+    fn reader<'a>(&self, replica: &'a Replica, now: Moment) -> LedgerReader<'a> {
+        LedgerReader::new(replica, self.max_staleness, now)
     }
 }
 
-/// What follows from a question.
-enum Step {
-    Ask(Ask, Purpose),
-    Answer(Reply),
+/// How to handle a request.
+enum Dispatch {
+    ToReplica(ReplicaRequest, RequestKind),
+    Respond(Reply),
     Wait,
 }
 
-fn denied(why: &str) -> Reply {
-    Reply::Denied { why: why.to_owned() }
+fn denied(reason: &str) -> Reply {
+    Reply::Denied { why: reason.to_owned() }
 }
 
-fn transfer(ledger: &Ledger, to: Option<&NodeName>) -> Step {
+fn transfer(ledger: &Ledger, to: Option<&NodeName>) -> Dispatch {
     let target = to.map(|name| ledger.members().find(name).map(|(id, _)| id).ok_or(name));
     match target.transpose() {
-        Ok(target) => Step::Ask(Ask::TransferQuorum(target), Purpose::Other),
+        Ok(target) => {
+            Dispatch::ToReplica(ReplicaRequest::TransferQuorum(target), RequestKind::Other)
+        }
         Err(name) => {
             let refusal = Refusal::Member { why: format!("no node is named {name}") };
-            Step::Answer(Reply::Outcome(Outcome::Refused(refusal)))
+            Dispatch::Respond(Reply::Outcome(Outcome::Refused(refusal)))
         }
     }
 }
 
 /// The addresses of the nodes that keep the log.
 fn voters(ledger: &Ledger) -> Vec<String> {
-    let keeping = ledger.members().iter().filter(|(_, member)| member.role != Role::Relay);
-    keeping.map(|(_, member)| member.address.clone()).collect()
+    let with_log = ledger.members().iter().filter(|(_, member)| member.role != Role::Relay);
+    with_log.map(|(_, member)| member.address.clone()).collect()
 }
 
-/// Runs of changes that concern one election.
+/// Groups consecutive events by election.
 fn by_election(events: &[Event]) -> impl Iterator<Item = (&ElectionName, &[Event])> {
-    let runs = events.chunk_by(|one, next| one.kind.election() == next.kind.election());
+    let runs = events.chunk_by(|a, b| a.kind.election() == b.kind.election());
     runs.filter_map(|events| Some((events[0].kind.election()?, events)))
 }
 
-/// Whether these change who leads, or what the leader must know.
-fn matter(events: &[Event]) -> bool {
+/// Whether these events change the leader, or anything the leader must know.
+fn affect_leadership(events: &[Event]) -> bool {
     events.iter().any(|event| !event.kind.can_wait())
 }

@@ -1,84 +1,86 @@
-//! What clients ask about records, and what they are answered.
+//! Requests and responses about records.
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
     Revision, SessionId,
-    ledger::records::{Blob, Changed, Forgotten, Found, Keys, Limits, Query, Since},
+    ledger::records::{Blob, ChangeBatch, Compacted, KeyRange, Limits, Query, QueryResult, Since},
     timing::Ttl,
 };
 
-/// Longest answer about records, in bytes: a frame to a client must hold it.
-pub const MAX_ANSWER: usize = 3 << 20;
+/// Maximum size of a response about records, so that it fits in a frame.
+pub const MAX_RESPONSE_BYTES: usize = 3 << 20;
 
-/// A question about records. They are written with [`tenure_core::ledger::Command::Transact`].
+/// A read request for records. Writes use [`tenure_core::ledger::Command::Transact`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum AboutRecords {
-    /// Answered with [`RecordsAnswer::Found`].
+pub enum RecordsRequest {
+    /// Answered with [`RecordsResult::Found`].
     Find {
         /// Which records.
         query: Query,
-        /// Whether a quorum must confirm that the answer is current; without it, it may be old.
+        /// Whether the read is linearizable, that is, confirmed by a quorum. Otherwise it may be
+        /// stale.
         present: bool,
     },
-    /// Answered with [`RecordsAnswer::Changed`] or [`RecordsAnswer::Forgotten`]: at once if there
-    /// are changes, or else when there are, and without any after a while.
+    /// A long poll for changes. Answered with [`RecordsResult::Changed`] or
+    /// [`RecordsResult::Forgotten`] as soon as there are changes, or with an empty list after a
+    /// timeout.
     Follow {
-        /// From where on.
+        /// The start position.
         since: Since,
-        /// Only of these; none means all.
-        keys: Option<Keys>,
+        /// Only changes to these keys; `None` means all.
+        keys: Option<KeyRange>,
     },
-    /// Answered with [`RecordsAnswer::Session`].
+    /// Answered with [`RecordsResult::Session`].
     Session {
         /// The session.
         session: SessionId,
-        /// Only the length of its lease: its keys may be too many for one answer. An older node
-        /// gives them all the same.
+        /// Return only the TTL, since the keys may not fit in one response. An older node returns
+        /// them anyway.
         #[serde(default, skip_serializing_if = "core::ops::Not::not")]
         without_keys: bool,
     },
-    /// The sessions without a process. Answered with [`RecordsAnswer::Leases`].
+    /// The sessions without a process. Answered with [`RecordsResult::Leases`].
     Leases,
 }
 
-/// An answer about records, and how far the node that gives it has come.
+/// A response about records, with the responding node's position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordsReply {
-    /// The last change of the ledger that the answer takes in.
+    /// The ledger revision that the response reflects.
     pub revision: Revision,
-    /// The last change of a record among those.
+    /// The revision of the last record change up to then.
     pub changed: Revision,
-    /// The number of the next change of a record, to follow from there on.
+    /// The number of the next record change, from which to continue polling.
     pub next: u64,
-    /// How many bytes are in all records.
+    /// Total size of all records, in bytes.
     pub bytes: u64,
-    /// How much room they have.
+    /// The size limits for records.
     pub limits: Limits,
     /// The Raft term.
     pub term: u64,
-    /// The answer.
-    pub answer: RecordsAnswer,
+    /// The result.
+    pub answer: RecordsResult,
 }
 
-/// Answers about records.
+/// The result of a request about records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RecordsAnswer {
-    /// These records.
-    Found(Found),
-    /// What changed, and from where on to ask next.
-    Changed(Changed),
-    /// The changes asked for are not known any more.
-    Forgotten(Forgotten),
-    /// A session, as far as records go.
+pub enum RecordsResult {
+    /// The matching records.
+    Found(QueryResult),
+    /// The changes, and the position for the next poll.
+    Changed(ChangeBatch),
+    /// The requested changes have been compacted.
+    Forgotten(Compacted),
+    /// A session's TTL and keys.
     Session {
-        /// The length of its lease; none when it is not open.
+        /// The TTL of its lease; `None` if it is not open.
         ttl: Option<Ttl>,
-        /// The keys of the records that end with it, if they were asked for.
+        /// The keys of the records bound to it, if requested.
         keys: Vec<Blob>,
     },
-    /// These sessions, in the order of their numbers.
+    /// The sessions without a process, sorted by number.
     Leases(Vec<SessionId>),
 }
 
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_that_know_only_whole_sessions_ask_and_are_asked() {
+    fn session_request_is_compatible_with_older_versions() {
         #[derive(Debug, PartialEq, Serialize, Deserialize)]
         #[serde(rename_all = "snake_case")]
         enum Older {
@@ -101,16 +103,17 @@ mod tests {
         let session = SessionId::lease(7);
         let older = tenure_replica::encode(&Older::Session { session });
         for without_keys in [false, true] {
-            let asked = AboutRecords::Session { session, without_keys };
-            let bytes = tenure_replica::encode(&asked);
+            let request = RecordsRequest::Session { session, without_keys };
+            let bytes = tenure_replica::encode(&request);
             assert_eq!(tenure_replica::decode(&bytes), Ok(Older::Session { session }));
-            assert_eq!(tenure_replica::decode(&older) == Ok(asked), !without_keys);
+            assert_eq!(tenure_replica::decode(&older) == Ok(request), !without_keys);
         }
     }
 
     #[test]
-    fn no_change_is_longer_in_a_message_than_it_says() {
-        let (number, at) = (u64::MAX, Revision::new(u64::MAX));
+    fn encoded_change_fits_its_size_estimate() {
+        let number = u64::MAX;
+        let at = Revision::new(u64::MAX);
         let process = Incarnation::from_random(number);
         let record = Record {
             value: Blob::from(vec![b'v'; 70_000]),
@@ -120,7 +123,8 @@ mod tests {
             session: Some(SessionId { process, number: u32::MAX }),
             leads: true,
         };
-        let (key, before) = (Blob::from(vec![b'k'; 1000]), Some(record.clone()));
+        let key = Blob::from(vec![b'k'; 1000]);
+        let before = Some(record.clone());
         let change = Change { revision: at, key, record: Some(record), before };
         let length = tenure_replica::encode(&change).len();
         assert!(length <= change.most_bytes(), "{length}");

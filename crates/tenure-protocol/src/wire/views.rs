@@ -1,4 +1,4 @@
-//! Elections and the cluster, as one node shows them.
+//! One node's view of the elections and the cluster.
 
 use core::time::Duration;
 
@@ -11,21 +11,21 @@ use tenure_core::{
 };
 use tenure_replica::{RaftRole, Status};
 
-use super::{Times, Trace};
+use super::{FailoverTrace, LatencyHistogram};
 
-/// One line of a list of elections.
+/// One entry in a list of elections.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ElectionLine {
+pub struct ElectionSummary {
     /// The election.
     pub election: ElectionName,
-    /// Who leads.
+    /// The current leader.
     pub sighting: Sighting,
-    /// How many contend.
+    /// Number of candidates.
     pub candidates: u32,
     /// Whether the election is paused.
     pub paused: bool,
-    /// How long the lease of the leader lasts from now on if it is not renewed. Only the quorum
-    /// leader knows, and an older node does not say.
+    /// The time remaining on the leader's lease. Only the quorum leader knows it, and older nodes
+    /// omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left: Option<Duration>,
     /// What its leaders have reported about their work: all of it in an [`ElectionDetail`], and
@@ -49,38 +49,37 @@ pub struct WaitingCandidate {
     pub rank: u64,
 }
 
-/// One election in full.
+/// The details of one election.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ElectionDetail {
-    /// The election's line in a list.
-    pub line: ElectionLine,
+    /// The election's summary.
+    pub line: ElectionSummary,
     /// Whether the leader is asked to hand over, and to which candidate, if one is named.
     pub handover: Option<Option<CandidateId>>,
     /// Whether the tenure is revoked.
     pub revoked: bool,
     /// The waiting candidates, the next leader first.
     pub waiting: Vec<WaitingCandidate>,
-    /// Whether others wait behind them that did not fit into this answer.
+    /// Whether more candidates are waiting than fit in this response.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub more: bool,
     /// The banned candidates.
     pub banned: Vec<CandidateId>,
-    /// The banned candidates with the lengths of their bans; an older node does not say.
+    /// The banned candidates with the durations of their bans. Older nodes omit it.
     #[serde(default)]
     pub bans: Vec<Ban>,
-    /// For how long nobody led before the present tenure.
+    /// How long there was no leader before the current tenure.
     pub gap: Option<Duration>,
-    /// The last slot of its work that was taken, and the tenure that took it; an older node does not
-    /// say.
+    /// The last slot that was claimed, and the tenure that claimed it. Older nodes omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<(Value, Token)>,
     /// Past tenures, oldest first.
     pub history: Vec<PastTenure>,
-    /// The latest changes of leaders, step by step, as the node that answers saw them, oldest
-    /// first. It forgets them when it ends; an older node does not say.
+    /// Timelines of recent leader changes, as the responding node saw them, oldest first. They are
+    /// lost on restart, and older nodes omit them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub traces: Vec<Trace>,
-    /// The cluster's latest outages, oldest first; an older node does not say.
+    pub traces: Vec<FailoverTrace>,
+    /// The cluster's latest outages, oldest first. Older nodes omit them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<Outage>,
 }
@@ -96,10 +95,10 @@ pub struct MemberView {
     pub address: String,
     /// Whether the node votes.
     pub role: Role,
-    /// Where the node is, if it says so.
+    /// The node's zone, if it reports one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Zone>,
-    /// The node is about to give its vote up, because another node has it already.
+    /// The node is about to give up its vote, because its replacement already votes.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub retiring: bool,
 }
@@ -125,7 +124,7 @@ impl MemberView {
 pub struct ClusterView {
     /// The cluster.
     pub cluster: ClusterId,
-    /// The node that answers.
+    /// The responding node.
     pub node: NodeName,
     /// The node's process id.
     pub pid: u32,
@@ -133,13 +132,13 @@ pub struct ClusterView {
     pub software: String,
     /// All nodes.
     pub members: Vec<MemberView>,
-    /// The replica of the node that answers.
+    /// The status of the responding node's replica.
     pub status: Status,
     /// Number of the last applied change.
     pub revision: Revision,
     /// Open sessions.
     pub sessions: u64,
-    /// Elections that are remembered.
+    /// Number of elections in the ledger.
     pub elections: u64,
     /// Wall time at the node.
     pub at: WallTime,
@@ -148,16 +147,17 @@ pub struct ClusterView {
     /// The node's certificate, when it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateView>,
-    /// The clients of this node whose certificates end soon, and when; an older node does not say.
+    /// Clients of this node whose certificates expire soon, with the expiry times. Older nodes omit
+    /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ending_clients: Vec<(String, WallTime)>,
-    /// How long this node waited for its disk; an older one does not say.
+    /// This node's fsync latency. Older nodes omit it.
     #[serde(default)]
-    pub flushes: Times,
-    /// How long renewals waited here until a quorum had confirmed them; an older node does not say.
+    pub flushes: LatencyHistogram,
+    /// How long renewals waited here for quorum confirmation. Older nodes omit it.
     #[serde(default)]
-    pub renewals: Times,
-    /// The clusters that this one took the place of; an older node does not say.
+    pub renewals: LatencyHistogram,
+    /// The clusters that this one replaced. Older nodes omit them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<ClusterId>,
     /// The random id of this founding of the cluster; none before cluster version 4.
@@ -166,15 +166,15 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// Whether the node follows, or is, a leader of the quorum. A learner does not say: it does not notice
-    /// when that one is gone.
+    /// Whether the node is, or follows, a quorum leader. Always false for a learner, which does not
+    /// notice when the leader is gone.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         self.status.leader.is_some() && self.status.role != RaftRole::Learner
     }
 }
 
-/// How long the certificate of a node is good for.
+/// The validity of a node's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateView {
     /// When the certificate expires.

@@ -1,4 +1,4 @@
-//! Where a quorum is reached.
+//! Quorum endpoints and URLs.
 
 use std::{fmt, net::IpAddr, path::PathBuf};
 
@@ -8,7 +8,7 @@ use tenure_core::{ClusterId, backend::StoreUrl};
 use super::ClientError;
 use crate::tls::Files;
 
-/// Where one node is reached.
+/// The address of one node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Endpoint {
     /// `host:port`.
@@ -19,7 +19,7 @@ pub enum Endpoint {
 
 impl Endpoint {
     /// Whether the endpoint can only be on this machine.
-    pub(super) fn is_here(&self) -> bool {
+    pub(super) fn is_on_this_host(&self) -> bool {
         match self {
             Self::Tcp(address) => is_loopback(address),
             Self::Unix(_) => true,
@@ -44,33 +44,36 @@ impl fmt::Display for Endpoint {
     }
 }
 
-const TCP: &str = "tenure://";
-const UNIX: &str = "tenure+unix://";
+const TCP_SCHEME: &str = "tenure://";
+const UNIX_SCHEME: &str = "tenure+unix://";
 
-/// What a URL says.
+/// A parsed quorum URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
-    /// Where nodes are.
+    /// The nodes' endpoints.
     pub endpoints: Vec<Endpoint>,
-    /// Where the certificates of this end are; without them, nothing is encrypted.
+    /// The client's certificates. Without them, connections are not encrypted.
     pub certificates: Option<Files>,
-    /// The only cluster that is meant.
+    /// The required cluster id.
     pub cluster: Option<ClusterId>,
 }
 
 impl Address {
-    /// Reads a URL: `tenure://host:port,host:port` or `tenure+unix:///path/to/node.sock`. After a
-    /// `?` follows `certs=DIR`, a directory with `ca.crt`, `tls.crt` and `tls.key`, or the files by
-    /// themselves: `ca=FILE&cert=FILE&key=FILE`. Behind a socket file they are for the other nodes,
-    /// which are asked when that one is gone. `cluster=ID` names the cluster, as
-    /// `tenure cluster status` shows it: nodes of others are refused.
+    /// Parses `tenure://host:port,host:port` or `tenure+unix:///path/to/node.sock`. The query may
+    /// have `certs=DIR`, a directory with `ca.crt`, `tls.crt` and `tls.key`, or
+    /// `ca=FILE&cert=FILE&key=FILE`. With a unix socket, these are used to fail over to other
+    /// nodes. `cluster=ID`, as shown by `tenure cluster status`, rejects the nodes of any other
+    /// cluster.
     ///
     /// # Errors
     /// [`ClientError::Url`] with what is wrong and an example.
     pub fn parse(url: &str) -> Result<Self, ClientError> {
         match url.split_once('?') {
-            Some((bare, query)) if bare.starts_with(TCP) || bare.starts_with(UNIX) => {
-                let (certificates, cluster) = settings(query).map_err(|why| refused(url, why))?;
+            Some((bare, query))
+                if bare.starts_with(TCP_SCHEME) || bare.starts_with(UNIX_SCHEME) =>
+            {
+                let (certificates, cluster) =
+                    parse_query(query).map_err(|reason| url_error(url, reason))?;
                 Ok(Self { endpoints: parse_url(bare)?, certificates, cluster })
             }
             _ => Ok(Self { endpoints: parse_url(url)?, certificates: None, cluster: None }),
@@ -78,20 +81,23 @@ impl Address {
     }
 }
 
-fn settings(query: &str) -> Result<(Option<Files>, Option<ClusterId>), String> {
+fn parse_query(query: &str) -> Result<(Option<Files>, Option<ClusterId>), String> {
     let mut cluster = None;
-    let (mut dir, mut ca, mut cert, mut key) = (None, None, None, None);
+    let mut dir = None;
+    let mut ca = None;
+    let mut cert = None;
+    let mut key = None;
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let value = percent_decode_str(value).decode_utf8();
         let value = value.map_err(|_| String::from("a %XX in it is not UTF-8"))?;
-        let place = match name {
+        let slot = match name {
             "certs" => &mut dir,
             "ca" => &mut ca,
             "cert" => &mut cert,
             "key" => &mut key,
             "cluster" => {
-                cluster = Some(cluster_named(&value)?);
+                cluster = Some(parse_cluster_id(&value)?);
                 continue;
             }
             _ => {
@@ -101,7 +107,7 @@ fn settings(query: &str) -> Result<(Option<Files>, Option<ClusterId>), String> {
                 ));
             }
         };
-        *place = Some(PathBuf::from(value.into_owned()));
+        *slot = Some(PathBuf::from(value.into_owned()));
     }
     let files = match (dir, ca, cert, key) {
         (None, None, None, None) => None,
@@ -112,7 +118,7 @@ fn settings(query: &str) -> Result<(Option<Files>, Option<ClusterId>), String> {
     Ok((files, cluster))
 }
 
-fn cluster_named(text: &str) -> Result<ClusterId, String> {
+fn parse_cluster_id(text: &str) -> Result<ClusterId, String> {
     let is_hex = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let number = u64::from_str_radix(text, 16).ok().filter(|_| is_hex);
     number.map(ClusterId::new).ok_or_else(|| {
@@ -122,42 +128,44 @@ fn cluster_named(text: &str) -> Result<ClusterId, String> {
     })
 }
 
-/// An error about a URL, without a password that somebody wrote into it.
-fn refused(url: &str, why: String) -> ClientError {
-    ClientError::Url { url: StoreUrl::from(url).to_string(), why }
+/// Builds a URL error with any password redacted.
+fn url_error(url: &str, reason: String) -> ClientError {
+    ClientError::Url { url: StoreUrl::from(url).to_string(), why: reason }
 }
 
-/// The endpoints that a URL names which says nothing else; see [`Address::parse`].
+/// Parses the endpoints of a URL without a query; see [`Address::parse`].
 ///
 /// # Errors
 /// [`ClientError::Url`] with what is wrong and an example.
 pub fn parse_url(url: &str) -> Result<Vec<Endpoint>, ClientError> {
-    let bad = |why: String| refused(url, why);
-    if let Some(path) = url.strip_prefix(UNIX) {
+    let invalid = |reason: String| url_error(url, reason);
+    if let Some(path) = url.strip_prefix(UNIX_SCHEME) {
         if !path.starts_with('/') || path.ends_with('/') {
-            return Err(bad(format!(
-                "a socket file needs its full path, for example {UNIX}/run/tenure/node.sock"
+            return Err(invalid(format!(
+                "a socket file needs its full path, for example {UNIX_SCHEME}/run/tenure/node.sock"
             )));
         }
         return Ok(vec![Endpoint::Unix(PathBuf::from(path))]);
     }
-    let Some(list) = url.strip_prefix(TCP) else {
-        return Err(bad(format!("it must begin with {TCP} or {UNIX}")));
+    let Some(list) = url.strip_prefix(TCP_SCHEME) else {
+        return Err(invalid(format!("it must begin with {TCP_SCHEME} or {UNIX_SCHEME}")));
     };
     if list.contains('@') {
-        return Err(bad(String::from("there is an @ in it: a quorum has no users and passwords")));
+        return Err(invalid(String::from(
+            "there is an @ in it: a quorum has no users and passwords",
+        )));
     }
     let list = list.strip_suffix('/').unwrap_or(list);
-    list.split(',').map(|address| endpoint(address).map_err(bad)).collect()
+    list.split(',').map(|address| parse_endpoint(address).map_err(invalid)).collect()
 }
 
-fn endpoint(address: &str) -> Result<Endpoint, String> {
+fn parse_endpoint(address: &str) -> Result<Endpoint, String> {
     let example = "for example tenure://127.0.0.1:7001,127.0.0.1:7002";
     if address.is_empty() {
         return Err(format!("an address is empty, {example}"));
     }
-    if let Some(strange) = address.chars().find(|c| c.is_whitespace() || "/?#".contains(*c)) {
-        return Err(format!("the address {address:?} holds {strange:?}, {example}"));
+    if let Some(invalid_char) = address.chars().find(|c| c.is_whitespace() || "/?#".contains(*c)) {
+        return Err(format!("the address {address:?} contains {invalid_char:?}, {example}"));
     }
     let Some((host, port)) = address.rsplit_once(':') else {
         return Err(format!("the address {address:?} has no port, {example}"));
@@ -178,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_name_endpoints() {
+    fn parses_tcp_and_unix_urls() {
         let tcp = |address: &str| Endpoint::Tcp(address.to_owned());
         assert_eq!(
             parse_url("tenure://127.0.0.1:7001,n2.example:7002").unwrap(),
@@ -193,7 +201,7 @@ mod tests {
 
     #[test]
     fn bad_urls_are_refused_with_the_reason() {
-        for (url, why) in [
+        for (url, reason) in [
             ("http://127.0.0.1:7001", "must begin with"),
             ("127.0.0.1:7001", "must begin with"),
             ("tenure://", "empty"),
@@ -203,11 +211,11 @@ mod tests {
             ("tenure://a:70000", "not a number from 1"),
             ("tenure://:7001", "no host"),
             ("tenure://::1:7001", "brackets"),
-            ("tenure://a:1 ,b:2", "holds ' '"),
+            ("tenure://a:1 ,b:2", "contains ' '"),
             ("tenure+unix://node.sock", "full path"),
         ] {
             let error = parse_url(url).unwrap_err().to_string();
-            assert!(error.contains(why), "{url}: {error}");
+            assert!(error.contains(reason), "{url}: {error}");
             assert!(error.contains(url), "{url}: {error}");
         }
         for url in ["tenure://joe:W7zk@a:1", "tenure://joe:W7/zk@a:1", "redis://:W7zk@a:1"] {
@@ -225,13 +233,13 @@ mod tests {
             Some(Files::within("/a b".as_ref()))
         );
         let three = Files { ca: "/c".into(), cert: "/d".into(), key: "/e".into() };
-        let given = files("?ca=/c&cert=/d&key=/e").unwrap();
-        assert_eq!((given.certificates, given.endpoints.len()), (Some(three), 2));
+        let parsed = files("?ca=/c&cert=/d&key=/e").unwrap();
+        assert_eq!((parsed.certificates, parsed.endpoints.len()), (Some(three), 2));
         let local = Address::parse("tenure+unix:///run/node.sock?certs=/d").unwrap();
         assert_eq!(local.endpoints, [Endpoint::Unix("/run/node.sock".into())]);
         assert!(local.certificates.is_some());
-        for bad in ["?ca=/c", "?certs=/d&key=/e", "?ttl=5"] {
-            assert!(matches!(files(bad), Err(ClientError::Url { .. })), "{bad}");
+        for invalid in ["?ca=/c", "?certs=/d&key=/e", "?ttl=5"] {
+            assert!(matches!(files(invalid), Err(ClientError::Url { .. })), "{invalid}");
         }
     }
 
@@ -242,14 +250,14 @@ mod tests {
         assert_eq!(cluster("cluster=0123456789abcdef").unwrap().cluster, Some(named));
         let both = cluster("certs=/d&cluster=0123456789abcdef").unwrap();
         assert!(both.cluster == Some(named) && both.certificates.is_some());
-        for bad in ["cluster=", "cluster=prod", "cluster=+123456789abcdef"] {
-            let error = cluster(bad).unwrap_err().to_string();
+        for invalid in ["cluster=", "cluster=prod", "cluster=+123456789abcdef"] {
+            let error = cluster(invalid).unwrap_err().to_string();
             assert!(error.contains("cluster status"), "{error}");
         }
     }
 
     #[test]
-    fn only_this_machine_is_loopback() {
+    fn detects_loopback_addresses() {
         for yes in ["127.0.0.1:1", "127.9.9.9:1", "[::1]:1", "localhost:1"] {
             assert!(is_loopback(yes), "{yes}");
         }

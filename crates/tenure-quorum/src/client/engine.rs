@@ -1,4 +1,4 @@
-//! The client's task: keeps one connection, whatever happens to the nodes.
+//! The client's background task. It maintains one connection across node failures.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,186 +13,187 @@ use tokio::{
 
 use super::{
     ClientError, ClientEvent, ClientState,
-    finder::{Discovery, Finder, Target, or_never},
-    line::{Line, LineSender},
-    orders::Order,
-    pending::{OWN_NUMBERS, Pending},
-    silence::{Remedy, Silence},
-    watches::{LAST_SUBSCRIBE, SUBSCRIBE, Watches},
+    command::EngineCommand,
+    connection::{NodeConnection, RequestSender},
+    finder::{Discovery, Finder, Target, or_pending},
+    idle::{IdleAction, IdleTracker},
+    pending::{FIRST_INTERNAL_NUMBER, PendingCalls},
+    watches::{MIN_SUBSCRIBE_NUMBER, SUBSCRIBE_NUMBER, Watches},
 };
 use crate::{
     tls::Credentials,
-    wire::{AboutRecords, ClientFrame, NodeFrame, Question, Rejected, Reply},
+    wire::{ClientFrame, ClientRequest, NodeFrame, RecordsRequest, Rejected, Reply},
 };
 
-/// Numbers whose answers concern the task itself.
-const PING: u64 = u64::MAX;
-const LEARN: u64 = u64::MAX - 1;
-/// Where the nodes are is asked again after so many times the usual silence: older nodes do not tell
-/// of a change by themselves.
-const LEARN_AFTER: u32 = 60;
+/// Frame numbers reserved for the task's own requests.
+const PING_NUMBER: u64 = u64::MAX;
+const VOTERS_NUMBER: u64 = u64::MAX - 1;
+/// Refresh the voter addresses after this many idle timeouts: older nodes do not push changes.
+const VOTERS_REFRESH_FACTOR: u32 = 60;
 
 pub(super) struct Engine {
     shared: Arc<ClientState>,
-    orders: UnboundedReceiver<Order>,
-    line: Option<Line>,
-    /// None when only the node in this process will do.
+    commands: UnboundedReceiver<EngineCommand>,
+    connection: Option<NodeConnection>,
+    /// `None` if only the in-process node may be used.
     finder: Option<Finder>,
-    pending: Pending,
+    pending: PendingCalls,
     watches: Watches,
     /// The client has followed records. A node without a quorum would report no changes, for ever.
     follows_records: bool,
-    raw: Vec<mpsc::Sender<ClientEvent>>,
+    subscribers: Vec<mpsc::Sender<ClientEvent>>,
     /// The caller that waits for the first connection.
-    first: Option<oneshot::Sender<Result<(), ClientError>>>,
-    silence: Silence,
-    /// When a node last said something. One that takes the connection and ends it has not.
-    last_word: Instant,
-    /// Whether the present node has said something.
-    has_spoken: bool,
-    /// When to ask again where the nodes are.
-    learn_at: Instant,
-    /// Whether the watches were told that no node is heard.
-    lost_told: bool,
+    first_connect: Option<oneshot::Sender<Result<(), ClientError>>>,
+    idle: IdleTracker,
+    /// When a frame last arrived. A node that only accepts and closes connections does not count.
+    last_received: Instant,
+    /// Whether the current node has sent a frame.
+    has_responded: bool,
+    refresh_voters_at: Instant,
+    /// Whether the watches were notified that no node is reachable.
+    is_outage_reported: bool,
 }
 
 impl Engine {
     pub(super) fn new(
         shared: Arc<ClientState>,
-        orders: UnboundedReceiver<Order>,
+        commands: UnboundedReceiver<EngineCommand>,
         finder: Option<Finder>,
-        silence: Silence,
-        first: Option<oneshot::Sender<Result<(), ClientError>>>,
+        idle: IdleTracker,
+        first_connect: Option<oneshot::Sender<Result<(), ClientError>>>,
     ) -> Self {
         Self {
             shared,
-            orders,
-            line: None,
-            pending: Pending::new(finder.as_ref().is_some_and(Finder::has_several_addresses)),
+            commands,
+            connection: None,
+            pending: PendingCalls::new(finder.as_ref().is_some_and(Finder::has_several_addresses)),
             finder,
             follows_records: false,
             watches: Watches::default(),
-            raw: Vec::new(),
-            first,
-            silence,
-            last_word: Instant::now(),
-            has_spoken: true,
-            learn_at: Instant::now(),
-            lost_told: false,
+            subscribers: Vec::new(),
+            first_connect,
+            idle,
+            last_received: Instant::now(),
+            has_responded: true,
+            refresh_voters_at: Instant::now(),
+            is_outage_reported: false,
         }
     }
 
-    /// The node in this process serves from the start.
-    pub(super) fn begin_with(&mut self, line: Line) {
-        self.shared.attach(&line);
-        self.find(|finder| finder.connected(&line, None));
-        self.line = Some(line);
+    /// Starts with a connection to the in-process node.
+    pub(super) fn start_with(&mut self, connection: NodeConnection) {
+        self.shared.attach(&connection);
+        self.with_finder(|finder| finder.connected(&connection, None));
+        self.connection = Some(connection);
     }
 
     /// Runs until the last handle is dropped.
     pub(super) async fn run(mut self) {
-        let _watch = self.finder.as_ref().and_then(Finder::credentials).map(Credentials::watched);
-        self.find(Finder::advance);
-        let alarm = sleep_until(self.next_deadline());
-        tokio::pin!(alarm);
+        let _watch =
+            self.finder.as_ref().and_then(Finder::credentials).map(Credentials::spawn_watcher);
+        self.with_finder(Finder::advance);
+        let timer = sleep_until(self.next_deadline());
+        tokio::pin!(timer);
         loop {
-            // Each frame puts the deadline off. An alarm that rings too early and is set again
-            // costs less than one that is set for each frame.
+            // Every frame postpones the deadline. An occasional early wakeup is cheaper than
+            // resetting the timer for each frame.
             let deadline = self.next_deadline();
-            if alarm.is_elapsed() || deadline < alarm.deadline() {
-                alarm.as_mut().reset(deadline);
+            if timer.is_elapsed() || deadline < timer.deadline() {
+                timer.as_mut().reset(deadline);
             }
             tokio::select! {
                 biased;
-                order = self.orders.recv() => match order {
-                    Some(order) => self.on_order(order),
+                command = self.commands.recv() => match command {
+                    Some(command) => self.on_command(command),
                     None => break,
                 },
-                number = self.watches.next_ended() => {
-                    let questions = self.watches.forget(number);
-                    self.cease(questions);
+                number = self.watches.next_dropped() => {
+                    let requests = self.watches.remove(number);
+                    self.unsubscribe(requests);
                 }
-                frame = or_never(self.line.as_mut().map(Line::next)) => match frame {
+                frame = or_pending(self.connection.as_mut().map(NodeConnection::next)) => match frame {
                     Ok(frame) => self.on_frame(frame),
-                    Err(why) => self.on_broken(&why),
+                    Err(reason) => self.on_broken(&reason),
                 },
-                found = or_never(self.finder.as_mut().map(Finder::next)) => self.on_found(found),
-                () = &mut alarm => self.on_time(),
+                discovery = or_pending(self.finder.as_mut().map(Finder::next)) => self.on_discovery(discovery),
+                () = &mut timer => self.on_timer(),
             }
         }
         self.shared.detach();
     }
 
-    fn find(&mut self, act: impl FnOnce(&mut Finder)) {
+    fn with_finder(&mut self, action: impl FnOnce(&mut Finder)) {
         if let Some(finder) = &mut self.finder {
-            act(finder);
+            action(finder);
         }
     }
 
-    fn sender(&self) -> Option<LineSender> {
-        self.line.as_ref().map(|line| line.to.clone())
+    fn sender(&self) -> Option<RequestSender> {
+        self.connection.as_ref().map(|connection| connection.sender.clone())
     }
 
-    fn on_order(&mut self, order: Order) {
-        match order {
-            Order::Ask(question, caller) => {
+    fn on_command(&mut self, command: EngineCommand) {
+        match command {
+            EngineCommand::Request(request, caller) => {
                 if !self.follows_records
-                    && matches!(*question, Question::Records(AboutRecords::Follow { .. }))
+                    && matches!(*request, ClientRequest::Records(RecordsRequest::Follow { .. }))
                 {
                     self.follows_records = true;
                     self.update_observing();
                 }
-                self.pending.add(*question, caller, self.sender().as_ref());
+                self.pending.add(*request, caller, self.sender().as_ref());
             }
-            Order::Watch(scope, answer) => {
-                let lost = self.lost_told.then(|| self.shared.why());
-                let watch = self.watches.begin(scope, lost.as_deref());
-                self.watches.ask(self.sender().as_ref());
+            EngineCommand::Watch(scope, responder) => {
+                let lost = self.is_outage_reported.then(|| self.shared.last_error());
+                let watch = self.watches.add(scope, lost.as_deref());
+                self.watches.subscribe_pending(self.sender().as_ref());
                 self.update_observing();
-                let _ = answer.send(watch);
+                let _ = responder.send(watch);
             }
-            Order::SubscribeRaw(sender) => {
-                if let Some(about) = self.line.as_ref().and_then(|line| line.about.clone()) {
+            EngineCommand::SubscribeRaw(sender) => {
+                if let Some(node) =
+                    self.connection.as_ref().and_then(|connection| connection.node.clone())
+                {
                     // The channel is new and empty.
-                    let _ = sender.try_send(ClientEvent::Connected(about));
+                    let _ = sender.try_send(ClientEvent::Connected(node));
                 }
-                self.raw.push(sender);
+                self.subscribers.push(sender);
             }
-            Order::Late { hurries } => {
-                self.silence.hurries = hurries;
+            EngineCommand::Late { is_urgent } => {
+                self.idle.is_urgent = is_urgent;
                 self.on_late();
-                if !self.silence.is_timed {
-                    self.watch_silence(Instant::now());
+                if !self.idle.uses_timer {
+                    self.check_idle(Instant::now());
                 }
-                if hurries {
-                    self.find(Finder::hurry);
+                if is_urgent {
+                    self.with_finder(Finder::reconnect_now);
                 }
             }
-            Order::Answered => self.find(Finder::answered),
-            Order::Hurry => self.find(Finder::hurry),
-            Order::Home(end, about) => {
-                self.disconnect("the node in this process serves again");
-                self.on_connected(Line::home(end, about), None);
+            EngineCommand::Responded => self.with_finder(Finder::answered),
+            EngineCommand::ReconnectNow => self.with_finder(Finder::reconnect_now),
+            EngineCommand::ReattachLocal(end, node) => {
+                self.disconnect("the in-process node was restarted");
+                self.on_connected(NodeConnection::reattached(end, node), None);
             }
         }
     }
 
-    /// Tells the node what nobody watches any more.
-    fn cease(&mut self, questions: Vec<Question>) {
-        if self.line.as_ref().is_some_and(|line| line.forgets) {
-            questions.into_iter().for_each(|question| self.say(SUBSCRIBE, question));
+    /// Sends unsubscribe requests, if the node supports them.
+    fn unsubscribe(&mut self, requests: Vec<ClientRequest>) {
+        if self.connection.as_ref().is_some_and(|connection| connection.supports_unsubscribe) {
+            requests.into_iter().for_each(|request| self.send(SUBSCRIBE_NUMBER, request));
         }
         self.update_observing();
     }
 
     fn update_observing(&mut self) {
         let is_observing = self.follows_records || !self.watches.is_empty();
-        self.find(|finder| finder.set_observing(is_observing));
+        self.with_finder(|finder| finder.set_observing(is_observing));
     }
 
     /// A response is overdue. How fast other nodes are tried depends on whether this one has a quorum.
     fn on_late(&mut self) {
-        self.find(Finder::late);
+        self.with_finder(Finder::late);
         if self.socket().is_some() {
             self.probe_quorum();
         }
@@ -201,31 +202,31 @@ impl Engine {
     /// A node's view of any election shows whether it has a quorum.
     fn probe_quorum(&self) {
         if let Ok(election) = ElectionName::new("any") {
-            self.say(PING, Question::View { election });
+            self.send(PING_NUMBER, ClientRequest::View { election });
         }
     }
 
     fn on_founding(&mut self, founding: ClusterId) {
         self.shared.founding.get_or_init(|| founding);
-        self.find(|finder| finder.set_founding(founding));
+        self.with_finder(|finder| finder.set_founding(founding));
     }
 
-    fn on_found(&mut self, found: Discovery) {
+    fn on_discovery(&mut self, discovery: Discovery) {
         let Some(finder) = &mut self.finder else { return };
-        match found {
-            Discovery::Node(line, target) if !self.pending.minds_a_move() => {
-                self.disconnect("another connection serves better");
-                self.on_connected(*line, Some(target));
+        match discovery {
+            Discovery::Node(connection, target) if !self.pending.blocks_failover() => {
+                self.disconnect("switched to a better node");
+                self.on_connected(*connection, Some(target));
             }
             Discovery::TwoClusters => {
-                let why = finder.why();
-                tracing::error!("this client no longer contends through these addresses: {why}");
-                self.on_broken(&why);
+                let reason = finder.failure_reason();
+                tracing::error!("this client no longer contends through these addresses: {reason}");
+                self.on_broken(&reason);
             }
-            _ if self.line.is_some() => finder.advance(),
+            _ if self.connection.is_some() => finder.advance(),
             _ => {
                 finder.advance();
-                self.shared.set_why(&finder.why());
+                self.shared.set_last_error(&finder.failure_reason());
                 if let Some(error) = finder.fatal_error() {
                     self.on_fatal_error(error);
                 }
@@ -233,222 +234,230 @@ impl Engine {
         }
     }
 
-    fn on_connected(&mut self, line: Line, target: Option<Target>) {
-        self.silence.connected(Instant::now());
-        self.has_spoken = false;
-        if let Some(founding) = line.founding {
+    fn on_connected(&mut self, connection: NodeConnection, target: Option<Target>) {
+        self.idle.connected(Instant::now());
+        self.has_responded = false;
+        if let Some(founding) = connection.founding {
             self.on_founding(founding);
         }
-        self.shared.attach(&line);
-        self.find(|finder| finder.connected(&line, target));
-        if let Some(about) = &line.about {
-            tracing::debug!(node = %about.name, local = about.local, "connected");
-            self.tell_raw(ClientEvent::Connected(about.clone()));
+        self.shared.attach(&connection);
+        self.with_finder(|finder| finder.connected(&connection, target));
+        if let Some(node) = &connection.node {
+            tracing::debug!(node = %node.name, local = node.local, "connected");
+            self.broadcast(ClientEvent::Connected(node.clone()));
         }
-        self.watches.begin_again();
-        self.watches.ask(Some(&line.to));
-        self.pending.connected(&line.to);
-        self.line = Some(line);
-        self.learn();
-        if let Some(first) = self.first.take() {
-            let _ = first.send(Ok(()));
+        self.watches.on_reconnect();
+        self.watches.subscribe_pending(Some(&connection.sender));
+        self.pending.connected(&connection.sender);
+        self.connection = Some(connection);
+        self.refresh_voters();
+        if let Some(first_connect) = self.first_connect.take() {
+            let _ = first_connect.send(Ok(()));
         }
     }
 
-    /// Every node refuses. The finder goes on all the same, for as long as a handle lives.
+    /// Every node refuses this client. The finder keeps trying while a handle exists.
     fn on_fatal_error(&mut self, error: ClientError) {
-        // Certificates are replaced while the client goes on.
+        // Not final: certificates can be replaced at run time.
         let is_final = !matches!(error, ClientError::Untrusted { .. });
-        let why = error.to_string();
+        let reason = error.to_string();
         let outside =
             !matches!(error, ClientError::Rejected { why: Rejected::Protocol { .. }, .. });
-        if let Some(first) = self.first.take() {
-            let _ = first.send(Err(error));
+        if let Some(first_connect) = self.first_connect.take() {
+            let _ = first_connect.send(Err(error));
         }
         if is_final {
-            self.tell_raw(ClientEvent::Refused { why, outside });
+            self.broadcast(ClientEvent::Refused { why: reason, outside });
         }
     }
 
     /// Ends the connection, if there is one.
-    fn disconnect(&mut self, why: &str) {
-        if self.line.take().is_some() {
-            tracing::debug!("disconnected: {why}");
+    fn disconnect(&mut self, reason: &str) {
+        if self.connection.take().is_some() {
+            tracing::debug!("disconnected: {reason}");
             self.shared.detach();
-            self.shared.set_why(why);
-            self.pending.disconnected(why);
-            self.tell_raw(ClientEvent::Disconnected { why: why.to_owned() });
+            self.shared.set_last_error(reason);
+            self.pending.disconnected(reason);
+            self.broadcast(ClientEvent::Disconnected { why: reason.to_owned() });
         }
     }
 
-    fn on_broken(&mut self, why: &str) {
-        self.disconnect(why);
+    fn on_broken(&mut self, reason: &str) {
+        self.disconnect(reason);
         match &mut self.finder {
-            Some(finder) => finder.lost(self.has_spoken),
-            // Later questions wait until their time is up, since the node may be started again. A
-            // caller that asks again after each answer would otherwise do nothing else.
-            None => self.pending.give_all_up(why),
+            Some(finder) => finder.lost(self.has_responded),
+            // Later requests wait for their timeout, since the node may restart. Failing them
+            // immediately would make retrying callers spin.
+            None => self.pending.fail_all(reason),
         }
     }
 
     fn on_frame(&mut self, frame: NodeFrame) {
-        self.last_word = Instant::now();
-        self.silence.heard(self.last_word);
-        (self.has_spoken, self.lost_told) = (true, false);
+        self.last_received = Instant::now();
+        self.idle.received(self.last_received);
+        (self.has_responded, self.is_outage_reported) = (true, false);
         if let NodeFrame::Answer { reply: Reply::Alive { clients, .. }, .. } = frame {
-            self.find(|finder| finder.set_clients(clients));
+            self.with_finder(|finder| finder.set_clients(clients));
         }
         match frame {
-            NodeFrame::Answer { number: LEARN, reply: Reply::Voters(ref addresses) } => {
+            NodeFrame::Answer { number: VOTERS_NUMBER, reply: Reply::Voters(ref addresses) } => {
                 if addresses.is_empty() {
-                    // The node has no log yet, and may be gone before the usual time.
-                    self.learn_at = Instant::now() + self.silence.usual;
+                    // The node has no log yet, and may be gone before the next regular refresh.
+                    self.refresh_voters_at = Instant::now() + self.idle.base_timeout;
                 } else {
-                    self.find(|finder| finder.learn(addresses.clone()));
-                    self.find(Finder::advance);
+                    self.with_finder(|finder| finder.set_voters(addresses.clone()));
+                    self.with_finder(Finder::advance);
                 }
-                // A relay writes down where the voters are.
-                if self.finder.as_ref().is_some_and(Finder::is_of_relay) {
-                    self.tell_raw(ClientEvent::Frame(frame));
+                // A relay persists the voter addresses.
+                if self.finder.as_ref().is_some_and(Finder::is_relay) {
+                    self.broadcast(ClientEvent::Frame(frame));
                 }
             }
             NodeFrame::Answer { reply: Reply::Founding(id), .. } => self.on_founding(id),
-            NodeFrame::Answer { number: PING, reply: Reply::View(sighting) } => {
+            NodeFrame::Answer { number: PING_NUMBER, reply: Reply::View(sighting) } => {
                 self.on_view(&sighting.view);
             }
-            NodeFrame::Answer { number, reply: Reply::Denied { why } }
-                if (LAST_SUBSCRIBE..SUBSCRIBE).contains(&number) =>
+            NodeFrame::Answer { number, reply: Reply::Denied { why: reason } }
+                if (MIN_SUBSCRIBE_NUMBER..SUBSCRIBE_NUMBER).contains(&number) =>
             {
-                let questions = self.watches.refuse(number, &why);
-                self.cease(questions);
+                let requests = self.watches.refuse(number, &reason);
+                self.unsubscribe(requests);
             }
-            NodeFrame::Answer { number: number @ LAST_SUBSCRIBE.., reply: Reply::Subscribed } => {
-                self.watches.listed(number).into_iter().for_each(|it| self.say(SUBSCRIBE, it));
+            NodeFrame::Answer {
+                number: number @ MIN_SUBSCRIBE_NUMBER..,
+                reply: Reply::Subscribed,
+            } => {
+                self.watches
+                    .on_subscribed(number)
+                    .into_iter()
+                    .for_each(|request| self.send(SUBSCRIBE_NUMBER, request));
             }
-            NodeFrame::Answer { number: LAST_SUBSCRIBE.., .. } | NodeFrame::Board { .. } => {}
-            NodeFrame::Answer { number, reply } if number >= OWN_NUMBERS => {
-                if self.pending.answered(number, reply) {
-                    self.find(Finder::answered);
+            NodeFrame::Answer { number: MIN_SUBSCRIBE_NUMBER.., .. } | NodeFrame::Board { .. } => {}
+            NodeFrame::Answer { number, reply } if number >= FIRST_INTERNAL_NUMBER => {
+                if self.pending.on_response(number, reply) {
+                    self.with_finder(Finder::answered);
                 }
             }
             NodeFrame::Answer { .. } | NodeFrame::Contests(_) => {
-                self.tell_raw(ClientEvent::Frame(frame));
+                self.broadcast(ClientEvent::Frame(frame));
             }
             NodeFrame::Push(push) => {
                 self.on_view(&push.sighting.view);
                 let push = Arc::new(*push);
                 self.watches.on_push(&push);
-                if !self.raw.is_empty() {
+                if !self.subscribers.is_empty() {
                     let push = Box::new(Arc::unwrap_or_clone(push));
-                    self.tell_raw(ClientEvent::Frame(NodeFrame::Push(push)));
+                    self.broadcast(ClientEvent::Frame(NodeFrame::Push(push)));
                 }
             }
         }
     }
 
-    /// A node that tells observers that it does not know has no quorum behind it.
+    /// An `Unknown` view means that the node has no quorum.
     fn on_view(&mut self, view: &View) {
-        self.find(|finder| finder.set_has_quorum(*view != View::Unknown));
+        self.with_finder(|finder| finder.set_has_quorum(*view != View::Unknown));
     }
 
-    /// Asks where the nodes are. By the time that the present one is gone, all others may have been
-    /// replaced.
-    fn learn(&mut self) {
-        self.learn_at = Instant::now() + self.silence.usual * LEARN_AFTER;
-        self.say(LEARN, Question::Voters);
+    /// Requests the voter addresses. All other nodes may have been replaced by the time this one
+    /// fails.
+    fn refresh_voters(&mut self) {
+        self.refresh_voters_at = Instant::now() + self.idle.base_timeout * VOTERS_REFRESH_FACTOR;
+        self.send(VOTERS_NUMBER, ClientRequest::Voters);
     }
 
-    fn say(&self, number: u64, question: Question) {
-        if let Some(line) = &self.line
-            && let Err(error) = line.to.send(ClientFrame { number, question })
+    fn send(&self, number: u64, request: ClientRequest) {
+        if let Some(connection) = &self.connection
+            && let Err(error) = connection.sender.send(ClientFrame { number, question: request })
         {
-            tracing::warn!("a question could not be sent: {error}");
+            tracing::warn!("failed to send a request: {error}");
         }
     }
 
-    /// A reader that keeps its channel full is let go of: its channel ends.
-    fn tell_raw(&mut self, event: ClientEvent) {
-        // As a rule there is one reader, and a hundred thousand frames need no copies.
-        let mut copies = std::iter::repeat_n(event, self.raw.len());
-        self.raw.retain(|sender| {
+    /// Sends an event to all raw subscribers, dropping any whose channel is full.
+    fn broadcast(&mut self, event: ClientEvent) {
+        // `repeat_n` avoids a clone in the common case of one subscriber.
+        let mut copies = std::iter::repeat_n(event, self.subscribers.len());
+        self.subscribers.retain(|sender| {
             let Some(event) = copies.next() else { return true };
             match sender.try_send(event) {
                 Ok(()) => true,
                 Err(TrySendError::Closed(_)) => false,
                 Err(TrySendError::Full(_)) => {
-                    tracing::warn!("a reader of raw frames is too slow: it gets no more");
+                    tracing::warn!("dropping a raw subscriber that is too slow");
                     false
                 }
             }
         });
     }
 
-    fn on_time(&mut self) {
+    fn on_timer(&mut self) {
         let now = Instant::now();
-        self.pending.pass_time(self.sender().as_ref(), &self.shared.why());
+        self.pending.tick(self.sender().as_ref(), &self.shared.last_error());
         if self.pending.is_late() {
             self.on_late();
         }
-        if self.watches.next_deadline().is_some_and(|at| now >= at) {
-            self.watches.ask(self.sender().as_ref());
+        if self.watches.next_deadline().is_some_and(|deadline| now >= deadline) {
+            self.watches.subscribe_pending(self.sender().as_ref());
         }
-        if self.silence.is_timed {
-            self.watch_silence(now);
+        if self.idle.uses_timer {
+            self.check_idle(now);
         }
-        if self.learns_at().is_some_and(|at| now >= at) {
-            self.learn();
+        if self.voters_refresh_deadline().is_some_and(|deadline| now >= deadline) {
+            self.refresh_voters();
         }
-        self.find(Finder::advance);
-        if self.tells_lost_at().is_some_and(|at| now >= at) {
-            self.lost_told = true;
-            let (silence, why) = (self.silence.usual, self.shared.why());
-            self.watches.lose(&format!("no node was heard for {silence:?}: {why}"));
+        self.with_finder(Finder::advance);
+        if self.outage_report_deadline().is_some_and(|deadline| now >= deadline) {
+            self.is_outage_reported = true;
+            let timeout = self.idle.base_timeout;
+            let reason = self.shared.last_error();
+            self.watches.report_outage(&format!("no node was heard for {timeout:?}: {reason}"));
         }
     }
 
-    /// The line to a node in another process: only such a one can fall silent.
-    fn socket(&self) -> Option<&Line> {
-        self.line.as_ref().filter(|line| !line.is_within())
+    /// The connection, if it uses a socket. Only those can go idle.
+    fn socket(&self) -> Option<&NodeConnection> {
+        self.connection.as_ref().filter(|connection| !connection.is_in_process())
     }
 
-    /// A node that says nothing is asked whether it is there, and given up when it is not.
-    fn watch_silence(&mut self, now: Instant) {
-        let Some(arrived) = self.socket().map(Line::arrived) else { return };
-        match self.silence.remedy(arrived, now) {
-            Some(Remedy::Ping) => {
-                self.say(PING, Question::Ping);
+    /// Pings an idle node, and disconnects if it does not respond.
+    fn check_idle(&mut self, now: Instant) {
+        let Some(arrived) = self.socket().map(NodeConnection::buffered_bytes) else { return };
+        match self.idle.poll(arrived, now) {
+            Some(IdleAction::Ping) => {
+                self.send(PING_NUMBER, ClientRequest::Ping);
                 // A node that loses its quorum pushes nothing about records, or about a prefix
                 // without elections.
                 if self.follows_records || self.watches.have_prefixes() {
                     self.probe_quorum();
                 }
             }
-            Some(Remedy::GiveUp(silence)) => {
-                self.on_broken(&format!("the node said nothing for {silence:?}"));
+            Some(IdleAction::Disconnect(idle_time)) => {
+                self.on_broken(&format!("the node did not respond for {idle_time:?}"));
             }
             None => {}
         }
     }
 
-    /// When to ask where the nodes are, if a node serves and others will do.
-    fn learns_at(&self) -> Option<Instant> {
-        (self.line.is_some() && self.finder.is_some()).then_some(self.learn_at)
+    /// When to refresh the voter addresses, if connected and able to fail over.
+    fn voters_refresh_deadline(&self) -> Option<Instant> {
+        (self.connection.is_some() && self.finder.is_some()).then_some(self.refresh_voters_at)
     }
 
-    /// When the watches must hear that no node is heard.
-    fn tells_lost_at(&self) -> Option<Instant> {
-        (self.line.is_none() && !self.lost_told).then(|| self.last_word + self.silence.usual)
+    /// When to notify the watches that no node is reachable.
+    fn outage_report_deadline(&self) -> Option<Instant> {
+        (self.connection.is_none() && !self.is_outage_reported)
+            .then(|| self.last_received + self.idle.base_timeout)
     }
 
     fn next_deadline(&self) -> Instant {
-        let is_watched = self.silence.is_timed && self.socket().is_some();
+        let is_watched = self.idle.uses_timer && self.socket().is_some();
         let deadlines = [
-            is_watched.then(|| self.silence.next_deadline()),
+            is_watched.then(|| self.idle.next_deadline()),
             self.finder.as_ref().and_then(Finder::next_deadline),
             self.pending.next_deadline(),
             self.watches.next_deadline(),
-            self.learns_at(),
-            self.tells_lost_at(),
+            self.voters_refresh_deadline(),
+            self.outage_report_deadline(),
         ];
         let next = deadlines.into_iter().flatten().min();
         next.unwrap_or_else(|| Instant::now() + Duration::from_secs(3600))

@@ -1,4 +1,4 @@
-//! What went wrong, and what became of the request.
+//! Client errors, and what they imply about the request.
 
 use std::time::Duration;
 
@@ -7,18 +7,18 @@ use crate::{
     wire::{Rejected, Reply},
 };
 
-/// What became of a request that was not answered as hoped.
+/// Whether a failed request may have taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     /// The request never left this process; nothing was changed.
     NotSent,
-    /// The request was sent and may have been carried out, or may still be.
+    /// The request was sent and may have been applied, or may still be.
     Unknown,
-    /// The request was answered with a no; nothing was changed.
+    /// The request was refused; nothing was changed.
     Refused,
 }
 
-/// Why a client has no answer. [`ClientError::fate`] says what became of the request.
+/// Why a request failed. [`ClientError::fate`] says whether it may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     /// The URL cannot be used. Nothing was sent.
@@ -35,20 +35,20 @@ pub enum ClientError {
     /// No node could be reached in time. Nothing was sent.
     #[error("no node of the quorum could be reached within {within:?} ({why})")]
     Unreachable {
-        /// For how long it was tried.
+        /// How long the client tried.
         within: Duration,
-        /// What was tried last at each endpoint, in words.
+        /// The last error at each endpoint.
         why: String,
     },
-    /// The node at this endpoint does not serve this client. Nothing was sent.
+    /// The node at this endpoint rejected the handshake. Nothing was sent.
     #[error("{endpoint} refuses this client: {why}")]
     Rejected {
         /// The endpoint.
         endpoint: String,
-        /// Why.
+        /// The reason.
         why: Rejected,
     },
-    /// The own certificates cannot be used. Nothing was sent.
+    /// The client's certificates cannot be used. Nothing was sent.
     #[error("the certificates cannot be used: {0}")]
     Certificates(#[from] TlsError),
     /// The node at this endpoint and this client do not trust each other. Nothing was sent.
@@ -56,46 +56,46 @@ pub enum ClientError {
     Untrusted {
         /// The endpoint.
         endpoint: String,
-        /// Why not, in words.
+        /// The reason.
         why: String,
     },
-    /// The node does not take the request from this client. Nothing was changed.
+    /// The node denied the request. Nothing was changed.
     #[error("refused: {why}")]
     Refused {
-        /// Why, in words.
+        /// The reason.
         why: String,
     },
-    /// No quorum answered in time. What was asked changes nothing.
+    /// No quorum responded in time to a request that changes nothing.
     #[error("no quorum answered: {why}")]
     Unavailable {
-        /// Why, in words.
+        /// The reason.
         why: String,
     },
-    /// The request was sent and not answered within the time allowed: it may have been carried
-    /// out, or may still be. Look, or ask again under the same request id.
+    /// The request was sent but timed out. It may have been applied, or may still be. Check the
+    /// state, or retry with the same request id.
     #[error("the outcome is unknown: no answer within {within:?} ({why})")]
     Unknown {
-        /// The time allowed.
+        /// The timeout.
         within: Duration,
-        /// What happened last, in words.
+        /// The last error.
         why: String,
     },
-    /// Too much waits to be sent to the node. This was not sent.
+    /// The send queue is full. The request was not sent.
     #[error("not sent: the send queue is full")]
     Busy,
-    /// The answer is not one to the question: the two ends disagree about the protocol.
-    #[error("the answer does not fit the question: {reply}")]
+    /// The response does not match the request, which indicates a protocol mismatch.
+    #[error("unexpected response: {reply}")]
     Unexpected {
-        /// The answer.
+        /// The response.
         reply: String,
     },
-    /// The client's task has ended with its runtime; what was under way is unknown.
+    /// The client's runtime has shut down. The outcome of pending requests is unknown.
     #[error("the client has stopped")]
     Stopped,
 }
 
 impl ClientError {
-    /// What became of the request.
+    /// Whether the request may have taken effect.
     #[must_use]
     pub fn fate(&self) -> Fate {
         match self {
@@ -114,7 +114,7 @@ impl ClientError {
         }
     }
 
-    /// An answer that does not fit its question.
+    /// The error for a response that does not match its request.
     #[must_use]
     pub fn unexpected(reply: &Reply) -> Self {
         Self::Unexpected { reply: format!("{reply:?}") }

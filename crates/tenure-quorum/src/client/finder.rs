@@ -9,39 +9,39 @@ use std::{future::poll_fn, pin::Pin, task::Poll};
 
 use tenure_core::{ClusterId, Moment};
 pub(super) use tenure_protocol::finder::ClientKind;
-use tenure_protocol::finder::{self as policy, Facts, Need};
+use tenure_protocol::finder::{self as policy, FinderContext, Need};
 use tokio::time::Instant;
 
-use super::{ClientError, Endpoint, line::Line};
+use super::{ClientError, Endpoint, connection::NodeConnection};
 use crate::{
     tls::Credentials,
     transport::{
-        handshake::{DialError, Dialling},
-        term::Term,
+        handshake::{DialError, DialOptions},
+        refresh::RefreshDeadline,
     },
     wire::{Hello, Rejected},
 };
-use attempt::{Attempt, Report};
+use attempt::{Attempt, AttemptResult};
 use failures::Failures;
-use survey::{Census, Finding, Verdict};
+use survey::{ClusterIds, ClusterMatch, ProbeResult};
 
 /// Where a connection is made.
 pub(super) type Target = policy::Target<Endpoint>;
 
 type Policy = policy::Finder<Endpoint>;
-type Running = Pin<Box<dyn Future<Output = Report> + Send>>;
+type AttemptFuture = Pin<Box<dyn Future<Output = AttemptResult> + Send>>;
 
 impl policy::Address for Endpoint {
     fn is_local(&self) -> bool {
-        self.is_here()
+        self.is_on_this_host()
     }
 }
 
-/// What an attempt means for the client.
+/// The result of an attempt.
 #[derive(Debug)]
 pub(super) enum Discovery {
     /// A connection that meets the need. [`Finder::connected`] makes it the current one.
-    Node(Box<Line>, Target),
+    Node(Box<NodeConnection>, Target),
     /// Nothing was found.
     Nothing,
     /// The given addresses belong to two clusters: the client must leave its node.
@@ -50,17 +50,17 @@ pub(super) enum Discovery {
 
 pub(super) struct Finder {
     policy: Policy,
-    /// The policy's moments count from here.
+    /// The origin of the policy's clock.
     epoch: Instant,
-    census: Census,
+    cluster_ids: ClusterIds,
     failures: Failures,
     /// Names the only acceptable cluster, once that is known.
     hello: Hello,
-    how: Dialling,
+    dial_options: DialOptions,
     /// With certificates: when to reconnect, and which generation of the files was presented.
-    term: Option<(Term, u64)>,
+    term: Option<(RefreshDeadline, u64)>,
     /// At most two attempts, by id. Dropping one cancels it.
-    running: Vec<(u64, Running)>,
+    running: Vec<(u64, AttemptFuture)>,
 }
 
 impl Finder {
@@ -70,29 +70,29 @@ impl Finder {
         given: Vec<Endpoint>,
         preference: Option<u64>,
         hello: Hello,
-        how: Dialling,
+        dial_options: DialOptions,
     ) -> Self {
         let seed = getrandom::u64().unwrap_or(hello.incarnation.get());
-        let policy = Policy::new(kind, given, preference, how.deadline, seed);
+        let policy = Policy::new(kind, given, preference, dial_options.timeout, seed);
         // Nodes know their cluster.
         let compared = if kind == ClientKind::Relay { &[] } else { policy.given() };
         Self {
-            census: Census::new(compared, hello.cluster),
+            cluster_ids: ClusterIds::new(compared, hello.cluster),
             policy,
             epoch: Instant::now(),
             failures: Failures::default(),
             hello,
-            how,
+            dial_options,
             term: None,
             running: Vec::new(),
         }
     }
 
     pub(super) fn credentials(&self) -> Option<&Credentials> {
-        self.how.credentials.as_ref()
+        self.dial_options.credentials.as_ref()
     }
 
-    pub(super) fn is_of_relay(&self) -> bool {
+    pub(super) fn is_relay(&self) -> bool {
         self.policy.kind() == ClientKind::Relay
     }
 
@@ -106,18 +106,18 @@ impl Finder {
 
     /// When [`Finder::advance`] must be called at the latest.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.policy.next_deadline().map(|at| self.epoch + at.since(Moment::default()))
+        self.policy.next_deadline().map(|deadline| self.epoch + deadline.since(Moment::default()))
     }
 
     /// Starts the attempt that is due, and cancels those that are no longer needed.
     pub(super) fn advance(&mut self) {
         let generation = self.credentials().map(Credentials::generation);
-        let facts = Facts {
-            cluster_unknown: !self.census.is_settled(),
-            has_silent_address: !self.census.unheard().is_empty(),
+        let facts = FinderContext {
+            cluster_unknown: !self.cluster_ids.is_settled(),
+            has_silent_address: !self.cluster_ids.unresponsive().is_empty(),
             certificate_due: self
                 .term
-                .map(|(term, used)| term.is_over() || Some(used) != generation),
+                .map(|(term, used)| term.is_due() || Some(used) != generation),
         };
         if let Some(attempt) = self.policy.advance(facts, self.now()) {
             self.running.push((attempt.id, self.start(attempt)));
@@ -125,21 +125,27 @@ impl Finder {
         self.running.retain(|(id, _)| self.policy.is_running(*id));
     }
 
-    fn start(&self, attempt: policy::Attempt<Endpoint>) -> Running {
+    fn start(&self, attempt: policy::Attempt<Endpoint>) -> AttemptFuture {
         let policy::Attempt { need, target, needs_quorum, .. } = attempt;
         let survey = match need {
             Need::Cluster => self.policy.given().to_vec(),
-            Need::Better => self.census.unheard(),
+            Need::Better => self.cluster_ids.unresponsive(),
             Need::Node | Need::Quorum | Need::Certificate => Vec::new(),
         };
         let hello = self.hello.clone();
-        let attempt = Attempt { survey, target, needs_quorum, hello, how: self.how.clone() };
+        let attempt = Attempt {
+            survey,
+            target,
+            needs_quorum,
+            hello,
+            dial_options: self.dial_options.clone(),
+        };
         let wait = self.term.zip(self.credentials().cloned()).filter(|_| need == Need::Certificate);
         Box::pin(async move {
             if let Some(((term, used), credentials)) = wait {
                 tokio::select! {
-                    () = term.over() => {}
-                    () = credentials.replaced(used) => {}
+                    () = term.wait() => {}
+                    () = credentials.wait_for_reload(used) => {}
                 }
             }
             attempt.run().await
@@ -150,7 +156,7 @@ impl Finder {
 
     /// Waits until an attempt ends. Cancel safe.
     pub(super) async fn next(&mut self) -> Discovery {
-        let (id, Report { findings, dialled }) = poll_fn(|context| {
+        let (id, AttemptResult { findings, dialled }) = poll_fn(|context| {
             let mut polled = self
                 .running
                 .iter_mut()
@@ -164,20 +170,20 @@ impl Finder {
         if !findings.is_empty() && !self.on_survey(findings) {
             return if is_connected { Discovery::TwoClusters } else { Discovery::Nothing };
         }
-        let Some((target, line)) = dialled else { return Discovery::Nothing };
-        match line.and_then(|line| self.check_founding(line)) {
-            Ok(line) => return Discovery::Node(Box::new(line), target),
+        let Some((target, connection)) = dialled else { return Discovery::Nothing };
+        match connection.and_then(|connection| self.check_founding(connection)) {
+            Ok(connection) => return Discovery::Node(Box::new(connection), target),
             Err(error) if is_latest && !is_connected => self.failed(target.address, error),
             Err(_) => {}
         }
         Discovery::Nothing
     }
 
-    fn check_founding(&self, line: Line) -> Result<Line, DialError> {
-        if self.policy.accepts(line.founding) {
-            return Ok(line);
+    fn check_founding(&self, connection: NodeConnection) -> Result<NodeConnection, DialError> {
+        if self.policy.accepts(connection.founding) {
+            return Ok(connection);
         }
-        Err(match line.founding.zip(self.policy.founding()) {
+        Err(match connection.founding.zip(self.policy.founding()) {
             Some((ours, theirs)) => {
                 DialError::Rejected(Rejected::Cluster { ours, theirs, replaced: false })
             }
@@ -186,16 +192,16 @@ impl Finder {
     }
 
     /// Returns whether it is settled which cluster the given addresses belong to.
-    fn on_survey(&mut self, mut findings: Vec<Finding>) -> bool {
+    fn on_survey(&mut self, mut findings: Vec<ProbeResult>) -> bool {
         survey::separate_foundings(&mut findings, self.hello.cluster, self.policy.founding());
-        if let Verdict::One(cluster) = self.census.add(&findings, self.hello.cluster) {
+        if let ClusterMatch::Unique(cluster) = self.cluster_ids.add(&findings, self.hello.cluster) {
             self.hello.cluster = Some(cluster);
         }
         findings.into_iter().for_each(|finding| self.on_finding(finding));
-        if !self.census.is_settled() {
+        if !self.cluster_ids.is_settled() {
             self.policy.survey_failed(self.now());
         }
-        self.census.is_settled()
+        self.cluster_ids.is_settled()
     }
 
     fn failed(&mut self, endpoint: Endpoint, error: DialError) {
@@ -204,7 +210,7 @@ impl Finder {
         // A client that has just started gets the same text as an error.
         if self.hello.cluster.is_some()
             && let Some(warning) =
-                self.failures.warning(self.policy.addresses(), self.census.is_named())
+                self.failures.warning(self.policy.addresses(), self.cluster_ids.is_named())
         {
             tracing::warn!("{warning}");
         }
@@ -212,12 +218,12 @@ impl Finder {
     }
 
     /// Records how far away the node at a given address is, or why it cannot be used.
-    fn on_finding(&mut self, Finding { endpoint, address, answer, .. }: Finding) {
-        match (answer, self.hello.cluster) {
+    fn on_finding(&mut self, ProbeResult { endpoint, address, result, .. }: ProbeResult) {
+        match (result, self.hello.cluster) {
             (Ok((ours, _)), Some(theirs)) if ours != theirs => {
                 let why = Rejected::Cluster { ours, theirs, replaced: false };
-                let before = self.failures.add(endpoint, DialError::Rejected(why));
-                if !matches!(before, Some(DialError::Rejected(Rejected::Cluster { .. }))) {
+                let previous = self.failures.add(endpoint, DialError::Rejected(why));
+                if !matches!(previous, Some(DialError::Rejected(Rejected::Cluster { .. }))) {
                     tracing::warn!(
                         "{address} belongs to cluster {ours} and not to {theirs}: it is not used"
                     );
@@ -227,36 +233,37 @@ impl Finder {
                 self.failures.remove(&endpoint);
                 self.policy.set_distance(endpoint, distance);
             }
-            (Err(_), _) if self.census.has_heard(&endpoint) => {}
+            (Err(_), _) if self.cluster_ids.has_responded(&endpoint) => {}
             (Err(error), _) => _ = self.failures.add(endpoint, error),
         }
     }
 
     /// The error that retrying would not fix, if there is one.
     pub(super) fn fatal_error(&self) -> Option<ClientError> {
-        let Some(why) = self.census.conflict() else {
-            return self.failures.fatal_error(self.policy.addresses(), self.is_of_relay());
+        let Some(why) = self.cluster_ids.conflict() else {
+            return self.failures.fatal_error(self.policy.addresses(), self.is_relay());
         };
         let all: Vec<_> = self.policy.given().iter().map(ToString::to_string).collect();
         Some(ClientError::Url { url: format!("tenure://{}", all.join(",")), why: why.to_owned() })
     }
 
     /// Why no node was found.
-    pub(super) fn why(&self) -> String {
-        let conflict = self.census.conflict().map(str::to_owned);
-        conflict.into_iter().chain(self.failures.words()).collect::<Vec<_>>().join("; ")
+    pub(super) fn failure_reason(&self) -> String {
+        let conflict = self.cluster_ids.conflict().map(str::to_owned);
+        conflict.into_iter().chain(self.failures.messages()).collect::<Vec<_>>().join("; ")
     }
 
-    // Events of the connection; the policy documents them
+    // Connection events; see the policy for their documentation.
 
-    /// The client uses this line from now on, and accepts only its cluster. Without a target, the
-    /// line leads to the node in this process.
-    pub(super) fn connected(&mut self, line: &Line, target: Option<Target>) {
-        self.hello.cluster = self.hello.cluster.or(line.about.as_ref().map(|about| about.cluster));
+    /// Makes this the current connection and pins its cluster. `target` is `None` for the
+    /// in-process node.
+    pub(super) fn connected(&mut self, connection: &NodeConnection, target: Option<Target>) {
+        self.hello.cluster =
+            self.hello.cluster.or(connection.node.as_ref().map(|about| about.cluster));
         self.failures = Failures::default();
-        self.term = line.term.zip(self.credentials().map(Credentials::generation));
-        self.policy.connected(target, line.distance, self.now());
-        self.policy.set_clients(line.clients);
+        self.term = connection.term.zip(self.credentials().map(Credentials::generation));
+        self.policy.connected(target, connection.distance, self.now());
+        self.policy.set_clients(connection.clients);
         self.advance();
     }
 
@@ -274,7 +281,7 @@ impl Finder {
         self.policy.set_clients(clients);
     }
 
-    pub(super) fn learn(&mut self, voters: Vec<String>) {
+    pub(super) fn set_voters(&mut self, voters: Vec<String>) {
         self.policy.learn(voters.into_iter().map(Endpoint::Tcp).collect());
     }
 
@@ -300,14 +307,14 @@ impl Finder {
         self.advance();
     }
 
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn reconnect_now(&mut self) {
         self.policy.hurry(self.now());
         self.advance();
     }
 }
 
-/// The output of a future; never, if there is no future.
-pub(super) async fn or_never<T>(future: Option<impl Future<Output = T>>) -> T {
+/// Awaits the future, or stays pending forever if there is none.
+pub(super) async fn or_pending<T>(future: Option<impl Future<Output = T>>) -> T {
     match future {
         Some(future) => future.await,
         None => std::future::pending().await,

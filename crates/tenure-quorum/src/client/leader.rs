@@ -1,4 +1,4 @@
-//! A connection with the quorum leader, for what only that node knows.
+//! A connection to the quorum leader, for data that only the leader has.
 
 use std::time::Duration;
 
@@ -8,52 +8,51 @@ use tokio::sync::Mutex;
 use super::{Client, ClientOptions, Endpoint};
 use crate::tls::{Credentials, Files};
 
-/// Longest wait for it: what it alone knows is worth no more.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Kept short, because the leader-only data is not worth a longer wait.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The way to whichever node leads the quorum. It is made when it is first needed, and again when
-/// another node leads.
+/// Connects to the quorum leader on first use, and again when the leader changes.
 #[derive(Debug, Default)]
-pub struct ToLeader {
+pub struct LeaderConnector {
     certificates: Option<Files>,
-    present: Mutex<Option<(NodeId, Client)>>,
+    cached: Mutex<Option<(NodeId, Client)>>,
 }
 
-impl ToLeader {
-    /// With these certificates, when the quorum has any.
+impl LeaderConnector {
+    /// Creates a connector with the client's certificates, if the quorum uses TLS.
     #[must_use]
     pub fn new(certificates: Option<Files>) -> Self {
-        Self { certificates, present: Mutex::default() }
+        Self { certificates, cached: Mutex::default() }
     }
 
-    /// A client of the node that leads the quorum as the node behind `near` knows it; `near` itself
-    /// when it is that one. None when nobody leads it, or when that node does not answer soon.
-    pub async fn reach(&self, near: &Client) -> Option<Client> {
-        let view = near.with_timeout(PATIENCE).cluster().await.ok()?;
+    /// Returns a client for the quorum leader as known to `local_client`, or `local_client` itself
+    /// if its node is the leader. `None` if there is no leader or it does not respond quickly.
+    pub async fn reach(&self, local_client: &Client) -> Option<Client> {
+        let view = local_client.with_timeout(LEADER_TIMEOUT).cluster().await.ok()?;
         let leader = view.status.leader?;
         if view.status.id == leader {
-            return Some(near.clone());
+            return Some(local_client.clone());
         }
-        let mut present = self.present.lock().await;
-        if let Some((id, client)) = &*present
+        let mut cached = self.cached.lock().await;
+        if let Some((id, client)) = &*cached
             && *id == leader
-            // When that node is lost, a client goes on to another one.
-            && client.connected().is_some_and(|at| at.id == leader)
+            // The cached client may have failed over to another node.
+            && client.connected().is_some_and(|node| node.id == leader)
         {
             return Some(client.clone());
         }
-        *present = None;
+        *cached = None;
         let address = view.members.into_iter().find(|member| member.id == leader)?.address;
         let credentials = self.certificates.clone().map(Credentials::load).transpose().ok()?;
         let options = ClientOptions {
             cluster: Some(view.cluster),
-            timeout: PATIENCE,
+            timeout: LEADER_TIMEOUT,
             credentials,
             local_proof: false,
             ..ClientOptions::default()
         };
         let client = Client::connect(vec![Endpoint::Tcp(address)], options).await.ok()?;
-        *present = Some((leader, client.clone()));
+        *cached = Some((leader, client.clone()));
         Some(client)
     }
 }

@@ -1,34 +1,33 @@
-//! The client of a quorum: asks, wishes and watches, whichever node is alive.
+//! The quorum client: sends requests and watches elections through any live node.
 //!
-//! A [`Client`] keeps one connection. When that breaks, or the node falls silent, `finder.rs` looks
-//! for another node. On the machine of a node the client goes over to the node's unix socket, so that
-//! the node holds its pidfd and can prove its death.
+//! A [`Client`] keeps one connection. If it breaks or the node stops responding, `finder.rs` finds
+//! another node. On a node's host the client switches to the node's unix socket, so that the node
+//! holds its pidfd and can prove its death.
 //!
-//! Several addresses are first asked for their cluster: two clusters behind one URL would be two
-//! leaders. The answers also tell which node is on this machine; the client prefers that one, and
-//! goes back to it when it returns.
+//! Given several addresses, the client first asks each for its cluster id: two clusters behind one
+//! URL would mean two leaders. The responses also show which node is local. The client prefers that
+//! node and returns to it when it recovers.
 //!
-//! - [`Client::ask`] and [`Client::wish`] repeat the *same* request over reconnects until it is
-//!   answered or its time is up. A wish without an answer is [`ClientError::Unknown`], never
-//!   "failed".
-//! - [`Client::watch`] follows elections: a view never goes back, and silence is reported. A node that
-//!   does not know how they stand is left for one that has a quorum.
-//! - [`Client::post`] and [`Client::subscribe_raw`] give a contending driver the bare frames.
+//! - [`Client::ask`] and [`Client::wish`] retry the *same* request across reconnects until it gets
+//!   a response or times out. A write without a response is [`ClientError::Unknown`], not failed.
+//! - [`Client::watch`] follows elections: revisions never decrease, and outages are reported. The
+//!   client leaves a node without a quorum for one that has a quorum.
+//! - [`Client::post`] and [`Client::subscribe_raw`] give a contender's driver the raw frames.
 //!
-//! **Invariant:** nothing here judges whether a lease is still valid; that is the candidate
-//! machine's business, with the moments at which its caller sent.
+//! **Invariant:** this module never decides whether a lease is valid. The candidate state machine
+//! does, from the times at which its requests were sent.
 
+mod command;
+mod connection;
 mod endpoint;
 mod engine;
 mod error;
 mod finder;
+mod idle;
 mod leader;
-mod line;
 mod options;
-mod orders;
 mod pending;
 mod read;
-mod silence;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -48,152 +47,154 @@ use tenure_core::{
     ClusterId, ElectionName, Incarnation, RequestId, SessionId,
     ledger::{Command, Outcome, Refusal, Versions},
 };
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep, timeout},
 };
 
+pub use connection::Connected;
 pub use endpoint::{Address, Endpoint, is_loopback, parse_url};
 pub use error::{ClientError, Fate};
-pub use leader::ToLeader;
-pub use line::Connected;
+pub use leader::LeaderConnector;
 pub use options::ClientOptions;
-pub use watch::{Watch, Watched};
+pub use watch::{Watch, WatchEvent};
 
 use crate::{
-    transport::{LocalClient, draw_incarnation, handshake::Dialling, this_host},
+    transport::{LocalClient, draw_incarnation, handshake::DialOptions, this_host},
     wire::{
-        AboutRecords, ClientFrame, Dialler, Hello, Host, Interest, NodeFrame, PROTOCOL, Question,
-        Reply,
+        ClientFrame, ClientRequest, Dialler, Hello, Host, Interest, NodeFrame, PROTOCOL,
+        RecordsRequest, Reply,
     },
 };
+use command::EngineCommand;
+use connection::{NodeConnection, RequestSender};
 use engine::Engine;
 use finder::{ClientKind, Finder};
-use line::{Line, LineSender};
-use orders::Order;
-use pending::{Caller, OWN_NUMBERS};
-use silence::Silence;
+use idle::IdleTracker;
+use pending::{Caller, FIRST_INTERNAL_NUMBER};
 use watch::Scope;
 
-/// Raw events that may wait for their reader.
-const RAW: usize = 65_536;
-/// Pause before a cluster is asked again for what it cannot do yet.
-const NOT_YET: Duration = Duration::from_millis(50);
+#[doc(hidden)]
+pub use crate::compat::client::*;
 
-/// A host that no node shares: nobody can prove the death of a process there.
-fn elsewhere() -> Host {
+const RAW_EVENT_CAPACITY: usize = 65_536;
+/// Delay before retrying a command that the cluster is not ready for.
+const NOT_READY_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// A host identity that matches no node, so that no node can prove this process's death.
+fn anonymous_host() -> Host {
     Host { boot: String::new(), pid_namespace: 0, pid: std::process::id() }
 }
 
-/// What happens on the connection, for users of [`Client::post`].
+/// Connection events, for users of [`Client::post`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum ClientEvent {
-    /// A node answers. Nothing that was posted before will be answered.
+    /// Connected to a node. Frames posted earlier will get no response.
     Connected(Connected),
-    /// The connection is gone; another one is being made.
+    /// The connection was lost, and the client is reconnecting.
     Disconnected {
-        /// Why, in words.
+        /// The reason.
         why: String,
     },
-    /// Every node refuses this client for good.
+    /// Every node permanently refuses this client.
     Refused {
-        /// Why, in words.
+        /// The reason.
         why: String,
-        /// Whether the nodes speak the same version: then no other program would help.
+        /// False for a protocol version mismatch, the only case that a different binary would fix.
         outside: bool,
     },
-    /// An answer to a posted question, or a push (also of elections that only another user of this
-    /// client follows). A relay also hears where the voters are.
+    /// A response to a posted request, or a push (including those for other users of this client).
+    /// A relay also receives the voter addresses.
     Frame(NodeFrame),
 }
 
 /// Whether a session is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
-    /// A quorum counts it as alive from some moment after the question was sent.
+    /// A quorum renewed the session at some time after the request was sent.
     Renewed,
-    /// The session is not open: whatever it held is lost.
+    /// The session is closed, and everything it held is lost.
     Gone,
 }
 
-/// What the handles and the task share.
+/// State shared between the handles and the background task.
 #[derive(Debug)]
 struct ClientState {
     process: Incarnation,
-    /// The way to the present node.
-    present: Mutex<Present>,
+    current: Mutex<CurrentConnection>,
     founding: OnceLock<ClusterId>,
     /// The cluster is known to have the version for work reports.
-    keeps_work: AtomicBool,
+    supports_work_reports: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Present {
-    to: Option<LineSender>,
-    about: Option<Connected>,
-    /// Whether the node understands [`Question::Unsubscribe`].
-    forgets: bool,
-    why: String,
+struct CurrentConnection {
+    sender: Option<RequestSender>,
+    node: Option<Connected>,
+    /// Whether the node understands [`ClientRequest::Unsubscribe`].
+    supports_unsubscribe: bool,
+    last_error: String,
 }
 
 impl ClientState {
-    fn present(&self) -> MutexGuard<'_, Present> {
-        self.present.lock().unwrap_or_else(PoisonError::into_inner)
+    fn current(&self) -> MutexGuard<'_, CurrentConnection> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn attach(&self, line: &Line) {
-        let mut present = self.present();
-        (present.to, present.about) = (Some(line.to.clone()), line.about.clone());
-        present.forgets = line.forgets;
+    fn attach(&self, connection: &NodeConnection) {
+        let mut current = self.current();
+        (current.sender, current.node) = (Some(connection.sender.clone()), connection.node.clone());
+        current.supports_unsubscribe = connection.supports_unsubscribe;
     }
 
     fn detach(&self) {
-        let mut present = self.present();
-        (present.to, present.about) = (None, None);
+        let mut current = self.current();
+        (current.sender, current.node) = (None, None);
     }
 
-    fn why(&self) -> String {
-        let why = self.present().why.clone();
-        if why.is_empty() { String::from("still connecting") } else { why }
+    fn last_error(&self) -> String {
+        let last_error = self.current().last_error.clone();
+        if last_error.is_empty() { String::from("still connecting") } else { last_error }
     }
 
-    fn set_why(&self, why: &str) {
-        why.clone_into(&mut self.present().why);
+    fn set_last_error(&self, last_error: &str) {
+        last_error.clone_into(&mut self.current().last_error);
     }
 }
 
-/// A connection with whichever node of a quorum is alive. Clones share it; it ends with the
-/// last of them.
+/// A connection to any live node of a quorum. Clones share it, and it closes when the last one is
+/// dropped.
 #[derive(Debug, Clone)]
 pub struct Client {
     shared: Arc<ClientState>,
-    orders: mpsc::UnboundedSender<Order>,
+    commands: mpsc::UnboundedSender<EngineCommand>,
     timeout: Duration,
 }
 
 impl Client {
-    /// Connects with the first of these endpoints that answers. Needs a runtime. Cancel safe:
-    /// a dropped attempt leaves nothing behind.
+    /// Connects to the first endpoint that responds. Requires a Tokio runtime. Cancel safe.
     ///
     /// # Errors
-    /// [`ClientError::NoEndpoint`]; [`ClientError::Rejected`] when every endpoint refuses for
-    /// good; [`ClientError::Unreachable`] when none has answered within the timeout.
+    /// [`ClientError::NoEndpoint`]; [`ClientError::Rejected`] if every endpoint refuses
+    /// permanently; [`ClientError::Unreachable`] if none responds within the timeout.
     pub async fn connect(
         endpoints: Vec<Endpoint>,
         options: ClientOptions,
     ) -> Result<Self, ClientError> {
-        let within = options.timeout;
-        let (client, connected) = Self::begin(endpoints, Vec::new(), Dialler::Client, &options)?;
-        match timeout(within, connected).await {
+        let connect_timeout = options.timeout;
+        let (client, connected) = Self::start(endpoints, Vec::new(), Dialler::Client, &options)?;
+        match timeout(connect_timeout, connected).await {
             Ok(Ok(Ok(()))) => Ok(client),
             Ok(Ok(Err(error))) => Err(error),
             Ok(Err(_)) => Err(ClientError::Stopped),
-            Err(_) => Err(ClientError::Unreachable { within, why: client.why_lost() }),
+            Err(_) => {
+                Err(ClientError::Unreachable { within: connect_timeout, why: client.why_lost() })
+            }
         }
     }
 
-    /// Begins to connect a relay with one of these addresses, first with those of nodes that keep the log.
+    /// Starts connecting a relay to one of these addresses, trying nodes with a log first.
     pub(crate) fn for_relay(
         addresses: Vec<String>,
         voters: Vec<String>,
@@ -201,12 +202,12 @@ impl Client {
         options: &ClientOptions,
     ) -> Result<Self, ClientError> {
         let endpoints = addresses.into_iter().map(Endpoint::Tcp).collect();
-        Ok(Self::begin(endpoints, voters, dialler, options)?.0)
+        Ok(Self::start(endpoints, voters, dialler, options)?.0)
     }
 
-    /// Begins to connect, and goes on until it succeeds. The receiver hears of the first
-    /// connection, or that every endpoint refuses for good.
-    fn begin(
+    /// Starts the background task, which retries until it connects. The receiver resolves on the
+    /// first connection, or when every endpoint refuses permanently.
+    fn start(
         endpoints: Vec<Endpoint>,
         voters: Vec<String>,
         dialler: Dialler,
@@ -219,14 +220,15 @@ impl Client {
             Some(process) => process,
             None => this_process()?,
         };
-        let (client, orders) = Self::new(process, options.timeout);
-        let (first, connected) = oneshot::channel();
+        let (client, commands) = Self::new(process, options.timeout);
+        let (connected_tx, connected) = oneshot::channel();
         let kind = if dialler == Dialler::Client { ClientKind::Client } else { ClientKind::Relay };
         let mut finder = Self::finder(kind, endpoints, dialler, process, options);
-        finder.learn(voters);
-        // A relay asks for something all the time, and says when an answer is late.
-        let silence = Silence::new(options.silence, kind == ClientKind::Client);
-        let engine = Engine::new(client.shared.clone(), orders, Some(finder), silence, Some(first));
+        finder.set_voters(voters);
+        // A relay needs no idle timer: it sends requests constantly and reports late responses.
+        let idle = IdleTracker::new(options.silence, kind == ClientKind::Client);
+        let engine =
+            Engine::new(client.shared.clone(), commands, Some(finder), idle, Some(connected_tx));
         tokio::spawn(engine.run());
         Ok((client, connected))
     }
@@ -245,27 +247,33 @@ impl Client {
             cluster,
             dialler,
             incarnation: process,
-            host: if local_proof { this_host() } else { elsewhere() },
+            host: if local_proof { this_host() } else { anonymous_host() },
             reads_boards: false,
             reads_parts: true,
-            speaks: Versions::HERE,
+            speaks: Versions::SUPPORTED,
         };
         let credentials = options.credentials.clone();
-        let silence = silence * 4;
-        let how = Dialling { deadline: attempt, silence, local_proof, credentials, turn: 0 };
-        Finder::new(kind, endpoints, options.preference, hello, how)
+        let idle_timeout = silence * 4;
+        let dial_options = DialOptions {
+            timeout: attempt,
+            idle_timeout,
+            local_proof,
+            credentials,
+            address_index: 0,
+        };
+        Finder::new(kind, endpoints, options.preference, hello, dial_options)
     }
 
-    /// A client of a node in the same process, without a socket: one end of
-    /// [`crate::transport::local_pair`], whose other end goes to
-    /// [`crate::transport::Transport::attach`]. Needs a runtime, which may be another than the
-    /// node's.
+    /// Creates an in-process client from one end of a [`crate::transport::local_pair`]. The other
+    /// end goes to [`crate::transport::Transport::attach`]. Requires a Tokio runtime, which need
+    /// not be the node's.
     #[must_use]
     pub fn local(end: LocalClient) -> Self {
-        Self::served(end, &ClientOptions::default(), None)
+        Self::start_local(end, &ClientOptions::default(), None)
     }
 
-    /// Like [`Client::local`], and when that node stops, through these others until [`Client::come_home`].
+    /// Like [`Client::local`], but falls back to `others` when the node stops, until
+    /// [`Client::come_home`] is called.
     ///
     /// # Errors
     /// [`ClientError::NoEndpoint`].
@@ -279,64 +287,66 @@ impl Client {
         }
         let finder =
             Self::finder(ClientKind::Client, others, Dialler::Client, end.process, options);
-        Ok(Self::served(end, options, Some(finder)))
+        Ok(Self::start_local(end, options, Some(finder)))
     }
 
-    /// Like [`Client::local`], and when that node has stopped, through the next one that has the
-    /// same socket file. A program that shows what this node says asks no other node.
+    /// Like [`Client::local`], but reconnects through the socket `file` after the node restarts.
+    /// Never uses another node, because the caller displays this node's view.
     #[must_use]
     pub fn local_again(end: LocalClient, file: PathBuf, cluster: ClusterId) -> Self {
         let options = ClientOptions { cluster: Some(cluster), ..ClientOptions::default() };
         let endpoints = vec![Endpoint::Unix(file)];
         let finder =
             Self::finder(ClientKind::Mirror, endpoints, Dialler::Client, end.process, &options);
-        Self::served(end, &options, Some(finder))
+        Self::start_local(end, &options, Some(finder))
     }
 
-    fn served(end: LocalClient, options: &ClientOptions, finder: Option<Finder>) -> Self {
-        let (client, orders) = Self::new(end.process, options.timeout);
-        let silence = Silence::new(options.silence, true);
-        let mut engine = Engine::new(client.shared.clone(), orders, finder, silence, None);
-        engine.begin_with(Line::within(end));
+    fn start_local(end: LocalClient, options: &ClientOptions, finder: Option<Finder>) -> Self {
+        let (client, commands) = Self::new(end.process, options.timeout);
+        let idle = IdleTracker::new(options.silence, true);
+        let mut engine = Engine::new(client.shared.clone(), commands, finder, idle, None);
+        engine.start_with(NodeConnection::in_process(end));
         tokio::spawn(engine.run());
         client
     }
 
-    /// The node in this process was started again, for the same [`Client::process`]: it serves from
-    /// now on.
-    pub fn come_home(&self, end: LocalClient, about: Connected) {
-        // Without its task there is nothing to serve.
-        let _ = self.orders.send(Order::Home(end, about));
+    /// Switches back to the in-process node after it was restarted with the same
+    /// [`Client::process`].
+    pub fn come_home(&self, end: LocalClient, node: Connected) {
+        // Ignore the error: the task has exited.
+        let _ = self.commands.send(EngineCommand::ReattachLocal(end, node));
     }
 
-    fn new(process: Incarnation, timeout: Duration) -> (Self, mpsc::UnboundedReceiver<Order>) {
+    fn new(
+        process: Incarnation,
+        timeout: Duration,
+    ) -> (Self, mpsc::UnboundedReceiver<EngineCommand>) {
         let shared = Arc::new(ClientState {
             process,
-            present: Mutex::default(),
+            current: Mutex::default(),
             founding: OnceLock::new(),
-            keeps_work: AtomicBool::new(false),
+            supports_work_reports: AtomicBool::new(false),
         });
-        let (orders, ordered) = mpsc::unbounded_channel();
-        (Self { shared, orders, timeout }, ordered)
+        let (commands, receiver) = mpsc::unbounded_channel();
+        (Self { shared, commands, timeout }, receiver)
     }
 
-    /// A handle of this connection with another time for each question.
+    /// Returns a handle to the same connection with a different request timeout.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
     }
 
-    /// The process that this client speaks for: its sessions and requests must name it.
+    /// The process that this client represents. Its session and request ids must name it.
     #[must_use]
     pub fn process(&self) -> Incarnation {
         self.shared.process
     }
 
-    /// The node that it is connected with now. None without a connection, and in the node's
-    /// own process.
+    /// The connected node. `None` while disconnected, and for an in-process node.
     #[must_use]
     pub fn connected(&self) -> Option<Connected> {
-        self.shared.present().about.clone()
+        self.shared.current().node.clone()
     }
 
     /// The random id of this founding of the cluster, once a node has reported it. From then on the
@@ -346,104 +356,107 @@ impl Client {
         self.shared.founding.get().copied()
     }
 
-    /// Why there was no connection when there was none last, in words.
+    /// The reason for the most recent disconnection or failure to connect.
     #[must_use]
     pub fn why_lost(&self) -> String {
-        self.shared.why()
+        self.shared.last_error()
     }
 
-    /// Asks one question, again after each reconnect, except [`Question::TransferQuorum`],
-    /// which is sent once. Dropping the future withdraws the question; what was sent stays
-    /// sent.
+    /// Sends a request, and resends it after each reconnect. [`ClientRequest::TransferQuorum`] is
+    /// sent only once. Dropping the future stops the retries, but does not undo what was sent.
     ///
     /// # Errors
     /// [`ClientError`]; see [`ClientError::fate`]. A reply is never `Unavailable`, `Denied` or
     /// `Part`.
-    pub async fn ask(&self, question: Question) -> Result<Reply, ClientError> {
-        let keys = match &question {
-            Question::Records(AboutRecords::Follow { keys, .. }) => keys.clone(),
+    pub async fn ask(&self, request: ClientRequest) -> Result<Reply, ClientError> {
+        let keys = match &request {
+            ClientRequest::Records(RecordsRequest::Follow { keys, .. }) => keys.clone(),
             _ => None,
         };
-        match self.ask_once(question).await? {
-            Reply::Part(part) => self.whole(*part, keys).await,
+        match self.send_request(request).await? {
+            Reply::Part(part) => self.collect_parts(*part, keys).await,
             reply => Ok(reply),
         }
     }
 
-    async fn ask_once(&self, question: Question) -> Result<Reply, ClientError> {
-        let (answer, answered) = oneshot::channel();
-        let order = Order::Ask(Box::new(question), Caller::new(self.timeout, answer));
-        self.orders.send(order).map_err(|_| ClientError::Stopped)?;
-        answered.await.map_err(|_| ClientError::Stopped)?
+    async fn send_request(&self, request: ClientRequest) -> Result<Reply, ClientError> {
+        let (responder, response) = oneshot::channel();
+        let command =
+            EngineCommand::Request(Box::new(request), Caller::new(self.timeout, responder));
+        self.commands.send(command).map_err(|_| ClientError::Stopped)?;
+        response.await.map_err(|_| ClientError::Stopped)?
     }
 
-    /// Has a wish carried out, under a fresh request id, which is repeated until it is answered
-    /// or the time is up. Dropping the future leaves it open whether it is carried out.
+    /// Submits a write under a fresh request id, retrying until it gets a response or times out. If
+    /// the future is dropped, the write may or may not be applied.
     ///
     /// # Errors
-    /// [`ClientError`]; [`ClientError::Unknown`] when it was sent and never answered. A refusal
-    /// by the ledger is not an error but [`Outcome::Refused`].
-    pub async fn wish(&self, wish: Wish) -> Result<Outcome, ClientError> {
+    /// [`ClientError`]; [`ClientError::Unknown`] if it was sent but got no response. A refusal by
+    /// the ledger is not an error but [`Outcome::Refused`].
+    pub async fn wish(&self, wish: WriteRequest) -> Result<Outcome, ClientError> {
         self.wish_as(self.fresh_request(), wish).await
     }
 
-    /// Like [`Client::wish`], under a request id that the caller chose, so that it can be sent
-    /// again after [`ClientError::Unknown`]. Numbers from 2^63 on are the client's own.
+    /// Like [`Client::wish`], with a caller-chosen request id, so that it can be retried after
+    /// [`ClientError::Unknown`]. Numbers from 2^63 up are reserved for the client.
     ///
     /// # Errors
     /// As [`Client::wish`].
-    pub async fn wish_as(&self, request: RequestId, wish: Wish) -> Result<Outcome, ClientError> {
-        match self.ask(Question::Wish { request, wish }).await? {
+    pub async fn wish_as(
+        &self,
+        request: RequestId,
+        wish: WriteRequest,
+    ) -> Result<Outcome, ClientError> {
+        match self.ask(ClientRequest::Wish { request, wish }).await? {
             Reply::Outcome(outcome) => Ok(outcome),
             reply => Err(ClientError::unexpected(&reply)),
         }
     }
 
-    /// Has a command carried out. A cluster that has just begun, or is being upgraded, may not take
-    /// it for a moment: this waits for that, for most of the time of one question.
+    /// Executes a command. A cluster that is new or being upgraded may refuse it briefly, so this
+    /// retries for most of the request timeout.
     ///
     /// # Errors
-    /// As [`Client::wish`]. If the cluster still does not take it, that is an outcome,
-    /// [`Refusal::Later`].
+    /// As [`Client::wish`]. If the cluster is still not ready, the outcome is [`Refusal::Later`].
     pub async fn command(&self, command: Command) -> Result<Outcome, ClientError> {
-        // A caller that waits no longer than for one question still hears why it was not done.
-        let until = Instant::now() + self.timeout * 4 / 5;
-        // One request throughout: another node may have taken it before this one was asked. That a
-        // cluster is not ready yet is the word of a node, which the ledger does not remember.
+        // Stop early, so that a caller with the same timeout still sees the refusal.
+        let deadline = Instant::now() + self.timeout * 4 / 5;
+        // Reuse one request id: another node may have accepted the command already. `Later` comes
+        // from a node, so the ledger does not record it as the outcome.
         let request = self.fresh_request();
         loop {
-            match self.wish_as(request, Wish::Command(command.clone())).await? {
-                Outcome::Refused(Refusal::Later { .. }) if Instant::now() < until => {
-                    sleep(NOT_YET).await;
+            match self.wish_as(request, WriteRequest::Command(command.clone())).await? {
+                Outcome::Refused(Refusal::Later { .. }) if Instant::now() < deadline => {
+                    sleep(NOT_READY_RETRY_DELAY).await;
                 }
                 outcome => return Ok(outcome),
             }
         }
     }
 
-    /// A request id that no other request of this process has.
+    /// Returns a request id that is unique within this process.
     #[must_use]
     pub fn fresh_request(&self) -> RequestId {
-        static NUMBERS: AtomicU64 = AtomicU64::new(OWN_NUMBERS);
-        let number = NUMBERS.fetch_add(1, Ordering::Relaxed);
+        static NEXT_NUMBER: AtomicU64 = AtomicU64::new(FIRST_INTERNAL_NUMBER);
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         RequestId { process: self.shared.process, number }
     }
 
-    /// Renews a session. The moment before the call is when the renewal was sent, whatever
-    /// reconnects it took. Cancel safe.
+    /// Renews a session. Treat the time just before the call as the send time, regardless of
+    /// reconnects. Cancel safe.
     ///
     /// # Errors
-    /// [`ClientError`]; the session may have been renewed all the same.
+    /// [`ClientError`]; the session may have been renewed anyway.
     pub async fn renew(&self, session: SessionId) -> Result<Renewal, ClientError> {
-        match self.ask(Question::Renew { session }).await? {
+        match self.ask(ClientRequest::Renew { session }).await? {
             Reply::Renewed => Ok(Renewal::Renewed),
             Reply::Gone => Ok(Renewal::Gone),
             reply => Err(ClientError::unexpected(&reply)),
         }
     }
 
-    /// Follows who leads elections, given by name, and all whose name begins with a prefix, over
-    /// all reconnects.
+    /// Watches the leaders of the named elections and of all that match `prefix`, across
+    /// reconnects.
     ///
     /// # Errors
     /// [`ClientError::Stopped`] when the client's runtime is gone.
@@ -455,7 +468,7 @@ impl Client {
         self.follow(Scope { elections, prefix, interest: Interest::Observes }).await
     }
 
-    /// Like [`Client::watch`], and tells every change by itself ([`crate::wire::Push::events`]).
+    /// Like [`Client::watch`], but also reports every event ([`crate::wire::Push::events`]).
     ///
     /// # Errors
     /// As [`Client::watch`].
@@ -468,53 +481,58 @@ impl Client {
     }
 
     async fn follow(&self, scope: Scope) -> Result<Watch, ClientError> {
-        let (answer, watch) = oneshot::channel();
-        self.orders.send(Order::Watch(scope, answer)).map_err(|_| ClientError::Stopped)?;
+        let (responder, watch) = oneshot::channel();
+        self.commands
+            .send(EngineCommand::Watch(scope, responder))
+            .map_err(|_| ClientError::Stopped)?;
         watch.await.map_err(|_| ClientError::Stopped)
     }
 
-    /// Sends a frame to the node that is connected now, within this call when the socket takes
-    /// it; never waits and never repeats. Its answer comes to [`Client::subscribe_raw`]. The
-    /// number must be below 2^63.
+    /// Sends a frame to the connected node, immediately if the socket is writable. Never blocks or
+    /// retries. The response arrives through [`Client::subscribe_raw`]. The frame number must be
+    /// below 2^63.
     ///
     /// # Errors
-    /// [`ClientError::Unreachable`] without a connection, [`ClientError::Busy`] when too much
-    /// waits, [`ClientError::Refused`] for a number or a length that is not allowed, and for what an
-    /// older node cannot read. Nothing was sent then.
+    /// [`ClientError::Unreachable`] while disconnected; [`ClientError::Busy`] if the send queue is
+    /// full; [`ClientError::Refused`] for an invalid number or length, or a request that an older
+    /// node cannot decode. In all cases nothing was sent.
     pub fn post(&self, frame: ClientFrame) -> Result<(), ClientError> {
-        self.way(&frame)?.send(frame)
+        self.sender_for(&frame)?.send(frame)
     }
 
-    /// Like [`Client::post`], but the frame waits for [`Client::flush`]: several leave in one write.
+    /// Like [`Client::post`], but buffers the frame until [`Client::flush`], to batch writes.
     pub(crate) fn queue(&self, frame: ClientFrame) -> Result<(), ClientError> {
-        self.way(&frame)?.queue(frame)
+        self.sender_for(&frame)?.queue(frame)
     }
 
-    /// Sends what waits.
+    /// Sends the buffered frames.
     pub(crate) fn flush(&self) {
-        let to = self.shared.present().to.clone();
-        if let Some(to) = to {
-            to.flush();
+        let sender = self.shared.current().sender.clone();
+        if let Some(sender) = sender {
+            sender.flush();
         }
     }
 
-    /// The way of a frame to the node that is connected now.
-    fn way(&self, frame: &ClientFrame) -> Result<LineSender, ClientError> {
-        if frame.number >= OWN_NUMBERS {
+    /// Validates a frame and returns the current connection's sender.
+    fn sender_for(&self, frame: &ClientFrame) -> Result<RequestSender, ClientError> {
+        if frame.number >= FIRST_INTERNAL_NUMBER {
             let why = String::from("numbers of posted frames must be below 2^63");
             return Err(ClientError::Refused { why });
         }
-        let (to, forgets) = {
-            let present = self.shared.present();
-            (present.to.clone(), present.forgets)
+        let (sender, supports_unsubscribe) = {
+            let current = self.shared.current();
+            (current.sender.clone(), current.supports_unsubscribe)
         };
-        match to {
-            // An older node would end the connection.
-            Some(_) if !forgets && matches!(frame.question, Question::Unsubscribe { .. }) => {
-                let why = String::from("this node is older, and does not forget what is watched");
+        match sender {
+            // An older node would close the connection.
+            Some(_)
+                if !supports_unsubscribe
+                    && matches!(frame.question, ClientRequest::Unsubscribe { .. }) =>
+            {
+                let why = String::from("this node is too old to support unsubscribing");
                 Err(ClientError::Refused { why })
             }
-            Some(to) => Ok(to),
+            Some(sender) => Ok(sender),
             None => Err(ClientError::Unreachable { within: Duration::ZERO, why: self.why_lost() }),
         }
     }
@@ -522,42 +540,47 @@ impl Client {
     /// Reports that a response is overdue, or that one has arrived. While one is overdue, the client
     /// tries other nodes and moves to the first that has a quorum; see [`tenure_protocol::finder`].
     pub fn set_late(&self, is_late: bool) {
-        let order = if is_late { Order::Late { hurries: true } } else { Order::Answered };
-        // When the task has ended, there is nothing to mend.
-        let _ = self.orders.send(order);
+        let command = if is_late {
+            EngineCommand::Late { is_urgent: true }
+        } else {
+            EngineCommand::Responded
+        };
+        // Ignore the error: the task has exited.
+        let _ = self.commands.send(command);
     }
 
-    /// Says that an answer is late on which no leadership depends. The same follows, but when many are served
-    /// by the same node, each waits for its turn.
+    /// Like [`Client::set_late`], for a response that no leadership depends on. If the node has
+    /// many clients, their failovers are staggered.
     pub fn set_late_in_calm(&self) {
-        let _ = self.orders.send(Order::Late { hurries: false });
+        let _ = self.commands.send(EngineCommand::Late { is_urgent: false });
     }
 
-    /// Between two nodes: the next one is dialled now, however many others have lost the last one, too.
-    pub(crate) fn hurry(&self) {
-        // When the task has ended, there is nothing to look for.
-        let _ = self.orders.send(Order::Hurry);
+    /// While disconnected, dials the next node immediately instead of waiting for the stagger
+    /// delay.
+    pub(crate) fn reconnect_now(&self) {
+        // Ignore the error: the task has exited.
+        let _ = self.commands.send(EngineCommand::ReconnectNow);
     }
 
-    /// Everything that happens on the connection from now on, beginning with
-    /// [`ClientEvent::Connected`] when there is one over a socket. A reader that lets more than
-    /// 65536 events wait is let go of: its channel ends, and it must subscribe again.
+    /// Subscribes to connection events, starting with [`ClientEvent::Connected`] if a socket is
+    /// connected. A subscriber that falls more than 65536 events behind is dropped: its channel
+    /// closes, and it must subscribe again.
     #[must_use]
     pub fn subscribe_raw(&self) -> mpsc::Receiver<ClientEvent> {
-        let (sender, events) = mpsc::channel(RAW);
-        // When the task has ended, so does the channel.
-        let _ = self.orders.send(Order::SubscribeRaw(sender));
+        let (sender, events) = mpsc::channel(RAW_EVENT_CAPACITY);
+        // If the task has exited, the channel closes.
+        let _ = self.commands.send(EngineCommand::SubscribeRaw(sender));
         events
     }
 }
 
-/// One number for the whole process, drawn when it is first needed, and again in a process
-/// that was forked from it: the death of a child must not be taken for its parent's.
+/// Returns this process's incarnation, generated on first use and again after a fork: a child's
+/// death must not be mistaken for its parent's.
 fn this_process() -> Result<Incarnation, ClientError> {
     static PROCESS: Mutex<Option<(u32, Incarnation)>> = Mutex::new(None);
-    let mut known = PROCESS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cached = PROCESS.lock().unwrap_or_else(PoisonError::into_inner);
     let pid = std::process::id();
-    if let Some((owner, process)) = *known
+    if let Some((owner, process)) = *cached
         && owner == pid
     {
         return Ok(process);
@@ -566,6 +589,6 @@ fn this_process() -> Result<Incarnation, ClientError> {
         within: Duration::ZERO,
         why: error.to_string(),
     })?;
-    *known = Some((pid, process));
+    *cached = Some((pid, process));
     Ok(process)
 }

@@ -6,32 +6,30 @@ use tenure_core::{ClusterId, Incarnation};
 
 use crate::tls::Credentials;
 
-/// How a client behaves.
+/// Client settings.
 #[derive(Debug, Clone)]
 pub struct ClientOptions {
-    /// Only nodes with this cluster id or founding id will do. None: the cluster of the node that answers first,
-    /// and none other from then on.
+    /// Accept only nodes with this cluster id or founding id. With `None`, the client pins the
+    /// cluster of the first node that responds.
     pub cluster: Option<ClusterId>,
-    /// Time for each question, and for the first connection. Default 5 s.
+    /// Timeout for each request and for the first connection. Default 5 s.
     pub timeout: Duration,
-    /// A node that says nothing for this long, although it was asked, is given up; after this
-    /// long without a node, watches are told. At least a few round trips. Default 1 s. When one
-    /// after the other does, each is allowed twice as long, up to eight times, unless a leader's
-    /// renewal waits.
+    /// Idle timeout. The client leaves a node that sends nothing for this long despite a ping, and
+    /// notifies watches after this long without a node. Should be at least a few round trips.
+    /// Default 1 s. It doubles for each consecutive idle node, up to eight times the base value,
+    /// unless a leader's renewal is pending.
     pub silence: Duration,
-    /// Time for one attempt to connect. Default 1 s.
+    /// Timeout for one connection attempt. Default 1 s.
     pub attempt: Duration,
-    /// Whether a node on this machine may hold this process's pidfd and take its death for
-    /// proof; goes over to the unix socket of such a node. Default true.
+    /// Whether a local node may hold this process's pidfd to prove its death. If so, the client
+    /// switches to that node's unix socket. Default true.
     pub local_proof: bool,
-    /// Speaks for this start of a process. Default: one number for the whole process. Another
-    /// one is for tests, and for a process that stands for several.
+    /// The process incarnation to represent. Default: one per process. Override it in tests, or if
+    /// one process acts for several.
     pub process: Option<Incarnation>,
-    /// In which order endpoints are tried: another one for each number, those on this machine
-    /// first. Default: as given.
+    /// Seed for shuffling the endpoints; local ones come first. Default: the given order.
     pub preference: Option<u64>,
-    /// With them, connections over TCP are encrypted, and both ends show a certificate. Default
-    /// none.
+    /// Enables mutual TLS on TCP connections. Default none.
     pub credentials: Option<Credentials>,
 }
 

@@ -1,22 +1,22 @@
-//! Answers that may not fit into one frame, read as a whole.
+//! Reads whose responses may span several frames.
 
 use tenure_core::{
     ElectionName,
-    ledger::records::{Keys, Since},
+    ledger::records::{KeyRange, Since},
 };
 
 use super::{Client, ClientError};
 use crate::wire::{
-    AboutRecords, ClusterView, ElectionDetail, ElectionLine, Question, RecordsAnswer, RecordsReply,
-    Reply,
+    ClientRequest, ClusterView, ElectionDetail, ElectionSummary, RecordsReply, RecordsRequest,
+    RecordsResult, Reply,
 };
 
-/// How often an answer in pieces is begun anew because the election changed meanwhile.
-const READ_AGAIN: u32 = 3;
+/// How often a paged read restarts because the election changed during it.
+const MAX_READ_RESTARTS: u32 = 3;
 
 impl Client {
-    /// Elections whose name begins with this, in the order of their names: as many as fit into one
-    /// answer, behind `after`, and whether there are others behind them.
+    /// Returns one page of the elections that match `prefix`, sorted by name and starting after
+    /// `after`, and whether more follow.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -24,33 +24,39 @@ impl Client {
         &self,
         prefix: &str,
         after: Option<ElectionName>,
-    ) -> Result<(Vec<ElectionLine>, bool), ClientError> {
-        self.lines(Question::List { prefix: prefix.to_owned(), after, most: None }).await
+    ) -> Result<(Vec<ElectionSummary>, bool), ClientError> {
+        self.request_list(ClientRequest::List { prefix: prefix.to_owned(), after, most: None })
+            .await
     }
 
-    /// So many elections, in the order of their names: those for which it matters most that somebody leads.
-    /// Also whether there are others for which somebody contends.
+    /// Returns up to `limit` elections, sorted by name, preferring those that most need a leader.
+    /// Also returns whether others with candidates were left out.
     ///
     /// # Errors
     /// As [`Client::ask`].
-    pub async fn watched(&self, most: u32) -> Result<(Vec<ElectionLine>, bool), ClientError> {
-        let (prefix, after) = (String::new(), None);
-        self.lines(Question::List { prefix, after, most: Some(most) }).await
+    pub async fn watched(&self, limit: u32) -> Result<(Vec<ElectionSummary>, bool), ClientError> {
+        let prefix = String::new();
+        let after = None;
+        self.request_list(ClientRequest::List { prefix, after, most: Some(limit) }).await
     }
 
-    async fn lines(&self, question: Question) -> Result<(Vec<ElectionLine>, bool), ClientError> {
-        match self.ask(question).await? {
+    async fn request_list(
+        &self,
+        request: ClientRequest,
+    ) -> Result<(Vec<ElectionSummary>, bool), ClientError> {
+        match self.ask(request).await? {
             Reply::List { lines, more } => Ok((lines, more)),
             other => Err(ClientError::unexpected(&other)),
         }
     }
 
-    /// All elections whose name begins with this, in the order of their names.
+    /// Returns all elections that match `prefix`, sorted by name.
     ///
     /// # Errors
     /// As [`Client::ask`].
-    pub async fn list(&self, prefix: &str) -> Result<Vec<ElectionLine>, ClientError> {
-        let (mut all, mut after) = (Vec::new(), None);
+    pub async fn list(&self, prefix: &str) -> Result<Vec<ElectionSummary>, ClientError> {
+        let mut all = Vec::new();
+        let mut after = None;
         loop {
             let (lines, more) = self.page(prefix, after).await?;
             let is_last = !more || lines.is_empty();
@@ -58,11 +64,11 @@ impl Client {
             if is_last {
                 return Ok(all);
             }
-            after = all.last().map(|line: &ElectionLine| line.election.clone());
+            after = all.last().map(|line: &ElectionSummary| line.election.clone());
         }
     }
 
-    /// One election, and the first of its waiting candidates; none when it was never heard of.
+    /// Returns an election with its first waiting candidates, or `None` if it is unknown.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -70,12 +76,11 @@ impl Client {
         &self,
         election: &ElectionName,
     ) -> Result<Option<ElectionDetail>, ClientError> {
-        self.behind(election, 0).await
+        self.detail_page(election, 0).await
     }
 
-    /// One election in full; none when it was never heard of. When many wait with much to say, that
-    /// takes several answers, and the queue may have changed between them: then it is read again, a
-    /// few times.
+    /// Returns an election with all its candidates, or `None` if it is unknown. A long queue takes
+    /// several requests. If it changes between them, the read restarts, up to a few times.
     ///
     /// # Errors
     /// As [`Client::ask`].
@@ -83,65 +88,67 @@ impl Client {
         &self,
         election: &ElectionName,
     ) -> Result<Option<ElectionDetail>, ClientError> {
-        let Some(mut whole) = self.brief(election).await? else { return Ok(None) };
-        let mut again = READ_AGAIN;
-        while whole.more {
-            let after = u32::try_from(whole.waiting.len()).unwrap_or(u32::MAX);
-            let next = self.behind(election, after).await?;
-            let is_same =
-                |next: &ElectionDetail| next.line.sighting.revision == whole.line.sighting.revision;
+        let Some(mut detail) = self.brief(election).await? else { return Ok(None) };
+        let mut restarts_left = MAX_READ_RESTARTS;
+        while detail.more {
+            let after = u32::try_from(detail.waiting.len()).unwrap_or(u32::MAX);
+            let next = self.detail_page(election, after).await?;
+            let is_same = |next: &ElectionDetail| {
+                next.line.sighting.revision == detail.line.sighting.revision
+            };
             match next {
-                Some(next) if again == 0 || is_same(&next) => {
-                    whole.more = next.more && !next.waiting.is_empty();
-                    whole.waiting.extend(next.waiting);
+                Some(next) if restarts_left == 0 || is_same(&next) => {
+                    detail.more = next.more && !next.waiting.is_empty();
+                    detail.waiting.extend(next.waiting);
                 }
                 _ => {
-                    again = again.saturating_sub(1);
-                    let Some(anew) = self.brief(election).await? else { return Ok(None) };
-                    whole = anew;
+                    restarts_left = restarts_left.saturating_sub(1);
+                    let Some(restarted) = self.brief(election).await? else { return Ok(None) };
+                    detail = restarted;
                 }
             }
         }
-        Ok(Some(whole))
+        Ok(Some(detail))
     }
 
-    async fn behind(
+    async fn detail_page(
         &self,
         election: &ElectionName,
         after: u32,
     ) -> Result<Option<ElectionDetail>, ClientError> {
-        match self.ask(Question::Detail { election: election.clone(), after }).await? {
+        match self.ask(ClientRequest::Detail { election: election.clone(), after }).await? {
             Reply::Detail(detail) => Ok(detail.map(|detail| *detail)),
             other => Err(ClientError::unexpected(&other)),
         }
     }
 
-    /// What changed, together with the rest of a revision of which this is the first part: whoever
-    /// follows records hears of a revision as a whole.
-    pub(super) async fn whole(
+    /// Fetches the remaining parts of a revision, so that record watchers see each revision whole.
+    pub(super) async fn collect_parts(
         &self,
         mut reply: RecordsReply,
-        keys: Option<Keys>,
+        keys: Option<KeyRange>,
     ) -> Result<Reply, ClientError> {
-        let (mut changes, mut goes_on) = (Vec::new(), true);
+        let mut changes = Vec::new();
+        let mut has_more = true;
         loop {
-            let RecordsAnswer::Changed(changed) = &mut reply.answer else {
-                // The revision was forgotten meanwhile.
+            let RecordsResult::Changed(changed) = &mut reply.answer else {
+                // The revision was compacted in the meantime.
                 return Ok(Reply::Records(Box::new(reply)));
             };
             if changed.changes.is_empty() {
                 let why =
-                    String::from("another node answers by now, which has not come so far yet");
+                    String::from("failed over to a node that has not reached this revision yet");
                 return Err(ClientError::Unavailable { why });
             }
             changes.append(&mut changed.changes);
-            if !goes_on {
+            if !has_more {
                 changed.changes = changes;
                 return Ok(Reply::Records(Box::new(reply)));
             }
-            let (since, keys) = (Since::Number(changed.next), keys.clone());
-            let question = Question::Records(AboutRecords::Follow { since, keys });
-            (reply, goes_on) = match self.ask_once(question).await? {
+            let since = Since::Number(changed.next);
+            let keys = keys.clone();
+            let request = ClientRequest::Records(RecordsRequest::Follow { since, keys });
+            (reply, has_more) = match self.send_request(request).await? {
                 Reply::Part(part) => (*part, true),
                 Reply::Records(last) => (*last, false),
                 other => return Err(ClientError::unexpected(&other)),
@@ -149,12 +156,12 @@ impl Client {
         }
     }
 
-    /// The nodes, as the one that answers knows them.
+    /// Returns the connected node's view of the cluster.
     ///
     /// # Errors
     /// As [`Client::ask`].
     pub async fn cluster(&self) -> Result<ClusterView, ClientError> {
-        match self.ask(Question::Cluster).await? {
+        match self.ask(ClientRequest::Cluster).await? {
             Reply::Cluster(view) => Ok(*view),
             other => Err(ClientError::unexpected(&other)),
         }

@@ -1,8 +1,8 @@
-//! Clients against the real listener, with a small answering loop behind it.
+//! Client tests against the real listener, with a mock node behind it.
 
-mod asking;
 mod certificates;
 mod clusters;
+mod requests;
 mod watching;
 
 use std::{
@@ -16,123 +16,128 @@ use tenure_core::{
     ledger::{Command, Outcome},
     timing::Ttl,
 };
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 use tokio::task::JoinHandle;
 
 use super::{Client, ClientOptions, Endpoint};
 use crate::{
     transport::{
-        ClientSender, Identity, Settings, TransportEvent,
-        tests::{Rig, identity},
+        ClientSender, Identity, TransportConfig, TransportEvent,
+        tests::{TestNode, identity},
     },
-    wire::{ClientFrame, NodeFrame, Push, Question, Reply},
+    wire::{ClientFrame, ClientRequest, NodeFrame, Push, Reply},
 };
 
-/// What a node of these tests does with a question.
+/// How a mock node responds to a request.
 type Behaviour = Box<dyn FnMut(&ClientFrame, &ClientSender) -> Option<Reply> + Send>;
 
-/// A node that answers as it is told.
-struct Answering {
+/// A node with scripted responses.
+struct MockNode {
     address: String,
     socket: String,
-    heard: Arc<Mutex<Vec<Question>>>,
+    requests: Arc<Mutex<Vec<ClientRequest>>>,
     clients: Arc<Mutex<Vec<ClientSender>>>,
     task: JoinHandle<()>,
 }
 
-impl Answering {
+impl MockNode {
     fn start(id: u64, behaviour: Behaviour) -> Self {
-        Self::at(id, "127.0.0.1:0", behaviour)
+        Self::start_at(id, "127.0.0.1:0", behaviour)
     }
 
-    fn at(id: u64, address: &str, behaviour: Behaviour) -> Self {
-        Self::be(identity(id, id * 10), address, behaviour)
+    fn start_at(id: u64, address: &str, behaviour: Behaviour) -> Self {
+        Self::with_identity(identity(id, id * 10), address, behaviour)
     }
 
-    fn be(who: Identity, address: &str, behaviour: Behaviour) -> Self {
-        Self::serve(Rig::with(who, Settings::default(), address), behaviour)
+    fn with_identity(identity: Identity, address: &str, behaviour: Behaviour) -> Self {
+        Self::serve(TestNode::with(identity, TransportConfig::default(), address), behaviour)
     }
 
-    fn serve(rig: Rig, mut behaviour: Behaviour) -> Self {
+    fn serve(rig: TestNode, mut behaviour: Behaviour) -> Self {
         let address = rig.address.to_string();
         let socket = rig.transport.socket().unwrap().to_owned();
-        let heard = Arc::new(Mutex::new(Vec::new()));
+        let requests = Arc::new(Mutex::new(Vec::new()));
         let clients = Arc::new(Mutex::new(Vec::new()));
-        let (list, connected) = (heard.clone(), clients.clone());
+        let list = requests.clone();
+        let connected = clients.clone();
         let task = tokio::spawn(async move {
-            // The whole of it, or the listener would go at once.
+            // Move the whole rig into the task, or the listener would be dropped immediately.
             let rig = &mut { rig };
             let mut known = std::collections::BTreeMap::new();
             while let Some(event) = rig.events.recv().await {
                 match event {
-                    TransportEvent::ClientUp { client, to, .. } => {
-                        known.insert(client, to.clone());
-                        connected.lock().unwrap().push(to);
+                    TransportEvent::ClientUp { client, to: sender, .. } => {
+                        known.insert(client, sender.clone());
+                        connected.lock().unwrap().push(sender);
                     }
                     TransportEvent::ClientFrame { client, frame, .. } => {
-                        let to = &known[&client];
+                        let sender = &known[&client];
                         let number = frame.number;
-                        let is_probe =
-                            number == u64::MAX && matches!(frame.question, Question::View { .. });
-                        if !is_probe && !matches!(frame.question, Question::Ping | Question::Voters)
+                        let is_probe = number == u64::MAX
+                            && matches!(frame.question, ClientRequest::View { .. });
+                        if !is_probe
+                            && !matches!(
+                                frame.question,
+                                ClientRequest::Ping | ClientRequest::Voters
+                            )
                         {
                             list.lock().unwrap().push(frame.question.clone());
                         }
-                        if let Some(reply) = behaviour(&frame, to) {
-                            to.send(NodeFrame::Answer { number, reply });
+                        if let Some(reply) = behaviour(&frame, sender) {
+                            sender.send(NodeFrame::Answer { number, reply });
                         }
                     }
                     _ => {}
                 }
             }
         });
-        Self { address, socket, heard, clients, task }
+        Self { address, socket, requests, clients, task }
     }
 
     fn endpoint(&self) -> Endpoint {
         Endpoint::Tcp(self.address.clone())
     }
 
-    fn heard(&self) -> Vec<Question> {
-        self.heard.lock().unwrap().clone()
+    fn requests(&self) -> Vec<ClientRequest> {
+        self.requests.lock().unwrap().clone()
     }
 
-    /// Ends the node and all its connections.
+    /// Stops the node and closes its connections.
     async fn stop(self) {
         self.task.abort();
         let _ = self.task.await;
     }
 
     /// Closes the connections of all clients.
-    fn hang_up(&self) {
+    fn disconnect_all(&self) {
         self.clients.lock().unwrap().drain(..).for_each(|client| client.close());
     }
 }
 
-/// Answers pings and wishes.
-fn helpful() -> Behaviour {
+/// Responds successfully to pings, writes, renewals, confirmations and subscriptions.
+fn responsive() -> Behaviour {
     Box::new(|frame, _| match frame.question {
-        Question::Ping => Some(Reply::Pong),
-        Question::Wish { .. } => Some(Reply::Outcome(Outcome::Done)),
-        Question::Renew { .. } => Some(Reply::Renewed),
-        Question::Confirm => Some(Reply::Confirmed),
-        Question::Subscribe { .. } => Some(Reply::Subscribed),
+        ClientRequest::Ping => Some(Reply::Pong),
+        ClientRequest::Wish { .. } => Some(Reply::Outcome(Outcome::Done)),
+        ClientRequest::Renew { .. } => Some(Reply::Renewed),
+        ClientRequest::Confirm => Some(Reply::Confirmed),
+        ClientRequest::Subscribe { .. } => Some(Reply::Subscribed),
         _ => None,
     })
 }
 
-/// Answers pings, and questions with these replies in turn; then with nothing.
+/// Responds to pings, and to other requests with these replies until they run out.
 fn replying(replies: impl IntoIterator<Item = Reply>) -> Behaviour {
     let mut replies: VecDeque<_> = replies.into_iter().collect();
     Box::new(move |frame, _| match frame.question {
-        Question::Ping => Some(Reply::Pong),
-        Question::Voters => None,
-        Question::View { .. } if frame.number == u64::MAX => None,
+        ClientRequest::Ping => Some(Reply::Pong),
+        ClientRequest::Voters => None,
+        ClientRequest::View { .. } if frame.number == u64::MAX => None,
         _ => replies.pop_front(),
     })
 }
 
-fn quick() -> ClientOptions {
+fn fast_options() -> ClientOptions {
     ClientOptions {
         timeout: Duration::from_millis(1500),
         silence: Duration::from_millis(400),
@@ -140,7 +145,7 @@ fn quick() -> ClientOptions {
     }
 }
 
-async fn connect(nodes: &[&Answering], options: ClientOptions) -> Client {
+async fn connect(nodes: &[&MockNode], options: ClientOptions) -> Client {
     let endpoints = nodes.iter().map(|node| node.endpoint()).collect();
     Client::connect(endpoints, options).await.unwrap()
 }
@@ -149,8 +154,8 @@ fn election(name: &str) -> ElectionName {
     ElectionName::new(name).unwrap()
 }
 
-fn pause() -> Wish {
-    Wish::Command(Command::Pause { election: election("e") })
+fn pause_request() -> WriteRequest {
+    WriteRequest::Command(Command::Pause { election: election("e") })
 }
 
 pub(super) fn led(revision: u64) -> View {

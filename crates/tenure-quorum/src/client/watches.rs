@@ -1,4 +1,4 @@
-//! The watches of a client: what the node is asked for them, and which of them is told what.
+//! A client's watches: sends their subscriptions and routes pushes to them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,49 +15,49 @@ use tokio::{
 
 use super::{
     ClientError,
-    line::LineSender,
-    watch::{Following, Scope, Watch, in_frames},
+    connection::RequestSender,
+    watch::{Scope, Subscription, Watch, split_into_frames},
 };
-use crate::wire::{ClientFrame, Interest, Push, Question};
+use crate::wire::{ClientFrame, ClientRequest, Interest, Push};
 
-/// The subscriptions of watches count down from here, so that each watch gets its own answer.
-pub(super) const SUBSCRIBE: u64 = u64::MAX - 2;
-pub(super) const LAST_SUBSCRIBE: u64 = SUBSCRIBE - (1 << 40);
-/// Pause before a node is asked again that had no room for another question.
-const AGAIN: Duration = Duration::from_millis(100);
+/// Subscription numbers count down from here, so that each watch gets its own response.
+pub(super) const SUBSCRIBE_NUMBER: u64 = u64::MAX - 2;
+pub(super) const MIN_SUBSCRIBE_NUMBER: u64 = SUBSCRIBE_NUMBER - (1 << 40);
+/// Delay before retrying when the send queue is full.
+const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A program may begin and end watches for as long as it runs: nothing is kept of those that ended,
-/// neither here nor by the node.
+/// A program may create and drop watches indefinitely, so neither the client nor the node keeps
+/// state for dropped ones.
 #[derive(Debug)]
 pub(super) struct Watches {
-    /// By the numbers of their subscriptions.
-    all: BTreeMap<u64, Following>,
+    /// Keyed by subscription number.
+    all: BTreeMap<u64, Subscription>,
     /// The watches that name an election.
     by_name: ByName<Vec<u64>>,
-    /// The watches that follow all elections whose name begins so.
+    /// The watches on each prefix.
     by_prefix: BTreeMap<String, Vec<u64>>,
-    /// How many there ever were.
+    /// The number of watches ever created.
     count: u64,
-    /// The present node was not asked for these yet.
-    unasked: BTreeSet<u64>,
-    ask_again: Option<Instant>,
-    /// The numbers of those that nobody reads any more.
-    ended: UnboundedReceiver<u64>,
-    end: UnboundedSender<u64>,
+    /// Subscriptions not yet sent to the current node.
+    unsent: BTreeSet<u64>,
+    retry_at: Option<Instant>,
+    /// The numbers of dropped watches.
+    dropped_rx: UnboundedReceiver<u64>,
+    dropped_tx: UnboundedSender<u64>,
 }
 
 impl Default for Watches {
     fn default() -> Self {
-        let (end, ended) = unbounded_channel();
+        let (dropped_tx, dropped_rx) = unbounded_channel();
         Self {
             all: BTreeMap::new(),
             by_name: ByName::default(),
             by_prefix: BTreeMap::new(),
             count: 0,
-            unasked: BTreeSet::new(),
-            ask_again: None,
-            ended,
-            end,
+            unsent: BTreeSet::new(),
+            retry_at: None,
+            dropped_rx,
+            dropped_tx,
         }
     }
 }
@@ -71,10 +71,10 @@ impl Watches {
         !self.by_prefix.is_empty()
     }
 
-    /// Begins one, which the node is to be asked for. `lost` is why no node is heard.
-    pub(super) fn begin(&mut self, scope: Scope, lost: Option<&str>) -> Watch {
+    /// Adds a watch and queues its subscription. `outage` is the reason for a current outage.
+    pub(super) fn add(&mut self, scope: Scope, outage: Option<&str>) -> Watch {
         self.count += 1;
-        let number = SUBSCRIBE - self.count;
+        let number = SUBSCRIBE_NUMBER - self.count;
         for election in &scope.elections {
             let numbers = self.by_name.get_or_default(election);
             // An election may be named twice.
@@ -85,118 +85,124 @@ impl Watches {
         if let Some(prefix) = &scope.prefix {
             self.by_prefix.entry(prefix.clone()).or_default().push(number);
         }
-        let (following, watch) = Following::new(scope, number, self.end.clone());
-        if let Some(why) = lost {
-            following.lose(why);
+        let (subscription, watch) = Subscription::new(scope, number, self.dropped_tx.clone());
+        if let Some(reason) = outage {
+            subscription.report_outage(reason);
         }
-        self.all.insert(number, following);
-        self.unasked.insert(number);
+        self.all.insert(number, subscription);
+        self.unsent.insert(number);
         watch
     }
 
-    /// The number of the next one that nobody reads any more. Cancel safe.
-    pub(super) async fn next_ended(&mut self) -> u64 {
-        match self.ended.recv().await {
+    /// Waits for a watch to be dropped, and returns its number. Cancel safe.
+    pub(super) async fn next_dropped(&mut self) -> u64 {
+        match self.dropped_rx.recv().await {
             Some(number) => number,
-            // One sender is kept here.
+            // Unreachable: `self` holds a sender.
             None => pending().await,
         }
     }
 
-    /// Forgets one. Gives what to tell the node, when nobody watches something any more.
-    pub(super) fn forget(&mut self, number: u64) -> Vec<Question> {
-        let Some(mut following) = self.all.remove(&number) else { return Vec::new() };
-        self.unasked.remove(&number);
-        let mut elections = std::mem::take(&mut following.scope.elections);
-        elections.retain(|it| self.by_name.get_mut(it).is_some_and(|all| take_out(all, number)));
+    /// Removes a watch. Returns the unsubscribe requests for what no other watch needs.
+    pub(super) fn remove(&mut self, number: u64) -> Vec<ClientRequest> {
+        let Some(mut subscription) = self.all.remove(&number) else { return Vec::new() };
+        self.unsent.remove(&number);
+        let mut elections = std::mem::take(&mut subscription.scope.elections);
+        elections
+            .retain(|key| self.by_name.get_mut(key).is_some_and(|all| remove_number(all, number)));
         for election in &elections {
             self.by_name.remove(election);
         }
-        let prefix = following.scope.prefix.take();
-        let prefix =
-            prefix.filter(|it| self.by_prefix.get_mut(it).is_some_and(|all| take_out(all, number)));
+        let prefix = subscription.scope.prefix.take();
+        let prefix = prefix.filter(|key| {
+            self.by_prefix.get_mut(key).is_some_and(|all| remove_number(all, number))
+        });
         if let Some(prefix) = &prefix {
             self.by_prefix.remove(prefix);
         }
         if elections.is_empty() && prefix.is_none() {
             return Vec::new();
         }
-        in_frames(&elections, prefix)
-            .map(|(elections, prefix)| Question::Unsubscribe { elections, prefix })
+        split_into_frames(&elections, prefix)
+            .map(|(elections, prefix)| ClientRequest::Unsubscribe { elections, prefix })
             .collect()
     }
 
-    /// The node does not tell about this one. The last news is why. Gives what to tell the node: of several
-    /// questions it may have taken some, for which it has no room for others now.
-    pub(super) fn refuse(&mut self, number: u64, why: &str) -> Vec<Question> {
-        if let Some(following) = self.all.get(&number) {
-            following.lose(why);
+    /// Ends a watch that the node denied, with the reason as its last event. Returns unsubscribe
+    /// requests: the node may have accepted part of the subscription, which would use up its limit.
+    pub(super) fn refuse(&mut self, number: u64, reason: &str) -> Vec<ClientRequest> {
+        if let Some(subscription) = self.all.get(&number) {
+            subscription.report_outage(reason);
         }
-        self.forget(number)
+        self.remove(number)
     }
 
-    /// Another node is connected, which was asked for none yet.
-    pub(super) fn begin_again(&mut self) {
-        self.unasked = self.all.keys().copied().collect();
-        self.all.values().for_each(Following::begin_again);
+    /// Queues all subscriptions for the new node.
+    pub(super) fn on_reconnect(&mut self) {
+        self.unsent = self.all.keys().copied().collect();
+        self.all.values().for_each(Subscription::on_reconnect);
     }
 
-    /// The node has shown all that a watch follows. Gives the questions that make it speak of the
-    /// elections that the watch knows and the node has not listed.
-    pub(super) fn listed(&self, number: u64) -> Vec<Question> {
-        let following = self.all.get(&number).filter(|it| it.scope.prefix.is_some());
-        let mut unheard = following.map(Following::unheard).unwrap_or_default();
-        unheard.retain(|election| !self.by_name.contains(election));
-        let frames = in_frames(&unheard, None).filter(|(elections, _)| !elections.is_empty());
+    /// Called once the node has sent a watch's initial state. Returns subscriptions for the
+    /// elections that the watch knows but the node did not list.
+    pub(super) fn on_subscribed(&self, number: u64) -> Vec<ClientRequest> {
+        let subscription = self.all.get(&number).filter(|watch| watch.scope.prefix.is_some());
+        let mut unlisted = subscription.map(Subscription::unlisted).unwrap_or_default();
+        unlisted.retain(|election| !self.by_name.contains(election));
+        let frames =
+            split_into_frames(&unlisted, None).filter(|(elections, _)| !elections.is_empty());
         let interest = Interest::Observes;
         frames
-            .map(|(elections, prefix)| Question::Subscribe { elections, prefix, interest })
+            .map(|(elections, prefix)| ClientRequest::Subscribe { elections, prefix, interest })
             .collect()
     }
 
-    /// Asks the node for those that it was not asked for, as far as it takes questions.
-    pub(super) fn ask(&mut self, node: Option<&LineSender>) {
-        self.ask_again = None;
+    /// Sends the queued subscriptions until the send queue is full.
+    pub(super) fn subscribe_pending(&mut self, node: Option<&RequestSender>) {
+        self.retry_at = None;
         let Some(node) = node else { return };
-        while let Some(number) = self.unasked.pop_last() {
-            let Some(following) = self.all.get(&number) else { continue };
-            let ask = |question| node.send(ClientFrame { number, question });
-            let asked = following.scope.questions().try_for_each(ask);
-            match asked {
+        while let Some(number) = self.unsent.pop_last() {
+            let Some(subscription) = self.all.get(&number) else { continue };
+            let send = |request| node.send(ClientFrame { number, question: request });
+            let result = subscription.scope.requests().try_for_each(send);
+            match result {
                 Ok(()) => {}
                 Err(ClientError::Busy) => {
-                    self.unasked.insert(number);
-                    self.ask_again = Some(Instant::now() + AGAIN);
+                    self.unsent.insert(number);
+                    self.retry_at = Some(Instant::now() + BUSY_RETRY_DELAY);
                     return;
                 }
-                // The first question is too long for one message, and the node has heard of none.
+                // The first request exceeds the frame limit, so nothing was sent.
                 Err(error) => _ = self.refuse(number, &error.to_string()),
             }
         }
     }
 
-    /// When [`Watches::ask`] must be called, at the latest.
+    /// When [`Watches::subscribe_pending`] must be called, at the latest.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.ask_again
+        self.retry_at
     }
 
-    /// Tells those that are about this election, each once.
+    /// Delivers a push once to each matching watch.
     pub(super) fn on_push(&self, push: &Arc<Push>) {
         let name = push.election.as_str();
         let by_name = self.by_name.get(&push.election).into_iter().flatten();
         let by_prefix = self.by_prefix.iter().filter(|(prefix, _)| name.starts_with(*prefix));
-        let told: BTreeSet<_> = by_name.chain(by_prefix.flat_map(|(_, all)| all)).collect();
-        told.into_iter().filter_map(|number| self.all.get(number)).for_each(|it| it.on_push(push));
+        let matching: BTreeSet<_> = by_name.chain(by_prefix.flat_map(|(_, all)| all)).collect();
+        matching
+            .into_iter()
+            .filter_map(|number| self.all.get(number))
+            .for_each(|watch| watch.on_push(push));
     }
 
-    /// No node was heard for longer than the limit.
-    pub(super) fn lose(&self, why: &str) {
-        self.all.values().for_each(|following| following.lose(why));
+    /// Notifies all watches that no node is reachable.
+    pub(super) fn report_outage(&self, reason: &str) {
+        self.all.values().for_each(|subscription| subscription.report_outage(reason));
     }
 }
 
-/// Takes a watch out of a list. Gives whether the list is empty then.
-fn take_out(numbers: &mut Vec<u64>, number: u64) -> bool {
-    numbers.retain(|it| *it != number);
+/// Removes `number`, and returns whether the list is now empty.
+fn remove_number(numbers: &mut Vec<u64>, number: u64) -> bool {
+    numbers.retain(|other| *other != number);
     numbers.is_empty()
 }

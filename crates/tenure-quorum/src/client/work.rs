@@ -10,7 +10,7 @@ use tenure_core::{
 use tokio::time::{Instant, sleep};
 
 use super::{Client, ClientError};
-use crate::wire::{ElectionLine, JobQuery, Question, Reply};
+use crate::wire::{ClientRequest, ElectionSummary, JobQuery, Reply};
 
 /// A new cluster starts at version 1. This is how long to wait for it to raise its version.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ impl Client {
         token: Token,
         report: WorkReport,
     ) -> Result<Outcome, ClientError> {
-        if !self.keeps_work().await? {
+        if !self.supports_work_reports().await? {
             let why = "the cluster keeps no run records until all its nodes are upgraded".into();
             return Err(ClientError::Refused { why });
         }
@@ -38,11 +38,11 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::ask`].
-    pub async fn jobs(&self, query: JobQuery) -> Result<(Vec<ElectionLine>, bool), ClientError> {
-        if !self.keeps_work().await? {
+    pub async fn jobs(&self, query: JobQuery) -> Result<(Vec<ElectionSummary>, bool), ClientError> {
+        if !self.supports_work_reports().await? {
             return Ok((Vec::new(), false));
         }
-        match self.ask(Question::Jobs(query)).await? {
+        match self.ask(ClientRequest::Jobs(query)).await? {
             Reply::List { lines, more } => Ok((lines, more)),
             other => Err(ClientError::unexpected(&other)),
         }
@@ -50,12 +50,12 @@ impl Client {
 
     /// Whether all nodes understand work reports. An older node closes the connection when it
     /// cannot decode a request, and the leases of this process depend on that connection.
-    async fn keeps_work(&self) -> Result<bool, ClientError> {
+    async fn supports_work_reports(&self) -> Result<bool, ClientError> {
         let deadline = Instant::now() + FOUNDING_TIMEOUT;
-        while !self.shared.keeps_work.load(Ordering::Relaxed) {
+        while !self.shared.supports_work_reports.load(Ordering::Relaxed) {
             let status = self.cluster().await?.status;
             if status.version >= Versions::WORK_REPORTS {
-                self.shared.keeps_work.store(true, Ordering::Relaxed);
+                self.shared.supports_work_reports.store(true, Ordering::Relaxed);
             } else if status.version > Versions::FIRST.most || Instant::now() >= deadline {
                 return Ok(false);
             } else {

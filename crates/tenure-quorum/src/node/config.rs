@@ -1,4 +1,4 @@
-//! How a node is set up.
+//! Node configuration.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -7,72 +7,69 @@ use tenure_core::{Incarnation, NodeName, Zone, timing::Drift};
 
 use crate::tls::Files;
 
-/// How a node finds its cluster when its data directory is new. A used directory knows its
-/// cluster by itself; then this is only checked.
+/// How a node with a new data directory finds its cluster. An existing directory already identifies
+/// its cluster, and this is then only checked against it.
 #[derive(Debug, Clone)]
 pub enum Start {
-    /// With these nodes, itself among them. All of them must be given the same list.
+    /// Found a cluster with these nodes, including this one. All must have the same list.
     Found {
         /// Names and addresses.
         peers: Vec<(NodeName, String)>,
-        /// Tells clusters with the same list apart.
+        /// Distinguishes clusters with the same peer list.
         cluster: Option<String>,
     },
-    /// By asking a node of a running cluster.
+    /// Join a running cluster.
     Join {
         /// Addresses of nodes.
         contacts: Vec<String>,
     },
 }
 
-/// How a node is set up.
+/// Node configuration.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
     /// The node's name, unique in the cluster.
     pub name: NodeName,
     /// Where the node keeps its log.
     pub data_dir: PathBuf,
-    /// Where the node listens, `host:port`; port 0 takes a free one.
+    /// The listen address, `host:port`. Port 0 picks a free port.
     pub listen: String,
-    /// How others reach the node, when that differs.
+    /// The address for other nodes to dial, if it differs.
     pub advertise: Option<String>,
     /// How the node finds its cluster.
     pub start: Start,
-    /// A founder that is new begins alone: the others are gone for good, and join again. Refused
-    /// while one of them remembers the cluster. Its tokens go on above all that it can have given before.
+    /// Bootstrap a new founder alone, because the others are permanently gone and will rejoin.
+    /// Refused while one of them still has the cluster's log. Tokens continue above any issued
+    /// before.
     pub founders_missing: bool,
-    /// Time between two signs of life of the quorum leader.
+    /// The quorum leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// A node that hears nothing for one to two of these asks for votes; a node that knows of
-    /// no quorum for this long says that it does not know who leads.
+    /// A node starts an election after one to two of these without a heartbeat. After one without a
+    /// quorum, it reports leaders as unknown.
     pub election_timeout: Duration,
-    /// Down to this the election timeout, and the heartbeat in proportion, follow what this node
-    /// measures. None keeps both as they are.
+    /// Lower bound for the adaptive election timeout; the heartbeat scales with it. `None` keeps
+    /// both fixed.
     pub election_timeout_least: Option<Duration>,
     /// Bound on clock rates; the same on all nodes.
     pub drift: Drift,
-    /// Learners that have caught up get a vote while there are fewer voters.
+    /// The target number of voters. Caught-up learners are promoted until it is reached.
     pub voters: usize,
     /// The node votes, and leads the quorum only while no other voter can.
     pub witness: bool,
-    /// A voter that was silent for this long is replaced by another node, when there is one.
+    /// A voter that is unresponsive for this long is replaced, if another node is available.
     pub replace_after: Option<Duration>,
-    /// Where the node is, as far as failures go: voters are spread over zones.
+    /// The node's failure domain. Voters are spread over zones.
     pub zone: Option<Zone>,
-    /// Addresses under which this node reaches others, when they differ from the advertised
-    /// ones, for example through a tunnel.
+    /// Overrides for the advertised addresses of other nodes, for example to use a tunnel.
     pub dial: BTreeMap<NodeName, String>,
-    /// Whether processes on this machine are watched for their death by pidfd.
+    /// Whether to detect the death of local processes by pidfd.
     pub local_proof: bool,
-    /// With them, connections between machines are encrypted, and both ends show a certificate. The
-    /// certificate must name this node.
+    /// Enables mutual TLS between hosts. The certificate must name this node.
     pub certificates: Option<Files>,
-    /// The start of the process that it belongs to, when it is not the first node there. Default: a
-    /// new one.
+    /// The process incarnation, if this is not the first node in the process. Default: a new one.
     pub process: Option<Incarnation>,
-    /// What the node's thread does first: ask the kernel to schedule it in real time, say. The
-    /// threads that it starts inherit it: the one that writes the log, and those that look up
-    /// names and make room on the disk.
+    /// Runs first on the node's thread, for example to enable real-time scheduling. The log writer,
+    /// name lookup and disk allocation threads inherit its effect.
     pub on_thread_start: Option<fn() -> std::io::Result<()>>,
 }
 

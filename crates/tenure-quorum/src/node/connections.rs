@@ -1,4 +1,4 @@
-//! What a node has to do with the outside, whether it keeps the log or not.
+//! The network side of a node, shared by replicas and relays.
 
 use tenure_core::{ClusterId, Incarnation, NodeId};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -8,13 +8,13 @@ use crate::{
     storage,
     tls::Credentials,
     transport::{
-        Identity, Listener, Settings, Transport, TransportEvent, draw_incarnation, this_host,
+        Identity, Listener, Transport, TransportConfig, TransportEvent, draw_incarnation, this_host,
     },
 };
 
-/// What the handle of the node tells about it.
+/// The details that the [`super::Node`] handle exposes.
 #[derive(Debug)]
-pub(super) struct About {
+pub(super) struct NodeInfo {
     pub(super) id: NodeId,
     pub(super) cluster: ClusterId,
     pub(super) address: String,
@@ -30,7 +30,7 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    /// Begins to serve what the listener takes.
+    /// Starts accepting connections.
     pub(super) fn open(
         listener: Listener,
         config: &NodeConfig,
@@ -42,13 +42,13 @@ impl Connections {
             Some(process) => process,
             None => draw_incarnation().map_err(|source| NodeError::Thread { source })?,
         };
-        let settings = Settings {
+        let settings = TransportConfig {
             limit: config.election_timeout.max(config.heartbeat * 10),
             local_proof: config.local_proof,
             credentials,
-            ..Settings::default()
+            ..TransportConfig::default()
         };
-        let here = Identity {
+        let local_identity = Identity {
             cluster: identity.cluster,
             id: identity.node,
             name: identity.name.clone(),
@@ -58,15 +58,15 @@ impl Connections {
             address: Some(address.to_owned()),
             replaces: storage::replaced(&config.data_dir),
         };
-        let (happened, events) = unbounded_channel();
-        let transport = Transport::start(listener, here, settings, happened)
+        let (events_tx, events) = unbounded_channel();
+        let transport = Transport::start(listener, local_identity, settings, events_tx)
             .map_err(|source| NodeError::Thread { source })?;
         Ok(Self { transport, events })
     }
 
-    pub(super) fn about(&self, address: &str) -> About {
+    pub(super) fn info(&self, address: &str) -> NodeInfo {
         let identity = self.transport.identity();
-        About {
+        NodeInfo {
             id: identity.id,
             cluster: identity.cluster,
             address: address.to_owned(),

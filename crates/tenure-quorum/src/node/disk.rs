@@ -1,5 +1,4 @@
-//! The threads that wait for the disk, and that encode and decode what is large, so that heartbeats
-//! and answers need not wait for either.
+//! Background threads for log writes and snapshots, so that neither delays heartbeats or responses.
 
 use std::{
     any::Any,
@@ -9,148 +8,157 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tenure_replica::{Draft, Opened, Parcel, Persist, Snapshot};
+use tenure_replica::{DecodedSnapshot, PendingSnapshot, Persist, Snapshot, SnapshotTransfer};
 use thread_priority::{
     NormalThreadSchedulePolicy, ThreadPriority, ThreadPriorityOsValue, ThreadSchedulePolicy,
     set_thread_priority_and_policy, thread_native_id, thread_schedule_policy,
 };
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::storage::{SnapshotBook, Storage, StorageError};
+use crate::storage::{SnapshotWriter, Storage, StorageError};
 
-/// What these threads say.
+/// Results from the background threads.
 #[derive(Debug)]
 pub(super) enum DiskEvent {
-    /// Everything up to this number is durable, after a wait of this length.
+    /// All writes up to this number are durable. The duration is the write latency.
     Persisted(u64, Duration),
-    /// A snapshot is written, and counts when the log mentions it.
+    /// A snapshot was written. It takes effect once the log refers to it.
     Encoded(Snapshot),
-    /// A snapshot that has come is decoded.
-    Opened(Box<Opened>),
-    /// The node must stop; nothing is written any more.
+    /// A received snapshot was decoded.
+    Decoded(Box<DecodedSnapshot>),
+    /// A write failed. The node must stop, and nothing more is written.
     Failed(StorageError),
 }
 
-/// What takes long.
+/// Slow work for the snapshot thread.
 #[derive(Debug)]
-enum Large {
-    Encode(Box<Draft>),
-    Open(Parcel),
-    /// Nobody needs it any more.
+enum SnapshotJob {
+    Encode(Box<PendingSnapshot>),
+    Decode(SnapshotTransfer),
+    /// Deallocate a large value.
     Drop(Box<dyn Any + Send>),
 }
 
-/// Hands work to the threads for the disk and for snapshots.
+/// A handle to the log writer and snapshot threads.
 #[derive(Debug)]
 pub(super) struct Disk {
-    received: SnapshotBook,
-    work: Option<Sender<Persist>>,
-    large: Sender<Large>,
+    received: SnapshotWriter,
+    writes: Option<Sender<Persist>>,
+    jobs_tx: Sender<SnapshotJob>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Disk {
-    pub(super) fn start(storage: Storage, done: UnboundedSender<DiskEvent>) -> io::Result<Self> {
-        let (work, todo) = channel();
-        let (large, given) = channel();
-        let (book, encoded) = (storage.snapshot_book(), done.clone());
-        let received = storage.received_book();
-        // Nobody waits for its end: what it has not finished then is of no use any more.
+    pub(super) fn start(storage: Storage, events: UnboundedSender<DiskEvent>) -> io::Result<Self> {
+        let (writes, writes_rx) = channel();
+        let (jobs_tx, jobs) = channel();
+        let snapshots = storage.snapshot_writer();
+        let encoded = events.clone();
+        let received = storage.received_snapshot_writer();
+        // This thread is detached: its unfinished work is useless after shutdown.
         Builder::new()
             .name(String::from("tenure-snapshot"))
-            .spawn(move || work_off(&given, &book, &encoded))?;
+            .spawn(move || run_snapshot_jobs(&jobs, &snapshots, &encoded))?;
         let thread = Builder::new()
             .name(String::from("tenure-disk"))
-            .spawn(move || write_all(storage, &todo, &done))?;
-        Ok(Self { received, work: Some(work), large, thread: Some(thread) })
+            .spawn(move || run_log_writer(storage, &writes_rx, &events))?;
+        Ok(Self { received, writes: Some(writes), jobs_tx, thread: Some(thread) })
     }
 
     pub(super) fn write(&self, persist: Persist) {
-        if let Some(work) = &self.work {
+        if let Some(writes) = &self.writes {
             // The thread ends early only after it reported a failure.
-            let _ = work.send(persist);
+            let _ = writes.send(persist);
         }
     }
 
-    pub(super) fn encode(&self, draft: Box<Draft>) {
-        // The thread for snapshots lives as long as this end of the channel.
-        let _ = self.large.send(Large::Encode(draft));
+    pub(super) fn encode(&self, draft: Box<PendingSnapshot>) {
+        // The snapshot thread lives as long as this sender.
+        let _ = self.jobs_tx.send(SnapshotJob::Encode(draft));
     }
 
-    pub(super) fn open(&self, parcel: Parcel) {
-        let _ = self.large.send(Large::Open(parcel));
+    pub(super) fn decode(&self, transfer: SnapshotTransfer) {
+        let _ = self.jobs_tx.send(SnapshotJob::Decode(transfer));
     }
 
-    /// Frees what is large beside everything else, or leaves that to the end of the process.
-    pub(super) fn forget(&self, large: impl Any + Send) {
-        let _ = self.large.send(Large::Drop(Box::new(large)));
+    /// Drops a large value on the snapshot thread, or leaves it to process exit.
+    pub(super) fn drop_in_background(&self, value: impl Any + Send) {
+        let _ = self.jobs_tx.send(SnapshotJob::Drop(Box::new(value)));
     }
 }
 
 impl Drop for Disk {
-    /// Waits for what is being written: the directory is unlocked only when nobody writes. A snapshot
-    /// could take a minute, and nobody was told anything that depends on it.
+    /// Waits for log writes, so that the directory stays locked while they run. Does not wait for a
+    /// snapshot, which could take a minute and on which no acknowledgement depends.
     fn drop(&mut self) {
         self.received.close();
-        self.work = None;
+        self.writes = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
     }
 }
 
-/// A thread is scheduled like the one that starts it. This one may have a second's work to do, and in real time
-/// nobody else would be let run meanwhile.
+/// Drops the inherited real-time policy: a second of snapshot work would starve other threads.
 ///
-/// Its nice value stays. Of a killed process, the last thread closes all connections, and only then others have
-/// the proof of its death: one that hardly gets the processor needed a second for that on a busy machine.
+/// The nice value is left alone. A killed process's connections close, and its death becomes
+/// provable, only when its last thread exits. A low-priority thread took a second for that on a
+/// busy host.
 fn leave_real_time() {
     if !matches!(thread_schedule_policy(), Ok(ThreadSchedulePolicy::Realtime(_))) {
         return;
     }
-    let usual = ThreadPriority::Os(ThreadPriorityOsValue::default());
-    let ordinary = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Other);
-    if let Err(error) = set_thread_priority_and_policy(thread_native_id(), usual, ordinary) {
+    let priority = ThreadPriority::Os(ThreadPriorityOsValue::default());
+    let policy = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Other);
+    if let Err(error) = set_thread_priority_and_policy(thread_native_id(), priority, policy) {
         tracing::debug!(?error, "snapshots are encoded with the priority of the node's thread");
     }
 }
 
-fn work_off(given: &Receiver<Large>, book: &SnapshotBook, done: &UnboundedSender<DiskEvent>) {
+fn run_snapshot_jobs(
+    jobs: &Receiver<SnapshotJob>,
+    snapshots: &SnapshotWriter,
+    events: &UnboundedSender<DiskEvent>,
+) {
     leave_real_time();
-    while let Ok(large) = given.recv() {
-        let event = match large {
-            Large::Encode(draft) => {
+    while let Ok(job) = jobs.recv() {
+        let event = match job {
+            SnapshotJob::Encode(draft) => {
                 let snapshot = draft.encode();
-                match book.write(&snapshot) {
+                match snapshots.write(&snapshot) {
                     Ok(()) => DiskEvent::Encoded(snapshot),
                     Err(error) => DiskEvent::Failed(error),
                 }
             }
-            Large::Open(parcel) => DiskEvent::Opened(Box::new(parcel.open())),
-            Large::Drop(large) => {
-                drop(large);
+            SnapshotJob::Decode(transfer) => DiskEvent::Decoded(Box::new(transfer.open())),
+            SnapshotJob::Drop(value) => {
+                drop(value);
                 continue;
             }
         };
-        if done.send(event).is_err() {
+        if events.send(event).is_err() {
             return;
         }
     }
 }
 
-/// Group commit: whatever gathered while the last flush ran goes out with the next.
-fn write_all(mut storage: Storage, todo: &Receiver<Persist>, done: &UnboundedSender<DiskEvent>) {
-    while let Ok(first) = todo.recv() {
+/// Group commit: all writes that queued during one fsync share the next.
+fn run_log_writer(
+    mut storage: Storage,
+    writes_rx: &Receiver<Persist>,
+    events: &UnboundedSender<DiskEvent>,
+) {
+    while let Ok(first) = writes_rx.recv() {
         let mut batch = vec![first];
-        batch.extend(todo.try_iter());
+        batch.extend(writes_rx.try_iter());
         let last = batch.last().map_or(0, |persist| persist.number);
-        let begun = Instant::now();
+        let started = Instant::now();
         let event = match storage.persist(&batch) {
-            Ok(()) => DiskEvent::Persisted(last, begun.elapsed()),
+            Ok(()) => DiskEvent::Persisted(last, started.elapsed()),
             Err(error) => DiskEvent::Failed(error),
         };
         let failed = matches!(event, DiskEvent::Failed(_));
-        if done.send(event).is_err() || failed {
+        if events.send(event).is_err() || failed {
             return;
         }
     }

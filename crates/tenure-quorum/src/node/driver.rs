@@ -1,9 +1,9 @@
-//! One task, one closed set of events, one loop: the shell around a replica and its [`Voter`].
+//! The event loop that drives a replica and its [`Voter`].
 
+mod cluster_check;
 mod inbox;
-mod news;
+mod log_events;
 mod peers;
-mod place;
 #[cfg(test)]
 mod tests;
 
@@ -13,90 +13,90 @@ use tenure_core::{
     Moment, NodeId, SessionId,
     ledger::{Event, Location},
 };
-use tenure_protocol::server::{Audience, Voter};
+use tenure_protocol::server::{ClientRegistry, Voter};
 use tenure_replica::{Config, Input, Output, RaftRole, Replica};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::{
-    NodeError, Notice, Voice,
-    alarm::Alarm,
-    connections::{About, Connections},
+    NodeError, Notice, Notifier,
+    client_sockets::ClientSockets,
+    connections::{Connections, NodeInfo},
     disk::{Disk, DiskEvent},
-    guests::Guests,
-    identity::{Memory, Seat},
+    identity::{NodeContext, ReplicaState},
+    timer::Timer,
 };
 use crate::{
     clock,
-    storage::{self, Identity, Notes},
-    transport::{Link, LocalEnds, Transport, TransportEvent},
-    wire::{ClientFrame, ClusterView, MemberView, Question, Times},
+    storage::{self, Identity, MetadataWriter},
+    transport::{Link, LocalNodeEnd, Transport, TransportEvent},
+    wire::{ClientFrame, ClientRequest, ClusterView, LatencyHistogram, MemberView},
 };
+use cluster_check::{PeerReport, bootstrap_delay};
 use inbox::Inbox;
-use news::News;
+use log_events::LogEvent;
 use peers::Peers;
-use place::{Hearsay, listens};
 
-/// Orders from the handle of the node.
+/// Commands from the node's handle.
 #[derive(Debug)]
 pub(super) enum Control {
-    /// A client in this process.
-    Attach(LocalEnds),
+    /// Attach an in-process client.
+    Attach(LocalNodeEnd),
     Stop,
 }
 
-/// Everything that can happen to a node.
-enum Happening {
+/// An input of the event loop.
+enum DriverEvent {
     Transport(TransportEvent),
     Disk(DiskEvent),
     Control(Control),
-    Introduced(Hearsay),
-    Time,
+    PeerReport(PeerReport),
+    Timer,
 }
 
-/// The state of the loop.
+/// The state of the event loop.
 pub(super) struct Driver {
     identity: Identity,
     replica: Replica,
-    voter: Voter<Guests>,
-    alarm: Alarm,
+    voter: Voter<ClientSockets>,
+    timer: Timer,
     disk: Disk,
-    notes: Notes,
+    notes: MetadataWriter,
     disk_events: UnboundedReceiver<DiskEvent>,
     transport: Transport,
     inbox: Inbox,
     peers: Peers,
-    flushes: Times,
-    /// The term for which this node was elected and in which it has committed nothing.
+    fsync_times: LatencyHistogram,
+    /// The term in which this node was elected, until its first entry commits.
     elected: Option<u64>,
-    /// The replica was asked and has done nothing about it yet.
-    asked: bool,
-    /// Other relays are connected than the replica knows.
+    /// The replica has requests that it has not processed yet.
+    needs_tick: bool,
+    /// The set of connected relays has changed since the replica was last updated.
     members_changed: bool,
-    news: Vec<News>,
-    voice: Voice,
+    log_events: Vec<LogEvent>,
+    notifier: Notifier,
     address: String,
-    /// The node was asked to end, and hands over what it leads.
-    ending: bool,
+    /// A stop was requested, and the node is handing over quorum leadership.
+    is_stopping: bool,
     stop: Option<Option<String>>,
 }
 
 impl Driver {
     pub(super) fn start(
-        joined: Seat,
-        memory: Memory,
+        membership: NodeContext,
+        state: ReplicaState,
         connections: Connections,
-        guests: Audience<Guests>,
-        voice: Voice,
+        clients: ClientRegistry<ClientSockets>,
+        notifier: Notifier,
     ) -> Result<Self, NodeError> {
-        let addresses = joined.addresses();
-        let Seat { config, identity, address, credentials, .. } = joined;
-        let Memory { storage, restored, founding, founds, acquaintances } = memory;
+        let addresses = membership.addresses();
+        let NodeContext { config, identity, address, credentials, .. } = membership;
+        let ReplicaState { storage, restored, founding, is_founder, known_peers } = state;
         let Connections { transport, events } = connections;
-        let known = storage::founders(&config.data_dir, &identity);
+        let founders = storage::founders(&config.data_dir, &identity);
         let settings = Config {
             asks_founders: true,
-            founders: known,
-            alone_after: listens(&address),
+            founders,
+            alone_after: bootstrap_delay(&address),
             heartbeat: config.heartbeat,
             election_timeout: config.election_timeout,
             election_timeout_least: config.election_timeout_least,
@@ -111,14 +111,14 @@ impl Driver {
         let seed = getrandom::u64().unwrap_or(identity.directory);
         let replica = Replica::start(settings, restored, founding, seed, clock::now())
             .map_err(|source| NodeError::Log { directory: config.data_dir.clone(), source })?;
-        let alarm = Alarm::new().map_err(|source| NodeError::Thread { source })?;
-        let notes = storage.notes();
-        let (done, disk_events) = unbounded_channel();
-        let disk = Disk::start(storage, done).map_err(|source| NodeError::Thread { source })?;
+        let timer = Timer::new().map_err(|source| NodeError::Thread { source })?;
+        let notes = storage.metadata_writer();
+        let (disk_tx, disk_events) = unbounded_channel();
+        let disk = Disk::start(storage, disk_tx).map_err(|source| NodeError::Thread { source })?;
         let mut driver = Self {
             replica,
-            voter: Voter::new(guests, config.election_timeout),
-            alarm,
+            voter: Voter::new(clients, config.election_timeout),
+            timer,
             disk,
             notes,
             disk_events,
@@ -127,28 +127,28 @@ impl Driver {
             peers: Peers::new(
                 identity.node,
                 config.dial.clone(),
-                acquaintances,
+                known_peers,
                 storage::moved(&config.data_dir),
             ),
             identity,
-            flushes: Times::default(),
+            fsync_times: LatencyHistogram::default(),
             elected: None,
-            asked: false,
+            needs_tick: false,
             members_changed: false,
-            news: Vec::new(),
-            voice,
+            log_events: Vec::new(),
+            notifier,
             address,
-            ending: false,
+            is_stopping: false,
             stop: None,
         };
-        driver.meet_members();
-        driver.look_for_others(addresses, credentials, founds);
-        driver.carry_out();
+        driver.sync_members();
+        driver.discover_peers(addresses, credentials, is_founder);
+        driver.process_outputs();
         Ok(driver)
     }
 
-    pub(super) fn about(&self) -> About {
-        About {
+    pub(super) fn info(&self) -> NodeInfo {
+        NodeInfo {
             id: self.identity.node,
             cluster: self.identity.cluster,
             address: self.address.clone(),
@@ -157,95 +157,94 @@ impl Driver {
         }
     }
 
-    /// Takes over what this node was asked before it kept the log.
-    pub(super) fn take_over(&mut self, open: Vec<(u64, ClientFrame)>) {
-        for (client, frame) in open {
-            self.on_question(client, frame);
+    /// Resumes the requests that were pending while this node was a relay.
+    pub(super) fn resume_requests(&mut self, pending: Vec<(u64, ClientFrame)>) {
+        for (client, frame) in pending {
+            self.on_request(client, frame);
         }
-        self.carry_out();
+        self.process_outputs();
     }
 
     pub(super) async fn run(mut self, control: &mut UnboundedReceiver<Control>) {
         while self.stop.is_none() {
             let next = self.next_deadline();
-            if let Err(why) = self.alarm.set(next) {
-                self.stop = Some(Some(why));
+            if let Err(reason) = self.timer.set(next) {
+                self.stop = Some(Some(reason));
                 break;
             }
-            let happening = tokio::select! {
+            let input = tokio::select! {
                 biased;
-                // First: it may be asked to end because it has too much to do.
-                order = control.recv(), if !self.ending => Happening::Control(order.unwrap_or(Control::Stop)),
-                Some(event) = self.disk_events.recv() => Happening::Disk(event),
-                Some(event) = self.inbox.next() => Happening::Transport(event),
-                // The alarm may take a millisecond: time enough for a thousand changes.
-                () = tokio::task::yield_now(), if self.replica.has_to_apply() => Happening::Time,
-                () = self.alarm.rings() => Happening::Time,
-                Some(said) = self.peers.introduced() => Happening::Introduced(said),
+                // Check this first: the node may be stopped because it is overloaded.
+                command = control.recv(), if !self.is_stopping => DriverEvent::Control(command.unwrap_or(Control::Stop)),
+                Some(event) = self.disk_events.recv() => DriverEvent::Disk(event),
+                Some(event) = self.inbox.next() => DriverEvent::Transport(event),
+                // The timer may take a millisecond, enough to apply a thousand entries.
+                () = tokio::task::yield_now(), if self.replica.has_to_apply() => DriverEvent::Timer,
+                () = self.timer.expired() => DriverEvent::Timer,
+                Some(report) = self.peers.next_report() => DriverEvent::PeerReport(report),
             };
-            self.turn(happening);
-            if self.inbox.waiting() > 0 {
-                // All connections are read on this thread. A heartbeat that lies in a socket while
-                // there is always something else to do would pass for silence.
+            self.step(input);
+            if self.inbox.backlog() > 0 {
+                // All sockets are read on this thread. Without yielding, a busy loop would leave
+                // heartbeats unread and the peers would appear dead.
                 tokio::task::yield_now().await;
             }
         }
-        let why = self.stop.flatten();
-        if let Some(why) = &why {
-            tracing::error!(target: "tenure_quorum::stops", %why, "the node stops");
+        let reason = self.stop.flatten();
+        if let Some(reason) = &reason {
+            tracing::error!(target: "tenure_quorum::stops", %reason, "the node stops");
         }
-        self.voice.say(Notice::Stopped { why });
-        // To free two gigabytes takes seconds, and its clients go to other nodes only after this.
-        self.disk.forget((self.replica, self.voter));
+        self.notifier.notify(Notice::Stopped { why: reason });
+        // Freeing two gigabytes takes seconds, and clients fail over only after this returns.
+        self.disk.drop_in_background((self.replica, self.voter));
     }
 
-    /// Deals with what has happened, and with some of what has come meanwhile.
-    fn turn(&mut self, happening: Happening) {
-        self.take_in(happening);
-        self.take_in_more();
-        self.tell_members(clock::moment());
-        self.carry_out();
-        self.doubt_silent_links();
+    /// Handles one event and a batch of queued ones, then processes the outputs.
+    fn step(&mut self, input: DriverEvent) {
+        self.handle_event(input);
+        self.handle_batch();
+        self.report_relays(clock::moment());
+        self.process_outputs();
+        self.redial_silent_peers();
     }
 
-    /// When the replica, or its clients, need attention.
+    /// The earliest deadline of the replica, its peers and its clients.
     fn next_deadline(&self) -> Moment {
         let now = clock::moment();
         let others = [
-            self.next_members(),
-            self.next_doubt(now),
+            self.relay_update_deadline(),
+            self.redial_deadline(now),
             self.voter.next_deadline(&self.replica, now),
         ];
         others.into_iter().flatten().fold(self.replica.next_deadline(), Moment::min)
     }
 
-    fn take_in(&mut self, happening: Happening) {
-        match happening {
-            Happening::Time => self.replica.handle(Input::Tick, clock::now()),
-            Happening::Introduced(said) => self.on_word(said),
-            Happening::Disk(DiskEvent::Persisted(number, took)) => {
+    fn handle_event(&mut self, input: DriverEvent) {
+        match input {
+            DriverEvent::Timer => self.replica.handle(Input::Tick, clock::now()),
+            DriverEvent::PeerReport(report) => self.on_peer_report(report),
+            DriverEvent::Disk(DiskEvent::Persisted(number, latency)) => {
                 tracing::debug!(number, "durable");
-                self.flushes.add(took);
+                self.fsync_times.add(latency);
                 self.replica.handle(Input::Persisted(number), clock::now());
             }
-            Happening::Disk(DiskEvent::Encoded(snapshot)) => {
+            DriverEvent::Disk(DiskEvent::Encoded(snapshot)) => {
                 tracing::debug!(index = snapshot.index, bytes = snapshot.data.len(), "snapshot");
                 self.replica.handle(Input::Encoded(snapshot), clock::now());
             }
-            Happening::Disk(DiskEvent::Opened(opened)) => {
+            DriverEvent::Disk(DiskEvent::Decoded(opened)) => {
                 self.replica.handle(Input::Opened(opened), clock::now());
             }
-            Happening::Disk(DiskEvent::Failed(error)) => {
-                // When the log fails, a snapshot that is being written does, too: the first says
-                // why.
+            DriverEvent::Disk(DiskEvent::Failed(error)) => {
+                // A log failure also fails any snapshot in progress. Keep the first error.
                 self.stop.get_or_insert_with(|| Some(error.to_string()));
             }
-            Happening::Control(Control::Attach(ends)) => self.transport.attach(ends),
-            Happening::Control(Control::Stop) => {
-                self.ending = true;
+            DriverEvent::Control(Control::Attach(ends)) => self.transport.attach(ends),
+            DriverEvent::Control(Control::Stop) => {
+                self.is_stopping = true;
                 self.replica.handle(Input::HandOver, clock::now());
             }
-            Happening::Transport(event) => self.on_transport(event),
+            DriverEvent::Transport(event) => self.on_transport(event),
         }
     }
 
@@ -253,7 +252,7 @@ impl Driver {
         let now = clock::now();
         match event {
             TransportEvent::PeerUp { id, incarnation } => {
-                self.peers.arrived(id, incarnation);
+                self.peers.on_connected(id, incarnation);
                 self.replica.handle(Input::PeerUp(id), now);
             }
             TransportEvent::PeerAt { id, address } => {
@@ -265,7 +264,7 @@ impl Driver {
                 self.replica.handle(Input::Peer { link, frame }, now);
             }
             TransportEvent::PeerDown { id, proven, .. } => {
-                if let Some(addresses) = self.peers.left(id) {
+                if let Some(addresses) = self.peers.on_disconnected(id) {
                     self.transport.set_peers(addresses);
                 }
                 self.replica.handle(Input::PeerLost { peer: id, proven }, now);
@@ -274,8 +273,8 @@ impl Driver {
                 self.voter.saw_death(process, observed);
                 let peer = self.peers.node_of(process);
                 if let Some(peer) = peer {
-                    self.news.push(News::Dead { peer, process });
-                    self.peers.present.remove(&peer);
+                    self.log_events.push(LogEvent::PeerDied { peer, process });
+                    self.peers.connected.remove(&peer);
                     self.replica.handle(Input::PeerLost { peer, proven: true }, now);
                 }
                 self.replica.handle(Input::Died { process, observed }, now);
@@ -283,25 +282,25 @@ impl Driver {
             TransportEvent::ClientUp { client, process, member, to } => {
                 self.members_changed |= member.is_some();
                 self.voter.client_up(client, process, member.as_ref().map(|relay| relay.id));
-                self.voter.outlet().add(client, member, to);
+                self.voter.sink().add(client, member, to);
             }
             TransportEvent::ClientFrame { client, frame, hold: _hold } => {
-                self.on_question(client, frame);
+                self.on_request(client, frame);
             }
             TransportEvent::ClientDown { client } => {
-                self.members_changed |= self.voter.outlet().remove(client);
+                self.members_changed |= self.voter.sink().remove(client);
                 self.voter.client_down(client);
             }
-            TransportEvent::Rejected { peer, why } => self.on_rejected(peer, &why),
-            TransportEvent::Stranger { address } => self.on_stranger(address, false),
+            TransportEvent::Rejected { peer, why: reason } => self.on_rejected(peer, &reason),
+            TransportEvent::Stranger { address } => self.on_foreign_node(address, false),
         }
     }
 
-    fn on_question(&mut self, client: u64, frame: ClientFrame) {
-        if frame.question == Question::Cluster {
+    fn on_request(&mut self, client: u64, frame: ClientFrame) {
+        if frame.question == ClientRequest::Cluster {
             return self.voter.answer_cluster(client, frame.number, self.cluster_view());
         }
-        self.asked |= self.voter.asked(&mut self.replica, client, frame, clock::now());
+        self.needs_tick |= self.voter.on_request(&mut self.replica, client, frame, clock::now());
     }
 
     fn cluster_view(&self) -> ClusterView {
@@ -319,29 +318,30 @@ impl Driver {
             at: clock::wall(),
             refused: self.transport.refusals().counts(),
             certificate: self.transport.certificate(),
-            ending_clients: self.transport.ending_clients(),
-            flushes: self.flushes.clone(),
+            ending_clients: self.transport.expiring_clients(),
+            flushes: self.fsync_times.clone(),
             renewals: self.voter.renewals().clone(),
             replaces: self.transport.identity().replaces.clone(),
             founding: self.transport.founding(),
         }
     }
 
-    /// Carries out what the replica wants, in its order.
-    fn carry_out(&mut self) {
+    /// Processes the replica's outputs in order.
+    fn process_outputs(&mut self) {
         if self.stop.is_some() {
-            // Perhaps since something was not written down that nothing may overtake.
-            return self.log_news();
+            // A write may have failed that all later outputs depend on.
+            return self.flush_log_events();
         }
-        // Of reads the replica hears nothing, and it must not forget its heartbeats over them.
+        // Reads bypass the replica, so tick it here or it would miss its heartbeats.
         let is_due = self.replica.next_deadline() <= clock::moment();
-        if std::mem::take(&mut self.asked) || is_due {
+        if std::mem::take(&mut self.needs_tick) || is_due {
             self.replica.handle(Input::Tick, clock::now());
         }
         if let Some(lineage) = self.replica.ledger().lineage() {
             self.transport.set_founding(lineage.founding);
         }
-        let (mut waiting, mut hurried) = (BTreeSet::new(), false);
+        let mut unflushed = BTreeSet::new();
+        let mut flushed_early = false;
         while let Some(output) = self.replica.poll() {
             match output {
                 Output::Persist(persist) => {
@@ -349,9 +349,9 @@ impl Driver {
                     self.disk.write(persist);
                 }
                 Output::Encode(draft) => self.disk.encode(draft),
-                Output::Open(parcel) => self.disk.open(*parcel),
+                Output::Open(transfer) => self.disk.decode(*transfer),
                 Output::Founded(founders) => {
-                    // Once in a cluster's life, and nothing may overtake it.
+                    // This happens once per cluster, and must be durable before any later output.
                     if let Err(error) = self.notes.write_founders(&founders) {
                         self.stop = Some(Some(error.to_string()));
                         break;
@@ -360,55 +360,60 @@ impl Driver {
                 Output::Send { to, frame } => {
                     if let Some(link) = self.transport.link(to) {
                         link.push(&frame);
-                        waiting.insert(to);
+                        unflushed.insert(to);
                     }
                 }
-                Output::Reply { client, number, answer } => {
-                    self.voter.answered(&self.replica, (client, number), answer, clock::moment());
+                Output::Reply { client, number, answer: response } => {
+                    self.voter.on_replica_response(
+                        &self.replica,
+                        (client, number),
+                        response,
+                        clock::moment(),
+                    );
                 }
                 Output::Publish(events) => {
-                    // The node that serves the next leader hears of it before the clients here are
-                    // told. That happens once: what follows from a burst shares its writes.
-                    if !hurried && let Some(next) = self.elected_elsewhere(&events) {
-                        hurried = true;
+                    // Notify the next leader's node before the local clients. Do so only once, so
+                    // that the rest of a burst is still batched.
+                    if !flushed_early && let Some(next) = self.elected_elsewhere(&events) {
+                        flushed_early = true;
                         let first = self.peers.node_of(next.process);
-                        let first = first.filter(|node| waiting.remove(node));
-                        self.flush_links(first.into_iter().chain(std::mem::take(&mut waiting)));
+                        let first = first.filter(|node| unflushed.remove(node));
+                        self.flush_links(first.into_iter().chain(std::mem::take(&mut unflushed)));
                     }
                     self.publish(&events);
                 }
                 Output::Role { role, term, leader } => {
-                    self.news.push(News::Role { role, term, leader });
+                    self.log_events.push(LogEvent::RoleChanged { role, term, leader });
                     let me = self.identity.node;
                     self.transport.set_leader(leader.filter(|leader| *leader != me));
                     if leader.is_some() {
                         self.voter.saw_quorum_leader(clock::wall());
                     }
                     self.elected = (role == RaftRole::Leader).then_some(term);
-                    self.voice.say(Notice::Role { role, term, leader });
+                    self.notifier.notify(Notice::Role { role, term, leader });
                 }
                 Output::HandedOver => self.stop = Some(None),
-                Output::Stop { why, outside } => self.end(why, outside),
+                Output::Stop { why: reason, outside } => self.stop_with_error(reason, outside),
             }
         }
-        // Nodes first: there are few of them, and each tells its own clients.
-        self.flush_links(waiting);
+        // Flush to nodes first: there are few, and each notifies its own clients.
+        self.flush_links(unflushed);
         self.voter.flush(&self.replica, clock::moment());
-        self.voter.outlet().flush();
+        self.voter.sink().flush();
         self.voter.flushed(clock::moment());
         if let Some(term) = self.elected.take_if(|_| self.replica.leads_quorum()) {
-            let _ = self.voice.commits.send(term);
+            let _ = self.notifier.commits.send(term);
         }
-        self.log_news();
+        self.flush_log_events();
     }
 
-    /// Sends everything that waits for these nodes.
-    fn flush_links(&self, waiting: impl IntoIterator<Item = NodeId>) {
-        let links = waiting.into_iter().filter_map(|id| self.transport.link(id));
+    /// Sends the queued frames to these nodes.
+    fn flush_links(&self, unflushed: impl IntoIterator<Item = NodeId>) {
+        let links = unflushed.into_iter().filter_map(|id| self.transport.link(id));
         links.for_each(Link::flush);
     }
 
-    /// The candidate that these changes elect, if another node serves it.
+    /// The session that these events elect, if it is connected to another node.
     fn elected_elsewhere(&self, events: &[Event]) -> Option<SessionId> {
         let next = events.iter().find_map(|event| event.kind.successor())?;
         (!self.voter.serves(next)).then_some(next)
@@ -419,7 +424,7 @@ impl Driver {
             tracing::debug!(revision = event.revision.get(), ?event.kind, "applied");
         }
         if events.is_empty() || events.iter().any(|event| event.kind.is_about_members()) {
-            self.meet_members();
+            self.sync_members();
         }
         self.voter.published(&self.replica, events, clock::now());
     }

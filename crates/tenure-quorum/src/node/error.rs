@@ -12,7 +12,7 @@ use crate::{
     transport::BindError,
 };
 
-/// Why a node could not start. Whatever the directory held is as it was.
+/// Why a node could not start. The data directory's contents are unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeError {
@@ -24,15 +24,15 @@ pub enum NodeError {
     Certificates {
         /// This node.
         name: NodeName,
-        /// Why not.
+        /// The cause.
         source: TlsError,
     },
-    /// The certificate is that of another bearer.
+    /// The certificate was issued to a different identity.
     #[error("{} is the certificate of {bearer}, not of node {name}", .path.display())]
     Bearer {
         /// This node.
         name: NodeName,
-        /// The bearer that it names.
+        /// The identity in the certificate.
         bearer: Bearer,
         /// The file.
         path: PathBuf,
@@ -45,7 +45,7 @@ pub enum NodeError {
     Log {
         /// The data directory.
         directory: PathBuf,
-        /// Why.
+        /// The cause.
         source: StartError,
     },
     /// The peer list does not name this node.
@@ -56,7 +56,7 @@ pub enum NodeError {
         /// The names in the list.
         peers: String,
     },
-    /// The others look for the node elsewhere, and it cannot say where it is now.
+    /// The node's address has changed, and it has no usable address to advertise.
     #[error(
         "the cluster knows {name} at {known}, where this is not, and {address} is no address at which \
          others could reach it"
@@ -64,12 +64,12 @@ pub enum NodeError {
     Moved {
         /// This node.
         name: NodeName,
-        /// Where the ledger says that it is.
+        /// The address in the ledger.
         known: String,
-        /// Where it would be.
+        /// The address that it would advertise.
         address: String,
     },
-    /// No contact took the node into the cluster.
+    /// No contact accepted the join request.
     #[error("could not join through {contacts}: {source}")]
     Join {
         /// Addresses that were tried.
@@ -82,16 +82,16 @@ pub enum NodeError {
     Refused {
         /// This node.
         name: NodeName,
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// The address or the socket file cannot be had.
+    /// The address or the unix socket cannot be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
     /// No thread could be started.
     #[error("no thread could be started: {source}")]
     Thread {
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
     /// The node's thread ended before it was ready.
@@ -99,8 +99,8 @@ pub enum NodeError {
     Died,
 }
 
-/// A number that tells this cluster or directory from all others.
-pub(super) fn random() -> Result<u64, NodeError> {
+/// Generates a random id for a cluster or a data directory.
+pub(super) fn random_id() -> Result<u64, NodeError> {
     getrandom::u64()
-        .map_err(|error| NodeError::Config(format!("the system gives no random numbers: {error}")))
+        .map_err(|error| NodeError::Config(format!("cannot get random numbers: {error}")))
 }

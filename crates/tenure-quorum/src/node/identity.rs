@@ -1,4 +1,4 @@
-//! How a node gets its identity: by founding a cluster, joining one, or coming back.
+//! Establishes a node's identity by founding a cluster, joining one, or restarting.
 
 use std::net::SocketAddr;
 
@@ -7,89 +7,93 @@ use tenure_core::{
     NodeName,
     ledger::{Ledger, Outcome, Role, Versions},
 };
-use tenure_replica::{MemberWish, Restored, Wish};
+use tenure_replica::{MemberRequest, Restored, WriteRequest};
 
 use super::{
-    NodeConfig, NodeError, Start, alone,
-    error::random,
-    founders::{begun, cluster_id, founding_members, heed_directory, new_cluster, waits},
-    introduction::{Acquaintance, others},
-    own_name::listen_towards_peers,
+    NodeConfig, NodeError, Start,
+    discovery::{KnownPeer, other_replicas},
+    error::random_id,
+    force_bootstrap,
+    founders::{
+        cluster_id, founding_ledger, founding_members, is_waiting_founder, new_cluster_id,
+        reconcile_with_directory,
+    },
+    loopback_hostname::listen_towards_peers,
 };
 use crate::{
     client::{Client, ClientOptions, Endpoint},
-    storage::{Addresses, DataDir, Expectation, Identity, Peers, Storage},
+    storage::{Addresses, DataDir, ExpectedIdentity, Identity, Peers, Storage},
     tls::{Bearer, Credentials},
     transport::Listener,
     wire::{ClusterView, MemberView},
 };
 
-/// A node with its place in a cluster.
+/// A node's configuration and its identity in a cluster.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct NodeContext {
     pub(super) config: NodeConfig,
     pub(super) identity: Identity,
     pub(super) directory: DataDir,
     pub(super) address: String,
-    /// Where the nodes are that keep the log, as a relay knows them.
+    /// The addresses of the nodes with a log, as known to a relay.
     pub(super) voters: Vec<String>,
-    /// Where else to ask for them.
+    /// Additional addresses for discovering them.
     pub(super) contacts: Vec<String>,
     pub(super) credentials: Option<Credentials>,
 }
 
-impl Seat {
-    /// All of these addresses, each once.
+impl NodeContext {
+    /// The voter and contact addresses, without duplicates.
     pub(super) fn addresses(&self) -> Vec<String> {
-        let contacts = self.contacts.iter().filter(|it| !self.voters.contains(it));
+        let contacts = self.contacts.iter().filter(|contact| !self.voters.contains(contact));
         self.voters.iter().chain(contacts).cloned().collect()
     }
 }
 
-/// What a replica begins with.
+/// The initial state of a replica.
 #[derive(Debug)]
-pub(super) struct Memory {
+pub(super) struct ReplicaState {
     pub(super) storage: Storage,
     pub(super) restored: Restored,
     /// The ledger of a new cluster.
     pub(super) founding: Option<Ledger>,
-    /// The node founds a cluster, or has founded the one that it is in.
-    pub(super) founds: bool,
-    /// Nodes to talk to until the log names the members.
-    pub(super) acquaintances: Vec<Acquaintance>,
+    /// The node is founding, or has founded, its cluster.
+    pub(super) is_founder: bool,
+    /// The peers to use until the log lists the members.
+    pub(super) known_peers: Vec<KnownPeer>,
 }
 
 /// Everything a node needs before it serves.
 #[derive(Debug)]
-pub(super) struct Outfit {
-    pub(super) joined: Seat,
+pub(super) struct StartupState {
+    pub(super) membership: NodeContext,
     /// None when the node keeps no log.
-    pub(super) memory: Option<Memory>,
+    pub(super) state: Option<ReplicaState>,
     pub(super) listener: Listener,
 }
 
-/// Longest wait for the cluster to take this node in.
-const JOIN: Duration = Duration::from_secs(30);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Name of the socket file in the data directory.
-const SOCKET: &str = "node.sock";
+const SOCKET_FILE: &str = "node.sock";
 
-pub(super) async fn prepare(mut config: NodeConfig) -> Result<Outfit, NodeError> {
-    check(&config)?;
+pub(super) async fn prepare(mut config: NodeConfig) -> Result<StartupState, NodeError> {
+    validate(&config)?;
     let credentials = credentials(&config)?;
-    let expected = Expectation { name: Some(config.name.clone()), ..Expectation::default() };
+    let expected =
+        ExpectedIdentity { name: Some(config.name.clone()), ..ExpectedIdentity::default() };
     let mut directory = DataDir::open(&config.data_dir, Some(&expected))?;
-    heed_directory(&mut config, &mut directory)?;
-    let mut listener = Listener::bind(&config.listen, Some(&config.data_dir.join(SOCKET)))?;
+    reconcile_with_directory(&mut config, &mut directory)?;
+    let mut listener = Listener::bind(&config.listen, Some(&config.data_dir.join(SOCKET_FILE)))?;
     listen_towards_peers(&mut listener, &config).await?;
     let mut address = match &config.advertise {
         Some(address) => address.clone(),
         None => listener.address().to_string(),
     };
-    let mut acquaintances = Vec::new();
+    let mut known_peers = Vec::new();
     let mut founding = None;
     if let Start::Join { contacts } = &config.start
-        && waits(&directory)
-        && are_elsewhere(contacts, &directory, credentials.as_ref()).await?
+        && is_waiting_founder(&directory)
+        && contacts_in_other_cluster(contacts, &directory, credentials.as_ref()).await?
     {
         directory.forget_founding()?;
     }
@@ -97,35 +101,43 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<Outfit, NodeError>
         Start::Found { peers, cluster } => {
             let members = founding_members(peers);
             let (id, own) =
-                members.find(&config.name).ok_or_else(|| not_in(peers, &config.name))?;
+                members.find(&config.name).ok_or_else(|| not_in_peers(peers, &config.name))?;
             if config.advertise.is_none() {
                 address.clone_from(&own.address);
             }
             let founded = cluster_id(peers, cluster.as_deref());
-            if config.founders_missing && alone::is_new(&directory, id)? {
-                alone::check_lost(&config, peers, founded, credentials.as_ref()).await?;
-                alone::begin(&mut directory, founded, id, &members)?;
+            if config.founders_missing && force_bootstrap::is_new(&directory, id)? {
+                force_bootstrap::check_founders_missing(
+                    &config,
+                    peers,
+                    founded,
+                    credentials.as_ref(),
+                )
+                .await?;
+                force_bootstrap::bootstrap(&mut directory, founded, id, &members)?;
             } else if directory.identity().is_none() {
-                let founded = new_cluster(peers, cluster.as_deref())?;
-                let (name, number) = (config.name.clone(), random()?);
-                let identity = Identity { cluster: founded, node: id, name, directory: number };
+                let founded = new_cluster_id(peers, cluster.as_deref())?;
+                let name = config.name.clone();
+                let directory_id = random_id()?;
+                let identity =
+                    Identity { cluster: founded, node: id, name, directory: directory_id };
                 let peers = peers.iter().cloned().collect();
                 directory.found(identity, &Peers { peers, cluster: cluster.clone() })?;
             }
             // The node may have joined since, under another id.
-            let founds = directory.identity().is_some_and(|it| it.node == id);
-            founding = founds.then(|| Ledger::new(members));
+            let is_founder = directory.identity().is_some_and(|identity| identity.node == id);
+            founding = is_founder.then(|| Ledger::new(members));
         }
         Start::Join { contacts } => match directory.identity() {
-            // A member asks nobody before it serves: when all are started again together, each would
-            // wait for an answer of the others before it answers them.
+            // An existing member contacts no one before serving. If all nodes restarted together,
+            // they would deadlock waiting for each other.
             Some(_) => {
-                // Where the others know it.
-                let known = Addresses::remembered(&config.data_dir).map(|it| it.address);
+                // The address that the other nodes have for this one.
+                let known = Addresses::load(&config.data_dir).map(|stored| stored.address);
                 if let Some(known) = known.filter(|known| *known != address)
                     && config.advertise.is_none()
                 {
-                    if leads_to(&known, listener.address()).await {
+                    if resolves_to(&known, listener.address()).await {
                         address = known;
                     } else if listener.address().ip().is_unspecified() {
                         return Err(NodeError::Moved { name: config.name, known, address });
@@ -133,32 +145,32 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<Outfit, NodeError>
                         tracing::info!(%known, %address, "this node has moved, and tells the others");
                     }
                 }
-                // Whoever is given contacts asks them: they may know that the cluster was founded, and that
+                // With contacts, ask them instead: they may know that the cluster exists and that
                 // this node has lost its log.
                 if contacts.is_empty() {
-                    founding = begun(&directory);
+                    founding = founding_ledger(&directory);
                 }
             }
             None => {
                 let credentials = credentials.as_ref();
                 let view = join(&config, contacts, &address, &mut directory, credentials).await?;
-                acquaintances = others(view, &config.name);
+                known_peers = other_replicas(view, &config.name);
             }
         },
     }
-    let free = config.listen.ends_with(":0");
-    let listen = if free { listener.address().to_string() } else { config.listen.clone() };
-    directory.remember_place(&Addresses { listen, address: address.clone() })?;
+    let any_port = config.listen.ends_with(":0");
+    let listen = if any_port { listener.address().to_string() } else { config.listen.clone() };
+    directory.save_addresses(&Addresses { listen, address: address.clone() })?;
     let Some(identity) = directory.identity().cloned() else { return Err(NodeError::Died) };
     let voters = directory.voters()?;
-    let memory = match voters {
+    let state = match voters {
         Some(_) => None,
         None => {
             let (storage, restored) = Storage::open(&directory)?;
-            // Also when it is given contacts: it may have founded a cluster by mistake before.
-            let founds = begun(&directory).is_some();
+            // Even with contacts: it may have founded a cluster by mistake earlier.
+            let is_founder = founding_ledger(&directory).is_some();
             let founding = founding.filter(|_| restored == Restored::default());
-            Some(Memory { storage, restored, founding, founds, acquaintances })
+            Some(ReplicaState { storage, restored, founding, is_founder, known_peers })
         }
     };
     let contacts = match &config.start {
@@ -171,30 +183,38 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<Outfit, NodeError>
         Start::Found { .. } => Vec::new(),
     };
     let voters = voters.unwrap_or_default();
-    Ok(Outfit {
-        joined: Seat { config, identity, directory, address, voters, contacts, credentials },
-        memory,
+    Ok(StartupState {
+        membership: NodeContext {
+            config,
+            identity,
+            directory,
+            address,
+            voters,
+            contacts,
+            credentials,
+        },
+        state,
         listener,
     })
 }
 
-/// Whether one address leads to the other, as far as this machine can tell: it may be written in
-/// another way, or this node listens on all addresses.
-async fn leads_to(known: &str, listens: SocketAddr) -> bool {
+/// Whether `known` reaches the bound address, as far as this host can tell. It may be spelled
+/// differently, or the node may listen on a wildcard address.
+async fn resolves_to(known: &str, bound: SocketAddr) -> bool {
     let Ok(mut found) = tokio::net::lookup_host(known).await else { return false };
-    let everywhere = listens.ip().is_unspecified();
-    found.any(|at| at == listens || (everywhere && at.port() == listens.port()))
+    let is_wildcard = bound.ip().is_unspecified();
+    found.any(|resolved| resolved == bound || (is_wildcard && resolved.port() == bound.port()))
 }
 
-/// What a relay begins with when it is to keep the log from now on.
-pub(super) fn enrol(joined: &Seat) -> Result<Memory, NodeError> {
-    joined.directory.begin_log()?;
-    let (storage, restored) = Storage::open(&joined.directory)?;
-    let acquaintances = Vec::new();
-    Ok(Memory { storage, restored, founding: None, founds: false, acquaintances })
+/// Creates the initial state of a relay that is promoted to a replica.
+pub(super) fn promote(membership: &NodeContext) -> Result<ReplicaState, NodeError> {
+    membership.directory.begin_log()?;
+    let (storage, restored) = Storage::open(&membership.directory)?;
+    let known_peers = Vec::new();
+    Ok(ReplicaState { storage, restored, founding: None, is_founder: false, known_peers })
 }
 
-/// The certificates, which must be those of this node.
+/// Loads the certificates, and checks that they belong to this node.
 fn credentials(config: &NodeConfig) -> Result<Option<Credentials>, NodeError> {
     let Some(files) = &config.certificates else { return Ok(None) };
     crate::secrets::warn_if_exposed(&files.key);
@@ -211,34 +231,37 @@ fn credentials(config: &NodeConfig) -> Result<Option<Credentials>, NodeError> {
     }
 }
 
-fn check(config: &NodeConfig) -> Result<(), NodeError> {
-    let least = config.heartbeat * 3;
-    if config.heartbeat.is_zero() || config.election_timeout < least {
+fn validate(config: &NodeConfig) -> Result<(), NodeError> {
+    let min = config.heartbeat * 3;
+    if config.heartbeat.is_zero() || config.election_timeout < min {
         return Err(NodeError::Config(format!(
-            "an election timeout of {:?} is too short for a heartbeat of {:?}: at least {least:?} \
+            "an election timeout of {:?} is too short for a heartbeat of {:?}: at least {min:?} \
              is needed, so that two lost heartbeats do not start an election",
             config.election_timeout, config.heartbeat,
         )));
     }
-    let longest = config.election_timeout;
-    if let Some(least) = config.election_timeout_least.filter(|least| *least > longest) {
+    let max = config.election_timeout;
+    if let Some(min) = config.election_timeout_least.filter(|min| *min > max) {
         return Err(NodeError::Config(format!(
-            "an election timeout between {least:?} and {longest:?}: the first must not be the longer \
+            "an election timeout between {min:?} and {max:?}: the first must not be the longer \
              one"
         )));
     }
     if let Start::Found { peers, .. } = &config.start {
         let mut names: Vec<_> = peers.iter().map(|(name, _)| name).collect();
         names.sort();
-        if let Some(twice) = names.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Err(NodeError::Config(format!("the list of peers names {} twice", twice[0])));
+        if let Some(duplicate) = names.windows(2).find(|pair| pair[0] == pair[1]) {
+            return Err(NodeError::Config(format!(
+                "the list of peers names {} twice",
+                duplicate[0]
+            )));
         }
         let mut addresses: Vec<_> = peers.iter().map(|(_, address)| address).collect();
         addresses.sort();
-        if let Some(twice) = addresses.windows(2).find(|pair| pair[0] == pair[1]) {
+        if let Some(duplicate) = addresses.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(NodeError::Config(format!(
                 "the list of peers gives the address {} to two nodes",
-                twice[0]
+                duplicate[0]
             )));
         }
         if peers.len() > 7 {
@@ -252,13 +275,13 @@ fn check(config: &NodeConfig) -> Result<(), NodeError> {
     Ok(())
 }
 
-fn not_in(peers: &[(NodeName, String)], name: &NodeName) -> NodeError {
+fn not_in_peers(peers: &[(NodeName, String)], name: &NodeName) -> NodeError {
     let names: Vec<_> = peers.iter().map(|(name, _)| name.to_string()).collect();
     NodeError::NotInPeers { name: name.clone(), peers: names.join(", ") }
 }
 
-/// Whether a founder that has found nobody is told to join another cluster than the one that it waited for.
-async fn are_elsewhere(
+/// Whether a waiting founder's contacts belong to a different cluster than the one it was founding.
+async fn contacts_in_other_cluster(
     contacts: &[String],
     directory: &DataDir,
     credentials: Option<&Credentials>,
@@ -266,11 +289,12 @@ async fn are_elsewhere(
     if contacts.is_empty() {
         return Ok(false);
     }
-    let there = reach(contacts, credentials).await?.connected().map(|it| it.cluster);
-    Ok(there.is_some() && there != directory.identity().map(|own| own.cluster))
+    let contact_cluster =
+        connect(contacts, credentials).await?.connected().map(|node| node.cluster);
+    Ok(contact_cluster.is_some() && contact_cluster != directory.identity().map(|own| own.cluster))
 }
 
-async fn reach(
+async fn connect(
     contacts: &[String],
     credentials: Option<&Credentials>,
 ) -> Result<Client, NodeError> {
@@ -288,24 +312,30 @@ async fn join(
     credentials: Option<&Credentials>,
 ) -> Result<ClusterView, NodeError> {
     let failed = |source| NodeError::Join { contacts: contacts.join(", "), source };
-    let client = reach(contacts, credentials).await?;
-    let number = random()?;
-    let wish = MemberWish::Add {
+    let client = connect(contacts, credentials).await?;
+    let directory_id = random_id()?;
+    let request = MemberRequest::Add {
         name: config.name.clone(),
         address: address.to_owned(),
-        directory: number,
+        directory: directory_id,
         zone: config.zone.clone(),
-        speaks: Versions::HERE,
+        speaks: Versions::SUPPORTED,
     };
-    // Repeated under one name until it is answered: many may join at the same time.
-    match client.with_timeout(JOIN).wish(Wish::Member(wish)).await.map_err(failed)? {
+    // Retried under one request id, with a long timeout: many nodes may join at once.
+    match client
+        .with_timeout(JOIN_TIMEOUT)
+        .wish(WriteRequest::Member(request))
+        .await
+        .map_err(failed)?
+    {
         Outcome::Member { id } => {
-            // Asked where the wish was answered, so it shows what the wish has led to.
+            // The node that responded has applied the join, so its view includes this node.
             let view = client.cluster().await.map_err(failed)?;
             let name = config.name.clone();
-            let identity = Identity { cluster: view.cluster, node: id, name, directory: number };
-            let plain = |it: &MemberView| it.id == id && it.role == Role::Relay;
-            let voters = view.members.iter().any(plain).then(|| addresses_of_voters(&view));
+            let identity =
+                Identity { cluster: view.cluster, node: id, name, directory: directory_id };
+            let is_relay = |member: &MemberView| member.id == id && member.role == Role::Relay;
+            let voters = view.members.iter().any(is_relay).then(|| addresses_of_voters(&view));
             directory.join(identity, &view.replaces, voters.as_deref())?;
             Ok(view)
         }
@@ -317,241 +347,9 @@ async fn join(
 }
 
 fn addresses_of_voters(view: &ClusterView) -> Vec<String> {
-    let keeping = view.members.iter().filter(|member| member.role != Role::Relay);
-    keeping.map(|member| member.address.clone()).collect()
+    let replicas = view.members.iter().filter(|member| member.role != Role::Relay);
+    replicas.map(|member| member.address.clone()).collect()
 }
 
 #[cfg(test)]
-mod tests {
-    use std::{io::ErrorKind, net::TcpListener, path::Path};
-
-    use tenure_core::{ClusterId, NodeId};
-    use tenure_replica::RaftRole;
-    use tokio::time::timeout;
-
-    use super::*;
-    use crate::{
-        node::{Node, Notice},
-        storage::replaced,
-        transport::{
-            self,
-            handshake::{DialError, Dialling, Target, dial},
-            tests::PATIENCE,
-        },
-        wire::Rejected,
-    };
-
-    fn free_address() -> String {
-        TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
-    }
-
-    async fn start(root: &Path, name: &NodeName, listen: &str, start: Start) -> Node {
-        let (name, data_dir) = (name.clone(), root.join(name.as_str()));
-        Node::start(NodeConfig::new(name, data_dir, listen.to_owned(), start)).await.unwrap()
-    }
-
-    /// The first notice of this kind.
-    async fn says(node: &mut Node, kind: impl Fn(&Notice) -> bool) -> Notice {
-        let mut notices = node.notices().unwrap();
-        let said = async {
-            loop {
-                let notice = notices.recv().await.unwrap();
-                if kind(&notice) {
-                    return notice;
-                }
-            }
-        };
-        timeout(PATIENCE, said).await.expect("it says so")
-    }
-
-    /// Only the recovered node told old ones that their cluster goes on as another. When it was lost,
-    /// nobody did.
-    #[tokio::test]
-    async fn a_node_that_joins_learns_which_clusters_its_own_took_the_place_of() {
-        let (root, free) = (tempfile::tempdir().unwrap(), free_address());
-        let [one, two] = ["one", "two"].map(|name| NodeName::new(name).unwrap());
-        let peers = vec![(one.clone(), free.clone())];
-        let replaces = [ClusterId::new(5), ClusterId::new(6)];
-        let identity = Identity {
-            cluster: cluster_id(&peers, None),
-            node: NodeId::new(1).unwrap(),
-            name: one.clone(),
-            directory: 7,
-        };
-        let mut directory = DataDir::open(root.path().join("one"), None).unwrap();
-        directory.join(identity, &replaces, None).unwrap();
-        drop(directory);
-        let founds = Start::Found { peers, cluster: None };
-        let _first = start(root.path(), &one, &free, founds).await;
-        let contacts = vec![free.clone()];
-        let _second = start(root.path(), &two, "127.0.0.1:0", Start::Join { contacts }).await;
-        assert_eq!(replaced(&root.path().join("two")), replaces);
-    }
-
-    /// When all nodes were started again with `--join`, each waited for the others, which did not answer
-    /// yet.
-    #[tokio::test]
-    async fn a_member_with_a_log_asks_no_contact_when_it_is_started_again() {
-        let (root, free) = (tempfile::tempdir().unwrap(), free_address());
-        let one = NodeName::new("one").unwrap();
-        let founds = Start::Found { peers: vec![(one.clone(), free.clone())], cluster: None };
-        let mut node = start(root.path(), &one, &free, founds).await;
-        node.commits().unwrap().recv().await.unwrap();
-        node.stop();
-        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-        silent.set_nonblocking(true).unwrap();
-        let contacts = vec![silent.local_addr().unwrap().to_string()];
-        let _again = start(root.path(), &one, &free, Start::Join { contacts }).await;
-        assert_eq!(silent.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
-    }
-
-    /// A cluster of two whose first node has lost its disk. Gives the second one.
-    async fn widow(root: &Path, one: &NodeName, at: &str) -> Node {
-        let peers = vec![(one.clone(), at.to_owned())];
-        let first = start(root, one, at, Start::Found { peers, cluster: None }).await;
-        let joins = Start::Join { contacts: vec![at.to_owned()] };
-        let mut second = start(root, &NodeName::new("two").unwrap(), "127.0.0.1:0", joins).await;
-        // The second node has the log, and a vote.
-        says(&mut second, |it| matches!(it, Notice::Role { role: RaftRole::Follower, .. })).await;
-        first.stop();
-        std::fs::remove_dir_all(root.join(one.as_str())).unwrap();
-        second
-    }
-
-    async fn ends_outside(mut node: Node) {
-        let end = says(&mut node, |it| matches!(it, Notice::Stopped { .. })).await;
-        assert!(node.is_outside() && format!("{end:?}").contains("--join"), "{end:?}");
-    }
-
-    /// Regression: the node founded a second cluster, with the id of the first, and led there.
-    #[tokio::test]
-    async fn the_first_node_of_a_cluster_that_has_grown_does_not_found_it_once_more() {
-        let (root, free) = (tempfile::tempdir().unwrap(), free_address());
-        let one = NodeName::new("one").unwrap();
-        let second = widow(root.path(), &one, &free).await;
-        let founds = Start::Found { peers: vec![(one.clone(), free.clone())], cluster: None };
-        let again = start(root.path(), &one, &free, founds).await;
-        assert_ne!(again.cluster(), second.cluster());
-        ends_outside(again).await;
-    }
-
-    /// Regression: a cluster that the node had founded by mistake, where nobody called it, counted
-    /// for more than the order to join.
-    #[tokio::test]
-    async fn a_node_that_is_told_to_join_does_not_go_on_in_a_cluster_of_its_own() {
-        let (root, free, elsewhere) =
-            (tempfile::tempdir().unwrap(), free_address(), free_address());
-        let one = NodeName::new("one").unwrap();
-        let second = widow(root.path(), &one, &free).await;
-        let founds = Start::Found { peers: vec![(one.clone(), elsewhere.clone())], cluster: None };
-        let mut mistake = start(root.path(), &one, &elsewhere, founds).await;
-        mistake.commits().unwrap().recv().await.unwrap();
-        mistake.stop();
-        let joins = Start::Join { contacts: vec![second.address().to_owned()] };
-        ends_outside(start(root.path(), &one, &free, joins).await).await;
-    }
-
-    /// Regression: a founder had lost its disk, and still had `--peers` on its command line. It was
-    /// to found a cluster in which it has no vote, and did not start.
-    #[tokio::test]
-    async fn a_founder_that_has_joined_anew_asks_the_others_where_the_log_is() {
-        let root = tempfile::tempdir().unwrap();
-        let other = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let [one, two] = ["one", "two"].map(|name| NodeName::new(name).unwrap());
-        let (there, here) = (other.local_addr().unwrap().to_string(), free_address());
-        let peers = vec![(one, there), (two.clone(), here.clone())];
-        let cluster = cluster_id(&peers, None);
-        let (node, name) = (NodeId::new(3).unwrap(), two.clone());
-        let mut made = DataDir::open(root.path().join("two"), None).unwrap();
-        made.join(Identity { cluster, node, name, directory: 7 }, &[], None).unwrap();
-        drop(made);
-        let _again = start(root.path(), &two, &here, Start::Found { peers, cluster: None }).await;
-        timeout(PATIENCE, other.accept()).await.expect("it asks the other founder").unwrap();
-    }
-
-    /// Regression: the member asked only once. When nobody answered then, it was alive and never
-    /// ready, and said nothing.
-    #[tokio::test]
-    async fn a_member_without_a_log_asks_until_somebody_names_the_others() {
-        let (root, free) = (tempfile::tempdir().unwrap(), free_address());
-        let [one, two, three] = ["one", "two", "three"].map(|name| NodeName::new(name).unwrap());
-        let founds = || Start::Found { peers: vec![(one.clone(), free.clone())], cluster: None };
-        let first = start(root.path(), &one, &free, founds()).await;
-        // Both were stopped as soon as they had joined. They come back elsewhere: nobody can dial them.
-        let mut before = Vec::new();
-        for (directory, name) in (1..).zip([&two, &three]) {
-            let there = TcpListener::bind("127.0.0.1:0").unwrap();
-            let wish = MemberWish::Add {
-                name: name.clone(),
-                address: there.local_addr().unwrap().to_string(),
-                directory,
-                zone: None,
-                speaks: Versions::HERE,
-            };
-            let outcome = first.client().wish(Wish::Member(wish)).await.unwrap();
-            let Outcome::Member { id } = outcome else { panic!("{outcome:?}") };
-            let (cluster, name) = (first.cluster(), name.clone());
-            let mut made = DataDir::open(root.path().join(name.as_str()), None).unwrap();
-            made.join(Identity { cluster, node: id, name, directory }, &[], None).unwrap();
-            before.push(there);
-        }
-        first.stop();
-        let contacts = vec![free.clone()];
-        let second = start(root.path(), &two, "127.0.0.1:0", Start::Join { contacts }).await;
-        // The third node's only contact knows as little as it does, until the first node is there.
-        let contacts = vec![second.address().to_owned()];
-        let third = start(root.path(), &three, "127.0.0.1:0", Start::Join { contacts }).await;
-        let _first = start(root.path(), &one, &free, founds()).await;
-        for node in &mut [second, third] {
-            says(node, |it| matches!(it, Notice::Role { leader: Some(_), .. })).await;
-        }
-    }
-
-    /// A founder that lost its disk, and was started with --peers since, has its old id and no log.
-    #[tokio::test]
-    async fn a_node_without_a_log_ends_when_it_votes_or_was_removed() {
-        let (root, free) = (tempfile::tempdir().unwrap(), free_address());
-        let one = NodeName::new("one").unwrap();
-        let founds = Start::Found { peers: vec![(one.clone(), free.clone())], cluster: None };
-        let founder = start(root.path(), &one, &free, founds).await;
-        let removed = NodeId::new(9).unwrap();
-        for (id, words) in [(founder.id(), "must not vote"), (removed, "was removed")] {
-            let place = root.path().join(id.to_string());
-            let mut made = DataDir::open(place.join("one"), None).unwrap();
-            made.create_identity(founder.cluster(), id, one.clone(), 7).unwrap();
-            drop(made);
-            let joins = Start::Join { contacts: vec![free.clone()] };
-            let mut node = start(&place, &one, "127.0.0.1:0", joins).await;
-            let end = says(&mut node, |it| matches!(it, Notice::Stopped { .. })).await;
-            assert!(format!("{end:?}").contains(words), "{end:?}");
-        }
-    }
-
-    /// The node may have forgotten its last vote, and a voter that is behind would count the next.
-    #[tokio::test]
-    async fn a_node_without_a_log_hears_no_other_while_it_does_not_know_whether_it_votes() {
-        let root = tempfile::tempdir().unwrap();
-        let [own, other] = [("one", 1), ("two", 2)].map(|(name, id)| Identity {
-            cluster: ClusterId::new(1),
-            node: NodeId::new(id).unwrap(),
-            name: NodeName::new(name).unwrap(),
-            directory: id,
-        });
-        let mut made = DataDir::open(root.path().join("one"), None).unwrap();
-        made.join(own.clone(), &[], None).unwrap();
-        drop(made);
-        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-        let joins = Start::Join { contacts: vec![silent.local_addr().unwrap().to_string()] };
-        let node = start(root.path(), &own.name, "127.0.0.1:0", joins).await;
-        let hello = transport::Identity::of(&other).unwrap().hello();
-        let how = Dialling {
-            deadline: PATIENCE,
-            silence: PATIENCE,
-            local_proof: false,
-            credentials: None,
-            turn: 0,
-        };
-        let refused = dial(Target::Tcp(node.address()), &hello, &how).await.unwrap_err();
-        assert!(matches!(refused, DialError::Rejected(Rejected::NoLog { .. })), "{refused}");
-    }
-}
+mod tests;

@@ -1,22 +1,22 @@
-//! A node of the quorum inside this process: disk, sockets and clocks around a replica.
+//! An embedded quorum node: the disk, sockets and clocks around a replica.
 //!
-//! [`Node::start`] opens the data directory, binds the address, founds or joins a cluster and
-//! then runs on a thread of its own, so that a blocked application cannot hold up the quorum.
+//! [`Node::start`] opens the data directory, binds the address and founds or joins a cluster. The
+//! node runs on its own thread, so that a blocked application cannot stall the quorum.
 
-mod alarm;
-mod alone;
+mod client_sockets;
 mod config;
 mod connections;
+mod discovery;
 mod disk;
 mod driver;
 mod error;
+mod force_bootstrap;
+mod foreign_cluster;
 mod founders;
-mod guests;
 mod identity;
-mod introduction;
-mod member;
-mod own_name;
-mod strangers;
+mod loopback_hostname;
+mod relay;
+mod timer;
 
 use std::{
     sync::{
@@ -27,7 +27,7 @@ use std::{
 };
 
 use tenure_core::{ClusterId, Incarnation, NodeId, NodeName};
-use tenure_protocol::server::Audience;
+use tenure_protocol::server::ClientRegistry;
 use tenure_replica::RaftRole;
 use tokio::sync::{
     mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
@@ -41,49 +41,49 @@ use crate::{
     client::{Client, Connected},
     transport::{LocalClient, local_pair},
 };
-use connections::About;
+use client_sockets::ClientSockets;
 use connections::Connections;
+use connections::NodeInfo;
 use driver::{Control, Driver};
-use guests::Guests;
-use identity::{Outfit, Seat};
-use member::{Legacy, Member, RelayEnd};
+use identity::{NodeContext, StartupState};
+use relay::{RelayDriver, RelayExit, RelayHandoff};
 
-/// What a node tells the program that runs it.
+/// An event from a node to the program that embeds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// The node's part in the Raft group, the term or the quorum leader changed.
+    /// The node's Raft role, the term or the quorum leader changed.
     Role {
-        /// The node's part.
+        /// The node's role.
         role: RaftRole,
         /// The term.
         term: u64,
         /// The quorum leader.
         leader: Option<NodeId>,
     },
-    /// The node has stopped. No reason is given when it was asked to.
+    /// The node has stopped.
     Stopped {
-        /// Why, and what to do next.
+        /// The reason and a suggested fix. `None` after a requested stop.
         why: Option<String>,
     },
 }
 
-/// How a node speaks to the program that runs it.
+/// Sends events to the program that embeds the node.
 #[derive(Debug, Clone)]
-struct Voice {
+struct Notifier {
     notices: UnboundedSender<Notice>,
     commits: UnboundedSender<u64>,
-    outside: Arc<AtomicBool>,
+    is_excluded: Arc<AtomicBool>,
 }
 
-impl Voice {
-    /// The program that runs the node need not listen.
-    fn say(&self, notice: Notice) {
+impl Notifier {
+    /// The receiver may have been dropped.
+    fn notify(&self, notice: Notice) {
         let _ = self.notices.send(notice);
     }
 
-    /// The node stops, and will say why.
-    fn ends(&self, outside: bool) {
-        self.outside.store(outside, Ordering::Relaxed);
+    /// Records whether the node stops because its cluster has excluded it.
+    fn set_excluded(&self, is_excluded: bool) {
+        self.is_excluded.store(is_excluded, Ordering::Relaxed);
     }
 }
 
@@ -98,48 +98,51 @@ pub struct Node {
     control: UnboundedSender<Control>,
     notices: Option<UnboundedReceiver<Notice>>,
     commits: Option<UnboundedReceiver<u64>>,
-    outside: Arc<AtomicBool>,
+    is_excluded: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Node {
-    /// Starts a node. Returns once it listens; whether it has found its quorum shows in its
-    /// notices. Joining a cluster waits for the cluster to take it in.
+    /// Starts a node and returns once it is listening. Its notices show when it has a quorum. A
+    /// joining node first waits for the cluster to accept it.
     ///
     /// # Errors
     /// [`NodeError`] when the data directory, the address or the cluster cannot be used.
     pub async fn start(config: NodeConfig) -> Result<Self, NodeError> {
-        let (notices_in, notices) = unbounded_channel();
-        let (commits_in, commits) = unbounded_channel();
-        let outside = Arc::default();
-        let voice =
-            Voice { notices: notices_in, commits: commits_in, outside: Arc::clone(&outside) };
-        let (control, ordered) = unbounded_channel();
+        let (notices_tx, notices) = unbounded_channel();
+        let (commits_tx, commits) = unbounded_channel();
+        let is_excluded = Arc::default();
+        let notifier = Notifier {
+            notices: notices_tx,
+            commits: commits_tx,
+            is_excluded: Arc::clone(&is_excluded),
+        };
+        let (control, control_rx) = unbounded_channel();
         let (ready, started) = oneshot::channel();
         let thread = std::thread::Builder::new()
             .name(String::from("tenure-node"))
             .spawn(move || {
-                let first = config.on_thread_start.map_or(Ok(()), |first| first());
+                let hook = config.on_thread_start.map_or(Ok(()), |hook| hook());
                 let build = || tokio::runtime::Builder::new_current_thread().enable_all().build();
-                match first.and_then(|()| build()) {
-                    Ok(runtime) => runtime.block_on(live(config, voice, ready, ordered)),
+                match hook.and_then(|()| build()) {
+                    Ok(runtime) => runtime.block_on(run_node(config, notifier, ready, control_rx)),
                     Err(source) => {
                         let _ = ready.send(Err(NodeError::Thread { source }));
                     }
                 }
             })
             .map_err(|source| NodeError::Thread { source })?;
-        let about = started.await.map_err(|_| NodeError::Died)??;
+        let info = started.await.map_err(|_| NodeError::Died)??;
         Ok(Self {
-            id: about.id,
-            cluster: about.cluster,
-            incarnation: about.incarnation,
-            address: about.address,
-            socket: about.socket,
+            id: info.id,
+            cluster: info.cluster,
+            incarnation: info.incarnation,
+            address: info.address,
+            socket: info.socket,
             control,
             notices: Some(notices),
             commits: Some(commits),
-            outside,
+            is_excluded,
             thread: Some(thread),
         })
     }
@@ -156,7 +159,7 @@ impl Node {
         self.cluster
     }
 
-    /// Where the node listens, with the port that was really taken.
+    /// The node's address, with the port that was actually bound.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
@@ -168,51 +171,52 @@ impl Node {
         self.socket.as_deref()
     }
 
-    /// What the node tells the program; can be taken once.
+    /// Takes the receiver of the node's notices. Returns `None` after the first call.
     pub fn notices(&mut self) -> Option<UnboundedReceiver<Notice>> {
         self.notices.take()
     }
 
-    /// The terms in which the node was elected quorum leader, each as soon as it has committed its
-    /// first entry; can be taken once.
+    /// Takes the receiver of the terms in which this node became quorum leader. Each is sent once
+    /// its first entry commits. Returns `None` after the first call.
     pub fn commits(&mut self) -> Option<UnboundedReceiver<u64>> {
         self.commits.take()
     }
 
-    /// Whether the node has stopped because its cluster goes on without it: started again as it is,
-    /// it would stop again.
+    /// Whether the node stopped because its cluster has excluded it. A plain restart would not
+    /// help.
     #[must_use]
     pub fn is_outside(&self) -> bool {
-        self.outside.load(Ordering::Relaxed)
+        self.is_excluded.load(Ordering::Relaxed)
     }
 
-    /// A client in this process: no socket in between. Needs a runtime.
+    /// Creates an in-process client. Requires a Tokio runtime.
     #[must_use]
     pub fn client(&self) -> Client {
         Client::local(self.local_end())
     }
 
-    /// The bare end of a connection in this process, for a client that is to live on another
-    /// runtime. What it holds dies with the process, and the other nodes on this machine can
-    /// prove that.
+    /// Returns the client end of an in-process connection, for a client on another runtime. Its
+    /// sessions end with this process, whose death other local nodes can prove.
     #[must_use]
     pub fn local_end(&self) -> LocalClient {
-        let (here, ends) = local_pair(self.incarnation);
-        // A node that has stopped answers nothing; the client finds out by itself.
-        let _ = self.control.send(Control::Attach(ends));
-        here
+        let (client_end, set_excluded) = local_pair(self.incarnation);
+        // If the node has stopped, the client notices by itself.
+        let _ = self.control.send(Control::Attach(set_excluded));
+        client_end
     }
 
-    /// What [`Client::come_home`] tells of it; the handle does not know its name.
+    /// Describes this node for [`Client::come_home`]. The handle does not store the name.
     #[must_use]
     pub fn connected(&self, name: &NodeName) -> Connected {
-        let (cluster, id, name, incarnation) =
-            (self.cluster, self.id, name.clone(), self.incarnation);
+        let cluster = self.cluster;
+        let id = self.id;
+        let name = name.clone();
+        let incarnation = self.incarnation;
         Connected { cluster, id, name, incarnation, local: true }
     }
 
-    /// Stops the node and waits for its last write. One that leads the quorum hands it over first,
-    /// which takes an election timeout at most.
+    /// Stops the node and waits for its last write. A quorum leader first hands over leadership,
+    /// which takes at most one election timeout.
     pub fn stop(mut self) {
         self.shut_down();
     }
@@ -231,70 +235,74 @@ impl Drop for Node {
     }
 }
 
-/// The life of a node, on its own thread.
-async fn live(
+/// The main function of the node's thread.
+async fn run_node(
     config: NodeConfig,
-    voice: Voice,
-    ready: oneshot::Sender<Result<About, NodeError>>,
-    mut ordered: UnboundedReceiver<Control>,
+    notifier: Notifier,
+    ready: oneshot::Sender<Result<NodeInfo, NodeError>>,
+    mut control_rx: UnboundedReceiver<Control>,
 ) {
-    let life = match begin(config, &voice).await {
-        Ok(life) => life,
-        // The program that asked for the node may have gone: there is nobody left to tell then.
+    let mode = match start_node(config, &notifier).await {
+        Ok(mode) => mode,
+        // The caller may have stopped waiting.
         Err(error) => {
             let _ = ready.send(Err(error));
             return;
         }
     };
-    let about = match &life {
-        Life::Replica(driver) => driver.about(),
-        Life::Member(member) => member.about(),
+    let info = match &mode {
+        NodeMode::Replica(driver) => driver.info(),
+        NodeMode::Relay(relay) => relay.info(),
     };
-    if ready.send(Ok(about)).is_err() {
+    if ready.send(Ok(info)).is_err() {
         return;
     }
-    let why = match life {
-        Life::Replica(driver) => return driver.run(&mut ordered).await,
-        Life::Member(member) => match member.run(&mut ordered).await {
-            RelayEnd::Stopped(why) => why,
-            RelayEnd::Enrolled(enrolled) => match become_replica(*enrolled, &voice) {
-                Ok(driver) => return driver.run(&mut ordered).await,
+    let reason = match mode {
+        NodeMode::Replica(driver) => return driver.run(&mut control_rx).await,
+        NodeMode::Relay(relay) => match relay.run(&mut control_rx).await {
+            RelayExit::Stopped(reason) => reason,
+            RelayExit::Promoted(handoff) => match become_replica(*handoff, &notifier) {
+                Ok(driver) => return driver.run(&mut control_rx).await,
                 Err(error) => Some(error.to_string()),
             },
         },
     };
-    voice.say(Notice::Stopped { why });
+    notifier.notify(Notice::Stopped { why: reason });
 }
 
-/// With a log or without.
-enum Life {
+/// Whether the node keeps a log.
+enum NodeMode {
     Replica(Box<Driver>),
-    Member(Box<Member>),
+    Relay(Box<RelayDriver>),
 }
 
-async fn begin(config: NodeConfig, voice: &Voice) -> Result<Life, NodeError> {
-    let Outfit { joined, memory, listener } = identity::prepare(config).await?;
-    let Seat { config, identity, address, credentials, .. } = &joined;
+async fn start_node(config: NodeConfig, notifier: &Notifier) -> Result<NodeMode, NodeError> {
+    let StartupState { membership, state, listener } = identity::prepare(config).await?;
+    let NodeContext { config, identity, address, credentials, .. } = &membership;
     let connections = Connections::open(listener, config, identity, address, credentials.clone())?;
-    Ok(match memory {
-        Some(memory) => {
-            let guests = Audience::new(Guests::default());
-            let driver = Driver::start(joined, memory, connections, guests, voice.clone())?;
-            Life::Replica(Box::new(driver))
+    Ok(match state {
+        Some(state) => {
+            let clients = ClientRegistry::new(ClientSockets::default());
+            let driver = Driver::start(membership, state, connections, clients, notifier.clone())?;
+            NodeMode::Replica(Box::new(driver))
         }
         None => {
             let role = RaftRole::Relay;
-            voice.say(Notice::Role { role, term: 0, leader: None });
-            Life::Member(Box::new(Member::start(joined, connections, voice.clone())?))
+            notifier.notify(Notice::Role { role, term: 0, leader: None });
+            NodeMode::Relay(Box::new(RelayDriver::start(
+                membership,
+                connections,
+                notifier.clone(),
+            )?))
         }
     })
 }
 
-fn become_replica(enrolled: Legacy, voice: &Voice) -> Result<Box<Driver>, NodeError> {
+fn become_replica(handoff: RelayHandoff, notifier: &Notifier) -> Result<Box<Driver>, NodeError> {
     tracing::info!("this node keeps the log from now on");
-    let Legacy { joined, connections, guests, open } = enrolled;
-    let memory = identity::enrol(&joined)?;
-    let mut driver = Driver::start(joined, memory, connections, guests, voice.clone())?;
-    driver.take_over(open);
+    let RelayHandoff { membership, connections, clients, pending } = handoff;
+    let state = identity::promote(&membership)?;
+    let mut driver = Driver::start(membership, state, connections, clients, notifier.clone())?;
+    driver.resume_requests(pending);
     Ok(Box::new(driver))
 }

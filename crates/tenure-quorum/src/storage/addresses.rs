@@ -1,4 +1,4 @@
-//! Where a node listens, and where the other nodes reach it.
+//! A node's listen address and advertised address.
 
 use std::{fs, path::Path};
 
@@ -9,36 +9,36 @@ use super::{
     error::StorageError,
 };
 
-const ADDRESS: &str = "address.json";
+const ADDRESS_FILE: &str = "address.json";
 
-/// The addresses of a node. Its directory remembers them, so that a restart needs none.
+/// The addresses of a node. They are saved in its data directory, so a restart needs no flags.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
-    /// Where it listens, `host:port`.
+    /// The listen address, `host:port`.
     pub listen: String,
-    /// Where the other nodes reach it.
+    /// The address advertised to other nodes.
     pub address: String,
 }
 
 impl Addresses {
-    /// What a used directory says. None when it is new, or made by an older version; what cannot
-    /// be read is no loss either, because the command line can say it.
+    /// Loads the saved addresses. Returns `None` if the directory is new, was created by an older
+    /// version, or the file is unreadable; the command line can supply them instead.
     #[must_use]
-    pub fn remembered(directory: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(directory.join(ADDRESS)).ok()?).ok()
+    pub fn load(directory: &Path) -> Option<Self> {
+        serde_json::from_slice(&fs::read(directory.join(ADDRESS_FILE)).ok()?).ok()
     }
 }
 
 impl DataDir {
-    /// Remembers the addresses of the node.
+    /// Saves the node's addresses.
     ///
     /// # Errors
-    /// [`StorageError`] when the file cannot be written, or the directory is nobody's yet.
-    pub fn remember_place(&self, addresses: &Addresses) -> Result<(), StorageError> {
-        // A node that is where it was starts on a full disk, too.
-        if Addresses::remembered(self.path()).as_ref() == Some(addresses) {
+    /// [`StorageError`] if the file cannot be written, or the directory has no identity yet.
+    pub fn save_addresses(&self, addresses: &Addresses) -> Result<(), StorageError> {
+        // Skip the write if nothing changed, so that the node can start on a full disk.
+        if Addresses::load(self.path()).as_ref() == Some(addresses) {
             return Ok(());
         }
-        write_json(&self.home()?, ADDRESS, addresses)
+        write_json(&self.node_dir()?, ADDRESS_FILE, addresses)
     }
 }

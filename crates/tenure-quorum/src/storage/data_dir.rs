@@ -1,7 +1,8 @@
-//! The data directory: which process may use it, and which node's memory it is.
+//! The data directory: its lock, and the identity of the node that owns it.
 //!
-//! This file, `founders.rs`, `member.rs` and `recovery.rs` import each other: they are the methods of
-//! one [`DataDir`], whose lock guards all its files, and a recovery rewrites several of them as one step.
+//! This file, `founders.rs`, `relay.rs` and `recovery.rs` import each other: they implement one
+//! [`DataDir`], whose lock guards all its files, and a recovery rewrites several of them in one
+//! step.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -17,38 +18,41 @@ use tenure_core::{ClusterId, NodeId, NodeName, ledger::Versions};
 
 use super::{
     SEGMENT_BYTES,
-    disk::{Directory, Disk, replace},
+    disk::{Directory, Disk, write_atomic},
     error::StorageError,
-    frame::{self, Stretch},
-    home::{Home, IDENTITY, Identity, LOG, SNAPSHOT, number_of, numbered},
-    member::{VOTERS, forget_voters},
+    frame::{self, FrameStatus},
+    node_dir::{
+        IDENTITY_FILE, Identity, LOG_PREFIX, NodeDir, SNAPSHOT_PREFIX, numbered_name,
+        parse_file_number,
+    },
     recovery,
+    relay::{VOTERS_FILE, remove_voters_file},
     wal::Wal,
 };
 
-const LOCK: &str = "lock";
-/// The identity of a node whose memory is being made of a backup. Until it is renamed, the directory
-/// is nobody's.
-const DRAFT: &str = "restoring.json";
-/// What this program reads. A directory names the latest version of the cluster whose data is in
-/// it, so that an older program says at once why it cannot start there.
-const FORMAT: u64 = Versions::HERE.most as u64;
-/// What every directory begins with.
+const LOCK_FILE: &str = "lock";
+/// The identity of a node that is being restored from a backup. The directory has no owner until
+/// this file is renamed.
+const PENDING_IDENTITY_FILE: &str = "restoring.json";
+/// The highest format that this version reads. A directory records the highest cluster version of
+/// its data, so that an older binary fails immediately with a clear error.
+const MAX_FORMAT: u64 = Versions::SUPPORTED.most as u64;
+/// The format of a new directory.
 pub(super) const FIRST_FORMAT: u64 = Versions::FIRST.most as u64;
 
-/// What the operator says about a directory; what is `None` is not checked.
+/// The identity that the operator expects a directory to have. `None` fields are not checked.
 #[derive(Clone, Debug, Default)]
-pub struct Expectation {
-    /// The cluster the node is to be in.
+pub struct ExpectedIdentity {
+    /// The expected cluster.
     pub cluster: Option<ClusterId>,
-    /// The number the node is to have.
+    /// The expected node id.
     pub node: Option<NodeId>,
-    /// The name the node is to have.
+    /// The expected node name.
     pub name: Option<NodeName>,
 }
 
-/// `identity.json`, made to be read by people: ids look as they do in messages. The checksum
-/// is there because one flipped bit makes one node of another.
+/// The contents of `identity.json`. It is human-readable: ids are formatted as in messages. It has
+/// a checksum because one flipped bit could turn one node into another.
 #[derive(Serialize, Deserialize)]
 struct IdentityFile {
     format: u64,
@@ -85,18 +89,18 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens a directory and locks it; makes it, for its owner only, when it is not there.
+    /// Opens and locks a directory, creating it with mode 0700 if it does not exist.
     ///
     /// # Errors
-    /// [`StorageError`] when another process uses it, when it is the memory of another node or
-    /// cluster than expected, when a newer program wrote it, or when it cannot be used.
+    /// [`StorageError`] if another process holds the lock, the directory belongs to an unexpected
+    /// node or cluster, a newer version wrote it, or I/O fails.
     pub fn open(
         path: impl AsRef<Path>,
-        expected: Option<&Expectation>,
+        expected: Option<&ExpectedIdentity>,
     ) -> Result<Self, StorageError> {
         let path = path.as_ref().to_owned();
-        create_missing(&path)?;
-        let failed = |action| {
+        create_dir_all_synced(&path)?;
+        let io_error = |action| {
             let path = path.clone();
             move |cause| StorageError::io(action, path, cause)
         };
@@ -104,35 +108,35 @@ impl DataDir {
             .read(true)
             .custom_flags(OFlags::DIRECTORY.bits().cast_signed())
             .open(&path)
-            .map_err(failed("open"))?;
+            .map_err(io_error("open"))?;
         let files = Directory::new(files);
         let lock = lock(&path, &files)?;
         crate::secrets::warn_if_exposed(&path);
         let identity = read_identity(&files, &path)?;
         if let (Some(found), Some(expected)) = (&identity, expected) {
-            check(&path, found, expected)?;
+            check_identity(&path, found, expected)?;
         }
         Ok(Self { path, files, lock: Arc::new(lock), identity })
     }
 
-    /// Where the directory is.
+    /// The path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The node whose memory it is; `None` before [`DataDir::create_identity`].
+    /// The node that owns the directory; `None` before [`DataDir::create_identity`].
     #[must_use]
     pub fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
     }
 
-    /// Makes the directory the memory of a node that has none yet: an empty log, then the
-    /// identity. After a crash in between it can be called again. `directory` is a fresh
-    /// random number: a node that joins has told it to the cluster already.
+    /// Initialises the directory for a new node: creates an empty log, then the identity. Safe to
+    /// retry after a crash. `directory` is a fresh random id, which a joining node has already sent
+    /// to the cluster.
     ///
     /// # Errors
-    /// [`StorageError`] when the directory already is somebody's memory, or cannot be written.
+    /// [`StorageError`] if the directory already has an identity or cannot be written.
     pub fn create_identity(
         &mut self,
         cluster: ClusterId,
@@ -143,9 +147,9 @@ impl DataDir {
         self.join(Identity { cluster, node, name, directory }, &[], None)
     }
 
-    /// Like [`DataDir::create_identity`], for a node that joins a cluster, which took the place of
-    /// those in `replaces`: nodes that remember them are told so here, too, and backups say it.
-    /// `voters` are the addresses of the nodes that keep the log, if this one does not.
+    /// Like [`DataDir::create_identity`], for a node that joins a cluster. `replaces` lists the
+    /// clusters that it replaced, so that this node can also tell their nodes, and record them in
+    /// backups. For a relay, `voters` holds the addresses of the nodes that keep the log.
     ///
     /// # Errors
     /// As [`DataDir::create_identity`].
@@ -155,59 +159,61 @@ impl DataDir {
         replaces: &[ClusterId],
         voters: Option<&[String]>,
     ) -> Result<&Identity, StorageError> {
-        self.adopt(identity, |home| {
-            check_unused(home)?;
-            recovery::write_replaced(home, replaces)?;
-            let Some(voters) = voters else { return create(home, SEGMENT_BYTES) };
-            write_json(home, VOTERS, &voters)?;
-            write_identity(home, FIRST_FORMAT)
+        self.initialize(identity, |node_dir| {
+            check_unused(node_dir)?;
+            recovery::write_replaced(node_dir, replaces)?;
+            let Some(voters) = voters else { return create(node_dir, SEGMENT_BYTES) };
+            write_json(node_dir, VOTERS_FILE, &voters)?;
+            write_identity(node_dir, FIRST_FORMAT)
         })
     }
 
-    /// Makes the directory, which is nobody's yet, the memory of a node.
-    pub(super) fn adopt(
+    /// Assigns an identity to a directory that has none.
+    pub(super) fn initialize(
         &mut self,
         identity: Identity,
-        create: impl FnOnce(&Home) -> Result<(), StorageError>,
+        create: impl FnOnce(&NodeDir) -> Result<(), StorageError>,
     ) -> Result<&Identity, StorageError> {
         if let Some(Identity { name, .. }) = &self.identity {
-            let (path, name) = (self.path.clone(), name.clone());
+            let path = self.path.clone();
+            let name = name.clone();
             return Err(StorageError::IdentityExists { path, name });
         }
         let disk = Arc::new(self.files.clone());
-        create(&Home { disk, path: self.path.clone(), identity: identity.clone() })?;
+        create(&NodeDir { disk, path: self.path.clone(), identity: identity.clone() })?;
         Ok(self.identity.insert(identity))
     }
 
-    /// Gives up an identity under which nothing was written.
-    pub(super) fn abandon(&mut self) -> Result<(), StorageError> {
-        let home = self.home()?;
-        if has_history(&home)? {
-            let (path, name) = (home.path, home.identity.name);
+    /// Removes an identity under which nothing has been written.
+    pub(super) fn remove_identity(&mut self) -> Result<(), StorageError> {
+        let node_dir = self.node_dir()?;
+        if has_history(&node_dir)? {
+            let path = node_dir.path;
+            let name = node_dir.identity.name;
             return Err(StorageError::IdentityExists { path, name });
         }
-        home.remove(IDENTITY)?;
-        home.disk.sync().map_err(home.failed("flush", ""))?;
+        node_dir.remove(IDENTITY_FILE)?;
+        node_dir.disk.sync().map_err(node_dir.io_error("flush", ""))?;
         self.identity = None;
         Ok(())
     }
 
-    /// Does something after which the node may be in another cluster.
-    pub(super) fn change(
+    /// Runs an operation that may move the node to another cluster.
+    pub(super) fn modify(
         &mut self,
-        change: impl FnOnce(&mut Home) -> Result<(), StorageError>,
+        modify: impl FnOnce(&mut NodeDir) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let mut home = self.home()?;
-        let done = change(&mut home);
-        // A failure may have come later than the new name.
-        self.identity = Some(home.identity);
-        done
+        let mut node_dir = self.node_dir()?;
+        let result = modify(&mut node_dir);
+        // The new cluster id may have been written even if the operation failed.
+        self.identity = Some(node_dir.identity);
+        result
     }
 
-    pub(super) fn home(&self) -> Result<Home, StorageError> {
+    pub(super) fn node_dir(&self) -> Result<NodeDir, StorageError> {
         match &self.identity {
             None => Err(StorageError::NoIdentity { path: self.path.clone() }),
-            Some(identity) => Ok(Home {
+            Some(identity) => Ok(NodeDir {
                 disk: Arc::new(self.files.clone()),
                 path: self.path.clone(),
                 identity: identity.clone(),
@@ -220,9 +226,9 @@ impl DataDir {
     }
 }
 
-/// Makes a directory and its parents, each durable in the one above.
-fn create_missing(path: &Path) -> Result<(), StorageError> {
-    let failed = |action| move |cause| StorageError::io(action, path.to_owned(), cause);
+/// Creates a directory and its ancestors, with an fsync of each parent.
+fn create_dir_all_synced(path: &Path) -> Result<(), StorageError> {
+    let io_error = |action| move |cause| StorageError::io(action, path.to_owned(), cause);
     match fs::metadata(path) {
         Ok(metadata) if metadata.is_dir() => return Ok(()),
         Ok(_) => return Err(StorageError::NotADirectory { path: path.to_owned() }),
@@ -230,44 +236,45 @@ fn create_missing(path: &Path) -> Result<(), StorageError> {
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
             return Err(StorageError::NotADirectory { path: path.to_owned() });
         }
-        Err(error) => return Err(failed("look at")(error)),
+        Err(error) => return Err(io_error("look at")(error)),
     }
     let parent = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    create_missing(parent)?;
+    create_dir_all_synced(parent)?;
     match DirBuilder::new().mode(0o700).create(path) {
-        // Another node of this machine made it meanwhile.
+        // Another node on this host created it concurrently.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {}
-        made => made.map_err(failed("create"))?,
+        result => result.map_err(io_error("create"))?,
     }
-    File::open(parent).and_then(|parent| parent.sync_all()).map_err(failed("create"))
+    File::open(parent).and_then(|parent| parent.sync_all()).map_err(io_error("create"))
 }
 
-/// Whether a process uses a directory at this moment. Nothing is made or written there.
+/// Whether a process currently holds the directory's lock. Creates and writes nothing.
 #[must_use]
 pub fn is_in_use(path: &Path) -> bool {
-    let Ok(file) = File::open(path.join(LOCK)) else { return false };
-    let taken = rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared);
-    taken == Err(rustix::io::Errno::WOULDBLOCK)
+    let Ok(file) = File::open(path.join(LOCK_FILE)) else { return false };
+    let result = rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared);
+    result == Err(rustix::io::Errno::WOULDBLOCK)
 }
 
-/// Takes the lock. The kernel releases it when the process ends, however it ends.
+/// Takes the lock. The kernel releases it however the process exits.
 fn lock(path: &Path, files: &Directory) -> Result<File, StorageError> {
-    let failed = |action| move |cause| StorageError::io(action, path.join(LOCK), cause);
-    let file =
-        files.open_with(LOCK, OFlags::RDWR | OFlags::CREATE).map_err(failed("create and open"))?;
+    let io_error = |action| move |cause| StorageError::io(action, path.join(LOCK_FILE), cause);
+    let file = files
+        .open_with(LOCK_FILE, OFlags::RDWR | OFlags::CREATE)
+        .map_err(io_error("create and open"))?;
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let pid = io::read_to_string(&file).ok().and_then(|text| text.trim().parse().ok());
             return Err(StorageError::Locked { path: path.to_owned(), pid });
         }
-        Err(error) => return Err(failed("lock")(error.into())),
+        Err(error) => return Err(io_error("lock")(error.into())),
     }
-    // Only for the message above, and a full disk must not prevent a start. The width is fixed
-    // so that a shorter number leaves nothing of a longer one.
+    // The pid is only used in the error above, so a full disk must not prevent startup. The fixed
+    // width makes a shorter pid overwrite a longer one completely.
     let _ = file.write_all_at(format!("{:>10}\n", std::process::id()).as_bytes(), 0);
     Ok(file)
 }
@@ -276,20 +283,20 @@ pub(super) fn read_identity(
     disk: &dyn Disk,
     path: &Path,
 ) -> Result<Option<Identity>, StorageError> {
-    let bytes = match disk.read(IDENTITY) {
+    let bytes = match disk.read(IDENTITY_FILE) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(StorageError::io("read", path.join(IDENTITY), error)),
+        Err(error) => return Err(StorageError::io("read", path.join(IDENTITY_FILE), error)),
     };
     let unreadable =
-        |reason| StorageError::IdentityUnreadable { path: path.join(IDENTITY), reason };
+        |reason| StorageError::IdentityUnreadable { path: path.join(IDENTITY_FILE), reason };
     let parse = |error: serde_json::Error| unreadable(error.to_string());
-    // The format first: a newer file may have other fields.
+    // Check the format first: a newer file may have different fields.
     let value: serde_json::Value = serde_json::from_slice(&bytes).map_err(parse)?;
     match value.get("format").and_then(serde_json::Value::as_u64) {
-        Some(found) if found > FORMAT => {
+        Some(found) if found > MAX_FORMAT => {
             let path = path.to_owned();
-            return Err(StorageError::NewerFormat { path, found, supported: FORMAT });
+            return Err(StorageError::NewerFormat { path, found, supported: MAX_FORMAT });
         }
         Some(_) => {}
         None => return Err(unreadable("it has no format number".to_owned())),
@@ -311,90 +318,97 @@ pub(super) fn read_identity(
     Ok(Some(identity))
 }
 
-/// Makes the log and then the identity, which is the sign that the log must be there.
-pub(super) fn create(home: &Home, segment_bytes: u64) -> Result<(), StorageError> {
-    check_unused(home)?;
-    // What is there was written for a relay that did not come into being, or is no more.
-    forget_voters(home)?;
-    Wal::create(home, segment_bytes)?;
-    write_identity(home, FIRST_FORMAT)
+/// Creates the log and then the identity, so an identity implies that the log must exist.
+pub(super) fn create(node_dir: &NodeDir, segment_bytes: u64) -> Result<(), StorageError> {
+    check_unused(node_dir)?;
+    // Remove any voter list left by a relay that failed to join or no longer exists.
+    remove_voters_file(node_dir)?;
+    Wal::create(node_dir, segment_bytes)?;
+    write_identity(node_dir, FIRST_FORMAT)
 }
 
-/// Refuses a directory in which somebody worked, or which was to become that of a restored node.
-pub(super) fn check_unused(home: &Home) -> Result<(), StorageError> {
-    let path = home.path.clone();
-    if home.list()?.iter().any(|name| name == DRAFT) {
+/// Fails if the directory has been used or holds an unfinished restore.
+pub(super) fn check_unused(node_dir: &NodeDir) -> Result<(), StorageError> {
+    let path = node_dir.path.clone();
+    if node_dir.list()?.iter().any(|name| name == PENDING_IDENTITY_FILE) {
         return Err(StorageError::Unfinished { path });
     }
-    match has_history(home)? {
-        true => Err(StorageError::IdentityMissing { path }),
-        false => Ok(()),
-    }
+    if has_history(node_dir)? { Err(StorageError::IdentityMissing { path }) } else { Ok(()) }
 }
 
-/// Says that the directory is to belong to this node, and does not yet.
-pub(super) fn draft_identity(home: &Home, format: u64) -> Result<(), StorageError> {
-    write_json(home, DRAFT, &IdentityFile::new(&home.identity, format))
+/// Writes the identity under a temporary name, without taking ownership of the directory yet.
+pub(super) fn write_pending_identity(node_dir: &NodeDir, format: u64) -> Result<(), StorageError> {
+    write_json(node_dir, PENDING_IDENTITY_FILE, &IdentityFile::new(&node_dir.identity, format))
 }
 
-/// From here on it does.
-pub(super) fn adopt_draft(home: &Home) -> Result<(), StorageError> {
-    let renamed = home.disk.rename(DRAFT, IDENTITY).and_then(|()| home.disk.sync());
-    renamed.map_err(home.failed("write", IDENTITY))
+/// Renames the pending identity into place.
+pub(super) fn commit_pending_identity(node_dir: &NodeDir) -> Result<(), StorageError> {
+    let renamed = node_dir
+        .disk
+        .rename(PENDING_IDENTITY_FILE, IDENTITY_FILE)
+        .and_then(|()| node_dir.disk.sync());
+    renamed.map_err(node_dir.io_error("write", IDENTITY_FILE))
 }
 
-/// From here on the directory is somebody's memory, with data up to this format.
-pub(super) fn write_identity(home: &Home, format: u64) -> Result<(), StorageError> {
-    write_json(home, IDENTITY, &IdentityFile::new(&home.identity, format))
+/// Writes the identity file, with the highest format of the directory's data.
+pub(super) fn write_identity(node_dir: &NodeDir, format: u64) -> Result<(), StorageError> {
+    write_json(node_dir, IDENTITY_FILE, &IdentityFile::new(&node_dir.identity, format))
 }
 
-/// The latest format in a directory that is somebody's memory.
+/// The format recorded in the identity file, if there is one.
 pub(super) fn read_format(disk: &dyn Disk) -> Option<u64> {
-    let value: serde_json::Value = serde_json::from_slice(&disk.read(IDENTITY).ok()?).ok()?;
+    let value: serde_json::Value = serde_json::from_slice(&disk.read(IDENTITY_FILE).ok()?).ok()?;
     value.get("format")?.as_u64()
 }
 
-/// Writes a file that people may read, as a whole or not at all.
+/// Atomically writes a human-readable JSON file.
 pub(super) fn write_json(
-    home: &Home,
+    node_dir: &NodeDir,
     file: &str,
     content: &impl Serialize,
 ) -> Result<(), StorageError> {
     let mut bytes = serde_json::to_vec_pretty(content)
         .map_err(|error| StorageError::Impossible { reason: error.to_string() })?;
     bytes.push(b'\n');
-    replace(&*home.disk, file, &bytes).map_err(home.failed("write", file))
+    write_atomic(&*node_dir.disk, file, &bytes).map_err(node_dir.io_error("write", file))
 }
 
-/// Whether somebody worked here: more than the empty log that a crash while the directory was
-/// made leaves behind.
-pub(super) fn has_history(home: &Home) -> Result<bool, StorageError> {
-    let names = home.list()?;
-    if names.iter().any(|name| number_of(SNAPSHOT, name).is_some()) {
+/// Whether the directory holds more than the empty log that a crash during initialisation leaves.
+pub(super) fn has_history(node_dir: &NodeDir) -> Result<bool, StorageError> {
+    let names = node_dir.list()?;
+    if names.iter().any(|name| parse_file_number(SNAPSHOT_PREFIX, name).is_some()) {
         return Ok(true);
     }
-    let logs: Vec<u64> = names.iter().filter_map(|name| number_of(LOG, name)).collect();
+    let logs: Vec<u64> =
+        names.iter().filter_map(|name| parse_file_number(LOG_PREFIX, name)).collect();
     match logs[..] {
         [] => Ok(false),
         [1] => {
-            let bytes = home.read(&numbered(LOG, 1))?;
+            let bytes = node_dir.read(&numbered_name(LOG_PREFIX, 1))?;
             Ok(match frame::read(&bytes, 0) {
-                Stretch::Batch { end, .. } => !matches!(frame::read(&bytes, end), Stretch::End),
-                Stretch::End | Stretch::Torn(_) => false,
-                Stretch::Damaged(_) => true,
+                FrameStatus::Batch { end, .. } => {
+                    !matches!(frame::read(&bytes, end), FrameStatus::End)
+                }
+                FrameStatus::End | FrameStatus::Torn(_) => false,
+                FrameStatus::Damaged(_) => true,
             })
         }
         _ => Ok(true),
     }
 }
 
-fn check(path: &Path, found: &Identity, expected: &Expectation) -> Result<(), StorageError> {
+fn check_identity(
+    path: &Path,
+    found: &Identity,
+    expected: &ExpectedIdentity,
+) -> Result<(), StorageError> {
     if let Some(cluster) = expected.cluster
         && cluster != found.cluster
-        // The peers of the cluster that this one took the place of are still on the command line.
+        // The command line may still list the peers of the cluster that this one replaced.
         && !recovery::replaced(path).contains(&cluster)
     {
-        let (path, found) = (path.to_owned(), found.cluster);
+        let path = path.to_owned();
+        let found = found.cluster;
         return Err(StorageError::OtherCluster { path, found, expected: cluster });
     }
     let node = expected.node.unwrap_or(found.node);

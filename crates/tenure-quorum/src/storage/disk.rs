@@ -1,62 +1,62 @@
-//! The port to the disk: one directory of files, and exactly the steps whose order matters
-//! after a crash. Tests put a disk behind it that forgets what was not flushed.
+//! The disk abstraction: one directory, with exactly the operations whose order matters for crash
+//! safety. Tests substitute a fake disk that loses unsynced data.
 
 use std::{fs::File, io, os::unix::fs::FileExt, sync::Arc, thread};
 
 use rustix::fs::{AtFlags, Mode, OFlags};
 
-/// Work that may run while the caller goes on.
+/// Work that may run in the background.
 pub(super) type Job = Box<dyn FnOnce() -> io::Result<()> + Send>;
 
 /// The files of one directory. Names are plain file names.
 pub(super) trait Disk: Send + Sync {
-    /// Names of all files, in no order.
+    /// Lists all file names, in no particular order.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// The whole content, in place of what the buffer holds.
+    /// Reads a whole file, replacing the buffer's contents.
     fn read_into(&self, name: &str, bytes: &mut Vec<u8>) -> io::Result<()>;
-    /// The whole content.
+    /// Reads a whole file.
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.read_into(name, &mut bytes)?;
         Ok(bytes)
     }
-    /// A new empty file in place of what is there.
+    /// Creates an empty file, truncating an existing one.
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
-    /// A file that is there, to write into.
+    /// Opens an existing file for writing.
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
-    /// Gives a file the name of another one, which goes away in the same instant.
+    /// Renames a file, atomically replacing the target.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes the names durable. Contents are [`DiskFile::sync`]'s business.
+    /// Fsyncs the directory entries. File contents need [`DiskFile::sync`].
     fn sync(&self) -> io::Result<()>;
-    /// Runs a job beside the caller where that saves time.
-    fn beside(&self, job: Job) -> Beside;
+    /// Runs a job, in the background if that is faster.
+    fn spawn(&self, job: Job) -> BackgroundJob;
 }
 
-/// One file that is written to.
+/// A file opened for writing.
 pub(super) trait DiskFile: Send {
-    /// Writes all bytes at an offset; the file grows when they reach beyond its end.
+    /// Writes all bytes at an offset, extending the file if necessary.
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Makes the content and the length durable.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A job that runs, or ran, beside its caller. Dropping it waits for its end: two storages
-/// must never work in one directory, not even for a moment.
-pub(super) struct Beside(Option<Run>);
+/// A handle to a background job. Dropping it waits for the job, because two storages must never use
+/// one directory at the same time.
+pub(super) struct BackgroundJob(Option<JobState>);
 
-enum Run {
+enum JobState {
     Thread(thread::JoinHandle<io::Result<()>>),
     Done(io::Result<()>),
 }
 
-impl Beside {
-    pub(super) fn done(result: io::Result<()>) -> Self {
-        Self(Some(Run::Done(result)))
+impl BackgroundJob {
+    pub(super) fn finished(result: io::Result<()>) -> Self {
+        Self(Some(JobState::Done(result)))
     }
 
-    /// Waits for the end of the job.
+    /// Waits for the job to finish.
     pub(super) fn join(mut self) -> io::Result<()> {
         self.wait()
     }
@@ -64,50 +64,50 @@ impl Beside {
     fn wait(&mut self) -> io::Result<()> {
         match self.0.take() {
             None => Ok(()),
-            Some(Run::Thread(thread)) => thread
+            Some(JobState::Thread(thread)) => thread
                 .join()
                 .unwrap_or_else(|_| Err(io::Error::other("the helper thread panicked"))),
-            Some(Run::Done(result)) => result,
+            Some(JobState::Done(result)) => result,
         }
     }
 }
 
-impl Drop for Beside {
+impl Drop for BackgroundJob {
     fn drop(&mut self) {
         // A caller that wanted the result called `join`.
         let _ = self.wait();
     }
 }
 
-/// Writes a file so that after a crash either the old or the new content is there, whole.
-pub(super) fn replace(disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Result<()> {
-    replace_by(disk, name, |file| file.write(0, bytes))
+/// Replaces a file atomically: a crash leaves either the old or the new content.
+pub(super) fn write_atomic(disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Result<()> {
+    write_atomic_with(disk, name, |file| file.write(0, bytes))
 }
 
-/// Like [`replace`], for content that is not written in one piece.
-pub(super) fn replace_by(
+/// Like [`write_atomic`], for content that takes several writes.
+pub(super) fn write_atomic_with(
     disk: &dyn Disk,
     name: &str,
     write: impl Fn(&dyn DiskFile) -> io::Result<()>,
 ) -> io::Result<()> {
-    let temporary = format!("{name}{TEMPORARY}");
+    let temp_name = format!("{name}{TEMP_SUFFIX}");
     let steps = || {
-        let file = disk.create(&temporary)?;
+        let file = disk.create(&temp_name)?;
         write(&*file)?;
         file.sync()?;
-        disk.rename(&temporary, name)?;
+        disk.rename(&temp_name, name)?;
         disk.sync()
     };
     steps().inspect_err(|_| {
-        // On a full disk the half-written file would hold the very space that is missing.
-        let _ = disk.remove(&temporary);
+        // On a full disk, the partial file would waste the space that is needed.
+        let _ = disk.remove(&temp_name);
     })
 }
 
-/// Ends the names of files that are not finished; they are removed at the next start.
-pub(super) const TEMPORARY: &str = ".tmp";
+/// Suffix of unfinished files, which are removed at the next start.
+pub(super) const TEMP_SUFFIX: &str = ".tmp";
 
-/// The real directory.
+/// A directory on the real file system.
 #[derive(Clone, Debug)]
 pub(super) struct Directory(Arc<File>);
 
@@ -126,7 +126,7 @@ impl Disk for Directory {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for item in rustix::fs::Dir::read_from(&*self.0)? {
-            // A name that is not UTF-8 is none of ours.
+            // Tenure's file names are all UTF-8.
             if let Ok(name) = item?.file_name().to_str() {
                 names.push(name.to_owned());
             }
@@ -161,10 +161,10 @@ impl Disk for Directory {
         Ok(rustix::fs::fsync(&*self.0)?)
     }
 
-    fn beside(&self, job: Job) -> Beside {
+    fn spawn(&self, job: Job) -> BackgroundJob {
         match thread::Builder::new().name("tenure-segment".to_owned()).spawn(job) {
-            Ok(thread) => Beside(Some(Run::Thread(thread))),
-            Err(error) => Beside::done(Err(error)),
+            Ok(thread) => BackgroundJob(Some(JobState::Thread(thread))),
+            Err(error) => BackgroundJob::finished(Err(error)),
         }
     }
 }

@@ -1,18 +1,17 @@
-//! What can go wrong on disk, whose fault it is, and what became of the state.
+//! Storage errors, with their cause and their effect on the stored state.
 
 use std::{io, path::PathBuf};
 
 use tenure_core::{ClusterId, NodeName};
 
-/// Why the disk could not be used. After any of these nothing more is written by the same
-/// [`super::Storage`]; what was acknowledged before is still there unless the variant says
-/// otherwise.
+/// A storage failure. After any of these, the same [`super::Storage`] writes nothing more.
+/// Acknowledged data is intact unless the variant says otherwise.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// The operator gave a path that is something else. Nothing was touched.
+    /// The path is not a directory. Nothing was modified.
     #[error(
-        "{} is not a directory: give another path for the data of this node, or move what is \
-         there away",
+        "{} is not a directory: use another path for this node's data, or move the existing \
+         file away",
         path.display()
     )]
     NotADirectory {
@@ -49,8 +48,8 @@ pub enum StorageError {
     },
     /// The operator pointed a node at the data of another node. Nothing was touched.
     #[error(
-        "the data directory {} belongs to node {found}, but this node starts as {expected}: to go \
-         on as \
+        "the data directory {} belongs to node {found}, but this node starts as {expected}: to \
+         continue as \
          that node, give --id {found}, which need not be the name of the host; for a new node, give an empty \
          directory with --data-dir",
         path.display()
@@ -77,7 +76,7 @@ pub enum StorageError {
         /// The newest format this program reads.
         supported: u64,
     },
-    /// A file is whole, and this program cannot read it. Nothing was touched.
+    /// A file is intact, but this version cannot decode it. Nothing was modified.
     #[error(
         "{} was written by a newer version of tenure ({reason}): start the newer program again, nothing \
          is damaged",
@@ -86,14 +85,14 @@ pub enum StorageError {
     Newer {
         /// The file.
         file: PathBuf,
-        /// What this program does not know.
+        /// The decoding error.
         reason: String,
     },
-    /// `identity.json` is damaged or was edited. The log may be whole, but nobody can say which
-    /// node's it is. Nothing was touched.
+    /// `identity.json` is corrupt or was edited. The log may be intact, but its owner is unknown.
+    /// Nothing was modified.
     #[error(
         "{} cannot be understood: {reason}. Restore that file if you have a copy of it; \
-         otherwise give this data up: start the node with an empty data directory and `tenure \
+         otherwise discard this data: start the node with an empty data directory and `tenure \
          node --join`",
         path.display()
     )]
@@ -103,7 +102,7 @@ pub enum StorageError {
         /// What is wrong with it.
         reason: String,
     },
-    /// The log is there and `identity.json` is not: somebody removed it. Nothing was touched.
+    /// The log exists, but `identity.json` was removed. Nothing was modified.
     #[error(
         "the data directory {} holds the votes and the log of a node, but identity.json is \
          gone: restore that file, or give this node an empty directory and join it under a new \
@@ -114,11 +113,11 @@ pub enum StorageError {
         /// The data directory.
         path: PathBuf,
     },
-    /// A cluster was to begin in the directory, and the power failed, or the disk. Nothing was
-    /// touched.
+    /// A power or disk failure interrupted the creation of a new cluster in this directory. Nothing
+    /// was modified.
     #[error(
-        "a new cluster was to begin in the data directory {}, and that was interrupted. Do once more \
-         what began it (`tenure cluster recover`, `tenure cluster restore`, `tenure node \
+        "the creation of a new cluster in the data directory {} was interrupted. Run the same \
+         command again (`tenure cluster recover`, `tenure cluster restore`, `tenure node \
          --founders-missing`), or give this node an empty directory",
         path.display()
     )]
@@ -128,7 +127,7 @@ pub enum StorageError {
     },
     /// A bug in the caller: the directory already has an identity. Nothing was touched.
     #[error(
-        "the data directory {} already belongs to node {name}: start it without making it anew",
+        "the data directory {} already belongs to node {name}: start it without initialising it again",
         path.display()
     )]
     IdentityExists {
@@ -147,8 +146,8 @@ pub enum StorageError {
         /// The data directory.
         path: PathBuf,
     },
-    /// The fault of the disk, or of somebody who changed the file. Acknowledged votes or
-    /// entries may be gone; the files are left as they are.
+    /// The disk corrupted the file, or it was edited. Acknowledged votes or entries may be lost.
+    /// The files are left untouched.
     #[error(
         "{} is damaged at byte {offset}: {reason}. An interrupted write does not leave this \
          behind, so what this node promised may be lost and it must not vote again under its \
@@ -162,44 +161,43 @@ pub enum StorageError {
         offset: u64,
         /// What is wrong there.
         reason: String,
-        /// The node whose memory it is.
+        /// The node that owns the directory.
         node: NodeName,
     },
-    /// No space, or no quota, is left. The unit at hand is not durable, all earlier ones are.
+    /// Out of disk space or quota. The current batch is not durable; all earlier ones are.
     #[error(
         "disk full while trying to {action} {}: nothing acknowledged was lost; free space and \
          restart the node",
         path.display()
     )]
     DiskFull {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// The file or directory it was tried on.
+        /// The file or directory involved.
         path: PathBuf,
     },
-    /// The operating system refused. The unit at hand may or may not be durable, all earlier
-    /// ones are. A failed flush is never tried again: the kernel may have dropped the data.
+    /// An I/O error. The current batch may or may not be durable; all earlier ones are. A failed
+    /// fsync is never retried, because the kernel may have dropped the data.
     #[error(
         "cannot {action} {}: {cause}. Nothing acknowledged was lost; {}, then restart the node",
         path.display(),
         advice(cause)
     )]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// The file or directory it was tried on.
+        /// The file or directory involved.
         path: PathBuf,
-        /// What the operating system said.
+        /// The underlying error.
         cause: io::Error,
     },
-    /// A bug in the replica: it asked for something that cannot be a log. Nothing of the batch
-    /// was written.
+    /// A bug in the replica: the batch would make the log invalid. None of it was written.
     #[error(
-        "the replica asked the disk for something impossible: {reason}. This is a bug in \
+        "the replica requested an invalid write: {reason}. This is a bug in \
          Tenure: nothing was written; please report it and restart the node"
     )]
     Impossible {
-        /// What was asked for.
+        /// Why the batch is invalid.
         reason: String,
     },
     /// A bug in the caller: an earlier call failed and the node should have stopped then.
@@ -208,7 +206,7 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Sorts an error of the operating system by what the operator can do about it.
+    /// Classifies an I/O error by what the operator can do about it.
     pub(super) fn io(action: &'static str, path: PathBuf, cause: io::Error) -> Self {
         match cause.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
@@ -227,7 +225,7 @@ fn advice(cause: &io::Error) -> &'static str {
         io::ErrorKind::ReadOnlyFilesystem => {
             "find out why the file system is read-only (often an earlier disk error, see dmesg)"
         }
-        io::ErrorKind::IsADirectory => "move that directory away, which is none of the node's",
+        io::ErrorKind::IsADirectory => "move that directory away: the node did not create it",
         _ => "look at dmesg and at the health of the disk",
     }
 }

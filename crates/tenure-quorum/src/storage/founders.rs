@@ -1,4 +1,4 @@
-//! The nodes that were there when the cluster was founded.
+//! The data directory ids of the cluster's founding nodes.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -8,40 +8,41 @@ use super::{
     Storage,
     data_dir::write_json,
     error::StorageError,
-    home::{Home, Identity},
+    node_dir::{Identity, NodeDir},
 };
 
-const FOUNDERS: &str = "founders.json";
+const FOUNDERS_FILE: &str = "founders.json";
 
-/// The founders' data directories, when this node has found the others before. What cannot be read
-/// is asked for again, and so is what is left of a node that was in this directory before.
+/// Loads the founders' directory ids, if this node has contacted them before. Returns `None`, so
+/// that the node asks again, if the file is unreadable or was left by a previous node in this
+/// directory.
 #[must_use]
 pub fn founders(path: &Path, own: &Identity) -> Option<BTreeMap<NodeId, u64>> {
-    let read: BTreeMap<NodeId, String> =
-        serde_json::from_slice(&fs::read(path.join(FOUNDERS)).ok()?).ok()?;
-    let number = |(id, text): (NodeId, String)| Some((id, u64::from_str_radix(&text, 16).ok()?));
-    let founders: BTreeMap<_, _> = read.into_iter().map(number).collect::<Option<_>>()?;
+    let stored: BTreeMap<NodeId, String> =
+        serde_json::from_slice(&fs::read(path.join(FOUNDERS_FILE)).ok()?).ok()?;
+    let parse = |(id, text): (NodeId, String)| Some((id, u64::from_str_radix(&text, 16).ok()?));
+    let founders: BTreeMap<_, _> = stored.into_iter().map(parse).collect::<Option<_>>()?;
     (founders.get(&own.node) == Some(&own.directory)).then_some(founders)
 }
 
-/// Writes down what a node notes beside its log.
+/// Writes the metadata files that a node keeps next to its log.
 #[derive(Clone)]
-pub(crate) struct Notes(pub(super) Home);
+pub(crate) struct MetadataWriter(pub(super) NodeDir);
 
 impl Storage {
-    pub(crate) fn notes(&self) -> Notes {
-        Notes(self.home.clone())
+    pub(crate) fn metadata_writer(&self) -> MetadataWriter {
+        MetadataWriter(self.dir.clone())
     }
 }
 
-impl Notes {
-    /// Returns when it is durable.
+impl MetadataWriter {
+    /// Returns once the file is durable.
     pub(crate) fn write_founders(
         &self,
         founders: &BTreeMap<NodeId, u64>,
     ) -> Result<(), StorageError> {
-        let text = |(id, number): (&NodeId, &u64)| (*id, format!("{number:016x}"));
-        let founders: BTreeMap<_, _> = founders.iter().map(text).collect();
-        write_json(&self.0, FOUNDERS, &founders)
+        let to_hex = |(id, directory): (&NodeId, &u64)| (*id, format!("{directory:016x}"));
+        let founders: BTreeMap<_, _> = founders.iter().map(to_hex).collect();
+        write_json(&self.0, FOUNDERS_FILE, &founders)
     }
 }

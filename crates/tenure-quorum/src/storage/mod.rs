@@ -1,31 +1,32 @@
-//! What a node keeps on disk: its identity, its vote, its log and its latest snapshot.
+//! A node's persistent state: its identity, vote, log and latest snapshot.
 //!
 //! ```text
-//! lock                            held while a process uses the directory; names its pid
-//! identity.json                   whose memory this is
-//! address.json                    where the node listens, and where others reach it
-//! peers.json, founders.json       with whom it founds its cluster, and their data directories
+//! lock                            held while a process uses the directory; contains its pid
+//! identity.json                   the node that owns this directory
+//! address.json                    the node's listen and advertised addresses
+//! peers.json, founders.json       the founding nodes, and their data directory ids
 //! recovered.json, moved.json      after `tenure cluster recover`: clusters replaced, nodes moved
-//! restoring.json                  in place of identity.json until a backup is restored
-//! log-00000000000000000007        batches of changes, 256 KiB of zeros filled from the front
+//! restoring.json                  stands in for identity.json while a backup is being restored
+//! log-00000000000000000007        a log segment: 256 KiB, zero-filled, written from the front
 //! snapshot-00000000000000004711   the state up to an index
 //! ```
 //!
-//! **What is promised.** When [`Storage::persist`] has returned `Ok`, the batch survives
-//! `kill -9` and power loss. A batch whose call did not return is there whole or not at all.
-//! Anything that an interrupted write cannot explain stops the node with the file, the byte
-//! and the way out; it is never repaired by guessing.
+//! **Guarantees.** Once [`Storage::persist`] returns `Ok`, the batch survives `kill -9` and power
+//! loss. If the call did not return, the batch is either complete or absent. Damage that an
+//! interrupted write cannot explain stops the node with an error that names the file, the offset
+//! and the fix. It is never repaired by guessing.
 //!
-//! **How.** One batch is one checksummed frame and one flush, and is written only after the
-//! one before it is durable, so at most the last one can be torn. A torn frame misses whole
-//! sectors, which were zero before: that, and nothing valid behind it, is the proof needed to
-//! cut it (the rule of etcd's log, made exact by counting the sectors that are rightly zero).
-//! A snapshot is durable under its name before the log mentions it. Each log file starts with
-//! all that older ones said except their entries, so they go once their entries do.
+//! **Design.** Each batch is one checksummed frame and one fsync, and is written only after the
+//! previous one is durable, so only the last batch can be torn. Segments are zero-filled, so a torn
+//! frame has whole sectors of zeros. A frame is truncated only if it has such sectors and no valid
+//! frame follows (the rule of etcd's WAL, made exact by counting the sectors that are legitimately
+//! zero). A snapshot is durable under its final name before the log refers to it. Each segment
+//! starts with the state of all older segments except their entries, so those can be deleted once
+//! their entries are compacted.
 //!
-//! **What is not.** A disk that acknowledges a flush and forgets it, or that loses the newest
-//! batches without a trace, cannot be found out from here: the other nodes' disks are the
-//! guard then.
+//! **Limits.** This module cannot detect a disk that acknowledges an fsync and then drops the data,
+//! or that loses the newest batches without a trace. Only the other nodes' copies protect against
+//! that.
 
 mod addresses;
 mod backup;
@@ -34,16 +35,16 @@ mod disk;
 mod error;
 mod founders;
 mod frame;
-mod home;
-mod member;
+mod log_state;
+mod node_dir;
 mod peers;
 mod record;
 mod recovery;
+mod relay;
 mod replay;
 mod snapshot;
 #[cfg(test)]
 mod tests;
-mod view;
 mod wal;
 
 use std::{borrow::Cow, fmt, fs::File, sync::Arc};
@@ -51,93 +52,96 @@ use std::{borrow::Cow, fmt, fs::File, sync::Arc};
 use tenure_replica::{HardState, Persist, Restored};
 
 use data_dir::{FIRST_FORMAT, read_format, write_identity};
-use home::Home;
+use log_state::LogState;
+use node_dir::NodeDir;
 use record::{Record, SnapshotId};
 use replay::Replay;
-use view::View;
 use wal::Wal;
 
 pub use addresses::Addresses;
 #[doc(hidden)] // its name in the first release
 pub use addresses::Addresses as Place;
 pub use backup::{Backup, BackupError};
-pub use data_dir::{DataDir, Expectation, is_in_use};
+pub use data_dir::{DataDir, ExpectedIdentity, is_in_use};
 pub use error::StorageError;
-pub(crate) use founders::Notes;
+pub(crate) use founders::MetadataWriter;
 pub use founders::founders;
-pub use home::Identity;
+pub use node_dir::Identity;
 pub use peers::Peers;
-pub use recovery::{Move, identity, look, moved, replaced};
-pub(crate) use snapshot::SnapshotBook;
+pub use recovery::{AddressChange, identity, inspect, moved, replaced};
+pub(crate) use snapshot::SnapshotWriter;
 
-/// Does nothing: a directory is free when the end of the process that had it is known.
-#[deprecated = "it does nothing: a directory is free when the end of its process is known"]
+#[doc(hidden)]
+pub use crate::compat::storage::*;
+
+/// Does nothing: a data directory is unlocked as soon as its process is known to have exited.
+#[deprecated = "it does nothing: a directory is unlocked once its process has exited"]
 pub fn wait_for_the_dead(_path: &std::path::Path) {}
 
-/// Bytes of one log file; a larger batch gets a larger one. Files are read in one piece, and memory
-/// that was once touched stays with the process: an idle node is small.
+/// Size of a log segment; a larger batch grows its segment. Kept small because segments are read
+/// whole, and memory that was touched once stays in an idle node's RSS.
 const SEGMENT_BYTES: u64 = 256 << 10;
 
-/// The vote, the log and the snapshot of one node. All calls block on the disk: give it a
-/// thread of its own.
+/// The vote, log and snapshot of one node. All calls block on disk I/O, so use a dedicated thread.
 pub struct Storage {
-    home: Home,
+    dir: NodeDir,
     wal: Wal,
-    view: View,
-    /// A hard state that is not in the log yet because only its commit index is new.
-    hint: Option<HardState>,
+    log_state: LogState,
+    /// A hard state that has not been written yet because only its commit index changed.
+    deferred_hard_state: Option<HardState>,
     stopped: bool,
-    /// Snapshots of this node's own.
-    beside: SnapshotBook,
-    /// Snapshots that came from other nodes. The two books never wait for each other.
-    received: SnapshotBook,
-    /// The latest format of what is in the directory.
+    /// Writes the snapshots that this node takes.
+    local_snapshots: SnapshotWriter,
+    /// Writes the snapshots received from other nodes. The two writers never block each other.
+    received_snapshots: SnapshotWriter,
+    /// The highest format version of any data in the directory.
     format: u64,
-    /// Last, so that the helper thread of `wal` has ended before another process may come in.
+    /// Declared last, so that the background thread of `wal` exits before the directory is
+    /// unlocked.
     _lock: Option<Arc<File>>,
 }
 
 impl fmt::Debug for Storage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Storage").field("path", &self.home.path).finish_non_exhaustive()
+        f.debug_struct("Storage").field("path", &self.dir.path).finish_non_exhaustive()
     }
 }
 
 impl Storage {
-    /// Reads what the node remembers and makes it ready to remember more. What is returned is
-    /// durable. The end of the log is cut when, and only when, it is a batch that an
-    /// interrupted write left unfinished.
+    /// Loads the node's persistent state and opens the log for writing. The returned state is
+    /// durable. The tail of the log is truncated if and only if it is a batch torn by an
+    /// interrupted write.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] when something acknowledged may be lost,
+    /// [`StorageError::Corrupt`] if acknowledged data may be lost,
     /// [`StorageError::NoIdentity`] before [`DataDir::create_identity`],
-    /// [`StorageError::Unfinished`] when [`DataDir::begin_anew`] was interrupted, and others when
+    /// [`StorageError::Unfinished`] when [`DataDir::start_new_cluster`] was interrupted, and others when
     /// the disk cannot be used.
     pub fn open(directory: &DataDir) -> Result<(Self, Restored), StorageError> {
-        let (mut storage, restored) = Self::open_in(directory.home()?, SEGMENT_BYTES)?;
-        recovery::check_begun(&storage.home, &restored)?;
+        let (mut storage, restored) = Self::open_in(directory.node_dir()?, SEGMENT_BYTES)?;
+        recovery::check_recovery_complete(&storage.dir, &restored)?;
         storage._lock = Some(directory.lock());
         Ok((storage, restored))
     }
 
-    fn open_in(home: Home, segment_bytes: u64) -> Result<(Self, Restored), StorageError> {
-        let replay = Replay::read(&home)?;
-        let view = replay.view.clone();
-        let snapshot = view.snapshot.map(|id| snapshot::read(&home, id)).transpose()?;
-        for name in home.list()?.iter().filter(|name| home::is_unfinished(name)) {
-            home.remove(name)?;
+    fn open_in(dir: NodeDir, segment_bytes: u64) -> Result<(Self, Restored), StorageError> {
+        let replay = Replay::read(&dir)?;
+        let log_state = replay.log_state.clone();
+        let snapshot = log_state.snapshot.map(|id| snapshot::read(&dir, id)).transpose()?;
+        for name in dir.list()?.iter().filter(|name| node_dir::is_unfinished(name)) {
+            dir.remove(name)?;
         }
-        let (wal, entries) = replay.repair(&home, segment_bytes)?;
-        snapshot::remove_others(&home, view.snapshot)?;
-        let restored = Restored { hard_state: view.hard_state, snapshot, entries };
-        let format = read_format(&*home.disk).unwrap_or(FIRST_FORMAT);
+        let (wal, entries) = replay.repair(&dir, segment_bytes)?;
+        snapshot::remove_others(&dir, log_state.snapshot)?;
+        let restored = Restored { hard_state: log_state.hard_state, snapshot, entries };
+        let format = read_format(&*dir.disk).unwrap_or(FIRST_FORMAT);
         let storage = Self {
-            beside: SnapshotBook::new(&home),
-            received: SnapshotBook::new(&home),
-            home,
+            local_snapshots: SnapshotWriter::new(&dir),
+            received_snapshots: SnapshotWriter::new(&dir),
+            dir,
             wal,
-            view,
-            hint: None,
+            log_state,
+            deferred_hard_state: None,
             stopped: false,
             format,
             _lock: None,
@@ -145,106 +149,109 @@ impl Storage {
         Ok((storage, restored))
     }
 
-    /// Makes units of work durable, all of them or none, with one flush of the log. A batch in
-    /// which nothing but the commit index changed, and that need not be durable, waits for the
-    /// next one: written without a flush it could be torn while a later one is whole.
+    /// Persists a batch atomically, with one fsync of the log. A batch that only changes the commit
+    /// index and need not be durable is deferred until the next one: written without an fsync, it
+    /// could be torn while a later batch is intact.
     ///
     /// # Errors
-    /// Any [`StorageError`] is the end: the node must stop without answering for this batch,
-    /// and every further call fails with [`StorageError::Stopped`]. In particular a failed
-    /// flush is never tried again.
+    /// Every [`StorageError`] is fatal: the node must stop without acknowledging this batch, and
+    /// all further calls fail with [`StorageError::Stopped`]. In particular, a failed fsync is
+    /// never retried.
     pub fn persist(&mut self, batch: &[Persist]) -> Result<(), StorageError> {
         if self.stopped {
             return Err(StorageError::Stopped);
         }
-        let done = self.write(batch);
-        self.stopped = done.is_err();
-        done
+        let result = self.write(batch);
+        self.stopped = result.is_err();
+        result
     }
 
     fn write(&mut self, batch: &[Persist]) -> Result<(), StorageError> {
-        if batch.iter().all(|unit| self.is_hint(unit)) {
-            self.hint = batch.iter().rev().find_map(|unit| unit.hard_state).or(self.hint);
+        if batch.iter().all(|unit| self.is_commit_only(unit)) {
+            self.deferred_hard_state =
+                batch.iter().rev().find_map(|unit| unit.hard_state).or(self.deferred_hard_state);
             return Ok(());
         }
-        let before = self.view.head(self.home.identity.directory, self.wal.next_segment());
+        let before = self.log_state.head(self.dir.identity.directory, self.wal.next_segment());
         let records = self.records(batch).map_err(|reason| StorageError::Impossible { reason })?;
         if records.is_empty() {
             return Ok(());
         }
         self.raise_format(batch)?;
         for snapshot in batch.iter().filter_map(|unit| unit.snapshot.as_ref()) {
-            // The present snapshot is not written again: that would change it before the log says
-            // so.
+            // Never rewrite the current snapshot: the file would change before the log records it.
             let id = SnapshotId::of(snapshot);
-            if before.snapshot != Some(id) && !self.beside.has(id)? {
-                self.received.write(snapshot)?;
+            if before.snapshot != Some(id) && !self.local_snapshots.has(id)? {
+                self.received_snapshots.write(snapshot)?;
             }
         }
         self.wal.append(before, records)?;
-        self.hint = None;
-        if before.snapshot != self.view.snapshot {
-            snapshot::remove_others(&self.home, self.view.snapshot)?;
+        self.deferred_hard_state = None;
+        if before.snapshot != self.log_state.snapshot {
+            snapshot::remove_others(&self.dir, self.log_state.snapshot)?;
         }
-        if before.compacted != self.view.compacted {
-            self.wal.remove_before(self.view.compacted)?;
+        if before.compacted != self.log_state.compacted {
+            self.wal.remove_before(self.log_state.compacted)?;
         }
         Ok(())
     }
 
-    /// The directory says what is in it before it is: what is encoded begins with its version.
+    /// Records a newer format in the identity file before data of that format is written. The first
+    /// byte of encoded data is its version.
     fn raise_format(&mut self, batch: &[Persist]) -> Result<(), StorageError> {
         let entries = batch.iter().flat_map(|unit| &unit.entries);
         let entries = entries.filter_map(|entry| entry.data.first());
         let snapshots = batch.iter().filter_map(|unit| unit.snapshot.as_ref()?.data.first());
-        let format = entries.chain(snapshots).max().map_or(0, |first| u64::from(*first));
+        let format = entries.chain(snapshots).max().map_or(0, |version| u64::from(*version));
         if format > self.format {
-            // A directory that is only being made is nobody's yet.
-            if read_format(&*self.home.disk).is_some() {
-                write_identity(&self.home, format)?;
+            // A directory that is still being initialised has no identity file yet.
+            if read_format(&*self.dir.disk).is_some() {
+                write_identity(&self.dir, format)?;
             }
             self.format = format;
         }
         Ok(())
     }
 
-    fn is_hint(&self, unit: &Persist) -> bool {
+    fn is_commit_only(&self, unit: &Persist) -> bool {
         let Persist { number: _, hard_state, snapshot, entries, compact_to, must_sync } = unit;
-        let known = &self.view.hard_state;
+        let current = &self.log_state.hard_state;
         !must_sync
             && snapshot.is_none()
             && entries.is_empty()
             && compact_to.is_none()
-            && hard_state.is_none_or(|new| (new.term, new.vote) == (known.term, known.vote))
+            && hard_state.is_none_or(|new| (new.term, new.vote) == (current.term, current.vote))
     }
 
-    /// The records of a batch, taken into the view. Only the last hard state counts.
+    /// Builds the records of a batch and applies them to the log state. Only the last hard state is
+    /// kept.
     fn records<'a>(&mut self, batch: &'a [Persist]) -> Result<Vec<Record<'a>>, String> {
         let mut records = Vec::new();
         for unit in batch {
             let first = records.len();
             if let Some(snapshot) = &unit.snapshot {
                 let id = SnapshotId::of(snapshot);
-                records.push(Record::Snapshot { id, replaces_log: self.view.is_replaced_by(id) });
+                records
+                    .push(Record::Snapshot { id, replaces_log: self.log_state.is_replaced_by(id) });
             }
             for record in &records[first..] {
-                self.view.apply(record)?;
+                self.log_state.apply(record)?;
             }
             let first = records.len();
             if !unit.entries.is_empty() {
                 records.push(Record::Entries(Cow::Borrowed(&unit.entries)));
             }
-            if let Some(to) = unit.compact_to.filter(|&to| to > self.view.compacted) {
+            if let Some(to) = unit.compact_to.filter(|&to| to > self.log_state.compacted) {
                 records.push(Record::Compacted(to));
             }
             for record in &records[first..] {
-                self.view.apply(record)?;
+                self.log_state.apply(record)?;
             }
         }
-        let newest = batch.iter().rev().find_map(|unit| unit.hard_state);
-        if let Some(hard_state) = newest.or(self.hint) {
+        let latest = batch.iter().rev().find_map(|unit| unit.hard_state);
+        if let Some(hard_state) = latest.or(self.deferred_hard_state) {
             records.push(Record::HardState(hard_state));
-            self.view.hard_state = hard_state;
+            self.log_state.hard_state = hard_state;
         }
         Ok(records)
     }

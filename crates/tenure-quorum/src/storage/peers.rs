@@ -1,5 +1,5 @@
-//! With whom a node founds its cluster. The log is empty until all of them were there: a founder that
-//! is started again before that finds them by this file.
+//! The peers with which a node founds its cluster. The log stays empty until all of them have
+//! connected, so a founder that restarts before then finds them in this file.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -10,55 +10,55 @@ use super::{
     SEGMENT_BYTES,
     data_dir::{DataDir, check_unused, create, write_json},
     error::StorageError,
-    home::{Home, Identity},
+    node_dir::{Identity, NodeDir},
     recovery::write_replaced,
 };
 
-pub(super) const PEERS: &str = "peers.json";
+pub(super) const PEERS_FILE: &str = "peers.json";
 
-/// What a founder was told about its cluster at its first start.
+/// The cluster configuration that a founder was given at its first start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peers {
-    /// The founding nodes, itself among them, and their addresses.
+    /// The founding nodes, including this one, and their addresses.
     pub peers: BTreeMap<NodeName, String>,
-    /// Tells clusters with the same list apart.
+    /// Distinguishes clusters with the same peer list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
 }
 
 impl Peers {
-    /// What a used directory says. None when its node founded no cluster, or did with an older version;
-    /// what cannot be read is no loss either, because the command line can say it.
+    /// Loads the saved peers. Returns `None` if the node is not a founder, was created by an older
+    /// version, or the file is unreadable; the command line can supply them instead.
     #[must_use]
-    pub fn remembered(directory: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(directory.join(PEERS)).ok()?).ok()
+    pub fn load(directory: &Path) -> Option<Self> {
+        serde_json::from_slice(&fs::read(directory.join(PEERS_FILE)).ok()?).ok()
     }
 }
 
 impl DataDir {
-    /// Makes the directory the memory of a node that founds a cluster with these peers. After a crash in
-    /// between it can be called again.
+    /// Initialises the directory for a node that founds a cluster with these peers. Safe to retry
+    /// after a crash.
     ///
     /// # Errors
-    /// [`StorageError`] when the directory already is somebody's memory, or cannot be written.
+    /// [`StorageError`] if the directory already has an identity or cannot be written.
     pub fn found(&mut self, identity: Identity, peers: &Peers) -> Result<&Identity, StorageError> {
-        self.adopt(identity, |home| found(home, peers))
+        self.initialize(identity, |home| found(home, peers))
     }
 
-    /// Makes the directory nobody's again. Only for a founder that has not found the others: it has promised
-    /// nothing to anybody.
+    /// Removes the directory's identity. Only for a founder that has not reached the others yet,
+    /// and so has not voted or acknowledged anything.
     ///
     /// # Errors
-    /// [`StorageError`] when its node has a history, or something cannot be removed.
+    /// [`StorageError`] if the directory has been used, or a file cannot be removed.
     pub fn forget_founding(&mut self) -> Result<(), StorageError> {
-        self.abandon()
+        self.remove_identity()
     }
 }
 
-/// The identity comes last: a node that has one is started without its list.
-pub(super) fn found(home: &Home, peers: &Peers) -> Result<(), StorageError> {
+/// Writes the identity last, because a node that has one may be started without its peer list.
+pub(super) fn found(home: &NodeDir, peers: &Peers) -> Result<(), StorageError> {
     check_unused(home)?;
-    write_json(home, PEERS, peers)?;
+    write_json(home, PEERS_FILE, peers)?;
     write_replaced(home, &[])?;
     create(home, SEGMENT_BYTES)
 }

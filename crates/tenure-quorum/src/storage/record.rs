@@ -1,5 +1,5 @@
-//! What a batch of the log says. Every batch is written whole or not at all, so its records
-//! never have to make sense alone.
+//! The records in a log batch. Batches are atomic, so a single record need not leave a consistent
+//! state.
 
 use std::borrow::Cow;
 
@@ -16,24 +16,24 @@ pub(super) enum Batch<'a> {
 /// One change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum Record<'a> {
-    /// Everything the log said before the file it stands at the start of, except the entries:
-    /// with it the older files are not needed for anything else.
+    /// The first record of a segment: the state of all earlier segments except their entries. Older
+    /// segments are then only needed for those.
     Head(Head),
-    /// A snapshot file is durable and counts from here on.
+    /// A snapshot file is durable and is now the current snapshot.
     Snapshot {
         id: SnapshotId,
-        /// The entries do not lead to it: they are gone.
+        /// The log does not match the snapshot, so all its entries are discarded.
         replaces_log: bool,
     },
-    /// Entries; those already there from the first one's index on are gone.
+    /// Entries, which overwrite any existing ones from the first index on.
     Entries(Cow<'a, [Entry]>),
     /// The hard state.
     HardState(HardState),
-    /// Entries up to this index are gone.
+    /// Entries up to this index are compacted.
     Compacted(u64),
 }
 
-/// Which snapshot.
+/// Identifies a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SnapshotId {
     pub(super) index: u64,
@@ -49,13 +49,13 @@ impl SnapshotId {
 /// See [`Record::Head`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
-    /// The random id of the data directory: a log file copied from another one is refused.
+    /// The data directory's random id, used to reject a segment copied from another directory.
     pub(super) directory: u64,
-    /// The number in the name of the file.
+    /// The number in the segment's file name.
     pub(super) segment: u64,
     pub(super) hard_state: HardState,
     pub(super) snapshot: Option<SnapshotId>,
-    /// Entries up to this index are gone.
+    /// Entries up to this index are compacted.
     pub(super) compacted: u64,
     /// Index of the last entry.
     pub(super) last: u64,

@@ -1,5 +1,5 @@
-//! The snapshot file: the whole state up to an index, checksummed, written before the log
-//! mentions it.
+//! The snapshot file: the checksummed state up to an index. It is written before the log refers to
+//! it.
 
 use std::{
     borrow::Cow,
@@ -15,16 +15,16 @@ use tenure_replica::Snapshot;
 
 use super::{
     Storage,
-    disk::TEMPORARY,
+    disk::TEMP_SUFFIX,
     error::StorageError,
-    home::{Home, SNAPSHOT, number_of, numbered},
+    node_dir::{NodeDir, SNAPSHOT_PREFIX, numbered_name, parse_file_number},
     record::SnapshotId,
 };
 
 const MAGIC: &[u8; 4] = b"TnrS";
 /// Magic, then u64 length and u32 checksum of what follows, little-endian, then u32 checksum
 /// of these 16 bytes.
-const HEADER: usize = 20;
+const HEADER_LEN: usize = 20;
 
 /// The content of the file. A new version of the format is a new variant.
 #[derive(Serialize, Deserialize)]
@@ -32,11 +32,12 @@ enum SnapshotFile<'a> {
     V1(Cow<'a, Snapshot>),
 }
 
-fn encoded(snapshot: &Snapshot) -> Result<Vec<u8>, StorageError> {
-    let mut bytes = vec![0; HEADER];
+fn encode(snapshot: &Snapshot) -> Result<Vec<u8>, StorageError> {
+    let mut bytes = vec![0; HEADER_LEN];
     rmp_serde::encode::write_named(&mut bytes, &SnapshotFile::V1(Cow::Borrowed(snapshot)))
         .map_err(|error| StorageError::Impossible { reason: error.to_string() })?;
-    let (length, crc) = ((bytes.len() - HEADER) as u64, crc32fast::hash(&bytes[HEADER..]));
+    let length = (bytes.len() - HEADER_LEN) as u64;
+    let crc = crc32fast::hash(&bytes[HEADER_LEN..]);
     bytes[0..4].copy_from_slice(MAGIC);
     bytes[4..12].copy_from_slice(&length.to_le_bytes());
     bytes[12..16].copy_from_slice(&crc.to_le_bytes());
@@ -45,121 +46,131 @@ fn encoded(snapshot: &Snapshot) -> Result<Vec<u8>, StorageError> {
     Ok(bytes)
 }
 
-/// The flushes of the log wait behind so many bytes at most.
-const PART: usize = 4 << 20;
+/// Bytes written per fsync. This bounds how long an fsync of the log can be delayed.
+const CHUNK_SIZE: usize = 4 << 20;
 
-/// Writes snapshots while the log goes on: a large one takes seconds, and clients that wait for the
-/// log would lose their leases meanwhile.
+/// Writes snapshots concurrently with the log. A large snapshot takes seconds, and clients would
+/// lose their leases if the log had to wait for it.
 #[derive(Clone)]
-pub(crate) struct SnapshotBook {
-    home: Home,
-    /// The last one that became durable. Locked during each step in the directory.
+pub(crate) struct SnapshotWriter {
+    dir: NodeDir,
+    /// The last snapshot that became durable. Locked during each disk operation.
     written: Arc<Mutex<Option<SnapshotId>>>,
-    /// The directory may be another storage's by now, or soon. Not behind the lock: between two parts
-    /// the writer takes that again before a thread that waits for it is awake.
+    /// Set when another storage may be about to take over the directory. Not under the lock,
+    /// because between two chunks the writer would reacquire it before a waiting thread wakes up.
     closed: Arc<AtomicBool>,
 }
 
-impl fmt::Debug for SnapshotBook {
+impl fmt::Debug for SnapshotWriter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SnapshotBook").field("path", &self.home.path).finish_non_exhaustive()
+        f.debug_struct("SnapshotBook").field("path", &self.dir.path).finish_non_exhaustive()
     }
 }
 
-impl SnapshotBook {
-    pub(super) fn new(home: &Home) -> Self {
-        Self { home: home.clone(), written: Arc::default(), closed: Arc::default() }
+impl SnapshotWriter {
+    pub(super) fn new(dir: &NodeDir) -> Self {
+        Self { dir: dir.clone(), written: Arc::default(), closed: Arc::default() }
     }
 
-    fn written(&self) -> MutexGuard<'_, Option<SnapshotId>> {
+    fn lock(&self) -> MutexGuard<'_, Option<SnapshotId>> {
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does something in the directory, unless that is closed.
-    fn step<T>(&self, step: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        let _written = self.written();
-        match self.closed.load(Ordering::Acquire) {
-            true => Err(io::Error::other("the directory is closed")),
-            false => step(),
+    /// Runs a disk operation under the lock, unless the writer is closed.
+    fn if_open<T>(&self, if_open: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let _written = self.lock();
+        if self.closed.load(Ordering::Acquire) {
+            Err(io::Error::other("the directory is closed"))
+        } else {
+            if_open()
         }
     }
 
-    /// Makes a snapshot durable under its name. It counts when the log mentions it.
+    /// Writes a snapshot durably under its final name. It takes effect once the log refers to it.
     pub(crate) fn write(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
-        let (name, bytes) = (numbered(SNAPSHOT, snapshot.index), encoded(snapshot)?);
-        let (disk, temporary) = (&self.home.disk, format!("{name}{TEMPORARY}"));
+        let name = numbered_name(SNAPSHOT_PREFIX, snapshot.index);
+        let bytes = encode(snapshot)?;
+        let disk = &self.dir.disk;
+        let temp_name = format!("{name}{TEMP_SUFFIX}");
         let steps = || {
-            let file = self.step(|| disk.create(&temporary))?;
-            for (at, part) in (0..).step_by(PART).zip(bytes.chunks(PART)) {
-                self.step(|| file.write(at, part).and_then(|()| file.sync()))?;
+            let file = self.if_open(|| disk.create(&temp_name))?;
+            for (offset, chunk) in (0..).step_by(CHUNK_SIZE).zip(bytes.chunks(CHUNK_SIZE)) {
+                self.if_open(|| file.write(offset, chunk).and_then(|()| file.sync()))?;
             }
-            self.step(|| disk.rename(&temporary, &name).and_then(|()| disk.sync()))
+            self.if_open(|| disk.rename(&temp_name, &name).and_then(|()| disk.sync()))
         };
         if let Err(error) = steps() {
-            let _ = self.step(|| disk.remove(&temporary));
-            return Err(self.home.failed("write", &name)(error));
+            let _ = self.if_open(|| disk.remove(&temp_name));
+            return Err(self.dir.io_error("write", &name)(error));
         }
-        *self.written() = Some(SnapshotId::of(snapshot));
+        *self.lock() = Some(SnapshotId::of(snapshot));
         Ok(())
     }
 
-    /// From now on nothing is written. What is being written ends after the part under way.
+    /// Stops all writing. A write in progress is aborted after the current chunk.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
     }
 
-    /// Whether a snapshot is there and durable. For the storage, which alone removes any.
+    /// Whether this snapshot is durable on disk. Only the storage calls this, and only it removes
+    /// snapshots.
     pub(super) fn has(&self, id: SnapshotId) -> Result<bool, StorageError> {
-        // A snapshot that is being written just now is another one, and is not waited for.
+        // Do not wait for the lock: a snapshot that is still being written is a different one.
         let written = self.written.try_lock().is_ok_and(|written| *written == Some(id));
-        Ok(written && self.home.list()?.contains(&numbered(SNAPSHOT, id.index)))
+        Ok(written && self.dir.list()?.contains(&numbered_name(SNAPSHOT_PREFIX, id.index)))
     }
 }
 
 impl Storage {
-    /// For snapshots of this node's own.
-    pub(crate) fn snapshot_book(&self) -> SnapshotBook {
-        self.beside.clone()
+    /// The writer for snapshots that this node takes.
+    pub(crate) fn snapshot_writer(&self) -> SnapshotWriter {
+        self.local_snapshots.clone()
     }
 
-    /// For the end of the node: a snapshot that has come is not written any further once this is closed.
-    pub(crate) fn received_book(&self) -> SnapshotBook {
-        self.received.clone()
+    /// The writer for received snapshots. Close it at shutdown to abort a write in progress.
+    pub(crate) fn received_snapshot_writer(&self) -> SnapshotWriter {
+        self.received_snapshots.clone()
     }
 }
 
 impl Drop for Storage {
-    /// Nobody writes to the directory once it is unlocked.
+    /// Stops the snapshot writer before the directory is unlocked.
     fn drop(&mut self) {
-        self.beside.close();
-        // The step under way is over when this is free.
-        drop(self.beside.written());
+        self.local_snapshots.close();
+        // Taking the lock waits for the operation in progress.
+        drop(self.local_snapshots.lock());
     }
 }
 
-/// Reads the snapshot that the log mentions.
-pub(super) fn read(home: &Home, id: SnapshotId) -> Result<Snapshot, StorageError> {
-    let name = numbered(SNAPSHOT, id.index);
-    if !home.list()?.contains(&name) {
-        return Err(home.corrupt(&name, 0, "the log mentions it, and it is gone"));
+/// Reads the snapshot that the log refers to.
+pub(super) fn read(dir: &NodeDir, id: SnapshotId) -> Result<Snapshot, StorageError> {
+    let name = numbered_name(SNAPSHOT_PREFIX, id.index);
+    if !dir.list()?.contains(&name) {
+        return Err(dir.corrupt(&name, 0, "the log mentions it, and it is gone"));
     }
-    let bytes = home.read(&name)?;
-    let body = body(&bytes).map_err(|(at, reason)| home.corrupt(&name, at, reason))?;
+    let bytes = dir.read(&name)?;
+    let body =
+        verified_body(&bytes).map_err(|(offset, reason)| dir.corrupt(&name, offset, reason))?;
     let SnapshotFile::V1(snapshot) = tenure_replica::decode_bare(body).map_err(|error| {
-        let (file, reason) = (home.path.join(&name), error.to_string());
+        let file = dir.path.join(&name);
+        let reason = error.to_string();
         StorageError::Newer { file, reason }
     })?;
     let snapshot = snapshot.into_owned();
     if SnapshotId::of(&snapshot) != id {
-        return Err(home.corrupt(&name, HEADER, "it is another snapshot than the log mentions"));
+        return Err(dir.corrupt(
+            &name,
+            HEADER_LEN,
+            "it is not the snapshot that the log refers to",
+        ));
     }
     Ok(snapshot)
 }
 
-/// What is behind the header, when it is whole.
-fn body(bytes: &[u8]) -> Result<&[u8], (usize, String)> {
-    let damaged = |at, reason: &str| (at, reason.to_owned());
-    let Some((header, body)) = bytes.split_first_chunk::<HEADER>() else {
+/// Verifies the header and checksums, and returns the body.
+fn verified_body(bytes: &[u8]) -> Result<&[u8], (usize, String)> {
+    let damaged = |offset, reason: &str| (offset, reason.to_owned());
+    let Some((header, body)) = bytes.split_first_chunk::<HEADER_LEN>() else {
         return Err(damaged(bytes.len(), "the file ends inside the header"));
     };
     let (fields, crc) = header.split_at(16);
@@ -170,18 +181,18 @@ fn body(bytes: &[u8]) -> Result<&[u8], (usize, String)> {
         return Err(damaged(4, "the file is longer or shorter than its header says"));
     }
     if fields[12..16] != crc32fast::hash(body).to_le_bytes() {
-        return Err(damaged(HEADER, "the content does not match its checksum"));
+        return Err(damaged(HEADER_LEN, "the content does not match its checksum"));
     }
     Ok(body)
 }
 
-/// Removes all snapshots but one: older ones, and one that was written when the node went
-/// down before the log could mention it.
-pub(super) fn remove_others(home: &Home, kept: Option<SnapshotId>) -> Result<(), StorageError> {
-    for name in home.list()? {
-        let index = number_of(SNAPSHOT, &name);
+/// Removes all snapshots except `kept`: older ones, and any that the log does not refer to because
+/// the node crashed first.
+pub(super) fn remove_others(dir: &NodeDir, kept: Option<SnapshotId>) -> Result<(), StorageError> {
+    for name in dir.list()? {
+        let index = parse_file_number(SNAPSHOT_PREFIX, &name);
         if index.is_some() && index != kept.map(|id| id.index) {
-            home.remove(&name)?;
+            dir.remove(&name)?;
         }
     }
     Ok(())

@@ -1,102 +1,102 @@
-//! Writing the log: numbered files of zeros that are filled from the front, one batch after
-//! the other, each flushed before the next is written.
+//! The write-ahead log: numbered, zero-filled segments that are written from the front. Each batch
+//! is fsynced before the next is written.
 //!
-//! A file is zeroed and flushed before it is used, so that a batch changes neither its length
-//! nor where its blocks are and the flush needs no journal commit of the file system.
+//! A segment is zeroed and fsynced before use, so a batch changes neither its length nor its block
+//! mapping, and the fsync needs no file system journal commit.
 
 use std::{io, sync::Arc};
 
 use super::{
-    disk::{Beside, Disk, DiskFile, Job, replace_by},
+    disk::{BackgroundJob, Disk, DiskFile, Job, write_atomic_with},
     error::StorageError,
     frame,
-    home::{Home, LOG, numbered},
+    log_state::LogState,
+    node_dir::{LOG_PREFIX, NodeDir, numbered_name},
     record::{Head, Record},
-    view::View,
 };
 
-/// The log, ready to be written to.
+/// The log, open for writing.
 pub(super) struct Wal {
-    home: Home,
-    /// Bytes of a file; a larger batch makes its file larger.
+    dir: NodeDir,
+    /// Size of a segment; a larger batch grows its segment.
     segment_bytes: u64,
-    active: Active,
-    next: NextFile,
-    /// Number of the last batch written.
+    active: ActiveSegment,
+    next: NextSegment,
+    /// Sequence number of the last batch written.
     sequence: u64,
-    /// The older files, oldest first.
-    sealed: Vec<OldFile>,
+    /// The older segments, oldest first.
+    sealed: Vec<SealedSegment>,
     frame: Vec<u8>,
 }
 
-/// The file that is written to.
-pub(super) struct Active {
+/// The segment being written.
+pub(super) struct ActiveSegment {
     pub(super) number: u64,
     pub(super) file: Box<dyn DiskFile>,
     /// Bytes used.
     pub(super) tail: u64,
-    /// Highest index of an entry in it, zero without entries.
-    pub(super) highest: u64,
+    /// Highest entry index in the segment, or zero if it has none.
+    pub(super) max_index: u64,
 }
 
-/// A file that is only kept for the entries in it.
-pub(super) struct OldFile {
+/// A full segment, kept only for its entries.
+pub(super) struct SealedSegment {
     pub(super) number: u64,
-    /// Highest index of an entry in it, zero without entries.
-    pub(super) highest: u64,
+    /// Highest entry index in the segment, or zero if it has none.
+    pub(super) max_index: u64,
 }
 
-/// The file after the active one.
-pub(super) enum NextFile {
+/// The segment after the active one.
+pub(super) enum NextSegment {
     Missing,
-    Prepared(Beside),
+    Prepared(BackgroundJob),
 }
 
 impl Wal {
-    /// Makes the log of a new node: one file whose first batch says that nothing happened yet.
-    pub(super) fn create(home: &Home, segment_bytes: u64) -> Result<(), StorageError> {
+    /// Creates the log of a new node: one segment whose first batch holds an empty head record.
+    pub(super) fn create(dir: &NodeDir, segment_bytes: u64) -> Result<(), StorageError> {
         let number = 1;
-        let name = numbered(LOG, number);
-        prepare(&*home.disk, number, segment_bytes).map_err(home.failed("create", &name))?;
-        let head = View::default().head(home.identity.directory, number);
+        let name = numbered_name(LOG_PREFIX, number);
+        preallocate(&*dir.disk, number, segment_bytes).map_err(dir.io_error("create", &name))?;
+        let head = LogState::default().head(dir.identity.directory, number);
         let mut bytes = Vec::new();
         frame::encode(&mut bytes, 1, vec![Record::Head(head)])
             .map_err(|reason| StorageError::Impossible { reason })?;
-        let file = home.disk.open(&name).map_err(home.failed("open", &name))?;
-        file.write(0, &bytes).map_err(home.failed("write", &name))?;
-        file.sync().map_err(home.failed("flush", &name))
+        let file = dir.disk.open(&name).map_err(dir.io_error("open", &name))?;
+        file.write(0, &bytes).map_err(dir.io_error("write", &name))?;
+        file.sync().map_err(dir.io_error("flush", &name))
     }
 
-    /// Goes on where an earlier run stopped.
+    /// Resumes writing where an earlier run stopped.
     pub(super) fn resume(
-        home: Home,
+        dir: NodeDir,
         segment_bytes: u64,
         sequence: u64,
-        sealed: Vec<OldFile>,
-        active: Active,
-        next: NextFile,
+        sealed: Vec<SealedSegment>,
+        active: ActiveSegment,
+        next: NextSegment,
     ) -> Self {
-        Self { home, segment_bytes, active, next, sequence, sealed, frame: Vec::new() }
+        Self { dir, segment_bytes, active, next, sequence, sealed, frame: Vec::new() }
     }
 
-    /// Number of the file after the active one.
+    /// Number of the segment after the active one.
     pub(super) fn next_segment(&self) -> u64 {
         self.active.number + 1
     }
 
-    /// Writes one batch and flushes it. `head` is what the log said until now, for the case
-    /// that the batch starts the next file.
+    /// Writes and fsyncs one batch. `head` is the log's state before the batch, and is written if
+    /// the batch starts a new segment.
     ///
     /// # Errors
-    /// [`StorageError`]; the batch is then durable or absent, and nothing may be written any
-    /// more.
+    /// [`StorageError`]. The batch is then either durable or absent, and nothing more may be
+    /// written.
     pub(super) fn append(
         &mut self,
         head: Head,
         records: Vec<Record<'_>>,
     ) -> Result<(), StorageError> {
         let sequence = self.sequence + 1;
-        let highest = highest_entry(&records);
+        let max_index = max_entry_index(&records);
         let impossible = |reason| StorageError::Impossible { reason };
         frame::encode(&mut self.frame, sequence, records.clone()).map_err(impossible)?;
         if self.active.tail + self.frame.len() as u64 > self.segment_bytes {
@@ -104,82 +104,85 @@ impl Wal {
             let records = [vec![Record::Head(head)], records].concat();
             frame::encode(&mut self.frame, sequence, records).map_err(impossible)?;
         }
-        let name = numbered(LOG, self.active.number);
+        let name = numbered_name(LOG_PREFIX, self.active.number);
         let file = &self.active.file;
-        file.write(self.active.tail, &self.frame).map_err(self.home.failed("write", &name))?;
-        file.sync().map_err(self.home.failed("flush", &name))?;
+        file.write(self.active.tail, &self.frame).map_err(self.dir.io_error("write", &name))?;
+        file.sync().map_err(self.dir.io_error("flush", &name))?;
         self.sequence = sequence;
         self.active.tail += self.frame.len() as u64;
-        self.active.highest = self.active.highest.max(highest);
-        self.prepare_next();
+        self.active.max_index = self.active.max_index.max(max_index);
+        self.preallocate_next();
         Ok(())
     }
 
-    /// Makes the next file while there is still room in the active one: zeroing and flushing
-    /// a whole file takes many times as long as a batch does.
-    fn prepare_next(&mut self) {
-        if self.active.tail < self.segment_bytes / 2 || matches!(self.next, NextFile::Prepared(_)) {
+    /// Preallocates the next segment before the active one is full, because zeroing and fsyncing a
+    /// whole segment takes far longer than a batch.
+    fn preallocate_next(&mut self) {
+        if self.active.tail < self.segment_bytes / 2
+            || matches!(self.next, NextSegment::Prepared(_))
+        {
             return;
         }
-        let (disk, number) = (Arc::clone(&self.home.disk), self.next_segment());
+        let disk = Arc::clone(&self.dir.disk);
+        let number = self.next_segment();
         let bytes = self.segment_bytes;
-        let job: Job = Box::new(move || prepare(&*disk, number, bytes));
-        self.next = NextFile::Prepared(self.home.disk.beside(job));
+        let job: Job = Box::new(move || preallocate(&*disk, number, bytes));
+        self.next = NextSegment::Prepared(self.dir.disk.spawn(job));
     }
 
     fn roll_over(&mut self) -> Result<(), StorageError> {
         let number = self.next_segment();
-        let name = numbered(LOG, number);
-        let prepared = match std::mem::replace(&mut self.next, NextFile::Missing) {
-            NextFile::Missing => None,
-            NextFile::Prepared(job) => Some(job.join()),
+        let name = numbered_name(LOG_PREFIX, number);
+        let prepared = match std::mem::replace(&mut self.next, NextSegment::Missing) {
+            NextSegment::Missing => None,
+            NextSegment::Prepared(job) => Some(job.join()),
         };
         match prepared {
             Some(Ok(())) => Ok(()),
-            Some(Err(error)) if !may_have_passed(&error) => Err(error),
-            None | Some(Err(_)) => prepare(&*self.home.disk, number, self.segment_bytes),
+            Some(Err(error)) if !is_transient(&error) => Err(error),
+            None | Some(Err(_)) => preallocate(&*self.dir.disk, number, self.segment_bytes),
         }
-        .map_err(self.home.failed("create", &name))?;
-        let file = self.home.disk.open(&name).map_err(self.home.failed("open", &name))?;
-        let active = Active { number, file, tail: 0, highest: 0 };
+        .map_err(self.dir.io_error("create", &name))?;
+        let file = self.dir.disk.open(&name).map_err(self.dir.io_error("open", &name))?;
+        let active = ActiveSegment { number, file, tail: 0, max_index: 0 };
         let full = std::mem::replace(&mut self.active, active);
-        self.sealed.push(OldFile { number: full.number, highest: full.highest });
+        self.sealed.push(SealedSegment { number: full.number, max_index: full.max_index });
         Ok(())
     }
 
-    /// Removes the files at the front that hold no entry after `compacted`. Their removal need
-    /// not be durable: a file that comes back is before a gap or says nothing new.
+    /// Removes the leading segments that hold no entry after `compacted`. The removal need not be
+    /// durable: a segment that reappears is either before a gap or redundant.
     pub(super) fn remove_before(&mut self, compacted: u64) -> Result<(), StorageError> {
-        let kept = self.sealed.iter().position(|sealed| sealed.highest > compacted);
+        let kept = self.sealed.iter().position(|sealed| sealed.max_index > compacted);
         for sealed in self.sealed.drain(..kept.unwrap_or(self.sealed.len())) {
-            self.home.remove(&numbered(LOG, sealed.number))?;
+            self.dir.remove(&numbered_name(LOG_PREFIX, sealed.number))?;
         }
         Ok(())
     }
 }
 
-/// Zeros that are written at a time.
-const PIECE: usize = 32 << 10;
+/// Bytes of zeros per write.
+const ZERO_CHUNK_SIZE: usize = 32 << 10;
 
-/// Makes a file of zeros, whole and durable before it has its name.
-fn prepare(disk: &dyn Disk, number: u64, bytes: u64) -> io::Result<()> {
-    let zeros = vec![0; PIECE];
-    replace_by(disk, &numbered(LOG, number), |file| {
-        (0..bytes).step_by(PIECE).try_for_each(|at| {
-            let left = usize::try_from(bytes - at).unwrap_or(PIECE);
-            file.write(at, &zeros[..left.min(PIECE)])
+/// Creates a zero-filled segment, which is complete and durable before it gets its final name.
+fn preallocate(disk: &dyn Disk, number: u64, bytes: u64) -> io::Result<()> {
+    let zeros = vec![0; ZERO_CHUNK_SIZE];
+    write_atomic_with(disk, &numbered_name(LOG_PREFIX, number), |file| {
+        (0..bytes).step_by(ZERO_CHUNK_SIZE).try_for_each(|offset| {
+            let remaining = usize::try_from(bytes - offset).unwrap_or(ZERO_CHUNK_SIZE);
+            file.write(offset, &zeros[..remaining.min(ZERO_CHUNK_SIZE)])
         })
     })
 }
 
-/// Whether an error of half a file ago says little about now. A failed flush does not count:
-/// it is never tried again.
-fn may_have_passed(error: &io::Error) -> bool {
+/// Whether a preallocation error from half a segment ago may have cleared since. A failed fsync is
+/// never retried.
+fn is_transient(error: &io::Error) -> bool {
     use io::ErrorKind::{OutOfMemory, QuotaExceeded, StorageFull, WouldBlock};
     matches!(error.kind(), StorageFull | QuotaExceeded | WouldBlock | OutOfMemory)
 }
 
-pub(super) fn highest_entry(records: &[Record<'_>]) -> u64 {
+pub(super) fn max_entry_index(records: &[Record<'_>]) -> u64 {
     let last = |record: &Record<'_>| match record {
         Record::Entries(entries) => entries.last().map(|entry| entry.index),
         _ => None,

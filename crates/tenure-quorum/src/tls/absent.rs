@@ -1,5 +1,5 @@
-//! In place of `trust.rs` in a build without the feature `tls`. No certificate can be read, so a
-//! process that is given some ends with an error, and never connects without them.
+//! Replaces `trust.rs` in a build without the `tls` feature. Certificates cannot be loaded, so a
+//! process that is given any fails instead of connecting without them.
 
 use std::path::Path;
 
@@ -7,35 +7,35 @@ use tenure_core::WallTime;
 
 use super::{Certificate, Files, TlsError};
 
-/// Never made.
+/// Never constructed.
 #[derive(Debug)]
-pub(crate) struct Trust {
+pub(crate) struct TlsConfig {
     pub(crate) own: Certificate,
 }
 
-impl Trust {
+impl TlsConfig {
     pub(super) fn read(files: &Files, _now: WallTime) -> Result<Self, TlsError> {
-        Err(unread(&files.cert))
+        Err(unsupported(&files.cert))
     }
 
     pub(super) fn check_own(&self, files: &Files, _now: WallTime) -> Result<(), TlsError> {
-        Err(unread(&files.cert))
+        Err(unsupported(&files.cert))
     }
 }
 
-/// Reads no certificates.
+/// Always fails: this build cannot read certificates.
 ///
 /// # Errors
 /// Always [`TlsError::File`].
 pub fn read(path: &Path) -> Result<Vec<Certificate>, TlsError> {
-    Err(unread(path))
+    Err(unsupported(path))
 }
 
-pub(crate) fn date(time: WallTime) -> String {
+pub(crate) fn format_time(time: WallTime) -> String {
     format!("{} s after 1970", time.as_micros() / 1_000_000)
 }
 
-fn unread(path: &Path) -> TlsError {
+fn unsupported(path: &Path) -> TlsError {
     let why = "this build reads no certificates: build the crate tenure with its feature tls";
     TlsError::File { path: path.to_owned(), why: why.into() }
 }

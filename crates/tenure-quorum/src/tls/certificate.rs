@@ -1,43 +1,43 @@
-//! What a certificate says: its bearer, and from when until when it is valid.
+//! A parsed certificate: its bearer and validity period.
 
 use core::time::Duration;
 use std::fmt;
 
 use tenure_core::{NodeName, WallTime};
 
-use super::{TlsError, trust::date};
+use super::{TlsError, trust::format_time};
 
-/// Alternative names (URIs) that begin so name the bearer of a certificate.
-const NODE: &str = "tenure:node:";
-const CLIENT: &str = "tenure:client:";
-/// A certificate ends soon when less than this share of its life is left, and less than this time.
-const LAST_SHARE: u32 = 5;
-const SOON: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Prefixes of the subject alternative name (URI) that identifies the bearer.
+const NODE_URI_PREFIX: &str = "tenure:node:";
+const CLIENT_URI_PREFIX: &str = "tenure:client:";
+/// A certificate expires soon when less than a fifth of its lifetime and less than 30 days remain.
+const EXPIRY_WINDOW_DIVISOR: u32 = 5;
+const MAX_EXPIRY_WINDOW: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The bearer of a certificate. Addresses play no part: they change.
+/// The identity in a certificate. Addresses are not part of it, because they change.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Bearer {
-    /// The node of this name, and nobody else.
+    /// Exactly the node with this name.
     Node(NodeName),
-    /// A client, which contends, watches or operates; the name is for people.
+    /// A client: a candidate, observer or operator. The name is informational.
     Client(String),
 }
 
 impl Bearer {
-    /// The alternative name by which a certificate says so.
+    /// The subject alternative name that encodes this bearer.
     #[must_use]
     pub fn uri(&self) -> String {
         match self {
-            Self::Node(name) => format!("{NODE}{name}"),
-            Self::Client(name) => format!("{CLIENT}{name}"),
+            Self::Node(name) => format!("{NODE_URI_PREFIX}{name}"),
+            Self::Client(name) => format!("{CLIENT_URI_PREFIX}{name}"),
         }
     }
 
     pub(super) fn from_uri(uri: &str) -> Option<Self> {
-        if let Some(name) = uri.strip_prefix(NODE) {
+        if let Some(name) = uri.strip_prefix(NODE_URI_PREFIX) {
             return NodeName::new(name).ok().map(Self::Node);
         }
-        let name = uri.strip_prefix(CLIENT).filter(|name| !name.is_empty());
+        let name = uri.strip_prefix(CLIENT_URI_PREFIX).filter(|name| !name.is_empty());
         name.map(|name| Self::Client(name.to_owned()))
     }
 }
@@ -51,28 +51,29 @@ impl fmt::Display for Bearer {
     }
 }
 
-/// What a certificate says.
+/// The fields of a certificate that Tenure uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificate {
-    /// The bearer; none for the certificate of a CA, or for one that was not made for Tenure.
+    /// The bearer; `None` for a CA certificate, or one that was not issued for Tenure.
     pub bearer: Option<Bearer>,
-    /// The certificate's subject, for people.
+    /// The subject, for display.
     pub subject: String,
-    /// The certificate's issuer, for people.
+    /// The issuer, for display.
     pub issuer: String,
-    /// The certificate is valid from then on.
+    /// Start of the validity period (`notBefore`).
     pub from: WallTime,
-    /// The certificate is valid until then.
+    /// End of the validity period (`notAfter`).
     pub until: WallTime,
 }
 
 impl Certificate {
-    /// Whether the certificate ends so soon that it is time to issue another one.
+    /// Whether the certificate expires soon enough that it should be renewed.
     #[must_use]
     pub fn ends_soon(&self, now: WallTime) -> bool {
         let micros = |time: WallTime| Duration::from_micros(time.as_micros());
-        let life = micros(self.until).saturating_sub(micros(self.from));
-        micros(self.until).saturating_sub(micros(now)) < (life / LAST_SHARE).min(SOON)
+        let lifetime = micros(self.until).saturating_sub(micros(self.from));
+        micros(self.until).saturating_sub(micros(now))
+            < (lifetime / EXPIRY_WINDOW_DIVISOR).min(MAX_EXPIRY_WINDOW)
     }
 
     /// Checks that the certificate is valid at this time.
@@ -81,10 +82,10 @@ impl Certificate {
     /// [`TlsError::Expired`] and [`TlsError::NotYetValid`].
     pub fn check_time(&self, now: WallTime) -> Result<(), TlsError> {
         if now >= self.until {
-            return Err(TlsError::Expired { until: date(self.until) });
+            return Err(TlsError::Expired { until: format_time(self.until) });
         }
         if now < self.from {
-            return Err(TlsError::NotYetValid { from: date(self.from) });
+            return Err(TlsError::NotYetValid { from: format_time(self.from) });
         }
         Ok(())
     }
@@ -95,27 +96,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_go_into_a_certificate_and_come_back() {
+    fn bearer_round_trips_through_its_uri() {
         for bearer in [
             Bearer::Node(NodeName::new("eu-1/n1.example:7@x").unwrap()),
             Bearer::Client(String::from("ci")),
         ] {
             assert_eq!(Bearer::from_uri(&bearer.uri()), Some(bearer));
         }
-        for strange in ["tenure:node:", "tenure:node:a b", "tenure:client:", "https://n1", "n1"] {
-            assert_eq!(Bearer::from_uri(strange), None, "{strange}");
+        for invalid in ["tenure:node:", "tenure:node:a b", "tenure:client:", "https://n1", "n1"] {
+            assert_eq!(Bearer::from_uri(invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn a_certificate_ends_soon_in_the_last_fifth_of_its_life_or_month() {
+    fn certificate_expires_soon_in_the_last_fifth_or_last_month() {
         let day = |day: u64| WallTime::from_micros(day * 24 * 3600 * 1_000_000);
-        let certificate = |life: u64| Certificate {
+        let certificate = |lifetime: u64| Certificate {
             bearer: None,
             subject: String::new(),
             issuer: String::new(),
             from: day(1000),
-            until: day(1000 + life),
+            until: day(1000 + lifetime),
         };
         assert!(!certificate(365).ends_soon(day(1000 + 334)));
         assert!(certificate(365).ends_soon(day(1000 + 336)));

@@ -1,42 +1,42 @@
-//! Why the two ends of a connection do not trust each other.
+//! TLS and certificate errors.
 
 use std::{io, path::PathBuf};
 
-/// Why certificates cannot be used, or why one end of a connection does not trust the other.
-/// "It" is the other end.
+/// Why certificates cannot be used, or why one end of a connection does not trust the other. In the
+/// messages, "it" is the peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// A file of one's own cannot be used.
+    /// A local certificate, key or CA file cannot be used.
     #[error("{}: {why}", .path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The reason.
         why: String,
     },
-    /// What should be a certificate cannot be read.
+    /// A certificate cannot be parsed.
     #[error("{0}")]
     Unreadable(String),
-    /// No certificate was shown.
+    /// The peer presented no certificate.
     #[error("it shows no certificate")]
     NoCertificate,
     /// The certificate comes from a CA that is not trusted here.
     #[error("its certificate was issued by a CA that is not trusted here")]
     OtherCa,
-    /// The certificate is too old.
+    /// The certificate has expired.
     #[error("its certificate expired at {until}")]
     Expired {
-        /// When.
+        /// The expiry time.
         until: String,
     },
-    /// The certificate is too new, or a clock is wrong.
+    /// The certificate is not valid yet, or a clock is wrong.
     #[error("its certificate is valid from {from} on, which is later than now by this clock")]
     NotYetValid {
-        /// From when on.
+        /// The start of the validity period.
         from: String,
     },
-    /// A client's certificate where a node's is needed.
+    /// A client certificate was presented where a node certificate is required.
     #[error("its certificate is not for a node")]
     NotForNodes,
     /// The certificate names neither a node nor a client.
@@ -45,22 +45,22 @@ pub enum TlsError {
          URI:tenure:node:NAME or URI:tenure:client:NAME"
     )]
     Nameless,
-    /// The other end does not trust this one.
+    /// The peer rejected this end's certificate.
     #[error("{0}")]
     Distrusted(String),
-    /// The other end does not speak TLS.
+    /// The peer does not speak TLS.
     #[error(
         "it answers without encryption: if it is a Tenure node, start it with --certs, too, or give \
          none here"
     )]
     Plain,
-    /// TLS, but not as it should be.
+    /// Any other TLS failure.
     #[error("the encryption failed: {0}")]
     Broken(String),
 }
 
 impl TlsError {
-    /// The cause of an error of a connection, when it is one of these.
+    /// Extracts the `TlsError` that caused an I/O error, if any.
     #[must_use]
     pub fn within(error: &io::Error) -> Option<&Self> {
         error.get_ref().and_then(|inner| inner.downcast_ref())

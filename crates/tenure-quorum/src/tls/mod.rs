@@ -1,11 +1,11 @@
-//! Certificates: they prove which node or client is at the other end of a connection between
-//! machines.
+//! Mutual TLS: certificates authenticate the node or client at the other end of a connection
+//! between hosts.
 //!
-//! Both ends show one. It must come from a CA that the other end trusts, be valid now, and name its
-//! [`Bearer`]: a node by its name, or a client. The address of an end says nothing.
+//! Both ends present a certificate. It must be issued by a CA that the peer trusts, be currently
+//! valid, and name its [`Bearer`]: a node or a client. Addresses are not checked.
 //!
-//! The files are looked at again for every new connection, so that certificates and CAs are
-//! replaced without a restart; [`Credentials`] are what is in force.
+//! The files are checked for changes on every new connection, so certificates and CAs can be
+//! rotated without a restart. [`Credentials`] holds the ones in use.
 
 mod certificate;
 mod error;
@@ -40,28 +40,29 @@ pub use trust::fit_into_handshake;
 pub use trust::read;
 
 use crate::clock;
-pub(crate) use trust::Trust;
+pub(crate) use trust::TlsConfig;
 
-/// A disk that is slower than this does not hold up a connection: the old certificates serve.
-const SLOW_DISK: Duration = Duration::from_millis(250);
+/// How long a connection waits for a reload before it uses the old certificates.
+const RELOAD_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Nodes and clients look at their files this often also when nobody connects: a CA that was taken out
-/// of them is not trusted any longer than that.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// How often a process says that its certificate ends soon.
-const WARN_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// How often the files are checked even without new connections. This bounds how long a removed CA
+/// stays trusted.
+pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(30);
+/// How often a process warns that its certificate expires soon.
+const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// When this process last said so of each file. One process may have many clients, one after the other.
-static WARNED: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::new());
+/// When this process last warned about each file. Global, because one process may create many
+/// clients in sequence.
+static LAST_WARNED: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::new());
 
-/// Where the certificates are, in PEM format.
+/// Paths of the PEM files.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Files {
-    /// The CAs that are trusted; several while one takes over from another.
+    /// The trusted CAs; several during a CA rotation.
     pub ca: PathBuf,
-    /// The own certificate, and those between it and its CA, if any.
+    /// This process's certificate, followed by any intermediates.
     pub cert: PathBuf,
-    /// The private key of the own certificate.
+    /// The certificate's private key.
     pub key: PathBuf,
 }
 
@@ -73,7 +74,7 @@ impl Files {
         Self { ca: dir.join("ca.crt"), cert: dir.join("tls.crt"), key: dir.join("tls.key") }
     }
 
-    /// What the certificate of one's own says, whether it is valid or not.
+    /// Parses this process's certificate without validating it.
     ///
     /// # Errors
     /// [`TlsError::File`].
@@ -85,45 +86,45 @@ impl Files {
     }
 }
 
-/// Checks that these files work together: the key is that of the certificate, which is valid now
-/// and was issued by one of the CAs. Gives what the certificate says.
+/// Checks that the key matches the certificate, and that the certificate is currently valid and was
+/// issued by one of the CAs. Returns the parsed certificate.
 ///
 /// # Errors
 /// [`TlsError::File`] with what is wrong.
 pub fn check(files: &Files) -> Result<Certificate, TlsError> {
     let now = clock::wall();
-    let trust = Trust::read(files, now)?;
+    let trust = TlsConfig::read(files, now)?;
     trust.check_own(files, now)?;
     Ok(trust.own)
 }
 
-/// Certificates that are in force, and where newer ones will be found. Clones share them.
+/// The certificates in use, and the files from which they are reloaded. Clones share state.
 #[derive(Debug, Clone)]
 pub struct Credentials(Arc<CredentialState>);
 
 #[derive(Debug)]
 struct CredentialState {
     files: Files,
-    present: Mutex<Present>,
-    /// Goes up when other certificates or CAs are in force.
+    current: Mutex<LoadedCerts>,
+    /// Incremented on each successful reload.
     generation: AtomicU64,
-    /// Tells that the generation has gone up.
-    replaced: Notify,
+    /// Notified when the generation changes.
+    reloaded: Notify,
 }
 
 #[derive(Debug)]
-struct Present {
-    trust: Arc<Trust>,
-    /// How the files looked when they were last read.
-    seen: Stamps,
-    /// The certificate in them was too new then, and is valid from this time on.
-    due: Option<WallTime>,
+struct LoadedCerts {
+    trust: Arc<TlsConfig>,
+    /// The files' metadata when they were last read.
+    stamps: FileStamps,
+    /// Set if the certificate was not valid yet at the last read: the time when it becomes valid.
+    retry_at: Option<WallTime>,
 }
 
-impl Present {
-    /// Whether files that look so have nothing new to say.
-    fn knows(&self, seen: &Stamps, now: WallTime) -> bool {
-        self.seen == *seen && self.due.is_none_or(|due| now < due)
+impl LoadedCerts {
+    /// Whether files with this metadata need no reload.
+    fn is_up_to_date(&self, stamps: &FileStamps, now: WallTime) -> bool {
+        self.stamps == *stamps && self.retry_at.is_none_or(|retry_at| now < retry_at)
     }
 }
 
@@ -137,140 +138,154 @@ impl Credentials {
     }
 
     pub(crate) fn load_at(files: Files, now: WallTime) -> Result<Self, TlsError> {
-        let seen = stamps(&files);
-        let trust = Arc::new(Trust::read(&files, now)?);
-        let present = Mutex::new(Present { trust, seen, due: None });
-        let (generation, replaced) = (AtomicU64::new(0), Notify::new());
-        Ok(Self(Arc::new(CredentialState { files, present, generation, replaced })))
+        let stamps = file_stamps(&files);
+        let trust = Arc::new(TlsConfig::read(&files, now)?);
+        let current = Mutex::new(LoadedCerts { trust, stamps, retry_at: None });
+        let generation = AtomicU64::new(0);
+        let reloaded = Notify::new();
+        Ok(Self(Arc::new(CredentialState { files, current, generation, reloaded })))
     }
 
-    /// What the certificate of one's own says.
+    /// This process's certificate.
     #[must_use]
     pub fn own(&self) -> Certificate {
-        self.present().own.clone()
+        self.current().own.clone()
     }
 
-    /// What is in force.
-    pub(crate) fn present(&self) -> Arc<Trust> {
+    /// The TLS configuration in use.
+    pub(crate) fn current(&self) -> Arc<TlsConfig> {
         self.0.lock().trust.clone()
     }
 
-    /// Another number whenever something else is in force.
+    /// A counter that changes on each successful reload.
     pub(crate) fn generation(&self) -> u64 {
         self.0.generation.load(Ordering::Acquire)
     }
 
-    /// Waits until other certificates are in force than those of this generation. Cancel safe.
-    pub(crate) async fn replaced(&self, generation: u64) {
-        let replaced = self.0.replaced.notified();
+    /// Waits until the generation differs from `generation`. Cancel safe.
+    pub(crate) async fn wait_for_reload(&self, generation: u64) {
+        let notified = self.0.reloaded.notified();
         if self.generation() == generation {
-            replaced.await;
+            notified.await;
         }
     }
 
-    /// Looks at the files at this interval, and warns before the certificate ends. Never returns.
-    pub(crate) async fn watch(&self, every: Duration) {
+    /// Checks the files at this interval, and warns before the certificate expires. Never returns.
+    pub(crate) async fn watch(&self, interval: Duration) {
         loop {
-            self.fresh().await;
-            if let Some(warning) = self.warning(Instant::now()) {
-                tracing::warn!("{warning}");
+            self.refresh().await;
+            if let Some(expiry_warning) = self.expiry_warning(Instant::now()) {
+                tracing::warn!("{expiry_warning}");
             }
-            sleep(every).await;
+            sleep(interval).await;
         }
     }
 
-    /// Watches the files for as long as the result lives. Needs a runtime.
-    pub(crate) fn watched(&self) -> JoinSet<()> {
-        let (mut task, credentials) = (JoinSet::new(), self.clone());
-        task.spawn(async move { credentials.watch(LOOK_EVERY).await });
+    /// Watches the files until the result is dropped. Needs a runtime.
+    pub(crate) fn spawn_watcher(&self) -> JoinSet<()> {
+        let mut task = JoinSet::new();
+        let credentials = self.clone();
+        task.spawn(async move { credentials.watch(RELOAD_INTERVAL).await });
         task
     }
 
-    /// What to say when the certificate ends soon, once a day.
-    fn warning(&self, now: Instant) -> Option<String> {
-        let (own, path) = (self.own(), &self.0.files.cert);
+    /// Returns a warning, at most once a day, if the certificate expires soon.
+    fn expiry_warning(&self, now: Instant) -> Option<String> {
+        let own = self.own();
+        let path = &self.0.files.cert;
         let bearer = own.bearer.as_ref().filter(|_| own.ends_soon(clock::wall()))?;
-        let mut warned = WARNED.lock().unwrap_or_else(PoisonError::into_inner);
-        warned.retain(|_, at| now.saturating_duration_since(*at) < WARN_EVERY);
+        let mut warned = LAST_WARNED.lock().unwrap_or_else(PoisonError::into_inner);
+        warned.retain(|_, warned_at| {
+            now.saturating_duration_since(*warned_at) < EXPIRY_WARNING_INTERVAL
+        });
         if warned.contains_key(path) {
             return None;
         }
         warned.insert(path.clone(), now);
-        let whom = match bearer {
+        let bearer_args = match bearer {
             Bearer::Node(name) => name.to_string(),
             Bearer::Client(name) => format!("--client {name}"),
         };
         Some(format!(
-            "the certificate of {bearer} ends soon: from {} on, no node lets this process in. Replace {} \
-             and its key, without a restart: tenure certs issue --renew {whom}",
-            trust::date(own.until),
+            "the certificate of {bearer} expires soon: from {} on, nodes will reject this process. Replace {} \
+             and its key, without a restart: tenure certs issue --renew {bearer_args}",
+            trust::format_time(own.until),
             path.display(),
         ))
     }
 
-    /// Looks whether the files have changed, and gives what is in force then. They are read off
-    /// this thread; whether they have changed, the kernel knows at once.
-    pub(crate) async fn fresh(&self) -> Arc<Trust> {
-        let seen = stamps(&self.0.files);
-        if self.0.lock().knows(&seen, clock::wall()) {
-            return self.present();
+    /// Reloads the files if they have changed, and returns the current configuration. The `stat`
+    /// calls are cheap and run inline; the files are read on a blocking thread.
+    pub(crate) async fn refresh(&self) -> Arc<TlsConfig> {
+        let stamps = file_stamps(&self.0.files);
+        if self.0.lock().is_up_to_date(&stamps, clock::wall()) {
+            return self.current();
         }
         let shared = self.0.clone();
-        let looking = tokio::task::spawn_blocking(move || shared.look());
-        // If it takes longer, the next connection has the benefit.
-        let _ = tokio::time::timeout(SLOW_DISK, looking).await;
-        self.present()
+        let reload = tokio::task::spawn_blocking(move || shared.reload_if_changed());
+        // On a timeout the reload continues, and the next connection uses its result.
+        let _ = tokio::time::timeout(RELOAD_TIMEOUT, reload).await;
+        self.current()
     }
 }
 
 impl CredentialState {
-    fn lock(&self) -> MutexGuard<'_, Present> {
-        self.present.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, LoadedCerts> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the files again if they have changed. What cannot be used changes nothing.
-    fn look(&self) {
-        let (seen, now) = (stamps(&self.files), clock::wall());
-        if self.lock().knows(&seen, now) {
+    /// Reloads the files if they have changed. Invalid files leave the current certificates in use.
+    fn reload_if_changed(&self) {
+        let stamps = file_stamps(&self.files);
+        let now = clock::wall();
+        if self.lock().is_up_to_date(&stamps, now) {
             return;
         }
-        let read = Trust::read(&self.files, now);
-        let own = read.as_ref().err().and_then(|_| self.files.read_own().ok());
-        let mut present = self.lock();
-        if present.knows(&seen, now) {
+        let loaded = TlsConfig::read(&self.files, now);
+        let own = loaded.as_ref().err().and_then(|_| self.files.read_own().ok());
+        let mut current = self.lock();
+        if current.is_up_to_date(&stamps, now) {
             return;
         }
-        // Seen is seen: it is said once that they cannot be used, and tried again when they change, or
-        // when a certificate becomes valid whose issuer's clock is ahead of this one.
-        present.seen = seen;
-        present.due = own.map(|own| own.from).filter(|from| now < *from);
-        match read {
-            Ok(trust) if trust.own.bearer != present.trust.own.bearer => {
+        // Record the metadata even on failure, so that the error is logged once. Retry when the
+        // files change, or when a certificate from an issuer with a fast clock becomes valid.
+        current.stamps = stamps;
+        current.retry_at = own.map(|own| own.from).filter(|from| now < *from);
+        match loaded {
+            Ok(trust) if trust.own.bearer != current.trust.own.bearer => {
                 let path = self.files.cert.display();
-                tracing::error!(%path, "the new certificate names somebody else: the old one stays");
+                tracing::error!(%path, "the new certificate names a different node or client: keeping the old one");
             }
             Ok(trust) => {
-                let until = trust::date(trust.own.until);
+                let until = trust::format_time(trust.own.until);
                 tracing::info!(%until, "new certificates are in force");
-                present.trust = Arc::new(trust);
+                current.trust = Arc::new(trust);
                 self.generation.fetch_add(1, Ordering::Release);
-                self.replaced.notify_waiters();
+                self.reloaded.notify_waiters();
             }
             Err(error) => {
-                tracing::error!("the new certificates cannot be used, the old ones stay: {error}");
+                tracing::error!(
+                    "the new certificates cannot be used, keeping the old ones: {error}"
+                );
             }
         }
     }
 }
 
-/// How a file looked: device, inode, size, and when it was changed.
-type Stamp = (u64, u64, u64, i64, i64);
-type Stamps = [Option<Stamp>; 3];
+/// Device, inode, size and mtime, for change detection.
+type FileStamp = (u64, u64, u64, i64, i64);
+type FileStamps = [Option<FileStamp>; 3];
 
-fn stamps(files: &Files) -> Stamps {
-    let stamp = |path: &Path| -> io::Result<Stamp> {
-        let it = fs::metadata(path)?;
-        Ok((it.dev(), it.ino(), it.size(), it.mtime(), it.mtime_nsec()))
+fn file_stamps(files: &Files) -> FileStamps {
+    let stamp = |path: &Path| -> io::Result<FileStamp> {
+        let metadata = fs::metadata(path)?;
+        Ok((
+            metadata.dev(),
+            metadata.ino(),
+            metadata.size(),
+            metadata.mtime(),
+            metadata.mtime_nsec(),
+        ))
     };
     [&files.ca, &files.cert, &files.key].map(|path| stamp(path).ok())
 }

@@ -1,4 +1,4 @@
-//! What one reading of the files gave: the own certificate, and the CAs that are trusted.
+//! The rustls configuration built from this process's certificate and the trusted CAs.
 
 mod alerts;
 mod x509;
@@ -23,78 +23,79 @@ use rustls::{
 };
 use tenure_core::{
     WallTime,
-    backend::{Pem, pem},
+    backend::{PemKind, normalize_pem},
 };
 
 use super::{Bearer, Certificate, Files, TlsError};
-pub(crate) use x509::date;
+pub(crate) use x509::format_time;
 pub use x509::read;
 
-/// A certificate of one's own, and the CAs that are trusted. Never changes; a later reading of the
-/// files gives another one.
-pub(crate) struct Trust {
+/// This process's certificate and the trusted CAs. Immutable: a reload creates a new value.
+pub(crate) struct TlsConfig {
     pub(crate) own: Certificate,
-    pub(crate) accepting: Arc<ServerConfig>,
-    pub(crate) dialling: Arc<ClientConfig>,
-    clients: Arc<dyn ClientCertVerifier>,
-    nodes: Arc<Nodes>,
+    pub(crate) server_config: Arc<ServerConfig>,
+    pub(crate) client_config: Arc<ClientConfig>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
+    node_verifier: Arc<NodeVerifier>,
 }
 
-/// Without the key.
-impl fmt::Debug for Trust {
+/// Omits the private key.
+impl fmt::Debug for TlsConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Trust").field("own", &self.own).finish_non_exhaustive()
     }
 }
 
-impl Trust {
-    /// Reads the files. The own certificate must be valid at `now`.
+impl TlsConfig {
+    /// Loads the files. This process's certificate must be valid at `now`.
     pub(super) fn read(files: &Files, now: WallTime) -> Result<Self, TlsError> {
         let provider = Arc::new(crypto::ring::default_provider());
-        let broken = |error: Error| TlsError::Broken(error.to_string());
-        let roots = Arc::new(roots(&files.ca)?);
-        let (own, identity) = identity(files, &provider, now)?;
-        let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
-        let clients = clients.build().map_err(|error| TlsError::File {
+        let tls_error = |error: Error| TlsError::Broken(error.to_string());
+        let roots = Arc::new(load_roots(&files.ca)?);
+        let (own, identity) = load_identity(files, &provider, now)?;
+        let client_verifier =
+            WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
+        let client_verifier = client_verifier.build().map_err(|error| TlsError::File {
             path: files.ca.clone(),
             why: format!("these CAs cannot be used: {error}"),
         })?;
         let algorithms = provider.signature_verification_algorithms;
-        let nodes = Arc::new(Nodes { roots, algorithms });
+        let node_verifier = Arc::new(NodeVerifier { roots, algorithms });
 
-        // TLS 1.3 alone. Nothing is resumed: a resumed session would not show its certificate
-        // again, and connections are so few and long that a full handshake costs nothing.
-        let mut accepting = ServerConfig::builder_with_provider(provider.clone())
+        // TLS 1.3 only, and no resumption: a resumed session would not present its certificate
+        // again, and connections are so few and long-lived that full handshakes are cheap.
+        let mut server_config = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .map_err(broken)?
-            .with_client_cert_verifier(clients.clone())
+            .map_err(tls_error)?
+            .with_client_cert_verifier(client_verifier.clone())
             .with_cert_resolver(identity.clone());
-        accepting.session_storage = Arc::new(NoServerSessionStorage {});
-        accepting.send_tls13_tickets = 0;
-        accepting.max_early_data_size = 0;
-        let mut dialling = ClientConfig::builder_with_provider(provider)
+        server_config.session_storage = Arc::new(NoServerSessionStorage {});
+        server_config.send_tls13_tickets = 0;
+        server_config.max_early_data_size = 0;
+        let mut client_config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
-            .map_err(broken)?
+            .map_err(tls_error)?
             .dangerous()
-            .with_custom_certificate_verifier(nodes.clone())
+            .with_custom_certificate_verifier(node_verifier.clone())
             .with_client_cert_resolver(identity);
-        dialling.resumption = Resumption::disabled();
-        dialling.enable_sni = false;
-        let (accepting, dialling) = (Arc::new(accepting), Arc::new(dialling));
-        let trust = Self { own, accepting, dialling, clients, nodes };
+        client_config.resumption = Resumption::disabled();
+        client_config.enable_sni = false;
+        let server_config = Arc::new(server_config);
+        let client_config = Arc::new(client_config);
+        let trust = Self { own, server_config, client_config, client_verifier, node_verifier };
         if matches!(trust.own.bearer, Some(Bearer::Node(_))) {
-            // Nodes trust each other by the same CAs. A file that does not hold their own would
-            // part them all, and is taken for a mistake.
+            // All nodes use the same CAs. A CA file without the node's own issuer would disconnect
+            // it from the others, so treat that as a mistake.
             trust.check_own(files, now)?;
         }
         Ok(trust)
     }
 
-    /// Checks that the own certificate was issued by one of the CAs.
+    /// Checks that this process's certificate was issued by one of the CAs.
     pub(super) fn check_own(&self, files: &Files, now: WallTime) -> Result<(), TlsError> {
         let is_node = matches!(self.own.bearer, Some(Bearer::Node(_)));
-        let verdict = self.check(&certificates(&files.cert)?, is_node, now);
-        verdict.map_err(|error| TlsError::File {
+        let result = self.check(&read_certificates(&files.cert)?, is_node, now);
+        result.map_err(|error| TlsError::File {
             path: files.cert.clone(),
             why: match error {
                 TlsError::OtherCa => format!("was issued by no CA in {}", files.ca.display()),
@@ -103,126 +104,140 @@ impl Trust {
         })
     }
 
-    /// Whether an end that showed these certificates would be let in now, too.
+    /// Checks that a peer with this certificate chain would still be accepted.
     pub(crate) fn check(
         &self,
         chain: &[CertificateDer<'_>],
         is_node: bool,
         now: WallTime,
     ) -> Result<(), TlsError> {
-        let Some((end, others)) = chain.split_first() else { return Err(TlsError::NoCertificate) };
-        let now = UnixTime::since_unix_epoch(core::time::Duration::from_micros(now.as_micros()));
-        let verdict = match is_node {
-            true => self.nodes.check(end, others, now),
-            false => self.clients.verify_client_cert(end, others, now).map(drop),
+        let Some((end_entity, intermediates)) = chain.split_first() else {
+            return Err(TlsError::NoCertificate);
         };
-        verdict.map_err(|error| TlsError::of(&error, &self.own))
+        let now = UnixTime::since_unix_epoch(core::time::Duration::from_micros(now.as_micros()));
+        let result = if is_node {
+            self.node_verifier.check(end_entity, intermediates, now)
+        } else {
+            self.client_verifier.verify_client_cert(end_entity, intermediates, now).map(drop)
+        };
+        result.map_err(|error| TlsError::from_rustls(&error, &self.own))
     }
 }
 
-fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
-    let failed = |why: String| TlsError::File { path: path.to_owned(), why };
+fn load_roots(path: &Path) -> Result<RootCertStore, TlsError> {
+    let file_error = |why: String| TlsError::File { path: path.to_owned(), why };
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(path)? {
-        roots.add(certificate).map_err(|error| failed(format!("a CA cannot be used: {error}")))?;
+    for certificate in read_certificates(path)? {
+        roots
+            .add(certificate)
+            .map_err(|error| file_error(format!("a CA cannot be used: {error}")))?;
     }
     if roots.is_empty() {
-        return Err(failed(String::from("there is no certificate of a CA in it")));
+        return Err(file_error(String::from("there is no certificate of a CA in it")));
     }
-    fit_into_handshake(roots.roots.iter().map(|root| root.subject.len())).map_err(failed)?;
+    fit_into_handshake(roots.roots.iter().map(|root| root.subject.len())).map_err(file_error)?;
     Ok(roots)
 }
 
-/// Whether a server can trust CAs whose names have so many bytes: it lists all of them for each client, in one
-/// message of less than 64 KiB.
+/// Checks that CA names of these lengths fit into a handshake: a server lists all of them for each
+/// client, in one message of less than 64 KiB.
 ///
 /// # Errors
-/// Why not, in words that follow the name of the file.
+/// The reason, worded to follow the file name.
 pub fn fit_into_handshake(names: impl ExactSizeIterator<Item = usize>) -> Result<(), String> {
-    /// Around each name, at most.
-    const FRAME: usize = 6;
-    const ROOM: usize = 60_000;
+    /// Maximum encoding overhead per name.
+    const NAME_OVERHEAD: usize = 6;
+    const MAX_NAMES_LEN: usize = 60_000;
     let count = names.len();
-    match names.map(|name| name + FRAME).sum::<usize>() {
-        0..=ROOM => Ok(()),
+    match names.map(|name| name + NAME_OVERHEAD).sum::<usize>() {
+        0..=MAX_NAMES_LEN => Ok(()),
         bytes => Err(format!(
-            "the names of its {count} CAs have {bytes} bytes, and a handshake has room for {ROOM}: keep \
+            "the names of its {count} CAs have {bytes} bytes, and a handshake has room for {MAX_NAMES_LEN}: keep \
              only the CAs that are needed"
         )),
     }
 }
 
-/// All certificates of a file.
-pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let plain = plain(path, Pem::Certificates)?;
-    let all = CertificateDer::pem_slice_iter(&plain).collect::<Result<Vec<_>, _>>();
-    all.map_err(|error| TlsError::File { path: path.to_owned(), why: unreadable(&error) })
+/// Reads all certificates in a file.
+pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let bytes = read_pem(path, PemKind::Certificates)?;
+    let all = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
+    all.map_err(|error| TlsError::File { path: path.to_owned(), why: describe_pem_error(&error) })
 }
 
-/// A file as PEM, however it was saved.
-fn plain(path: &Path, what: Pem) -> Result<Vec<u8>, TlsError> {
-    let failed = |why| TlsError::File { path: path.to_owned(), why };
-    let bytes = fs::read(path).map_err(|error| failed(format!("cannot be read: {error}")))?;
-    pem(&bytes, what).map_err(failed)
+/// Reads a file and normalises it to PEM.
+fn read_pem(path: &Path, kind: PemKind) -> Result<Vec<u8>, TlsError> {
+    let file_error = |why| TlsError::File { path: path.to_owned(), why };
+    let bytes = fs::read(path).map_err(|error| file_error(format!("cannot be read: {error}")))?;
+    normalize_pem(&bytes, kind).map_err(file_error)
 }
 
-fn unreadable(error: &rustls::pki_types::pem::Error) -> String {
+fn describe_pem_error(error: &rustls::pki_types::pem::Error) -> String {
     match error {
-        rustls::pki_types::pem::Error::NoItemsFound => String::from("holds nothing of the kind"),
-        // Not what it says: a key may be in there.
+        rustls::pki_types::pem::Error::NoItemsFound => {
+            String::from("contains no PEM section of the expected type")
+        }
+        // Do not include the parser's message: it may quote a private key.
         _ => String::from("is not in PEM format"),
     }
 }
 
-/// The own certificate with its key.
-fn identity(
+/// Loads this process's certificate and key.
+fn load_identity(
     files: &Files,
     provider: &CryptoProvider,
     now: WallTime,
 ) -> Result<(Certificate, Arc<SingleCertAndKey>), TlsError> {
-    let failed = |path: &Path, why: String| TlsError::File { path: path.to_owned(), why };
-    let chain = certificates(&files.cert)?;
+    let file_error = |path: &Path, why: String| TlsError::File { path: path.to_owned(), why };
+    let chain = read_certificates(&files.cert)?;
     let Some(first) = chain.first() else {
-        return Err(failed(&files.cert, String::from("there is no certificate in it")));
+        return Err(file_error(&files.cert, String::from("there is no certificate in it")));
     };
-    let own = Certificate::read(first).map_err(|why| failed(&files.cert, why.to_string()))?;
+    let own =
+        Certificate::read(first).map_err(|error| file_error(&files.cert, error.to_string()))?;
     if own.bearer.is_none() {
-        return Err(failed(&files.cert, TlsError::Nameless.to_string()));
+        return Err(file_error(&files.cert, TlsError::Nameless.to_string()));
     }
-    own.check_time(now).map_err(|why| failed(&files.cert, why.to_string()))?;
-    let key = PrivateKeyDer::from_pem_slice(&plain(&files.key, Pem::Key)?)
-        .map_err(|error| failed(&files.key, unreadable(&error)))?;
+    own.check_time(now).map_err(|error| file_error(&files.cert, error.to_string()))?;
+    let key = PrivateKeyDer::from_pem_slice(&read_pem(&files.key, PemKind::Key)?)
+        .map_err(|error| file_error(&files.key, describe_pem_error(&error)))?;
     let certified = CertifiedKey::from_der(chain, key, provider).map_err(|error| match error {
         Error::InconsistentKeys(_) => {
-            failed(&files.key, format!("is not the key of {}", files.cert.display()))
+            file_error(&files.key, format!("is not the key of {}", files.cert.display()))
         }
-        error => failed(&files.key, format!("the key cannot be used: {error}")),
+        error => file_error(&files.key, format!("the key cannot be used: {error}")),
     })?;
     Ok((own, Arc::new(SingleCertAndKey::from(certified))))
 }
 
-/// Checks the node that is dialled: a CA that is trusted, a valid time, and a certificate for
-/// nodes. Not its address; its name is compared once it has said it.
+/// Verifies a dialled node's certificate: a trusted CA, the validity period, and the server key
+/// usage. The address is not checked; the name is compared after the node has sent it.
 #[derive(Debug)]
-struct Nodes {
+struct NodeVerifier {
     roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Nodes {
+impl NodeVerifier {
     fn check(
         &self,
-        end: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let parsed = ParsedCertificate::try_from(end)?;
+        let parsed = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, others, now, algorithms)
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.roots,
+            intermediates,
+            now,
+            algorithms,
+        )
     }
 }
 
-impl ServerCertVerifier for Nodes {
+impl ServerCertVerifier for NodeVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -240,7 +255,7 @@ impl ServerCertVerifier for Nodes {
         _cert: &CertificateDer<'_>,
         _dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // Never asked: only TLS 1.3 is offered.
+        // Never called: only TLS 1.3 is offered.
         Err(Error::InvalidCertificate(CertificateError::BadSignature))
     }
 

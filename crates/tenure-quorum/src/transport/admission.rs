@@ -1,4 +1,4 @@
-//! Which connections are let in.
+//! Admission control for connections and requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,18 +6,20 @@ use tenure_core::{
     ClusterId, Incarnation, NodeId, NodeName,
     ledger::{
         Command, Members, Role, Versions,
-        records::{Bound, Condition, Keys, Operation, Property, Put, Relation, Transaction},
+        records::{
+            Condition, KeyRange, Operation, Property, Put, Relation, SessionBinding, Transaction,
+        },
     },
 };
-use tenure_replica::{MemberWish, Wish};
+use tenure_replica::{MemberRequest, WriteRequest};
 
 use super::host::{draw_incarnation, this_host};
 use crate::{
     tls::Bearer,
-    wire::{Dialler, Hello, Host, PROTOCOL, Question, Rejected, Welcome},
+    wire::{ClientRequest, Dialler, Hello, Host, PROTOCOL, Rejected, Welcome},
 };
 
-/// What this node is to others.
+/// The identity that this node presents to its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The node's cluster.
@@ -26,23 +28,23 @@ pub struct Identity {
     pub id: NodeId,
     /// The node's name.
     pub name: NodeName,
-    /// Random number of its data directory.
+    /// The random id of its data directory.
     pub directory: u64,
-    /// This start of its process.
+    /// Identifies this run of its process.
     pub incarnation: Incarnation,
-    /// Where the node runs.
+    /// The node's host.
     pub host: Host,
-    /// Where the other nodes reach it, `host:port`, if it says so.
+    /// The advertised address, `host:port`, if any.
     pub address: Option<String>,
-    /// The clusters that its own took the place of.
+    /// The clusters that its cluster replaced.
     pub replaces: Vec<ClusterId>,
 }
 
 impl Identity {
-    /// The owner of a data directory, as this start of this process.
+    /// The identity of a data directory's node, with a new incarnation.
     ///
     /// # Errors
-    /// When the system gives no random numbers.
+    /// If the system's random number generator fails.
     pub fn of(owner: &crate::storage::Identity) -> std::io::Result<Self> {
         Ok(Self {
             cluster: owner.cluster,
@@ -56,7 +58,7 @@ impl Identity {
         })
     }
 
-    /// What this node says first when it dials another.
+    /// The first message that this node sends when it dials another.
     pub(crate) fn hello(&self) -> Hello {
         let Self { id, directory, .. } = *self;
         Hello {
@@ -73,11 +75,11 @@ impl Identity {
             host: self.host.clone(),
             reads_boards: false,
             reads_parts: false,
-            speaks: Versions::HERE,
+            speaks: Versions::SUPPORTED,
         }
     }
 
-    /// What this node answers; `socket` is where local processes find it.
+    /// This node's response to a hello. `socket` is the path of its Unix socket.
     pub(super) fn welcome(&self, socket: Option<&str>, clients: u32) -> Welcome {
         Welcome {
             protocol: PROTOCOL,
@@ -95,23 +97,25 @@ impl Identity {
         }
     }
 
-    /// Whether a stranger speaks our language and means our cluster.
+    /// Checks a peer's protocol version and cluster id.
     pub(crate) fn check(&self, hello: &Hello, founding: Option<ClusterId>) -> Result<(), Rejected> {
         if hello.protocol != PROTOCOL {
             return Err(Rejected::Protocol { ours: PROTOCOL, theirs: hello.protocol });
         }
         match hello.cluster {
-            Some(theirs) if theirs != self.cluster && Some(theirs) != founding => {
-                let replaced = self.replaces.contains(&theirs);
-                Err(Rejected::Cluster { ours: self.cluster, theirs, replaced })
+            Some(peer_cluster)
+                if peer_cluster != self.cluster && Some(peer_cluster) != founding =>
+            {
+                let replaced = self.replaces.contains(&peer_cluster);
+                Err(Rejected::Cluster { ours: self.cluster, theirs: peer_cluster, replaced })
             }
             Some(_) | None => Ok(()),
         }
     }
 }
 
-/// A node must be the one that its certificate names. A client may be anybody's: what it may do is
-/// asked later.
+/// A node must match the name in its certificate. A client may use any certificate; its requests
+/// are authorised individually.
 pub(crate) fn check_bearer(bearer: &Bearer, dialler: &Dialler) -> Result<(), Rejected> {
     let name = match dialler {
         Dialler::Node { name, .. } | Dialler::Member { name, .. } => name.clone(),
@@ -124,9 +128,12 @@ pub(crate) fn check_bearer(bearer: &Bearer, dialler: &Dialler) -> Result<(), Rej
     Err(Rejected::Bearer { certified: bearer.to_string(), claimed: claimed.to_string() })
 }
 
-/// A node joins by itself: a client that could add one under another name could take its place.
-pub(crate) fn check_question(bearer: &Bearer, question: &Question) -> Result<(), String> {
-    let Question::Wish { wish: Wish::Member(MemberWish::Add { name, .. }), .. } = question else {
+/// Only a node may add itself: a client that could add a node under another name could impersonate
+/// it.
+pub(crate) fn authorize_request(bearer: &Bearer, request: &ClientRequest) -> Result<(), String> {
+    let ClientRequest::Wish { wish: WriteRequest::Member(MemberRequest::Add { name, .. }), .. } =
+        request
+    else {
         return Ok(());
     };
     if *bearer == Bearer::Node(name.clone()) {
@@ -135,52 +142,56 @@ pub(crate) fn check_question(bearer: &Bearer, question: &Question) -> Result<(),
     Err(format!("node {name} joins with a certificate of its own, and this is that of {bearer}"))
 }
 
-/// Whether another user of this machine may ask this, and what he can do in its place. What he writes is
-/// given the condition that it replaces nothing that ends with a lease: that may be the key of a leader.
-pub(crate) fn confine(question: &mut Question) -> Result<(), &'static str> {
-    if let Question::Wish { wish: Wish::Command(Command::Transact(transaction)), .. } = question {
-        let written = published(transaction)
+/// Checks whether another local user may send this request; the error suggests an alternative.
+/// Writes get an extra condition that they replace no key with a lease, which could be a leader's
+/// key.
+pub(crate) fn restrict_other_user(request: &mut ClientRequest) -> Result<(), &'static str> {
+    if let ClientRequest::Wish {
+        wish: WriteRequest::Command(Command::Transact(transaction)), ..
+    } = request
+    {
+        let written = leader_written_keys(transaction)
             .ok_or("others write settings only as leaders (--election), or need a certificate")?;
-        let (with, is) = (Property::Session(None), Relation::Equal);
+        let with = Property::Session(None);
+        let is = Relation::Equal;
         let without_lease = |keys| Condition::Record { keys, with: with.clone(), is };
         transaction.conditions.extend(written.into_iter().map(without_lease));
     }
-    match is_operators(question) {
-        true => Err("others need a certificate"),
-        false => Ok(()),
-    }
+    if requires_operator(request) { Err("others need a certificate") } else { Ok(()) }
 }
 
-/// The settings that a leader writes or removes with this; none when it does anything else.
-fn published(transaction: &Transaction) -> Option<Vec<Keys>> {
+/// The settings that a leader's transaction writes or deletes; `None` if it does anything else.
+fn leader_written_keys(transaction: &Transaction) -> Option<Vec<KeyRange>> {
     let Transaction { conditions, then, otherwise } = transaction;
-    let as_leader = conditions.iter().any(|it| matches!(it, Condition::Leads { .. }));
-    let written = then.iter().map(|step| match step {
-        Operation::Put(Put { key, session: Bound::Nothing, .. }) => Some(Keys::one(key.clone())),
+    let as_leader = conditions.iter().any(|condition| matches!(condition, Condition::Leads { .. }));
+    let written = then.iter().map(|operation| match operation {
+        Operation::Put(Put { key, session: SessionBinding::Nothing, .. }) => {
+            Some(KeyRange::one(key.clone()))
+        }
         Operation::Delete { keys, .. } => Some(keys.clone()),
         _ => None,
     });
-    // What begins with a zero byte is the nodes' own.
-    let is_setting = |keys: &Keys| keys.first.first().is_some_and(|byte| *byte != 0);
+    // Keys that start with a zero byte are reserved for the nodes.
+    let is_setting = |keys: &KeyRange| keys.first.first().is_some_and(|byte| *byte != 0);
     let written: Option<_> = written.map(|keys| keys.filter(is_setting)).collect();
     written.filter(|_| as_leader && otherwise.is_empty())
 }
 
-/// Whether this concerns what others hold, or the nodes themselves. Only the port for clients of etcd knows
-/// whose a lease is.
-fn is_operators(question: &Question) -> bool {
-    match question {
-        Question::Renew { session } => session.is_lease(),
-        Question::Wish { wish: Wish::Command(command), .. }
+/// Whether the request affects other clients' tenures or the nodes themselves. That includes etcd
+/// leases, whose owners only the etcd port knows.
+fn requires_operator(request: &ClientRequest) -> bool {
+    match request {
+        ClientRequest::Renew { session } => session.is_lease(),
+        ClientRequest::Wish { wish: WriteRequest::Command(command), .. }
             if command.session().is_some_and(|session| session.is_lease()) =>
         {
             true
         }
-        Question::Wish { wish: Wish::Member(_), .. }
-        | Question::KeepAlive { .. }
-        | Question::Died { .. }
-        | Question::TransferQuorum { .. } => true,
-        Question::Wish { wish: Wish::Command(command), .. } => matches!(
+        ClientRequest::Wish { wish: WriteRequest::Member(_), .. }
+        | ClientRequest::KeepAlive { .. }
+        | ClientRequest::Died { .. }
+        | ClientRequest::TransferQuorum { .. } => true,
+        ClientRequest::Wish { wish: WriteRequest::Command(command), .. } => matches!(
             command,
             Command::Reserve { .. }
                 | Command::CancelReserve { .. }
@@ -197,39 +208,39 @@ fn is_operators(question: &Question) -> bool {
     }
 }
 
-/// What the ledger of this node says about the nodes.
+/// The cluster membership according to this node's ledger.
 #[derive(Debug, Default)]
-pub(crate) struct Roll {
-    /// Members with their names, and the data directory they are known with.
+pub(crate) struct MemberTable {
+    /// Each member's name and recorded data directory id.
     members: BTreeMap<NodeId, (NodeName, Option<u64>)>,
     /// The members that have no vote.
-    voteless: BTreeSet<NodeId>,
-    /// Ids from here on were never used, as far as this node knows.
-    next: u64,
-    /// The version of the cluster; 0 while nothing is known of it.
+    non_voters: BTreeSet<NodeId>,
+    /// The lowest id that has never been used, as far as this node knows.
+    next_id: u64,
+    /// The cluster version; 0 while unknown.
     version: u16,
 }
 
-impl Roll {
-    pub(crate) fn of(members: &Members) -> Self {
+impl MemberTable {
+    pub(crate) fn from_members(members: &Members) -> Self {
         Self {
             members: members
                 .iter()
                 .map(|(id, member)| (id, (member.name.clone(), member.directory)))
                 .collect(),
-            voteless: members
+            non_voters: members
                 .iter()
                 .filter(|(_, member)| member.role != Role::Voter)
                 .map(|(id, _)| id)
                 .collect(),
-            next: members.next_id().get(),
+            next_id: members.next_id().get(),
             version: members.version(),
         }
     }
 
-    /// An id that this node has never heard of may be a member that was added while it was
-    /// away; it is let in, or this node could not learn of it from that very member. An id that
-    /// was used and is no member was removed.
+    /// An unknown id may belong to a member that was added while this node was offline. Admit it,
+    /// because this node may need that member to catch up. An id that was used but is not a member
+    /// has been removed.
     pub(super) fn check(
         &self,
         id: NodeId,
@@ -242,20 +253,21 @@ impl Roll {
                 Err(Rejected::Directory { id, name: name.clone() })
             }
             Some(_) => Ok(()),
-            None if id.get() < self.next => Err(Rejected::NotMember { id }),
+            None if id.get() < self.next_id => Err(Rejected::NotMember { id }),
             None => Ok(()),
         }
     }
 
-    /// A node that cannot read what the log may hold is told so before it gets any of it.
-    pub(super) fn check_version(&self, speaks: Versions) -> Result<(), Rejected> {
-        match self.version == 0 || speaks.includes(self.version) {
-            true => Ok(()),
-            false => Err(Rejected::Protocol { ours: self.version, theirs: speaks.most }),
+    /// Rejects a node that could not read the log's entries, before it receives any.
+    pub(super) fn check_version(&self, supported: Versions) -> Result<(), Rejected> {
+        if self.version == 0 || supported.includes(self.version) {
+            Ok(())
+        } else {
+            Err(Rejected::Protocol { ours: self.version, theirs: supported.most })
         }
     }
 
-    /// A certificate speaks for a name; the ledger says which id belongs to that name.
+    /// A certificate only proves a name; the ledger maps that name to an id.
     pub(super) fn check_name(&self, id: NodeId, name: &NodeName) -> Result<(), Rejected> {
         match self.members.get(&id) {
             Some((known, _)) if known != name => Err(Rejected::Bearer {
@@ -266,13 +278,13 @@ impl Roll {
         }
     }
 
-    /// Voters speak with each other all the time. A learner speaks with the quorum leader, and has
-    /// nothing to say to another voter, nor that one to it.
-    pub(super) fn may_be_silent(&self, one: NodeId, other: NodeId) -> bool {
-        self.voteless.contains(&one) || self.voteless.contains(&other)
+    /// Voters exchange frames constantly. A learner only talks to the quorum leader, so its
+    /// connections with other voters are idle.
+    pub(super) fn may_be_idle(&self, first: NodeId, second: NodeId) -> bool {
+        self.non_voters.contains(&first) || self.non_voters.contains(&second)
     }
 
-    pub(super) fn removed(&self, id: NodeId) -> bool {
-        id.get() < self.next && !self.members.contains_key(&id)
+    pub(super) fn is_removed(&self, id: NodeId) -> bool {
+        id.get() < self.next_id && !self.members.contains_key(&id)
     }
 }

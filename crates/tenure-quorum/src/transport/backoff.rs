@@ -1,40 +1,40 @@
-//! Waiting longer after each failure, never in step with others.
+//! Exponential backoff with jitter.
 
 use std::time::Duration;
 
-/// Doubling pauses with jitter: half to all of 10, 20, 40 ... ms, up to a bound.
+/// Doubling delays (10, 20, 40 ... ms) up to a maximum, each jittered to between 50% and 100%.
 #[derive(Debug)]
 pub(crate) struct Backoff {
-    first: Duration,
-    longest: Duration,
+    initial: Duration,
+    max: Duration,
     next: Duration,
 }
 
 impl Backoff {
-    pub(crate) fn new(first: Duration, longest: Duration) -> Self {
-        Self { first, longest, next: first }
+    pub(crate) fn new(initial: Duration, max: Duration) -> Self {
+        Self { initial, max, next: initial }
     }
 
-    /// The next pause.
-    pub(crate) fn pause(&mut self) -> Duration {
-        let pause = self.next;
-        self.next = (pause * 2).min(self.longest);
-        jittered(pause)
+    /// Returns the next delay.
+    pub(crate) fn next_delay(&mut self) -> Duration {
+        let delay = self.next;
+        self.next = (delay * 2).min(self.max);
+        jittered(delay)
     }
 
-    /// Something worked: begin again.
+    /// Restarts from the initial delay, after a success.
     pub(crate) fn reset(&mut self) {
-        self.next = self.first;
+        self.next = self.initial;
     }
 }
 
-/// Half to all of `pause`. Without randomness, all of it.
-pub(crate) fn jittered(pause: Duration) -> Duration {
-    pause / 2 + up_to(pause / 2)
+/// Between half and all of `delay`; all of it if the RNG fails.
+pub(crate) fn jittered(delay: Duration) -> Duration {
+    delay / 2 + random_up_to(delay / 2)
 }
 
-/// Any part of `pause`. Without randomness, all of it.
-pub(crate) fn up_to(pause: Duration) -> Duration {
+/// Between zero and all of `delay`; all of it if the RNG fails.
+pub(crate) fn random_up_to(delay: Duration) -> Duration {
     let fraction = getrandom::u32().map_or(1.0, |random| f64::from(random) / f64::from(u32::MAX));
-    pause.mul_f64(fraction)
+    delay.mul_f64(fraction)
 }

@@ -1,131 +1,140 @@
-//! A connection of a client: questions in, answers and pushes out.
+//! Serves a client connection: reads requests, and writes responses and pushes.
 
 use std::sync::Arc;
 
-use tenure_replica::Presence;
+use tenure_replica::NodeInfo;
 
 use super::{
-    admission::{check_question, confine},
+    admission::{authorize_request, restrict_other_user},
     conn::{Conn, Stream},
-    event::{Flow, MemberEnd, TransportEvent},
+    event::{FlowControl, RelayPeer, TransportEvent},
     framing::FrameReader,
-    hub::{Hub, PresentClient},
+    hub::{ClientGuard, Hub},
     outbox::Outbox,
-    owner::Owner,
-    peer::{death, linger},
-    proof::Proof,
+    owner::PeerUser,
+    peer::{linger, wait_for_death},
+    proof::PeerPidfd,
     refusals::Reason,
-    sender::{CLIENT_BOUND, Channel, ClientSender, MEMBER_BOUND},
+    sender::{CLIENT_QUEUE_LIMIT, Channel, ClientSender, RELAY_QUEUE_LIMIT},
 };
 use crate::{
     clock,
     tls::Bearer,
-    wire::{ClientFrame, Dialler, Hello, NodeFrame, Question, Reply},
+    wire::{ClientFrame, ClientRequest, Dialler, Hello, NodeFrame, Reply},
 };
 
-/// Questions of one client that the driver may have before it, in KiB.
+/// Maximum unprocessed requests of one client, in KiB.
 const CLIENT_FLOW_KIB: u32 = 256;
 
-/// Serves a client until its connection ends or its process dies.
+/// Serves a client until its connection closes or its process dies.
 pub(crate) async fn serve(
     hub: &Arc<Hub>,
     conn: Arc<Conn>,
     mut reader: FrameReader<Stream>,
-    present: PresentClient,
+    guard: ClientGuard,
     hello: &Hello,
-    owner: Owner,
-    proof: Option<Proof>,
+    owner: PeerUser,
+    proof: Option<PeerPidfd>,
 ) {
-    let (client, process) = (present.key, hello.incarnation);
+    let client = guard.key;
+    let process = hello.incarnation;
     let member = match &hello.dialler {
         Dialler::Member { id, at, .. } => {
-            let presence = Presence::new(at.clone(), hello.speaks);
-            Some(MemberEnd { id: *id, presence })
+            let presence = NodeInfo::new(at.clone(), hello.speaks);
+            Some(RelayPeer { id: *id, presence })
         }
         Dialler::Node { .. } | Dialler::Client => None,
     };
-    // A relay passes on what others wish; it has looked at their certificates itself.
+    // A relay forwards its clients' requests, and has already checked their certificates.
     let bearer = conn.bearer().filter(|_| member.is_none()).cloned();
-    let bound = if member.is_some() { MEMBER_BOUND } else { CLIENT_BOUND };
+    let bound = if member.is_some() { RELAY_QUEUE_LIMIT } else { CLIENT_QUEUE_LIMIT };
     let outbox = Arc::new(Outbox::connected(bound, conn));
-    let way = Channel::Socket(outbox.clone());
-    let veiled_for = (owner != Owner::Trusted).then_some(process);
-    let (reads_parts, refusals) = (hello.reads_parts, hub.refusals.clone());
-    let to = ClientSender { way, reads_parts, veiled_for, refusals };
-    let guest = Guest { client, bearer, owner, to: to.clone() };
-    hub.tell(TransportEvent::ClientUp { client, process, member, to });
-    let flow = Flow::new(CLIENT_FLOW_KIB);
-    let dead = tokio::select! {
+    let channel = Channel::Socket(outbox.clone());
+    let redact_for = (owner != PeerUser::Trusted).then_some(process);
+    let reads_parts = hello.reads_parts;
+    let refusals = hub.refusals.clone();
+    let sender = ClientSender { channel, reads_parts, redact_for, refusals };
+    let connected = ConnectedClient { client, bearer, owner, sender: sender.clone() };
+    hub.emit(TransportEvent::ClientUp { client, process, member, to: sender });
+    let flow = FlowControl::new(CLIENT_FLOW_KIB);
+    let died_at = tokio::select! {
         biased;
-        () = receive(hub, &guest, &mut reader, &flow) => None,
-        observed = death(proof.as_ref()) => Some(observed),
+        () = read_requests(hub, &connected, &mut reader, &flow) => None,
+        observed = wait_for_death(proof.as_ref()) => Some(observed),
         () = outbox.drive() => None,
         () = hub.closed() => None,
-        () = send_founding(hub, &guest.to), if present.awaits_founding => None,
+        () = send_founding(hub, &connected.sender), if guard.awaits_founding => None,
     };
     outbox.close();
-    let dead = dead.or_else(|| proof.as_ref().filter(|it| it.is_dead()).map(|_| clock::wall()));
-    if let Some(observed) = dead {
-        // What the process may have asked with its last breath does not matter any more. What the
-        // driver was told does: a process that resigns and ends did not die as the leader.
-        flow.settled().await;
-        hub.tell(TransportEvent::Died { process, observed });
+    let died_at =
+        died_at.or_else(|| proof.as_ref().filter(|pidfd| pidfd.is_dead()).map(|_| clock::wall()));
+    if let Some(observed) = died_at {
+        // Unread requests can be discarded, but those already passed to the driver must be
+        // processed first: a process that resigns and then exits did not die as the leader.
+        flow.drained().await;
+        hub.emit(TransportEvent::Died { process, observed });
     }
-    hub.tell(TransportEvent::ClientDown { client });
-    drop((present, reader));
-    if dead.is_none() {
-        linger(hub.clone(), process, proof, flow.settled()).await;
+    hub.emit(TransportEvent::ClientDown { client });
+    drop((guard, reader));
+    if died_at.is_none() {
+        linger(hub.clone(), process, proof, flow.drained()).await;
     }
 }
 
 /// Sends the founding id as soon as the node knows it. Never returns.
-pub(super) async fn send_founding(hub: &Hub, to: &ClientSender) {
+pub(super) async fn send_founding(hub: &Hub, sender: &ClientSender) {
     let reply = Reply::Founding(*hub.founding.wait().await);
-    to.send(NodeFrame::Answer { number: u64::MAX, reply });
+    sender.send(NodeFrame::Answer { number: u64::MAX, reply });
     std::future::pending::<()>().await;
 }
 
 /// The client at the other end.
-struct Guest {
+struct ConnectedClient {
     client: u64,
-    /// The bearer of its certificate, when that limits what it may ask.
+    /// The bearer of its certificate, if that restricts its requests.
     bearer: Option<Bearer>,
-    owner: Owner,
-    to: ClientSender,
+    owner: PeerUser,
+    sender: ClientSender,
 }
 
-impl Guest {
-    fn check(&self, question: &mut Question) -> Result<(), String> {
-        if let Owner::Other(owner) = self.owner
-            && let Err(instead) = confine(question)
+impl ConnectedClient {
+    fn authorize(&self, request: &mut ClientRequest) -> Result<(), String> {
+        if let PeerUser::Other(owner) = self.owner
+            && let Err(hint) = restrict_other_user(request)
         {
-            let who = owner.map_or_else(|| String::from("another user"), |id| format!("user {id}"));
+            let user =
+                owner.map_or_else(|| String::from("another user"), |id| format!("user {id}"));
             return Err(format!(
-                "only root and the user that runs this node may ask for this, and this is {who}; \
-                 {instead} (tenure certs --help)"
+                "only root and the user that runs this node may ask for this, and this is {user}; \
+                 {hint} (tenure certs --help)"
             ));
         }
-        self.bearer.as_ref().map_or(Ok(()), |bearer| check_question(bearer, question))
+        self.bearer.as_ref().map_or(Ok(()), |bearer| authorize_request(bearer, request))
     }
 }
 
-async fn receive(hub: &Arc<Hub>, guest: &Guest, reader: &mut FrameReader<Stream>, flow: &Flow) {
-    let client = guest.client;
+async fn read_requests(
+    hub: &Arc<Hub>,
+    connected: &ConnectedClient,
+    reader: &mut FrameReader<Stream>,
+    flow: &FlowControl,
+) {
+    let client = connected.client;
     loop {
         match reader.next::<ClientFrame>().await {
             Ok(Some((mut frame, bytes))) => {
-                if let Err(why) = guest.check(&mut frame.question) {
+                if let Err(why) = connected.authorize(&mut frame.question) {
                     let reply = Reply::Denied { why };
-                    guest.to.send(NodeFrame::Answer { number: frame.number, reply });
+                    connected.sender.send(NodeFrame::Answer { number: frame.number, reply });
                     continue;
                 }
-                let hold = flow.room_for(bytes).await;
-                hub.tell(TransportEvent::ClientFrame { client, frame, hold });
+                let permit = flow.acquire(bytes).await;
+                hub.emit(TransportEvent::ClientFrame { client, frame, hold: permit });
             }
             Ok(None) => return,
             Err(error) => {
-                if let Some(reason) = Reason::of(&error) {
-                    hub.refusals.note(reason, &format!("client {client}"), &error);
+                if let Some(reason) = Reason::from_frame_error(&error) {
+                    hub.refusals.record(reason, &format!("client {client}"), &error);
                 }
                 return;
             }

@@ -1,8 +1,8 @@
-//! One connection: the seam between bytes and everything above them.
+//! A connection: the boundary between sockets and the rest of the transport.
 //!
-//! [`Conn`] is the only type that touches a socket; all that it offers is readiness and
-//! non-blocking reads and writes through `&self`. Between machines it is encrypted when there are
-//! certificates ([`Secure`]); the handshake comes before the first byte of [`crate::wire::MAGIC`].
+//! [`Conn`] is the only type that touches a socket. It offers readiness and non-blocking reads and
+//! writes through `&self`. With certificates, connections between hosts use TLS ([`Secure`]); the
+//! TLS handshake precedes [`crate::wire::MAGIC`].
 
 use std::{
     fmt, io,
@@ -24,16 +24,16 @@ use tokio::{
     net::{TcpStream, UnixStream},
 };
 
-use super::{secure::Secure, unix::Unix};
+use super::{secure::TlsConn, unix::Unix};
 use crate::tls::{Bearer, Certificate, Credentials};
 
 /// A connected socket.
 pub(crate) enum Conn {
-    /// Across machines, or on one.
+    /// Plain TCP, local or remote.
     Tcp(TcpStream),
-    /// A TCP connection that is to be encrypted.
-    Secure(Box<Secure>),
-    /// On one machine; the other end's pidfd can be had.
+    /// A TCP connection that must use TLS.
+    Secure(Box<TlsConn>),
+    /// A Unix socket, which can provide the peer's pidfd.
     Unix(Unix),
 }
 
@@ -51,25 +51,25 @@ macro_rules! each {
 }
 
 impl Conn {
-    /// Wraps a TCP connection: small messages leave at once, and a peer that vanished is found
-    /// after `silence` when something was sent, and by keepalives soon after when not.
-    pub(crate) fn tcp(stream: TcpStream, silence: Duration) -> io::Result<Self> {
-        let silence_ms = u32::try_from(silence.as_millis()).unwrap_or(u32::MAX);
+    /// Wraps a TCP connection and sets `TCP_NODELAY`. A lost peer is detected after `idle_timeout`
+    /// if data is unacknowledged, and by keepalives soon after that otherwise.
+    pub(crate) fn tcp(stream: TcpStream, idle_timeout: Duration) -> io::Result<Self> {
+        let timeout_ms = u32::try_from(idle_timeout.as_millis()).unwrap_or(u32::MAX);
         stream.set_nodelay(true)?;
-        sockopt::set_tcp_user_timeout(&stream, silence_ms)?;
+        sockopt::set_tcp_user_timeout(&stream, timeout_ms)?;
         sockopt::set_socket_keepalive(&stream, true)?;
-        let idle = Duration::from_secs(silence.as_secs().clamp(1, 3600));
+        let idle = Duration::from_secs(idle_timeout.as_secs().clamp(1, 3600));
         sockopt::set_tcp_keepidle(&stream, idle)?;
         sockopt::set_tcp_keepintvl(&stream, Duration::from_secs(1))?;
         sockopt::set_tcp_keepcnt(&stream, 3)?;
         Ok(Self::Tcp(stream))
     }
 
-    /// Like [`Conn::tcp`], for a connection that is to be encrypted; it speaks plainly until
-    /// [`Conn::accept_secure`] or [`Conn::dial_secure`].
-    pub(crate) fn secure(stream: TcpStream, silence: Duration) -> io::Result<Self> {
-        match Self::tcp(stream, silence)? {
-            Self::Tcp(stream) => Ok(Self::Secure(Box::new(Secure::new(stream)))),
+    /// Like [`Conn::tcp`], for a connection that must use TLS. It is plaintext until
+    /// [`Conn::accept_tls`] or [`Conn::connect_tls`].
+    pub(crate) fn secure(stream: TcpStream, idle_timeout: Duration) -> io::Result<Self> {
+        match Self::tcp(stream, idle_timeout)? {
+            Self::Tcp(stream) => Ok(Self::Secure(Box::new(TlsConn::new(stream)))),
             other => Ok(other),
         }
     }
@@ -83,44 +83,44 @@ impl Conn {
         matches!(self, Self::Unix(_))
     }
 
-    /// Shakes hands with the end that dialled, if this is to be encrypted and it can do that.
-    pub(crate) async fn accept_secure(&self, credentials: &Credentials) -> io::Result<()> {
+    /// Runs the server side of the TLS handshake, if TLS is required and the peer starts one.
+    pub(crate) async fn accept_tls(&self, credentials: &Credentials) -> io::Result<()> {
         match self {
             Self::Secure(secure) => secure.accept(credentials).await,
             Self::Tcp(_) | Self::Unix(_) => Ok(()),
         }
     }
 
-    /// Shakes hands with the end that was dialled, if this is to be encrypted.
-    pub(crate) async fn dial_secure(&self, credentials: &Credentials) -> io::Result<()> {
+    /// Runs the client side of the TLS handshake, if TLS is required.
+    pub(crate) async fn connect_tls(&self, credentials: &Credentials) -> io::Result<()> {
         match self {
             Self::Secure(secure) => secure.dial(credentials).await,
             Self::Tcp(_) | Self::Unix(_) => Ok(()),
         }
     }
 
-    /// Whether the connection was to be encrypted, and the other end does not do that.
+    /// Whether TLS is required but the peer is not using it.
     pub(crate) fn lacks_encryption(&self) -> bool {
         matches!(self, Self::Secure(secure) if !secure.is_encrypted())
     }
 
-    /// The bearer of the other end's certificate, when it has shown one.
+    /// The bearer of the peer's certificate, if it presented one.
     pub(crate) fn bearer(&self) -> Option<&Bearer> {
-        self.shown()?.bearer.as_ref()
+        self.peer_certificate()?.bearer.as_ref()
     }
 
-    /// The other end's certificate.
-    pub(crate) fn shown(&self) -> Option<&Certificate> {
+    /// The peer's certificate.
+    pub(crate) fn peer_certificate(&self) -> Option<&Certificate> {
         match self {
-            Self::Secure(secure) => secure.shown(),
+            Self::Secure(secure) => secure.peer_certificate(),
             Self::Tcp(_) | Self::Unix(_) => None,
         }
     }
 
-    /// When the first certificate ends that was shown, if this end has dialled.
-    pub(crate) fn ends(&self) -> Option<WallTime> {
+    /// When the first of the two certificates expires. Only known on the dialling side.
+    pub(crate) fn cert_expiry(&self) -> Option<WallTime> {
         match self {
-            Self::Secure(secure) => secure.ends(),
+            Self::Secure(secure) => secure.cert_expiry(),
             Self::Tcp(_) | Self::Unix(_) => None,
         }
     }
@@ -136,7 +136,7 @@ impl Conn {
             return written;
         }
         match slices {
-            // The kernel has a shorter way for one piece, and as a rule there is one.
+            // A single slice is the common case, and the kernel has a faster path for it.
             [one] => each!(self, socket => socket.try_write(one)),
             many => each!(self, socket => socket.try_write_vectored(many)),
         }
@@ -150,22 +150,22 @@ impl Conn {
         }
     }
 
-    /// Ends both directions: readers see the end after what has arrived already.
+    /// Shuts down both directions. Readers see EOF after the data that has already arrived.
     pub(crate) fn close(&self) {
         // An error means that it is closed already.
         let _ = shutdown(self, Shutdown::Both);
     }
 
-    /// Whether the other end has closed it, and nothing is left to be read.
-    pub(crate) fn has_ended(&self) -> bool {
+    /// Whether the peer has closed the connection and nothing is left to read.
+    pub(crate) fn is_closed(&self) -> bool {
         match recv(self, &mut [0_u8; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT) {
             Ok((_, length)) => length == 0,
             Err(errno) => errno != Errno::AGAIN,
         }
     }
 
-    /// The other end, for people.
-    pub(crate) fn other_end(&self) -> String {
+    /// Describes the peer for log messages.
+    pub(crate) fn peer_description(&self) -> String {
         let address = |stream: &TcpStream| {
             stream.peer_addr().map_or_else(|_| String::from("tcp"), |peer| peer.to_string())
         };
@@ -188,7 +188,7 @@ impl AsFd for Conn {
 
 impl fmt::Debug for Conn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Conn({})", self.other_end())
+        write!(f, "Conn({})", self.peer_description())
     }
 }
 
@@ -209,12 +209,13 @@ impl AsyncRead for Stream {
         }
         loop {
             ready!(each!(&*self.0, socket => socket.poll_read_ready(cx)))?;
-            let (room, mut count) = (buffer.remaining(), 0);
-            // A short read has emptied the socket: that is said to the runtime in the same step, so
-            // that the next read waits for the kernel's word instead of asking in vain.
+            let capacity = buffer.remaining();
+            let mut count = 0;
+            // A short read drained the socket. Clear tokio's readiness now, so that the next read
+            // waits for the kernel instead of making a syscall that would block.
             let read = each!(&*self.0, socket => socket.try_io(Interest::READABLE, || {
                 count = self.0.try_read(buffer)?;
-                let is_empty = (1..room).contains(&count);
+                let is_empty = (1..capacity).contains(&count);
                 if is_empty { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
             }));
             match read {

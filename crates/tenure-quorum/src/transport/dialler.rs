@@ -1,4 +1,4 @@
-//! Keeps one connection to another node, to send on.
+//! Maintains the outgoing connection to one peer.
 
 use std::{
     future::pending,
@@ -20,213 +20,238 @@ use super::{
     backoff::Backoff,
     event::TransportEvent,
     framing::FrameError,
-    handshake::{Connection, DialError, Dialling, Target, dial},
-    hub::{Hub, Present},
+    handshake::{Connection, DialError, DialOptions, Target, dial},
+    hub::{Hub, PeerGuard},
     outbox::Outbox,
     peer,
+    refresh::RefreshDeadline,
     refusals::Reason,
-    term::Term,
 };
 use crate::{tls::TlsError, wire::Hello};
 
-/// Pause after the first failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// Longest pause between two attempts.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// A connection that lasted this long is a success: the pauses begin again.
-const LASTING: Duration = Duration::from_millis(500);
+/// Delay after the first failure.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(10);
+/// Maximum delay between attempts.
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// A connection that lasts this long resets the backoff.
+const STABLE_AFTER: Duration = Duration::from_millis(500);
 
-/// The pauses between two attempts to replace a connection that is in doubt grow up to the silence
-/// after which it would be given up, times this: a host that stands still takes connections, and
-/// serves none.
-const PATIENCE: u32 = 16;
+/// The delay between attempts to replace a suspect connection grows to this multiple of the idle
+/// timeout, because a frozen host still accepts connections without serving them.
+const MAX_REPLACE_DELAY_FACTOR: u32 = 16;
 
-/// A connection that was let in.
-type Line = (Connection, Present);
+/// An admitted connection.
+type PeerConnection = (Connection, PeerGuard);
 
-/// The node to send to, and how to reach it.
-struct Destination {
+/// A peer, and how to dial it.
+struct PeerDialler {
     hub: Arc<Hub>,
     id: NodeId,
     address: String,
     hello: Hello,
-    how: Dialling,
-    /// Attempts that were in vain.
-    vain: AtomicUsize,
+    options: DialOptions,
+    /// Selects which resolved address is tried first.
+    failed_attempts: AtomicUsize,
 }
 
 /// Dials until it is aborted.
-pub(crate) async fn keep(hub: Arc<Hub>, id: NodeId, address: String, outbox: Arc<Outbox>) {
+pub(crate) async fn maintain_connection(
+    hub: Arc<Hub>,
+    id: NodeId,
+    address: String,
+    outbox: Arc<Outbox>,
+) {
     let hello = hub.identity.hello();
-    let how = Dialling {
-        deadline: hub.settings.limit,
-        silence: hub.settings.silence(),
+    let options = DialOptions {
+        timeout: hub.settings.limit,
+        idle_timeout: hub.settings.idle_timeout(),
         local_proof: hub.settings.local_proof,
         credentials: hub.settings.credentials.clone(),
-        turn: 0,
+        address_index: 0,
     };
-    let there = Destination { hub, id, address, hello, how, vain: AtomicUsize::new(0) };
-    let hub = &there.hub;
-    let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+    let dialler =
+        PeerDialler { hub, id, address, hello, options, failed_attempts: AtomicUsize::new(0) };
+    let hub = &dialler.hub;
+    let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
     loop {
-        let begun = Instant::now();
-        // Arrivals count from here on: a node may dial this one while it does not answer yet.
+        let started = Instant::now();
+        // Listen for arrivals before dialling: a peer may dial this node before it accepts
+        // connections itself.
         let arrival = hub.arrivals.notified();
         tokio::pin!(arrival);
         let mut next = tokio::select! {
-            line = there.dial() => line,
+            connection = dialler.dial() => connection,
             () = hub.closed() => return,
         };
         if next.is_some() {
-            let silence = hub.settings.silence();
-            let mut doubts = Backoff::new(hub.settings.doubt(), silence * PATIENCE);
-            while let Some(line) = next {
-                next = there.send(line, &outbox, &mut doubts).await;
+            let idle_timeout = hub.settings.idle_timeout();
+            let mut replace_backoff =
+                Backoff::new(hub.settings.suspect_after(), idle_timeout * MAX_REPLACE_DELAY_FACTOR);
+            while let Some(connection) = next {
+                next = dialler.send(connection, &outbox, &mut replace_backoff).await;
             }
-            if begun.elapsed() >= LASTING {
+            if started.elapsed() >= STABLE_AFTER {
                 backoff.reset();
             }
-            // A node that came while the connection lasted is no news.
+            // Ignore arrivals from while the connection was up.
             arrival.set(hub.arrivals.notified());
         }
-        if arrives(hub, id, backoff.pause(), arrival).await {
+        if wait_for_retry(hub, id, backoff.next_delay(), arrival).await {
             backoff.reset();
         }
     }
 }
 
-impl Destination {
-    /// One attempt. Cancel safe.
-    async fn dial(&self) -> Option<Line> {
-        let Self { hub, id, address, hello, how, vain } = self;
-        let how = how.in_turn(vain.load(Ordering::Relaxed));
-        let line = match dial(Target::Tcp(address), hello, &how).await {
-            Ok(dialled) => enter(hub, *id, address, dialled),
+impl PeerDialler {
+    /// Makes one connection attempt. Cancel safe.
+    async fn dial(&self) -> Option<PeerConnection> {
+        let Self { hub, id, address, hello, options, failed_attempts } = self;
+        let options = options.with_address_index(failed_attempts.load(Ordering::Relaxed));
+        let connection = match dial(Target::Tcp(address), hello, &options).await {
+            Ok(dialled) => register(hub, *id, address, dialled),
             Err(error) => {
-                report(hub, *id, address, error);
+                report_error(hub, *id, address, error);
                 None
             }
         };
-        if line.is_none() {
-            vain.fetch_add(1, Ordering::Relaxed);
+        if connection.is_none() {
+            failed_attempts.fetch_add(1, Ordering::Relaxed);
         }
-        line
+        connection
     }
 
-    /// Sends on this connection until it ends, or until another one takes its place. To the others
-    /// the node is there all the time then.
-    async fn send(&self, line: Line, outbox: &Outbox, doubts: &mut Backoff) -> Option<Line> {
-        let (Connection { conn, reader, proof, .. }, present) = line;
-        // Nothing on the way can forget what does not leave this machine.
-        let leaves = !conn.is_unix();
-        let term = conn.ends().map(Term::before);
+    /// Sends on this connection until it closes or is replaced. A replacement produces no
+    /// `PeerDown` event.
+    async fn send(
+        &self,
+        connection: PeerConnection,
+        outbox: &Outbox,
+        replace_backoff: &mut Backoff,
+    ) -> Option<PeerConnection> {
+        let (Connection { conn, reader, proof, .. }, guard) = connection;
+        // No firewall can drop a Unix socket connection.
+        let is_tcp = !conn.is_unix();
+        let refresh_at = conn.cert_expiry().map(RefreshDeadline::before);
         outbox.attach(conn);
-        present.announce();
+        guard.announce();
         tokio::select! {
             biased;
-            next = self.replace(doubts), if leaves => Some(next),
-            next = self.renew(term) => Some(next),
-            () = peer::send(&self.hub, outbox, reader, present, proof) => None,
+            next = self.replace_when_suspect(replace_backoff), if is_tcp => Some(next),
+            next = self.refresh_before_expiry(refresh_at) => Some(next),
+            () = peer::send(&self.hub, outbox, reader, guard, proof) => None,
         }
     }
 
-    /// Dials once more before a certificate ends that was shown on the present connection.
-    async fn renew(&self, term: Option<Term>) -> Line {
-        let Some(term) = term else { return pending().await };
-        term.over().await;
+    /// Opens a new connection before a certificate of the current one expires.
+    async fn refresh_before_expiry(&self, refresh_at: Option<RefreshDeadline>) -> PeerConnection {
+        let Some(refresh_at) = refresh_at else { return pending().await };
+        refresh_at.wait().await;
         let settings = &self.hub.settings;
-        let mut backoff = Backoff::new(settings.doubt(), settings.silence() * PATIENCE);
+        let mut backoff = Backoff::new(
+            settings.suspect_after(),
+            settings.idle_timeout() * MAX_REPLACE_DELAY_FACTOR,
+        );
         loop {
-            if let Some(line) = self.dial().await {
-                tracing::debug!(peer = %self.id, "connected anew, before a certificate ends");
-                return line;
+            if let Some(connection) = self.dial().await {
+                tracing::debug!(peer = %self.id, "reconnected before a certificate expires");
+                return connection;
             }
-            sleep(backoff.pause()).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 
-    /// Dials once more when it is doubtful that the present connection carries anything: a firewall
-    /// that has forgotten it tells nobody, and the kernel gives it up too late for a short lease.
-    async fn replace(&self, doubts: &mut Backoff) -> Line {
+    /// Opens a new connection when the current one is suspect: a firewall may have dropped it
+    /// silently, and the kernel's timeout is too long for a short lease.
+    async fn replace_when_suspect(&self, replace_backoff: &mut Backoff) -> PeerConnection {
         loop {
-            // What a fresh connection carries needs a moment to be answered.
-            sleep(doubts.pause()).await;
-            self.hub.take_doubt(self.id);
-            let calm = Instant::now();
-            self.hub.doubted(self.id).await;
-            if calm.elapsed() >= self.hub.settings.limit {
-                doubts.reset();
+            // Give the peer time to respond to frames on a new connection.
+            sleep(replace_backoff.next_delay()).await;
+            self.hub.take_suspect(self.id);
+            let healthy_since = Instant::now();
+            self.hub.wait_until_suspect(self.id).await;
+            if healthy_since.elapsed() >= self.hub.settings.limit {
+                replace_backoff.reset();
             }
-            tracing::debug!(peer = %self.id, "in doubt: another connection is tried");
-            if let Some(line) = self.dial().await {
-                tracing::debug!(peer = %self.id, "another connection takes over");
-                return line;
+            tracing::debug!(peer = %self.id, "connection is suspect: trying a new one");
+            if let Some(connection) = self.dial().await {
+                tracing::debug!(peer = %self.id, "replaced the suspect connection");
+                return connection;
             }
         }
     }
 }
 
-/// Waits before the next attempt. True when the node dialled this one meanwhile: a node that
-/// was restarted must not wait until the pauses of its absence are over before it is answered.
-async fn arrives<'a>(
+/// Waits before the next attempt. Returns true early if the peer dials this node meanwhile, so that
+/// a restarted peer does not wait out the backoff.
+async fn wait_for_retry<'a>(
     hub: &'a Hub,
     id: NodeId,
-    pause: Duration,
+    delay: Duration,
     mut arrival: Pin<&mut Notified<'a>>,
 ) -> bool {
-    let pause = sleep(pause);
-    tokio::pin!(pause);
+    let delay = sleep(delay);
+    tokio::pin!(delay);
     loop {
         tokio::select! {
-            () = &mut pause => return false,
-            () = &mut arrival => if hub.is_here(id) { return true },
+            () = &mut delay => return false,
+            () = &mut arrival => if hub.is_connected(id) { return true },
         }
         arrival.set(hub.arrivals.notified());
     }
 }
 
-/// Checks that the node is the one that was meant, and notes its presence.
-fn enter(hub: &Arc<Hub>, id: NodeId, address: &str, dialled: Connection) -> Option<Line> {
+/// Checks that the expected node responded, and registers the connection.
+fn register(
+    hub: &Arc<Hub>,
+    id: NodeId,
+    address: &str,
+    dialled: Connection,
+) -> Option<PeerConnection> {
     let welcome = &dialled.welcome;
-    let misdialled = |why: String| {
-        hub.refusals.note(Reason::Misdialled, address, &why);
+    let misdialled = |message: String| {
+        hub.refusals.record(Reason::Misdialled, address, &message);
         None
     };
     if welcome.cluster != hub.identity.cluster {
-        let (ours, theirs) = (hub.identity.cluster, welcome.cluster);
-        return misdialled(format!("node {id} was expected in cluster {ours}, this is {theirs}"));
+        let expected = hub.identity.cluster;
+        let actual = welcome.cluster;
+        return misdialled(format!(
+            "node {id} was expected in cluster {expected}, this is {actual}"
+        ));
     }
     if welcome.id != id {
-        let (found, name) = (welcome.id, &welcome.name);
+        let found = welcome.id;
+        let name = &welcome.name;
         return misdialled(format!("node {id} was expected, this is node {found} ({name})"));
     }
-    if let Err(why) = hub.check_name(id, &welcome.name) {
-        return misdialled(why.to_string());
+    if let Err(reason) = hub.check_name(id, &welcome.name) {
+        return misdialled(reason.to_string());
     }
-    match hub.enter(id, welcome.incarnation, &dialled.conn, dialled.proof.is_some()) {
-        Ok(present) => Some((dialled, present)),
-        // As a rule its former process has just ended and its connections are about to.
-        Err(why) => {
-            hub.refusals.note(Reason::from(&why), address, &why);
+    match hub.register_peer(id, welcome.incarnation, &dialled.conn, dialled.proof.is_some()) {
+        Ok(guard) => Some((dialled, guard)),
+        // Usually the peer's previous process has just exited and its connections are about to
+        // close.
+        Err(reason) => {
+            hub.refusals.record(Reason::from(&reason), address, &reason);
             None
         }
     }
 }
 
-fn report(hub: &Hub, id: NodeId, address: &str, error: DialError) {
+fn report_error(hub: &Hub, id: NodeId, address: &str, error: DialError) {
     match error {
-        DialError::Rejected(why) => {
-            tracing::debug!(peer = %id, address, "this node was refused: {why}");
-            hub.tell(TransportEvent::Rejected { peer: id, why });
+        DialError::Rejected(reason) => {
+            tracing::debug!(peer = %id, address, "this node was refused: {reason}");
+            hub.emit(TransportEvent::Rejected { peer: id, why: reason });
         }
         DialError::Frame(FrameError::Foreign(_) | FrameError::Oversized { .. })
         | DialError::Frame(FrameError::Undecodable(_))
-        | DialError::Protocol(_) => hub.refusals.note(Reason::Misdialled, address, &error),
+        | DialError::Protocol(_) => hub.refusals.record(Reason::Misdialled, address, &error),
         DialError::Untrusted(TlsError::Plain) | DialError::Impostor { .. } => {
-            hub.refusals.note(Reason::Misdialled, address, &error);
+            hub.refusals.record(Reason::Misdialled, address, &error);
         }
-        DialError::Untrusted(ref why) => {
-            hub.refusals.note(Reason::from(why), address, &error);
+        DialError::Untrusted(ref reason) => {
+            hub.refusals.record(Reason::from(reason), address, &error);
         }
         error => tracing::debug!(peer = %id, address, "no connection: {error}"),
     }

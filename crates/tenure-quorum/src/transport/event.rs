@@ -1,9 +1,9 @@
-//! What the transport tells the driver, and how the driver holds it back.
+//! The events that the transport sends to the driver, and flow control for them.
 
 use std::sync::Arc;
 
 use tenure_core::{Incarnation, NodeId, WallTime};
-use tenure_replica::{PeerFrame, Presence};
+use tenure_replica::{NodeInfo, PeerFrame};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::sender::ClientSender;
@@ -11,91 +11,90 @@ use crate::wire::{ClientFrame, Rejected};
 
 /// A relay at the other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MemberEnd {
+pub struct RelayPeer {
     /// The node.
     pub id: NodeId,
-    /// What the relay says of itself.
-    pub presence: Presence,
+    /// The relay's location and versions.
+    pub presence: NodeInfo,
 }
 
-/// Something happened on a connection. All events come through one channel, in the order in
-/// which they happened on each connection.
+/// An event on a connection. All events share one channel, and are ordered per connection.
 #[derive(Debug)]
 pub enum TransportEvent {
-    /// The first connection with this node exists, dialled or accepted.
+    /// The first connection with this node was established, in either direction.
     PeerUp {
         /// The node.
         id: NodeId,
-        /// This start of its process.
+        /// Identifies this run of its process.
         incarnation: Incarnation,
     },
-    /// A node dialled this one and says where it is reached itself.
+    /// A node dialled this one and advertised its address.
     PeerAt {
         /// The node.
         id: NodeId,
         /// `host:port`.
         address: String,
     },
-    /// A node of another cluster dialled this one, as a node of its own. Comes once per attempt, so twice a
-    /// second.
+    /// A node of another cluster dialled this one, expecting it to be a member. Emitted once per
+    /// attempt, so twice a second.
     Stranger {
-        /// Where that node is reached, `host:port`.
+        /// That node's address, `host:port`.
         address: String,
     },
     /// A frame arrived.
     PeerFrame {
         /// The node at the other end of the connection.
         link: NodeId,
-        /// What the node sent, perhaps for another node.
+        /// The frame, which may be addressed to another node.
         frame: PeerFrame,
-        /// Drop it when the frame was dealt with: the connection reads on then.
-        hold: Hold,
+        /// Drop this once the frame is processed, so that the connection keeps reading.
+        hold: FlowPermit,
     },
-    /// The last connection with this process of the node is gone. Comes after all its frames.
+    /// The last connection with this process of the node has closed. Follows all its frames.
     PeerDown {
         /// The node.
         id: NodeId,
-        /// The start of its process that was connected.
+        /// The run of its process that was connected.
         incarnation: Incarnation,
-        /// Whether the process is proved dead; [`TransportEvent::Died`] came before then, and
-        /// otherwise may still follow.
+        /// Whether the process is proved dead. If so, [`TransportEvent::Died`] was already emitted;
+        /// if not, it may still follow.
         proven: bool,
     },
-    /// This process is dead, by a pidfd that was taken race-free. May come more than once for
-    /// one process, and before or after the end of its connections. Of a client it comes when the
-    /// frames that came before it on the same connection were dealt with.
+    /// A pidfd, obtained race-free, proves that this process is dead. May be emitted more than
+    /// once, before or after its connections close. For a client, it is emitted only after the
+    /// earlier frames of the same connection have been processed.
     Died {
         /// The process, of a node or of a client.
         process: Incarnation,
-        /// When that was seen.
+        /// When the death was observed.
         observed: WallTime,
     },
-    /// A client is connected.
+    /// A client connected.
     ClientUp {
-        /// The transport's key of the connection, never used twice.
+        /// The connection's key, which is never reused.
         client: u64,
-        /// This start of its process.
+        /// Identifies this run of its process.
         process: Incarnation,
-        /// The node behind it, when it is a relay, which speaks for others, too.
-        member: Option<MemberEnd>,
-        /// Where its answers go.
+        /// Set if the client is a relay, which also sends requests for others.
+        member: Option<RelayPeer>,
+        /// Sends responses to the client.
         to: ClientSender,
     },
-    /// A client says something.
+    /// A client sent a frame.
     ClientFrame {
         /// The key of the connection.
         client: u64,
-        /// What the client says.
+        /// The frame.
         frame: ClientFrame,
-        /// Drop it when the frame was dealt with: the connection reads on then.
-        hold: Hold,
+        /// Drop this once the frame is processed, so that the connection keeps reading.
+        hold: FlowPermit,
     },
-    /// A client's connection is gone. Comes after all its frames.
+    /// A client's connection closed. Follows all its frames.
     ClientDown {
         /// The key of the connection.
         client: u64,
     },
-    /// A node that this one dialled refused it. Comes once per attempt, so twice a second.
+    /// A dialled node rejected this one. Emitted once per attempt, so twice a second.
     Rejected {
         /// The node that was dialled.
         peer: NodeId,
@@ -104,44 +103,44 @@ pub enum TransportEvent {
     },
 }
 
-/// Room that an event takes up in the budget of its connection. While too much of it is held,
-/// the connection is not read.
+/// An event's share of its connection's flow control budget. The connection is not read while the
+/// budget is exhausted.
 #[derive(Debug)]
-pub struct Hold {
+pub struct FlowPermit {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 #[cfg(test)]
-impl Hold {
-    /// A hold that takes up no room.
+impl FlowPermit {
+    /// A permit that uses no budget.
     pub(crate) fn none() -> Self {
         Self { _permit: None }
     }
 }
 
-/// The budget of one connection, in KiB of frames that the driver has not dealt with.
+/// One connection's budget for frames that the driver has not processed yet, in KiB.
 #[derive(Debug, Clone)]
-pub(crate) struct Flow {
+pub(crate) struct FlowControl {
     semaphore: Arc<Semaphore>,
     total: u32,
 }
 
-impl Flow {
+impl FlowControl {
     pub(crate) fn new(total_kib: u32) -> Self {
         Self { semaphore: Arc::new(Semaphore::new(total_kib as usize)), total: total_kib }
     }
 
-    /// Waits until there is room for so many bytes; a frame above the whole budget waits until
-    /// it is alone. Cancel safe.
-    pub(crate) async fn room_for(&self, bytes: usize) -> Hold {
+    /// Waits for enough budget for `bytes`. A frame larger than the budget waits for all of it.
+    /// Cancel safe.
+    pub(crate) async fn acquire(&self, bytes: usize) -> FlowPermit {
         let kib = u32::try_from(bytes / 1024 + 1).unwrap_or(u32::MAX).min(self.total);
         let permit = self.semaphore.clone().acquire_many_owned(kib).await;
         // The semaphore is never closed.
-        Hold { _permit: permit.ok() }
+        FlowPermit { _permit: permit.ok() }
     }
 
-    /// Waits until the driver has dealt with all that there was room for. Cancel safe.
-    pub(crate) async fn settled(&self) {
-        drop(self.room_for(usize::MAX).await);
+    /// Waits until the driver has released all permits. Cancel safe.
+    pub(crate) async fn drained(&self) {
+        drop(self.acquire(usize::MAX).await);
     }
 }

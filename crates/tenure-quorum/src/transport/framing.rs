@@ -1,13 +1,13 @@
 //! Length-prefixed messages over any byte stream.
 //!
 //! A message is a big-endian `u32` length and that many bytes of [`tenure_replica::encode`].
-//! The length is checked against the bound of its kind before anything is allocated, and the
-//! buffer of a long message grows as its bytes arrive: four bytes from a stranger cost nothing.
+//! The length is checked against the limit before anything is allocated, and the buffer grows only
+//! as bytes arrive, so a bogus length prefix costs no memory.
 
 use std::{io, sync::Arc, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
-use tenure_replica::{DecodeError, USUAL_BYTES, decode, encode_into};
+use tenure_replica::{DEFAULT_BUFFER_CAPACITY, DecodeError, decode, encode_into};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     time::{Instant, timeout_at},
@@ -15,14 +15,17 @@ use tokio::{
 
 use crate::wire::MAGIC;
 
-/// Bytes of the length before each message.
-const HEAD: usize = 4;
-/// What is asked from the stream at once, and what an idle connection keeps.
-const CHUNK: usize = 4 << 10;
-/// A long message is read in steps of at most this much.
-const STEP: usize = 64 << 10;
+#[doc(hidden)]
+pub use crate::compat::transport_framing::*;
 
-/// Why a message could not be read. The connection is of no further use.
+/// Size of the length prefix.
+const PREFIX_LEN: usize = 4;
+/// The minimum read size, and the buffer that an idle connection keeps.
+const MIN_READ_SIZE: usize = 4 << 10;
+/// The maximum that the buffer is grown by for one read.
+const MAX_READ_SIZE: usize = 64 << 10;
+
+/// Why a message could not be read. The connection is unusable afterwards.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The connection broke.
@@ -34,7 +37,7 @@ pub enum FrameError {
     /// The first bytes are not those of this protocol.
     #[error("this is not the tenure protocol (the first bytes are {0:02x?})")]
     Foreign([u8; 4]),
-    /// The message says that it is longer than its kind may be.
+    /// The length prefix exceeds the limit.
     #[error("a message of {length} bytes was announced, at most {max} are allowed")]
     Oversized {
         /// Bytes announced.
@@ -42,26 +45,27 @@ pub enum FrameError {
         /// Bytes allowed.
         max: u32,
     },
-    /// The message is not what was expected here.
+    /// The message cannot be decoded as the expected type.
     #[error(transparent)]
     Undecodable(#[from] DecodeError),
-    /// What should have arrived did not arrive in time.
-    #[error("what should have come did not come within {0:?}")]
+    /// The read timed out.
+    #[error("the expected data did not arrive within {0:?}")]
     Slow(Duration),
 }
 
 /// How long to wait for a message.
 #[derive(Debug, Clone, Copy)]
-pub enum Patience {
-    /// For ever for its first byte, then so long for all the rest: against strangers that send
-    /// little by little.
+pub enum ReadTimeout {
+    /// No limit for the first byte, then this limit for the whole message. Protects against peers
+    /// that trickle bytes.
     Whole(Duration),
-    /// So long for the next piece of it, also for the first: for an end that speaks regularly and
-    /// may have much to say.
+    /// An idle timeout for each read, including the first. For peers that send regularly and may
+    /// send large messages.
     Piece(Duration),
 }
 
-/// An encoded message behind its length, cheap to clone: it is encoded once for many receivers.
+/// An encoded message with its length prefix. Cheap to clone, so it is encoded once for many
+/// receivers.
 #[derive(Debug, Clone)]
 pub struct Packet {
     bytes: Arc<Vec<u8>>,
@@ -73,14 +77,14 @@ impl Packet {
     /// # Errors
     /// [`FrameError::Oversized`] when it is longer than `max` bytes; nothing was sent.
     pub fn new<T: Serialize>(message: &T, max: u32) -> Result<Self, FrameError> {
-        let mut bytes = Vec::with_capacity(USUAL_BYTES);
-        bytes.extend([0; HEAD]);
+        let mut bytes = Vec::with_capacity(DEFAULT_BUFFER_CAPACITY);
+        bytes.extend([0; PREFIX_LEN]);
         encode_into(message, &mut bytes);
-        let length = u32::try_from(bytes.len() - HEAD).unwrap_or(u32::MAX);
+        let length = u32::try_from(bytes.len() - PREFIX_LEN).unwrap_or(u32::MAX);
         if length > max {
             return Err(FrameError::Oversized { length, max });
         }
-        bytes[..HEAD].copy_from_slice(&length.to_be_bytes());
+        bytes[..PREFIX_LEN].copy_from_slice(&length.to_be_bytes());
         Ok(Self { bytes: Arc::new(bytes) })
     }
 
@@ -91,56 +95,59 @@ impl Packet {
     }
 
     /// What is left to write after `written` bytes.
-    pub(crate) fn rest(&self, written: usize) -> &[u8] {
+    pub(crate) fn remaining(&self, written: usize) -> &[u8] {
         &self.bytes[written..]
     }
 }
 
-/// Writes one message. Not cancel safe: when the future is dropped, part of the message may
-/// have been written and the connection is of no further use.
+/// Writes one message. Not cancel safe: dropping the future may leave a partial message, which
+/// makes the connection unusable.
 ///
 /// # Errors
 /// Whatever the stream reports.
-pub async fn write_packet<W: AsyncWrite + Unpin>(to: &mut W, packet: &Packet) -> io::Result<()> {
-    to.write_all(&packet.bytes).await?;
-    to.flush().await
+pub async fn write_packet<W: AsyncWrite + Unpin>(
+    writer: &mut W,
+    packet: &Packet,
+) -> io::Result<()> {
+    writer.write_all(&packet.bytes).await?;
+    writer.flush().await
 }
 
 /// Reads messages from a byte stream.
 #[derive(Debug)]
 pub struct FrameReader<R> {
-    from: R,
+    source: R,
     buffer: Vec<u8>,
     /// Bytes of `buffer` that were consumed.
     start: usize,
     max: u32,
-    patience: Patience,
-    /// When the message that is under way must be complete.
+    timeout: ReadTimeout,
+    /// The deadline for completing the current message.
     deadline: Option<Instant>,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Reads messages of at most `max` bytes.
-    pub fn new(from: R, max: u32, patience: Patience) -> Self {
-        Self { from, buffer: Vec::new(), start: 0, max, patience, deadline: None }
+    pub fn new(source: R, max: u32, timeout: ReadTimeout) -> Self {
+        Self { source, buffer: Vec::new(), start: 0, max, timeout, deadline: None }
     }
 
-    /// From now on other bounds hold.
-    pub fn expect(&mut self, max: u32, patience: Patience) {
-        (self.max, self.patience) = (max, patience);
+    /// Changes the size limit and the timeout.
+    pub fn set_limits(&mut self, max: u32, timeout: ReadTimeout) {
+        (self.max, self.timeout) = (max, timeout);
     }
 
-    /// Reads the first bytes of a connection. Cancel safe. False when it ended before any.
+    /// Reads the protocol's magic bytes. Returns false on EOF before the first byte. Cancel safe.
     ///
     /// # Errors
     /// [`FrameError::Foreign`] as soon as a byte differs, and what the stream reports.
     pub async fn magic(&mut self) -> Result<bool, FrameError> {
         loop {
-            let seen = &self.buffer[self.start..];
-            let compared = seen.len().min(MAGIC.len());
-            if seen[..compared] != MAGIC[..compared] {
+            let received = &self.buffer[self.start..];
+            let compared = received.len().min(MAGIC.len());
+            if received[..compared] != MAGIC[..compared] {
                 let mut first = [0; 4];
-                first[..compared].copy_from_slice(&seen[..compared]);
+                first[..compared].copy_from_slice(&received[..compared]);
                 return Err(FrameError::Foreign(first));
             }
             if compared == MAGIC.len() {
@@ -153,32 +160,32 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// The next message and the number of its bytes; none when the stream ended between two
-    /// messages. Cancel safe: what was read is kept.
+    /// Returns the next message and its length, or `None` on EOF between messages. Cancel safe:
+    /// partial data stays buffered.
     ///
     /// # Errors
     /// [`FrameError`]; the connection must be closed then.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<(T, usize)>, FrameError> {
         loop {
             let missing = match self.length()? {
-                Some(length) if self.available() >= HEAD + length => {
-                    let body = self.start + HEAD;
+                Some(length) if self.available() >= PREFIX_LEN + length => {
+                    let body = self.start + PREFIX_LEN;
                     let message = decode(&self.buffer[body..body + length])?;
-                    self.consume(HEAD + length);
+                    self.consume(PREFIX_LEN + length);
                     return Ok(Some((message, length)));
                 }
-                Some(length) => HEAD + length - self.available(),
-                None => HEAD - self.available(),
+                Some(length) => PREFIX_LEN + length - self.available(),
+                None => PREFIX_LEN - self.available(),
             };
             if self.fill(missing).await? == 0 {
-                return if self.is_between() { Ok(None) } else { Err(FrameError::Truncated) };
+                return if self.is_at_boundary() { Ok(None) } else { Err(FrameError::Truncated) };
             }
         }
     }
 
-    /// Whether no part of a message has arrived that was not read. After [`FrameError::Slow`] it can
-    /// be read on then.
-    pub(crate) fn is_between(&self) -> bool {
+    /// Whether no partial message is buffered. If so, reading may continue after
+    /// [`FrameError::Slow`].
+    pub(crate) fn is_at_boundary(&self) -> bool {
         self.available() == 0
     }
 
@@ -187,17 +194,17 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.buffer.capacity()
     }
 
-    /// Bytes of the message that is under way.
+    /// Number of buffered bytes that have not been consumed.
     pub(crate) fn available(&self) -> usize {
         self.buffer.len() - self.start
     }
 
-    /// Length of the message that is under way, once it is known.
+    /// Length of the current message, once its prefix has arrived.
     fn length(&self) -> Result<Option<usize>, FrameError> {
-        let Some(head) = self.buffer[self.start..].first_chunk::<HEAD>() else {
+        let Some(prefix) = self.buffer[self.start..].first_chunk::<PREFIX_LEN>() else {
             return Ok(None);
         };
-        let length = u32::from_be_bytes(*head);
+        let length = u32::from_be_bytes(*prefix);
         if length > self.max {
             return Err(FrameError::Oversized { length, max: self.max });
         }
@@ -209,19 +216,19 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             self.buffer.drain(..self.start);
             self.start = 0;
         }
-        self.buffer.reserve(missing.clamp(CHUNK, STEP));
-        let (deadline, patience) = match self.patience {
-            Patience::Whole(_) if self.buffer.is_empty() => {
-                return Ok(self.from.read_buf(&mut self.buffer).await?);
+        self.buffer.reserve(missing.clamp(MIN_READ_SIZE, MAX_READ_SIZE));
+        let (deadline, timeout) = match self.timeout {
+            ReadTimeout::Whole(_) if self.buffer.is_empty() => {
+                return Ok(self.source.read_buf(&mut self.buffer).await?);
             }
-            Patience::Whole(whole) => {
-                (*self.deadline.get_or_insert_with(|| Instant::now() + whole), whole)
+            ReadTimeout::Whole(total) => {
+                (*self.deadline.get_or_insert_with(|| Instant::now() + total), total)
             }
-            Patience::Piece(piece) => (Instant::now() + piece, piece),
+            ReadTimeout::Piece(idle) => (Instant::now() + idle, idle),
         };
-        match timeout_at(deadline, self.from.read_buf(&mut self.buffer)).await {
+        match timeout_at(deadline, self.source.read_buf(&mut self.buffer)).await {
             Ok(read) => Ok(read?),
-            Err(_) => Err(FrameError::Slow(patience)),
+            Err(_) => Err(FrameError::Slow(timeout)),
         }
     }
 
@@ -231,7 +238,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         if self.start == self.buffer.len() {
             self.buffer.clear();
             self.start = 0;
-            self.buffer.shrink_to(STEP);
+            self.buffer.shrink_to(MAX_READ_SIZE);
         }
     }
 }

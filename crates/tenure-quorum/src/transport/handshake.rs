@@ -1,4 +1,4 @@
-//! The first words on a connection, as the end that dials says them.
+//! The dialling side of the connection handshake.
 
 use std::{
     future::poll_fn, io, net::SocketAddr, path::Path, sync::Arc, task::Poll, time::Duration,
@@ -13,58 +13,59 @@ use tokio::{
 
 use super::{
     conn::{Conn, Stream},
-    framing::{FrameError, FrameReader, Packet, Patience},
-    host::{is_own, share_machine},
-    proof::Proof,
+    framing::{FrameError, FrameReader, Packet, ReadTimeout},
+    host::{is_own_socket, same_host},
+    proof::PeerPidfd,
 };
 use crate::{
     tls::{Bearer, Credentials, TlsError},
     wire::{
-        Dialler, Greeting, HELLO_DEADLINE, Hello, MAGIC, MAX_HELLO, PROTOCOL, Rejected, Welcome,
+        Dialler, Greeting, HELLO_TIMEOUT, Hello, MAGIC, MAX_HELLO, PROTOCOL, Rejected, Welcome,
     },
 };
 
-/// Between two attempts to connect with one address. Most answers come sooner, from other continents too.
-const AGAIN: Duration = Duration::from_millis(200);
+/// Delay between parallel connect attempts. Longer than most round trips, even intercontinental
+/// ones.
+const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(200);
 
 /// Where to dial.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Target<'a> {
     /// `host:port`.
     Tcp(&'a str),
-    /// A socket file.
+    /// The path of a Unix socket.
     Unix(&'a Path),
 }
 
-/// How to dial.
+/// Options for dialling.
 #[derive(Debug, Clone)]
-pub(crate) struct Dialling {
-    /// Until the connection exists, and again until the handshake is over.
-    pub(crate) deadline: Duration,
-    /// Silence after which the kernel gives the connection up.
-    pub(crate) silence: Duration,
-    /// Whether to go over to the unix socket of a node on this machine.
+pub(crate) struct DialOptions {
+    /// Timeout for connecting, and separately for the handshake.
+    pub(crate) timeout: Duration,
+    /// How long the kernel waits for an unresponsive peer before it drops the connection.
+    pub(crate) idle_timeout: Duration,
+    /// Whether to switch to the Unix socket of a node on this host.
     pub(crate) local_proof: bool,
-    /// With them, TCP connections are encrypted, and never anything else.
+    /// If set, TCP connections always use TLS.
     pub(crate) credentials: Option<Credentials>,
-    /// A name may stand for several addresses: which of them comes first.
-    pub(crate) turn: usize,
+    /// Which address to try first if the name resolves to several.
+    pub(crate) address_index: usize,
 }
 
-impl Dialling {
-    /// This way of dialling, with another address of a name first: whoever is behind the last one
-    /// may have taken the whole attempt.
-    pub(crate) fn in_turn(&self, turn: usize) -> Self {
-        Self { turn, ..self.clone() }
+impl DialOptions {
+    /// Returns these options with another first address, since the previous one may have used up
+    /// the whole timeout.
+    pub(crate) fn with_address_index(&self, address_index: usize) -> Self {
+        Self { address_index, ..self.clone() }
     }
 }
 
-/// Why dialling failed. Nothing was asked and nothing was changed.
+/// Why dialling failed. No request was sent and nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DialError {
     #[error("no connection within {0:?}")]
     TimedOut(Duration),
-    #[error("connected, but it said nothing within {0:?}")]
+    #[error("connected, but it did not respond within {0:?}")]
     Silent(Duration),
     #[error("cannot connect: {0}")]
     Io(#[from] io::Error),
@@ -72,9 +73,9 @@ pub(crate) enum DialError {
     Unresolved(String),
     #[error("refused: {0}")]
     Rejected(Rejected),
-    #[error("connected, but no answer can be read: {0}")]
+    #[error("connected, but the response cannot be read: {0}")]
     Frame(#[from] FrameError),
-    #[error("connected, but the connection was closed without a word")]
+    #[error("connected, but the connection was closed without a response")]
     Closed,
     #[error(
         "it reports no founding id: it is catching up, or belongs to a new cluster with the same peers"
@@ -89,72 +90,72 @@ pub(crate) enum DialError {
 }
 
 impl DialError {
-    /// Whether the two ends do not trust each other, which other certificates would mend.
-    pub(crate) fn is_distrust(&self) -> bool {
+    /// Whether authentication failed, which different certificates could fix.
+    pub(crate) fn is_auth_failure(&self) -> bool {
         match self {
             Self::Untrusted(_) | Self::Impostor { .. } => true,
-            Self::Rejected(why) => why.is_distrust(),
+            Self::Rejected(cause) => cause.is_distrust(),
             _ => false,
         }
     }
 
-    /// Whether the error speaks of what this end was given, or was not: then each node of the
-    /// cluster would say the same.
-    pub(crate) fn is_about_this_end(&self) -> bool {
+    /// Whether the error is caused by this end's TLS configuration, so that every node of the
+    /// cluster would report the same.
+    pub(crate) fn is_local_misconfiguration(&self) -> bool {
         match self {
-            Self::Rejected(why) => matches!(why, Rejected::Unencrypted | Rejected::Encrypted),
-            Self::Untrusted(why) => {
-                matches!(why, TlsError::Plain | TlsError::OtherCa | TlsError::Distrusted(_))
+            Self::Rejected(cause) => matches!(cause, Rejected::Unencrypted | Rejected::Encrypted),
+            Self::Untrusted(cause) => {
+                matches!(cause, TlsError::Plain | TlsError::OtherCa | TlsError::Distrusted(_))
             }
             _ => false,
         }
     }
 }
 
-/// An error of the connection may have a cause that says more.
-fn broken(error: io::Error) -> DialError {
+/// Extracts a TLS error from an I/O error, if it contains one.
+fn classify_io_error(error: io::Error) -> DialError {
     TlsError::within(&error).cloned().map_or_else(|| DialError::Io(error), DialError::Untrusted)
 }
 
-/// A connection with a node that said welcome.
+/// A connection that a node has accepted.
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) conn: Arc<Conn>,
     pub(crate) reader: FrameReader<Stream>,
     pub(crate) welcome: Welcome,
-    /// Of the death of that node; only nodes take it.
-    pub(crate) proof: Option<Proof>,
+    /// A pidfd of the peer. Only taken when the dialler is a node.
+    pub(crate) proof: Option<PeerPidfd>,
 }
 
-/// Dials, says hello, and goes over to the unix socket of a node on the same machine when
-/// there is one; if that fails, the first connection is kept. Cancel safe: a dropped attempt
-/// leaves a closed connection behind.
+/// Dials and runs the handshake. If the node is on this host, switches to its Unix socket, and
+/// keeps the first connection if that fails. Cancel safe: dropping the future closes the
+/// connection.
 pub(crate) async fn dial(
     target: Target<'_>,
     hello: &Hello,
-    how: &Dialling,
+    options: &DialOptions,
 ) -> Result<Connection, DialError> {
-    let first = dial_once(target, hello, how).await?;
-    if first.conn.is_unix() || !how.local_proof {
+    let first = dial_once(target, hello, options).await?;
+    if first.conn.is_unix() || !options.local_proof {
         return Ok(first);
     }
     let Some(socket) = first.welcome.socket.as_deref() else { return Ok(first) };
-    let there = &first.welcome.host;
-    if !share_machine(there, &hello.host) {
+    let peer_host = &first.welcome.host;
+    if !same_host(peer_host, &hello.host) {
         return Ok(first);
     }
-    // Containers may share the pid namespace, and each have a file of its own at that path.
-    if there.pid != std::process::id() && is_own(Path::new(socket)) {
+    // Containers may share a pid namespace and still have different files at that path.
+    if peer_host.pid != std::process::id() && is_own_socket(Path::new(socket)) {
         return Ok(first);
     }
-    match dial_once(Target::Unix(Path::new(socket)), hello, how).await {
+    match dial_once(Target::Unix(Path::new(socket)), hello, options).await {
         Ok(local)
             if local.welcome.id == first.welcome.id
                 && local.welcome.incarnation == first.welcome.incarnation =>
         {
             Ok(local)
         }
-        // As seen from a third container.
+        // From a third container, the path may lead to a different node.
         Ok(_) => {
             tracing::debug!(socket, "the unix socket is answered by another process: not used");
             Ok(first)
@@ -169,38 +170,38 @@ pub(crate) async fn dial(
 async fn dial_once(
     target: Target<'_>,
     hello: &Hello,
-    how: &Dialling,
+    options: &DialOptions,
 ) -> Result<Connection, DialError> {
     let is_node = matches!(hello.dialler, Dialler::Node { .. });
-    let connecting = timeout(how.deadline, connect(target, how));
-    let conn = connecting.await.map_err(|_| DialError::TimedOut(how.deadline))??;
+    let connecting = timeout(options.timeout, connect(target, options));
+    let conn = connecting.await.map_err(|_| DialError::TimedOut(options.timeout))??;
     let conn = Arc::new(conn);
-    let proof = if is_node && how.local_proof { Proof::take(&conn) } else { None };
-    let deadline = how.deadline.max(HELLO_DEADLINE);
-    let greeting = timeout(deadline, greet(&conn, hello, how.credentials.as_ref()));
+    let proof = if is_node && options.local_proof { PeerPidfd::open(&conn) } else { None };
+    let deadline = options.timeout.max(HELLO_TIMEOUT);
+    let greeting = timeout(deadline, exchange_hello(&conn, hello, options.credentials.as_ref()));
     let (welcome, reader) = greeting.await.map_err(|_| DialError::Silent(deadline))??;
-    let proof = proof.and_then(|proof| proof.of(&welcome.host, &hello.host));
+    let proof = proof.and_then(|proof| proof.verify(&welcome.host, &hello.host));
     Ok(Connection { conn, reader, welcome, proof })
 }
 
-async fn connect(target: Target<'_>, how: &Dialling) -> Result<Conn, DialError> {
+async fn connect(target: Target<'_>, options: &DialOptions) -> Result<Conn, DialError> {
     match target {
         Target::Tcp(address) => {
             let mut addresses = resolve(address).await?;
-            let first = how.turn % addresses.len().max(1);
+            let first = options.address_index % addresses.len().max(1);
             addresses.rotate_left(first);
-            let wrap = if how.credentials.is_some() { Conn::secure } else { Conn::tcp };
-            let stream = knock(&addresses).await?;
-            Ok(wrap(stream, how.silence)?)
+            let wrap = if options.credentials.is_some() { Conn::secure } else { Conn::tcp };
+            let stream = connect_staggered(&addresses).await?;
+            Ok(wrap(stream, options.idle_timeout)?)
         }
         Target::Unix(path) => Ok(connect_unix(path).await?),
     }
 }
 
-/// Connects to the first of these that answers. A packet that was lost the kernel sends again after a
-/// second, and then later and later. A network that stood still is back before that, and a lease may
-/// depend on it: so another attempt begins beside the last one every [`AGAIN`]. Cancel safe.
-async fn knock(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+/// Connects to the first address that responds. The kernel retransmits a lost SYN only after a
+/// second, and then backs off. A network stall can be shorter than that and a lease may depend on
+/// it, so a parallel attempt starts every [`CONNECT_ATTEMPT_DELAY`]. Cancel safe.
+async fn connect_staggered(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let mut attempts = Vec::new();
     loop {
         attempts.push(Box::pin(TcpStream::connect(addresses)));
@@ -208,7 +209,7 @@ async fn knock(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
             let mut ready = attempts.iter_mut().map(|attempt| attempt.as_mut().poll(cx));
             ready.find(Poll::is_ready).unwrap_or(Poll::Pending)
         });
-        if let Ok(connected) = timeout(AGAIN, first).await {
+        if let Ok(connected) = timeout(CONNECT_ATTEMPT_DELAY, first).await {
             return connected;
         }
     }
@@ -218,7 +219,7 @@ async fn connect_unix(path: &Path) -> io::Result<Conn> {
     loop {
         match UnixStream::connect(path).await {
             Ok(stream) => return Conn::unix(stream),
-            // The listener's queue is full; unlike with TCP the kernel does not wait.
+            // The listen backlog is full. Unlike with TCP, the kernel does not wait.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 sleep(Duration::from_millis(2)).await;
             }
@@ -227,7 +228,7 @@ async fn connect_unix(path: &Path) -> io::Result<Conn> {
     }
 }
 
-/// A name is looked up by the runtime's helper thread, off this one; an address is not.
+/// Resolves a host name on the runtime's blocking pool. An IP address is parsed directly.
 pub(crate) async fn resolve(address: &str) -> Result<Vec<SocketAddr>, DialError> {
     if let Ok(address) = address.parse() {
         return Ok(vec![address]);
@@ -239,22 +240,22 @@ pub(crate) async fn resolve(address: &str) -> Result<Vec<SocketAddr>, DialError>
     if found.is_empty() { Err(DialError::Unresolved(address.to_owned())) } else { Ok(found) }
 }
 
-async fn greet(
+async fn exchange_hello(
     conn: &Arc<Conn>,
     hello: &Hello,
     credentials: Option<&Credentials>,
 ) -> Result<(Welcome, FrameReader<Stream>), DialError> {
     if let Some(credentials) = credentials {
-        Box::pin(conn.dial_secure(credentials)).await.map_err(broken)?;
+        Box::pin(conn.connect_tls(credentials)).await.map_err(classify_io_error)?;
     }
     let mut stream = Stream(conn.clone());
     let packet = Packet::new(hello, MAX_HELLO)?;
-    // In one write: two would wake the node twice.
-    let first = [&MAGIC[..], packet.rest(0)].concat();
-    stream.write_all(&first).await.map_err(broken)?;
-    let mut reader = FrameReader::new(stream, MAX_HELLO, Patience::Whole(HELLO_DEADLINE));
+    // Use a single write: two would wake the node twice.
+    let first = [&MAGIC[..], packet.remaining(0)].concat();
+    stream.write_all(&first).await.map_err(classify_io_error)?;
+    let mut reader = FrameReader::new(stream, MAX_HELLO, ReadTimeout::Whole(HELLO_TIMEOUT));
     let greeting = reader.next::<Greeting>().await.map_err(|error| match error {
-        FrameError::Io(error) => broken(error),
+        FrameError::Io(error) => classify_io_error(error),
         error => DialError::Frame(error),
     })?;
     match greeting {

@@ -1,4 +1,4 @@
-//! The machine and the process that this is.
+//! Identifies this host and process.
 
 use std::{
     collections::BTreeSet,
@@ -13,9 +13,8 @@ use tenure_protocol::finder::Distance;
 
 use crate::wire::Host;
 
-/// Boot id, pid namespace and pid of this process. Where the kernel does not tell (no procfs),
-/// the boot id is random: then this process shares its machine with nobody, which only costs
-/// the fast path.
+/// Boot id, pid namespace and pid of this process. Without procfs the boot id is random, so no
+/// other process appears to be on the same host; that only disables the fast path.
 #[must_use]
 pub fn this_host() -> Host {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")
@@ -28,49 +27,49 @@ pub fn this_host() -> Host {
 }
 
 /// Whether processes on these two hosts can hold each other's pidfd.
-pub(crate) fn share_machine(one: &Host, other: &Host) -> bool {
-    one.boot == other.boot && one.pid_namespace == other.pid_namespace && one.pid_namespace != 0
+pub(crate) fn same_host(a: &Host, b: &Host) -> bool {
+    a.boot == b.boot && a.pid_namespace == b.pid_namespace && a.pid_namespace != 0
 }
 
-/// Whether this process listens on a socket file. Another one that names the same path means another
-/// file: it runs in another container.
-pub(crate) fn is_own(path: &Path) -> bool {
-    // A node of the first release names it as it was given.
-    std::path::absolute(path).is_ok_and(|path| own_files().contains(&path))
+/// Whether this process listens on this socket path. If another process advertises the same path,
+/// it runs in another container and means a different file.
+pub(crate) fn is_own_socket(path: &Path) -> bool {
+    // Nodes of the first release advertise the path as given, which may be relative.
+    std::path::absolute(path).is_ok_and(|path| own_socket_paths().contains(&path))
 }
 
-pub(super) fn own_files() -> MutexGuard<'static, BTreeSet<PathBuf>> {
-    static FILES: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-    FILES.lock().unwrap_or_else(PoisonError::into_inner)
+pub(super) fn own_socket_paths() -> MutexGuard<'static, BTreeSet<PathBuf>> {
+    static PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    PATHS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// How far apart processes on these two hosts are.
-pub(crate) fn distance(one: &Host, other: &Host) -> Distance {
-    if share_machine(one, other) {
+pub(crate) fn distance(a: &Host, b: &Host) -> Distance {
+    if same_host(a, b) {
         Distance::Here
-    } else if one.boot == other.boot {
+    } else if a.boot == b.boot {
         Distance::Beside
     } else {
         Distance::Elsewhere
     }
 }
 
-/// Draws the identity of this start of this process. Draw it once and pass it on.
+/// Generates a random id for this run of the process. Call it once and pass the result on.
 ///
 /// # Errors
-/// When the kernel has no randomness to give.
+/// If the kernel's random number generator fails.
 pub fn draw_incarnation() -> io::Result<Incarnation> {
     random_u64().map(Incarnation::from_random)
 }
 
-/// A random number, for seeds and names; nothing secret is made of it.
+/// A random number for seeds and names. Not used for secrets.
 ///
 /// # Errors
-/// When the kernel has no randomness to give.
+/// If the kernel's random number generator fails.
 pub fn random_u64() -> io::Result<u64> {
-    getrandom::u64().map_err(no_randomness)
+    getrandom::u64().map_err(rng_error)
 }
 
-fn no_randomness(error: getrandom::Error) -> io::Error {
+fn rng_error(error: getrandom::Error) -> io::Error {
     io::Error::other(format!("the system gives no random numbers: {error}"))
 }

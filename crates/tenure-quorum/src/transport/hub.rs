@@ -1,4 +1,5 @@
-//! What all connections of a node share, and which nodes and clients are connected.
+//! State shared by all connections of a node, including the registry of connected peers and
+//! clients.
 
 use std::{
     collections::BTreeMap,
@@ -18,39 +19,37 @@ use tokio::{
 };
 
 use super::{
-    admission::{Identity, Roll},
+    admission::{Identity, MemberTable},
+    client_certs::ClientCertificates,
     conn::Conn,
     event::TransportEvent,
     refusals::{Reason, Refusals},
-    shown::ClientCertificates,
 };
 use crate::{
     tls::Credentials,
     wire::{Rejected, Welcome},
 };
 
-/// Bounds and deadlines of the transport.
+/// Limits and timeouts of the transport.
 #[derive(Debug, Clone)]
-pub struct Settings {
-    /// A node that was silent for this long while it should have spoken is taken for gone: the
-    /// deadline of a connection attempt, half of `TCP_USER_TIMEOUT`, and half of the silence
-    /// after which a node's connection is closed. After a quarter of it another connection is tried
-    /// beside the present one. At least ten heartbeats. Default 2 s.
+pub struct TransportConfig {
+    /// The base timeout for an unresponsive node. It is the timeout of a connection attempt;
+    /// `TCP_USER_TIMEOUT` and the idle timeout of node connections are twice this. After a quarter
+    /// of it, a second connection is tried. Should be at least ten heartbeats. Default 2 s.
     pub limit: Duration,
-    /// Whether processes of one machine hold each other's pidfd, over unix sockets. Default
+    /// Whether processes on the same host use Unix sockets and hold each other's pidfd. Default
     /// true.
     pub local_proof: bool,
-    /// Most clients at once. Default 20 000, and at most half of the open files allowed.
+    /// Maximum number of clients. Default 20 000, capped at half the open file limit.
     pub max_clients: u32,
-    /// Most connections at once that have not introduced themselves; one more closes the oldest.
-    /// Default 256, and at most an eighth of the open files allowed.
+    /// Maximum number of connections in the handshake; exceeding it closes the oldest. Default 256,
+    /// capped at an eighth of the open file limit.
     pub max_strangers: usize,
-    /// With them, connections between machines are encrypted, and both ends show a certificate.
-    /// Default none.
+    /// If set, connections between hosts use mutual TLS. Default `None`.
     pub credentials: Option<Credentials>,
 }
 
-impl Default for Settings {
+impl Default for TransportConfig {
     fn default() -> Self {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::from(u32::MAX));
         let files = u32::try_from(files).unwrap_or(u32::MAX);
@@ -64,54 +63,54 @@ impl Default for Settings {
     }
 }
 
-impl Settings {
-    /// Silence after which a connection is given up.
-    pub(crate) fn silence(&self) -> Duration {
+impl TransportConfig {
+    /// Idle time after which a connection is closed.
+    pub(crate) fn idle_timeout(&self) -> Duration {
         self.limit * 2
     }
 
-    /// Silence after which it is doubtful that the present connections carry anything.
-    pub(crate) fn doubt(&self) -> Duration {
+    /// Idle time after which a peer's connections are suspect.
+    pub(crate) fn suspect_after(&self) -> Duration {
         self.limit / 4
     }
 }
 
-/// Most processes whose pidfd is watched after their connection ended.
-const LINGERING: usize = 512;
+/// Maximum number of pidfds that are still watched after their connection closed.
+const MAX_LINGERING_PIDFDS: usize = 512;
 
-/// A quorum leader on this machine has acted on a death by then.
-const LEADER_ACTS: Duration = Duration::from_millis(5);
+/// How long a quorum leader on this host is given to act on a death first.
+const LEADER_HEAD_START: Duration = Duration::from_millis(5);
 
-/// One process of another node, with all connections with it.
+/// One process of a peer node, and all connections with it.
 #[derive(Debug)]
-struct Presence {
+struct PeerState {
     incarnation: Incarnation,
     conns: BTreeMap<u64, (Arc<Conn>, bool)>,
     announced: bool,
     proven: bool,
-    /// What is sent to it may not arrive.
-    doubted: bool,
-    /// Frames that have come from it.
-    heard: Arc<AtomicU64>,
-    /// When another process came under its identity, and how many frames had come from it by then.
+    /// Frames sent to it may not be arriving.
+    suspect: bool,
+    /// Number of frames received from it.
+    frames_received: Arc<AtomicU64>,
+    /// When another process first claimed its identity, and the frame count at that time.
     contested: Option<(Instant, u64)>,
 }
 
-impl Presence {
+impl PeerState {
     fn new(incarnation: Incarnation) -> Self {
         Self {
             incarnation,
             conns: BTreeMap::new(),
             announced: false,
             proven: false,
-            doubted: false,
-            heard: Arc::default(),
+            suspect: false,
+            frames_received: Arc::default(),
             contested: None,
         }
     }
 
-    /// Whether the kernel would tell of its death.
-    fn is_watched(&self) -> bool {
+    /// Whether a pidfd would report its death.
+    fn has_pidfd(&self) -> bool {
         self.conns.values().any(|(_, proof)| *proof)
     }
 
@@ -119,30 +118,30 @@ impl Presence {
         self.conns.values().for_each(|(conn, _)| conn.close());
     }
 
-    /// Another process has come under its identity, perhaps not for the first time. If nothing was heard
-    /// of this one for so long since then, its connections are closed: a firewall may have forgotten
-    /// them while the host was started anew, and nobody would tell of their end.
-    fn contest(&mut self, patience: Duration) {
-        let heard = self.heard.load(Ordering::Relaxed);
+    /// Called each time another process claims this peer's identity. If no frame has arrived for
+    /// `grace` since such a claim, closes this peer's connections: its host may have rebooted while
+    /// a firewall silently dropped them.
+    fn on_duplicate(&mut self, grace: Duration) {
+        let frames_received = self.frames_received.load(Ordering::Relaxed);
         match self.contested {
-            Some((since, before)) if before == heard => {
-                if since.elapsed() >= patience {
+            Some((since, before)) if before == frames_received => {
+                if since.elapsed() >= grace {
                     self.close();
                 }
             }
-            _ => self.contested = Some((Instant::now(), heard)),
+            _ => self.contested = Some((Instant::now(), frames_received)),
         }
     }
 }
 
-/// Connections with a node: one that it has dialled, and one that this node has.
-const BOTH_WAYS: usize = 2;
+/// The normal number of connections with a peer: one in each direction.
+const CONNS_PER_PEER: usize = 2;
 
 /// The nodes and clients that are connected.
 #[derive(Debug, Default)]
-pub(crate) struct Room {
-    pub(crate) roll: Roll,
-    peers: BTreeMap<NodeId, Presence>,
+pub(crate) struct Registry {
+    pub(crate) members: MemberTable,
+    peers: BTreeMap<NodeId, PeerState>,
     clients: u32,
 }
 
@@ -154,32 +153,32 @@ pub(crate) struct Hub {
     pub(crate) founding: SetOnce<ClusterId>,
     /// The unix socket, when there is one.
     pub(crate) socket: Option<String>,
-    pub(crate) settings: Settings,
+    pub(crate) settings: TransportConfig,
     pub(crate) refusals: Refusals,
-    pub(crate) shown: ClientCertificates,
-    /// Whether nodes may come, or only clients.
-    pub(crate) takes_nodes: AtomicBool,
-    pub(crate) room: Mutex<Room>,
-    /// Wakes the diallers when a node has come that was not here.
+    pub(crate) client_certs: ClientCertificates,
+    /// Whether nodes may connect, or only clients.
+    pub(crate) accepts_nodes: AtomicBool,
+    pub(crate) registry: Mutex<Registry>,
+    /// Wakes the diallers when a new peer connects.
     pub(crate) arrivals: Notify,
-    /// Wakes the diallers when what one of them sends may not arrive.
-    doubts: Notify,
-    /// Places for pidfds whose connection ended.
+    /// Wakes the diallers when a peer becomes suspect.
+    suspect_changed: Notify,
+    /// Permits for watching a pidfd after its connection closed.
     pub(crate) lingering: Semaphore,
-    /// Another node that leads the quorum; 0 for none.
+    /// The id of the quorum leader if that is another node, otherwise 0.
     leader: AtomicU64,
-    /// Tells that it is another one now, or none.
+    /// Notified when the leader changes.
     leader_changed: Notify,
     events: UnboundedSender<TransportEvent>,
-    keys: AtomicU64,
-    strangers: Mutex<BTreeMap<u64, Arc<Conn>>>,
+    key_counter: AtomicU64,
+    pending: Mutex<BTreeMap<u64, Arc<Conn>>>,
 }
 
 impl Hub {
     pub(crate) fn new(
         identity: Identity,
         socket: Option<String>,
-        settings: Settings,
+        settings: TransportConfig,
         events: UnboundedSender<TransportEvent>,
     ) -> Self {
         Self {
@@ -188,58 +187,59 @@ impl Hub {
             socket,
             settings,
             refusals: Refusals::default(),
-            shown: ClientCertificates::default(),
-            takes_nodes: AtomicBool::new(true),
-            room: Mutex::default(),
+            client_certs: ClientCertificates::default(),
+            accepts_nodes: AtomicBool::new(true),
+            registry: Mutex::default(),
             arrivals: Notify::new(),
-            doubts: Notify::new(),
-            lingering: Semaphore::new(LINGERING),
+            suspect_changed: Notify::new(),
+            lingering: Semaphore::new(MAX_LINGERING_PIDFDS),
             leader: AtomicU64::new(0),
             leader_changed: Notify::new(),
             events,
-            keys: AtomicU64::new(1),
-            strangers: Mutex::default(),
+            key_counter: AtomicU64::new(1),
+            pending: Mutex::default(),
         }
     }
 
     pub(crate) fn next_key(&self) -> u64 {
-        self.keys.fetch_add(1, Ordering::Relaxed)
+        self.key_counter.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Tells the driver. False when it has gone; then so will this task: see [`Hub::closed`].
-    pub(crate) fn tell(&self, event: TransportEvent) -> bool {
+    /// Sends an event to the driver. Returns false if the driver has stopped; the calling task then
+    /// exits through [`Hub::closed`].
+    pub(crate) fn emit(&self, event: TransportEvent) -> bool {
         self.events.send(event).is_ok()
     }
 
-    /// Waits until the driver has gone. Cancel safe.
+    /// Waits until the driver has stopped. Cancel safe.
     pub(crate) async fn closed(&self) {
         self.events.closed().await;
     }
 
-    /// Notes a connection that has not introduced itself. When there are too many, the oldest is
-    /// closed: an honest one needs its place for a moment only.
-    pub(crate) fn let_wait(self: &Arc<Self>, conn: &Arc<Conn>) -> Stranger {
+    /// Registers a connection that has not completed the handshake. If there are too many, closes
+    /// the oldest: a legitimate peer finishes quickly.
+    pub(crate) fn register_pending(self: &Arc<Self>, conn: &Arc<Conn>) -> PendingGuard {
         let key = self.next_key();
-        let mut strangers = self.strangers.lock().unwrap_or_else(PoisonError::into_inner);
-        strangers.insert(key, conn.clone());
-        if strangers.len() > self.settings.max_strangers
-            && let Some((_, oldest)) = strangers.pop_first()
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        pending.insert(key, conn.clone());
+        if pending.len() > self.settings.max_strangers
+            && let Some((_, oldest)) = pending.pop_first()
         {
-            let who = oldest.other_end();
+            let peer_addr = oldest.peer_description();
             oldest.close();
-            self.refusals.note(Reason::Crowded, &who, &"too many silent connections");
+            self.refusals.record(Reason::Crowded, &peer_addr, &"too many silent connections");
         }
-        drop(strangers);
-        Stranger { hub: self.clone(), key }
+        drop(pending);
+        PendingGuard { hub: self.clone(), key }
     }
 
-    fn room(&self) -> MutexGuard<'_, Room> {
-        self.room.lock().unwrap_or_else(PoisonError::into_inner)
+    fn registry(&self) -> MutexGuard<'_, Registry> {
+        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The answer to an end that may stay.
+    /// The response to an admitted peer.
     pub(crate) fn welcome(&self) -> Welcome {
-        let welcome = self.identity.welcome(self.socket.as_deref(), self.room().clients);
+        let welcome = self.identity.welcome(self.socket.as_deref(), self.registry().clients);
         Welcome { founding: self.founding(), ..welcome }
     }
 
@@ -247,23 +247,23 @@ impl Hub {
         self.founding.get().copied()
     }
 
-    /// The members as the ledger shows them now. Connections of removed nodes are closed.
-    pub(crate) fn set_roll(&self, roll: Roll) {
-        let mut room = self.room();
-        for (&id, presence) in &room.peers {
-            if roll.removed(id) {
-                presence.close();
+    /// Updates the membership from the ledger, and closes the connections of removed nodes.
+    pub(crate) fn set_members(&self, members: MemberTable) {
+        let mut registry = self.registry();
+        for (&id, peer) in &registry.peers {
+            if members.is_removed(id) {
+                peer.close();
             }
         }
-        room.roll = roll;
+        registry.members = members;
     }
 
-    /// Whether this node would see a proof of that node's death.
-    pub(crate) fn proves(&self, id: NodeId) -> bool {
-        self.room().peers.get(&id).is_some_and(Presence::is_watched)
+    /// Whether this node holds a pidfd of that node.
+    pub(crate) fn can_prove_death(&self, id: NodeId) -> bool {
+        self.registry().peers.get(&id).is_some_and(PeerState::has_pidfd)
     }
 
-    /// Another node leads the quorum, or none.
+    /// Records which other node leads the quorum, if any.
     pub(crate) fn set_leader(&self, leader: Option<NodeId>) {
         let leader = leader.map_or(0, NodeId::get);
         if self.leader.swap(leader, Ordering::Relaxed) != leader {
@@ -271,214 +271,217 @@ impl Hub {
         }
     }
 
-    /// When another node of this machine leads the quorum, it sees the death of a third one for
-    /// itself: all that the others do about it now would only take the processor from it.
-    pub(crate) async fn let_leader_act(&self, dead: NodeId) {
+    /// Waits briefly if the quorum leader is another node on this host. It sees a third node's
+    /// death itself, and any work here would only compete with it for the CPU.
+    pub(crate) async fn yield_to_local_leader(&self, dead: NodeId) {
         let changed = self.leader_changed.notified();
         let leader = NodeId::new(self.leader.load(Ordering::Relaxed));
-        if leader.is_some_and(|leader| leader != dead && self.proves(leader)) {
-            let _ = timeout(LEADER_ACTS, changed).await;
+        if leader.is_some_and(|leader| leader != dead && self.can_prove_death(leader)) {
+            let _ = timeout(LEADER_HEAD_START, changed).await;
         }
     }
 
-    /// Whether a node is connected, in whichever direction.
-    pub(crate) fn is_here(&self, id: NodeId) -> bool {
-        self.room().peers.get(&id).is_some_and(|presence| presence.announced)
+    /// Whether a node is connected, in either direction.
+    pub(crate) fn is_connected(&self, id: NodeId) -> bool {
+        self.registry().peers.get(&id).is_some_and(|peer| peer.announced)
     }
 
-    /// What is sent to this node may not arrive.
-    pub(crate) fn doubt(&self, id: NodeId) {
-        if let Some(presence) = self.room().peers.get_mut(&id)
-            && !std::mem::replace(&mut presence.doubted, true)
+    /// Marks a peer as suspect: frames sent to it may not be arriving.
+    pub(crate) fn mark_suspect(&self, id: NodeId) {
+        if let Some(peer) = self.registry().peers.get_mut(&id)
+            && !std::mem::replace(&mut peer.suspect, true)
         {
-            self.doubts.notify_waiters();
+            self.suspect_changed.notify_waiters();
         }
     }
 
-    /// Whether [`Self::doubt`] was called for this node since this was last asked.
-    pub(crate) fn take_doubt(&self, id: NodeId) -> bool {
-        let mut room = self.room();
-        room.peers.get_mut(&id).is_some_and(|presence| std::mem::take(&mut presence.doubted))
+    /// Returns and clears the flag set by [`Self::doubt`].
+    pub(crate) fn take_suspect(&self, id: NodeId) -> bool {
+        let mut registry = self.registry();
+        registry.peers.get_mut(&id).is_some_and(|peer| std::mem::take(&mut peer.suspect))
     }
 
     /// Waits until [`Self::doubt`] is called for this node. Cancel safe.
-    pub(crate) async fn doubted(&self, id: NodeId) {
+    pub(crate) async fn wait_until_suspect(&self, id: NodeId) {
         loop {
-            let next = self.doubts.notified();
-            if self.take_doubt(id) {
+            let notified = self.suspect_changed.notified();
+            if self.take_suspect(id) {
                 return;
             }
-            next.await;
+            notified.await;
         }
     }
 
-    /// Whether this node's silence means nothing.
-    pub(crate) fn may_be_silent(&self, id: NodeId) -> bool {
-        self.room().roll.may_be_silent(id, self.identity.id)
+    /// Whether the connection with this node may be idle without indicating a failure.
+    pub(crate) fn may_be_idle(&self, id: NodeId) -> bool {
+        self.registry().members.may_be_idle(id, self.identity.id)
     }
 
     /// Whether the node with this id may have this name.
     pub(crate) fn check_name(&self, id: NodeId, name: &NodeName) -> Result<(), Rejected> {
-        self.room().roll.check_name(id, name)
+        self.registry().members.check_name(id, name)
     }
 
-    /// Whether a node that dials may come in.
+    /// Checks whether a dialling node may be admitted.
     pub(crate) fn check_node(
         &self,
         id: NodeId,
         name: &NodeName,
         directory: u64,
-        speaks: Versions,
+        supported: Versions,
     ) -> Result<(), Rejected> {
         if id == self.identity.id {
             return Err(Rejected::Duplicate { id });
         }
-        if !self.takes_nodes.load(Ordering::Relaxed) {
+        if !self.accepts_nodes.load(Ordering::Relaxed) {
             return Err(Rejected::NoLog { name: self.identity.name.clone() });
         }
-        let room = self.room();
-        room.roll.check(id, name, directory)?;
-        room.roll.check_version(speaks)
+        let registry = self.registry();
+        registry.members.check(id, name, directory)?;
+        registry.members.check_version(supported)
     }
 
-    /// Notes a connection with a node; an error when another process with its id is here, or when
-    /// it was removed since it was checked: nobody would close its connection any more. A process that
-    /// is not heard while this one tries again and again loses its place to it.
-    pub(crate) fn enter(
+    /// Registers a connection with a node. Fails if another process with its id is connected, or if
+    /// the node was removed since it was checked, because nothing would close the connection later.
+    /// A registered process that stays idle while a new one keeps retrying is replaced by it.
+    pub(crate) fn register_peer(
         self: &Arc<Self>,
         id: NodeId,
         incarnation: Incarnation,
         conn: &Arc<Conn>,
         proof: bool,
-    ) -> Result<Present, Rejected> {
+    ) -> Result<PeerGuard, Rejected> {
         let key = self.next_key();
-        let mut room = self.room();
-        if room.roll.removed(id) {
+        let mut registry = self.registry();
+        if registry.members.is_removed(id) {
             return Err(Rejected::NotMember { id });
         }
-        let speaks = !room.roll.may_be_silent(id, self.identity.id);
-        let presence = room.peers.entry(id).or_insert_with(|| Presence::new(incarnation));
-        if presence.incarnation != incarnation {
-            if speaks && !presence.is_watched() {
-                presence.contest(self.settings.limit / 2);
+        let expects_traffic = !registry.members.may_be_idle(id, self.identity.id);
+        let peer = registry.peers.entry(id).or_insert_with(|| PeerState::new(incarnation));
+        if peer.incarnation != incarnation {
+            if expects_traffic && !peer.has_pidfd() {
+                peer.on_duplicate(self.settings.limit / 2);
             }
             return Err(Rejected::Duplicate { id });
         }
-        presence.conns.insert(key, (conn.clone(), proof));
-        let (hub, heard) = (self.clone(), presence.heard.clone());
-        Ok(Present { hub, id, incarnation, key, heard })
+        peer.conns.insert(key, (conn.clone(), proof));
+        let hub = self.clone();
+        let frames_received = peer.frames_received.clone();
+        Ok(PeerGuard { hub, id, incarnation, key, frames_received })
     }
 
-    /// Notes a client; an error when there are too many.
-    pub(crate) fn enter_client(self: &Arc<Self>) -> Result<PresentClient, Rejected> {
+    /// Registers a client. Fails if there are too many.
+    pub(crate) fn register_client(self: &Arc<Self>) -> Result<ClientGuard, Rejected> {
         let max = self.settings.max_clients;
-        let mut room = self.room();
-        if room.clients >= max {
+        let mut registry = self.registry();
+        if registry.clients >= max {
             return Err(Rejected::Full { max });
         }
-        room.clients += 1;
-        drop(room);
-        Ok(PresentClient { awaits_founding: false, hub: self.clone(), key: self.next_key() })
+        registry.clients += 1;
+        drop(registry);
+        Ok(ClientGuard { awaits_founding: false, hub: self.clone(), key: self.next_key() })
     }
 }
 
-/// A connection with a node, as long as this value lives.
+/// Keeps a peer connection registered until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Present {
+pub(crate) struct PeerGuard {
     hub: Arc<Hub>,
     pub(crate) id: NodeId,
     pub(crate) incarnation: Incarnation,
     key: u64,
-    heard: Arc<AtomicU64>,
+    frames_received: Arc<AtomicU64>,
 }
 
-impl Present {
-    /// A frame has come from it.
-    pub(crate) fn heard(&self) {
-        self.heard.fetch_add(1, Ordering::Relaxed);
+impl PeerGuard {
+    /// Counts a received frame.
+    pub(crate) fn record_frame(&self) {
+        self.frames_received.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The handshake is over: the driver is told when this is the first connection.
+    /// Call after the handshake. Emits `PeerUp` if this is the peer's first connection.
     pub(crate) fn announce(&self) {
         let Self { id, incarnation, .. } = *self;
-        let mut room = self.hub.room();
-        let Some(presence) = room.peers.get_mut(&id) else { return };
-        if !presence.announced {
-            presence.announced = true;
-            self.hub.tell(TransportEvent::PeerUp { id, incarnation });
+        let mut registry = self.hub.registry();
+        let Some(peer) = registry.peers.get_mut(&id) else { return };
+        if !peer.announced {
+            peer.announced = true;
+            self.hub.emit(TransportEvent::PeerUp { id, incarnation });
             self.hub.arrivals.notify_waiters();
-        } else if presence.conns.len() > BOTH_WAYS {
-            // A node that dials although its connection is there hears nothing of this one.
-            presence.doubted = true;
-            self.hub.doubts.notify_waiters();
+        } else if peer.conns.len() > CONNS_PER_PEER {
+            // A peer that dials although it is already connected is not receiving this node's
+            // frames.
+            peer.suspect = true;
+            self.hub.suspect_changed.notify_waiters();
         }
     }
 
-    /// The process is dead: all its connections end, also those that a child of it holds open.
-    pub(crate) async fn died(&self, observed: WallTime) {
-        self.hub.let_leader_act(self.id).await;
-        self.hub.tell(TransportEvent::Died { process: self.incarnation, observed });
-        // The driver acts on it before anything is tidied up.
+    /// Reports the peer's death and closes all its connections, including those inherited by a
+    /// child.
+    pub(crate) async fn report_death(&self, observed: WallTime) {
+        self.hub.yield_to_local_leader(self.id).await;
+        self.hub.emit(TransportEvent::Died { process: self.incarnation, observed });
+        // Let the driver react before cleaning up.
         yield_now().await;
-        if let Some(presence) = self.hub.room().peers.get_mut(&self.id) {
-            presence.proven = true;
-            presence.close();
+        if let Some(peer) = self.hub.registry().peers.get_mut(&self.id) {
+            peer.proven = true;
+            peer.close();
         }
     }
 }
 
-impl Drop for Present {
+impl Drop for PeerGuard {
     fn drop(&mut self) {
         let Self { id, incarnation, key, .. } = *self;
-        let mut room = self.hub.room();
-        let Some(presence) = room.peers.get_mut(&id) else { return };
-        presence.conns.remove(&key);
-        if presence.conns.is_empty() {
-            let Presence { announced, proven, .. } = *presence;
-            room.peers.remove(&id);
+        let mut registry = self.hub.registry();
+        let Some(peer) = registry.peers.get_mut(&id) else { return };
+        peer.conns.remove(&key);
+        if peer.conns.is_empty() {
+            let PeerState { announced, proven, .. } = *peer;
+            registry.peers.remove(&id);
             if announced {
-                self.hub.tell(TransportEvent::PeerDown { id, incarnation, proven });
+                self.hub.emit(TransportEvent::PeerDown { id, incarnation, proven });
             }
         }
     }
 }
 
-/// A client's connection, as long as this value lives.
+/// Keeps a client connection registered until it is dropped.
 #[derive(Debug)]
-pub(crate) struct PresentClient {
+pub(crate) struct ClientGuard {
     /// The client must be sent the founding id as soon as it is known.
     pub(crate) awaits_founding: bool,
     hub: Arc<Hub>,
     pub(crate) key: u64,
 }
 
-impl Drop for PresentClient {
+impl Drop for ClientGuard {
     fn drop(&mut self) {
-        let mut room = self.hub.room();
-        room.clients = room.clients.saturating_sub(1);
+        let mut registry = self.hub.registry();
+        registry.clients = registry.clients.saturating_sub(1);
     }
 }
 
-/// A connection that has not introduced itself, as long as this value lives.
+/// Keeps a connection registered as pending until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Stranger {
+pub(crate) struct PendingGuard {
     hub: Arc<Hub>,
     key: u64,
 }
 
-impl Stranger {
-    /// Ends the wait. False when the connection was closed to make room.
-    pub(crate) fn leave(self) -> bool {
+impl PendingGuard {
+    /// Unregisters the connection. Returns false if it was already evicted.
+    pub(crate) fn finish(self) -> bool {
         self.remove()
     }
 
     fn remove(&self) -> bool {
-        let mut strangers = self.hub.strangers.lock().unwrap_or_else(PoisonError::into_inner);
-        strangers.remove(&self.key).is_some()
+        let mut pending = self.hub.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        pending.remove(&self.key).is_some()
     }
 }
 
-impl Drop for Stranger {
+impl Drop for PendingGuard {
     fn drop(&mut self) {
         self.remove();
     }
@@ -494,63 +497,67 @@ mod tests {
     };
 
     use super::{
-        super::tests::{PATIENCE, identity, node_id},
+        super::tests::{TEST_TIMEOUT, identity, node_id},
         *,
     };
     use crate::transport::unix::Unix;
 
     fn hub() -> (Arc<Hub>, UnboundedReceiver<TransportEvent>) {
-        let (events, told) = unbounded_channel();
-        (Arc::new(Hub::new(identity(1, 1), None, Settings::default(), events)), told)
+        let (events, receiver) = unbounded_channel();
+        (Arc::new(Hub::new(identity(1, 1), None, TransportConfig::default(), events)), receiver)
     }
 
-    fn enter(hub: &Arc<Hub>, id: u64, proof: bool) -> Present {
-        let (one, _) = UnixStream::pair().unwrap();
-        let conn = Arc::new(Conn::Unix(Unix::new(one).unwrap()));
-        hub.enter(node_id(id), Incarnation::from_random(id), &conn, proof).unwrap()
+    fn register_peer(hub: &Arc<Hub>, id: u64, proof: bool) -> PeerGuard {
+        let (stream, _) = UnixStream::pair().unwrap();
+        let conn = Arc::new(Conn::Unix(Unix::new(stream).unwrap()));
+        hub.register_peer(node_id(id), Incarnation::from_random(id), &conn, proof).unwrap()
     }
 
     async fn waits(hub: &Hub, dead: u64) -> bool {
         tokio::select! {
             biased;
-            () = hub.let_leader_act(node_id(dead)) => false,
+            () = hub.yield_to_local_leader(node_id(dead)) => false,
             () = ready(()) => true,
         }
     }
 
     #[tokio::test]
-    async fn a_death_waits_only_for_a_living_quorum_leader_that_sees_it_too() {
-        let (hub, _told) = hub();
-        let _present = [enter(&hub, 2, true), enter(&hub, 3, true), enter(&hub, 4, false)];
+    async fn death_report_is_delayed_only_for_a_live_local_quorum_leader() {
+        let (hub, _receiver) = hub();
+        let _guards = [
+            register_peer(&hub, 2, true),
+            register_peer(&hub, 3, true),
+            register_peer(&hub, 4, false),
+        ];
         assert!(!waits(&hub, 3).await, "no other node leads");
         hub.set_leader(Some(node_id(2)));
         assert!(waits(&hub, 3).await);
-        assert!(!waits(&hub, 2).await, "it is the leader's own");
+        assert!(!waits(&hub, 2).await, "the leader itself died");
         hub.set_leader(Some(node_id(4)));
         assert!(!waits(&hub, 3).await, "the leader is on another machine");
         // The quorum leader may be stopped, and never act.
         hub.set_leader(Some(node_id(2)));
-        let told = timeout(PATIENCE, hub.let_leader_act(node_id(3))).await;
-        assert!(told.is_ok(), "it waits for ever");
+        let result = timeout(TEST_TIMEOUT, hub.yield_to_local_leader(node_id(3))).await;
+        assert!(result.is_ok(), "it waits for ever");
     }
 
     #[tokio::test]
-    async fn a_death_that_waits_is_told_at_once_when_the_quorum_loses_its_leader() {
-        let (hub, mut told) = hub();
-        let _leader = enter(&hub, 2, true);
-        let dead = enter(&hub, 3, true);
+    async fn delayed_death_is_reported_when_the_quorum_loses_its_leader() {
+        let (hub, mut receiver) = hub();
+        let _leader = register_peer(&hub, 2, true);
+        let dead = register_peer(&hub, 3, true);
         hub.set_leader(Some(node_id(2)));
-        let mut death = std::pin::pin!(dead.died(WallTime::default()));
-        let mut news = async || {
+        let mut death = std::pin::pin!(dead.report_death(WallTime::default()));
+        let mut poll_event = async || {
             tokio::select! {
                 biased;
                 () = &mut death => {},
                 () = ready(()) => {},
             }
-            told.try_recv().is_ok()
+            receiver.try_recv().is_ok()
         };
-        assert!(!news().await);
+        assert!(!poll_event().await);
         hub.set_leader(None);
-        assert!(news().await);
+        assert!(poll_event().await);
     }
 }

@@ -1,4 +1,4 @@
-//! Where others reach this node: a TCP port, and a socket file for processes of this machine.
+//! A node's listeners: a TCP port, and a Unix socket for processes on this host.
 
 use std::{
     collections::BTreeSet,
@@ -19,38 +19,40 @@ use rustix::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{accept, backoff::Backoff, conn::Conn, host::own_files, hub::Hub, proof::Proof};
+use super::{
+    accept, backoff::Backoff, conn::Conn, host::own_socket_paths, hub::Hub, proof::PeerPidfd,
+};
 
-/// Connections that the kernel keeps until they are accepted; it may keep fewer.
+/// The requested listen backlog; the kernel may cap it.
 const BACKLOG: i32 = 4096;
-/// Longest path of a socket file, in bytes; the kernel allows no more.
+/// The kernel's limit for the path of a Unix socket, in bytes.
 const MAX_SOCKET_PATH: usize = 107;
-/// Connections that a listener accepts before everything else on this thread has its turn: hundreds that have
-/// lost another node come together, and a vote would wait behind all of their greetings.
-const IN_A_ROW: usize = 8;
-/// At most one line about failing accepts in this time.
-const LOG_EVERY: Duration = Duration::from_secs(10);
+/// Connections accepted before yielding to other tasks. Hundreds of clients reconnect at once when
+/// they lose another node, and a vote must not wait behind all their handshakes.
+const ACCEPT_BATCH_SIZE: usize = 8;
+/// Minimum interval between log lines about accept errors.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a node cannot listen. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// The address cannot be had.
+    /// The TCP address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Tcp {
         /// The address.
         address: String,
-        /// What the kernel or the resolver says.
+        /// The error from the kernel or the resolver.
         source: io::Error,
     },
-    /// The socket file cannot be made.
+    /// The Unix socket cannot be created.
     #[error("cannot listen on the socket file {path}: {source}")]
     Unix {
         /// The file.
         path: PathBuf,
-        /// What the kernel says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Another process answers on the socket file.
+    /// Another process is listening on the Unix socket.
     #[error("another process answers on the socket file {path}: is this node running already?")]
     InUse {
         /// The file.
@@ -62,37 +64,37 @@ pub enum BindError {
 /// removes the socket file.
 #[derive(Debug)]
 pub struct Listener {
-    /// One for each address of the name.
+    /// One listener per resolved address.
     pub(crate) tcp: Vec<TcpListener>,
     pub(crate) unix: Option<LocalListener>,
     address: SocketAddr,
 }
 
 impl Listener {
-    /// Listens on a TCP address (`host:port`, port 0 takes a free one) and, unless its path is
-    /// too long, on a socket file that only this user may use. A socket file on which nobody
-    /// answers is replaced. Needs no runtime, so it may be used on another thread later.
+    /// Listens on a TCP address (`host:port`; port 0 picks a free one) and, unless the path is too
+    /// long, on a Unix socket that only this user may use. Replaces a stale socket file. Needs no
+    /// runtime, so the listener can be moved to another thread.
     ///
     /// # Errors
     /// [`BindError`] with the address or the path.
     pub fn bind(address: &str, socket: Option<&Path>) -> Result<Self, BindError> {
-        let failed = |source| BindError::Tcp { address: address.to_owned(), source };
-        let tcp = bind_tcp(address).map_err(failed)?;
-        let bound = tcp[0].local_addr().map_err(failed)?;
+        let bind_error = |source| BindError::Tcp { address: address.to_owned(), source };
+        let tcp = bind_tcp(address).map_err(bind_error)?;
+        let bound = tcp[0].local_addr().map_err(bind_error)?;
         let unix = socket.map(LocalListener::bind).transpose()?.flatten();
         Ok(Self { tcp, unix, address: bound })
     }
 
     /// Whether only this machine can reach the TCP port.
     pub(crate) fn is_loopback_only(&self) -> bool {
-        self.tcp.iter().all(|tcp| tcp.local_addr().is_ok_and(|at| at.ip().is_loopback()))
+        self.tcp.iter().all(|tcp| tcp.local_addr().is_ok_and(|local| local.ip().is_loopback()))
     }
 
     /// Also listens on `address`, which becomes [`Listener::address`].
     pub(crate) fn add(&mut self, address: SocketAddr) -> Result<(), BindError> {
-        let failed =
+        let bind_error =
             |errno: Errno| BindError::Tcp { address: address.to_string(), source: errno.into() };
-        self.tcp.push(bind_one(address).map_err(failed)?);
+        self.tcp.push(bind_one(address).map_err(bind_error)?);
         self.address = address;
         Ok(())
     }
@@ -110,11 +112,12 @@ impl Listener {
     }
 }
 
-/// A name may stand for several addresses, and whoever is given it may try any of them. Not all need exist on this
-/// machine. Gives one at least.
+/// Binds all addresses of a name, since peers may try any of them. Skips those that do not exist on
+/// this host. Returns at least one listener.
 fn bind_tcp(address: &str) -> io::Result<Vec<TcpListener>> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    let (mut bound, mut tried) = (Vec::<TcpListener>::new(), BTreeSet::new());
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut bound = Vec::<TcpListener>::new();
+    let mut tried = BTreeSet::new();
     for mut address in address.to_socket_addrs()? {
         if address.port() == 0
             && let Some(first) = bound.first()
@@ -127,17 +130,17 @@ fn bind_tcp(address: &str) -> io::Result<Vec<TcpListener>> {
         match bind_one(address) {
             Ok(listener) => bound.push(listener),
             Err(Errno::ADDRINUSE) => return Err(Errno::ADDRINUSE.into()),
-            Err(errno) => last = errno.into(),
+            Err(errno) => last_error = errno.into(),
         }
     }
-    if bound.is_empty() { Err(last) } else { Ok(bound) }
+    if bound.is_empty() { Err(last_error) } else { Ok(bound) }
 }
 
 fn bind_one(address: SocketAddr) -> Result<TcpListener, Errno> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = socket_with(family, SocketType::STREAM, flags, None)?;
-    // A node that was restarted gets its port back although old connections linger.
+    // Lets a restarted node rebind its port while old connections are in `TIME_WAIT`.
     set_socket_reuseaddr(&socket, true)?;
     bind(&socket, &address)?;
     listen(&socket, BACKLOG)?;
@@ -152,52 +155,52 @@ pub(crate) struct LocalListener {
 
 impl LocalListener {
     fn bind(path: &Path) -> Result<Option<Self>, BindError> {
-        let failed = |source| BindError::Unix { path: path.to_owned(), source };
-        // Others are told of it, and may run in another directory.
-        let path = &std::path::absolute(path).map_err(failed)?;
-        // The name under which it is made is longer than the one under which it is found.
-        let mut fresh = path.to_owned().into_os_string();
-        fresh.push("~");
-        if fresh.len() > MAX_SOCKET_PATH {
+        let bind_error = |source| BindError::Unix { path: path.to_owned(), source };
+        // The path is advertised to processes that may have another working directory.
+        let path = &std::path::absolute(path).map_err(bind_error)?;
+        // Check the length of the temporary name, which is longer than the final one.
+        let mut temp_path = path.to_owned().into_os_string();
+        temp_path.push("~");
+        if temp_path.len() > MAX_SOCKET_PATH {
             tracing::warn!(
-                path = %path.display(), length = fresh.len(), max = MAX_SOCKET_PATH,
+                path = %path.display(), length = temp_path.len(), max = MAX_SOCKET_PATH,
                 "the path of the socket file is too long: local processes connect over TCP, \
                  and their death is found by lease only"
             );
             return Ok(None);
         }
-        if is_answered(path).map_err(failed)? {
+        if is_listening(path).map_err(bind_error)? {
             return Err(BindError::InUse { path: path.to_owned() });
         }
-        Self::replace(path, Path::new(&fresh)).map(Some).map_err(failed)
+        Self::replace(path, Path::new(&temp_path)).map(Some).map_err(bind_error)
     }
 
-    /// Makes the socket under another name, closes it to other users, and only then gives it
-    /// its name: nobody else can connect in between.
-    fn replace(path: &Path, fresh: &Path) -> io::Result<Self> {
-        match fs::remove_file(fresh) {
+    /// Creates the socket under a temporary name, restricts its permissions and then renames it, so
+    /// that no other user can connect in between.
+    fn replace(path: &Path, temp_path: &Path) -> io::Result<Self> {
+        match fs::remove_file(temp_path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
-        bind(&socket, &SocketAddrUnix::new(fresh)?)?;
-        fs::set_permissions(fresh, fs::Permissions::from_mode(0o600))?;
+        bind(&socket, &SocketAddrUnix::new(temp_path)?)?;
+        fs::set_permissions(temp_path, fs::Permissions::from_mode(0o600))?;
         listen(&socket, BACKLOG)?;
-        fs::rename(fresh, path)?;
-        Ok(Self { listener: UnixListener::from(socket), file: SocketFile::note(path) })
+        fs::rename(temp_path, path)?;
+        Ok(Self { listener: UnixListener::from(socket), file: SocketFile::register(path) })
     }
 }
 
-/// Whether a process listens on a socket file. Never waits for it.
+/// Whether a process is listening on a Unix socket. Never blocks.
 ///
 /// # Errors
-/// When that cannot be found out: this user may not connect there, for example.
-pub fn is_answered(path: &Path) -> io::Result<bool> {
+/// If that cannot be determined, for example because this user may not connect.
+pub fn is_listening(path: &Path) -> io::Result<bool> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
     match connect(&socket, &SocketAddrUnix::new(path)?) {
-        // With `AGAIN` the listener's queue is full: somebody listens, if slowly.
+        // `EAGAIN` means that the backlog is full, so there is a listener.
         Ok(()) | Err(Errno::AGAIN) => Ok(true),
         Err(Errno::NOENT | Errno::CONNREFUSED) => Ok(false),
         Err(errno) => Err(errno.into()),
@@ -209,81 +212,81 @@ pub fn is_answered(path: &Path) -> io::Result<bool> {
 pub(crate) struct SocketFile(PathBuf);
 
 impl SocketFile {
-    fn note(path: &Path) -> Self {
-        own_files().insert(path.to_owned());
+    fn register(path: &Path) -> Self {
+        own_socket_paths().insert(path.to_owned());
         Self(path.to_owned())
     }
 }
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        own_files().remove(&self.0);
+        own_socket_paths().remove(&self.0);
         // The file may have been removed with its directory.
         let _ = fs::remove_file(&self.0);
     }
 }
 
-/// Accepts on the TCP port until the driver has gone.
+/// Accepts TCP connections until the driver stops.
 pub(crate) async fn accept_tcp(hub: Arc<Hub>, listener: tokio::net::TcpListener) {
-    let mut trouble = Trouble::new("tcp");
+    let mut state = AcceptState::new("tcp");
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = hub.closed() => return,
         };
         let wrap = if hub.settings.credentials.is_some() { Conn::secure } else { Conn::tcp };
-        match accepted.and_then(|(stream, _)| wrap(stream, hub.settings.silence())) {
-            Ok(conn) => serve(&hub, conn, &mut trouble).await,
-            Err(error) => trouble.wait(&error).await,
+        match accepted.and_then(|(stream, _)| wrap(stream, hub.settings.idle_timeout())) {
+            Ok(conn) => serve(&hub, conn, &mut state).await,
+            Err(error) => state.back_off(&error).await,
         }
     }
 }
 
-/// Accepts on the socket file until the driver has gone.
+/// Accepts Unix socket connections until the driver stops.
 pub(crate) async fn accept_unix(hub: Arc<Hub>, listener: tokio::net::UnixListener) {
-    let mut trouble = Trouble::new("unix");
+    let mut state = AcceptState::new("unix");
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = hub.closed() => return,
         };
         match accepted.and_then(|(stream, _)| Conn::unix(stream)) {
-            Ok(conn) => serve(&hub, conn, &mut trouble).await,
-            Err(error) => trouble.wait(&error).await,
+            Ok(conn) => serve(&hub, conn, &mut state).await,
+            Err(error) => state.back_off(&error).await,
         }
     }
 }
 
-/// The pidfd is taken here, right after accept: the task that serves may run much later.
-async fn serve(hub: &Arc<Hub>, conn: Conn, trouble: &mut Trouble) {
-    trouble.backoff.reset();
-    let proof = if hub.settings.local_proof { Proof::take(&conn) } else { None };
-    tokio::spawn(accept::receive(hub.clone(), Arc::new(conn), proof));
-    trouble.in_a_row += 1;
-    if trouble.in_a_row == IN_A_ROW {
-        trouble.in_a_row = 0;
+/// Takes the pidfd right after accept, because the connection's task may run much later.
+async fn serve(hub: &Arc<Hub>, conn: Conn, state: &mut AcceptState) {
+    state.backoff.reset();
+    let proof = if hub.settings.local_proof { PeerPidfd::open(&conn) } else { None };
+    tokio::spawn(accept::handle_connection(hub.clone(), Arc::new(conn), proof));
+    state.accepted_since_yield += 1;
+    if state.accepted_since_yield == ACCEPT_BATCH_SIZE {
+        state.accepted_since_yield = 0;
         tokio::task::yield_now().await;
     }
 }
 
-/// Failing accepts: out of descriptors or memory. Existing connections go on; new ones wait in
-/// the kernel's queue.
-struct Trouble {
+/// State of an accept loop. It backs off when it runs out of descriptors or memory; existing
+/// connections continue, and new ones wait in the backlog.
+struct AcceptState {
     listener: &'static str,
     backoff: Backoff,
-    logged: Option<Instant>,
+    last_logged: Option<Instant>,
     /// Connections that were accepted since this last gave way.
-    in_a_row: usize,
+    accepted_since_yield: usize,
 }
 
-impl Trouble {
+impl AcceptState {
     fn new(listener: &'static str) -> Self {
         let backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
-        Self { listener, backoff, logged: None, in_a_row: 0 }
+        Self { listener, backoff, last_logged: None, accepted_since_yield: 0 }
     }
 
-    async fn wait(&mut self, error: &io::Error) {
-        // These concern one connection only.
+    async fn back_off(&mut self, error: &io::Error) {
+        // These errors only affect one connection.
         if matches!(
             error.kind(),
             io::ErrorKind::ConnectionAborted
@@ -293,10 +296,10 @@ impl Trouble {
         ) {
             return;
         }
-        if self.logged.is_none_or(|last| last.elapsed() >= LOG_EVERY) {
-            self.logged = Some(Instant::now());
+        if self.last_logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
+            self.last_logged = Some(Instant::now());
             tracing::error!(listener = self.listener, "cannot accept connections now: {error}");
         }
-        sleep(self.backoff.pause()).await;
+        sleep(self.backoff.next_delay()).await;
     }
 }

@@ -1,4 +1,4 @@
-//! A client in the process of its node: the same frames, through channels.
+//! In-process clients, which exchange the same frames over channels.
 
 use std::{
     pin::pin,
@@ -11,53 +11,54 @@ use tokio::sync::mpsc;
 use super::{
     LocalClient,
     client_conn::send_founding,
-    event::{Flow, TransportEvent},
+    event::{FlowControl, TransportEvent},
     hub::Hub,
-    sender::{CLIENT_BOUND, Channel, ClientSender},
+    sender::{CLIENT_QUEUE_LIMIT, Channel, ClientSender},
 };
 use crate::wire::{ClientFrame, NodeFrame};
 
-/// Questions that wait between a client and its node.
-const QUESTIONS: usize = 1024;
+/// Capacity of the request channel.
+const REQUEST_QUEUE_LEN: usize = 1024;
 
-/// The node's end of a connection without a socket, for [`super::Transport::attach`].
+/// The node's end of an in-process connection, for [`super::Transport::attach`].
 #[derive(Debug)]
-pub struct LocalEnds {
+pub struct LocalNodeEnd {
     process: Incarnation,
-    questions: mpsc::Receiver<ClientFrame>,
+    requests: mpsc::Receiver<ClientFrame>,
     frames: mpsc::Sender<NodeFrame>,
 }
 
-/// A connection between a client and a node in one process. `process` is the node's
-/// incarnation: when it dies, the other nodes see the client die.
+/// Creates a connection between a client and a node in one process. `process` is the node's
+/// incarnation, so the other nodes treat the node's death as the client's too.
 #[must_use]
-pub fn local_pair(process: Incarnation) -> (LocalClient, LocalEnds) {
-    let (questions, questions_read) = mpsc::channel(QUESTIONS);
-    let (frames, frames_read) = mpsc::channel(CLIENT_BOUND.packets);
-    let client = LocalClient { process, questions, frames: frames_read };
-    (client, LocalEnds { process, questions: questions_read, frames })
+pub fn local_pair(process: Incarnation) -> (LocalClient, LocalNodeEnd) {
+    let (requests, requests_rx) = mpsc::channel(REQUEST_QUEUE_LEN);
+    let (frames, frames_rx) = mpsc::channel(CLIENT_QUEUE_LIMIT.packets);
+    let client = LocalClient { process, questions: requests, frames: frames_rx };
+    (client, LocalNodeEnd { process, requests: requests_rx, frames })
 }
 
-/// Passes the questions of a client on until it goes or is dropped.
-pub(crate) async fn serve(hub: Arc<Hub>, ends: LocalEnds) {
-    let LocalEnds { process, mut questions, frames } = ends;
+/// Forwards a client's requests to the driver until the connection closes.
+pub(crate) async fn serve(hub: Arc<Hub>, node_end: LocalNodeEnd) {
+    let LocalNodeEnd { process, mut requests, frames } = node_end;
     let client = hub.next_key();
-    let way = Channel::Here(Arc::new(Mutex::new(Some(frames))));
+    let channel = Channel::InProcess(Arc::new(Mutex::new(Some(frames))));
     let refusals = hub.refusals.clone();
-    let (reads_parts, veiled_for) = (true, None);
-    let to = ClientSender { way, reads_parts, veiled_for, refusals };
-    hub.tell(TransportEvent::ClientUp { client, process, member: None, to: to.clone() });
-    let mut founding = pin!(send_founding(&hub, &to));
-    let flow = Flow::new(u32::try_from(QUESTIONS).unwrap_or(u32::MAX));
+    let reads_parts = true;
+    let redact_for = None;
+    let sender = ClientSender { channel, reads_parts, redact_for, refusals };
+    hub.emit(TransportEvent::ClientUp { client, process, member: None, to: sender.clone() });
+    let mut founding = pin!(send_founding(&hub, &sender));
+    let flow = FlowControl::new(u32::try_from(REQUEST_QUEUE_LEN).unwrap_or(u32::MAX));
     loop {
         let frame = tokio::select! {
-            frame = questions.recv() => frame,
+            frame = requests.recv() => frame,
             () = hub.closed() => None,
             () = &mut founding => None,
         };
         let Some(frame) = frame else { break };
-        let hold = flow.room_for(0).await;
-        hub.tell(TransportEvent::ClientFrame { client, frame, hold });
+        let permit = flow.acquire(0).await;
+        hub.emit(TransportEvent::ClientFrame { client, frame, hold: permit });
     }
-    hub.tell(TransportEvent::ClientDown { client });
+    hub.emit(TransportEvent::ClientDown { client });
 }

@@ -1,38 +1,39 @@
 //! Connections with other nodes and with clients.
 //!
-//! Each node dials every other one and **sends on the connection that it dialled**; it receives
-//! on those that it accepted. A dialled connection is read as well, so that its end is seen at
-//! once. Everything that happens becomes a [`TransportEvent`] in one channel; a connection is
-//! not read further while the driver holds too many of its frames.
+//! Each node dials every other node. It **sends on the connections that it dialled** and receives
+//! on those that it accepted. A dialled connection is also read, to detect a close immediately. All
+//! activity is reported as a [`TransportEvent`] on one channel. Reading from a connection pauses
+//! while the driver holds too many of its frames.
 //!
-//! Processes of one machine talk over the node's socket file. A node holds the pidfd of each process that
-//! is connected there, and of the nodes that it has dialled, taken race-free when the connection was made:
-//! a death is proved to it at once ([`TransportEvent::Died`]). The end of a connection alone is a hint, not
-//! a proof.
+//! Processes on the same host use the node's Unix socket. The node holds a pidfd, obtained
+//! race-free at connect time, for each process connected there and each local node that it dialled,
+//! so it has immediate proof when one dies ([`TransportEvent::Died`]). A closed connection alone is
+//! only a hint.
 //!
-//! A firewall that forgets a connection tells nobody. When the driver doubts a link
-//! ([`Transport::doubt`]), another connection is made beside the present one and replaces it once
-//! it was let in. The other node concludes that nothing of its own arrives, and does the same. A second
-//! process with the identity of one that is here is refused for as long as the first is heard.
+//! A firewall can drop a connection silently. When the driver suspects a link
+//! ([`Transport::mark_suspect`]), a second connection is opened and replaces the first once it is
+//! admitted. The peer infers that its own frames are not arriving, and does the same. A second
+//! process with the identity of a connected node is rejected as long as the first keeps sending.
 //!
-//! With certificates, what goes between machines is encrypted, and both ends prove who they are.
-//! Without them, other users of this machine may contend and look, and no more (`owner.rs`,
-//! `veil.rs`).
+//! With certificates, traffic between hosts is encrypted and both ends are authenticated. Without
+//! them, other local users may only campaign and observe (`owner.rs`, `redact.rs`).
 //!
-//! A stranger costs a bounded amount of memory until a deadline, then a counter and, now and
-//! then, a line in the log ([`Refusals`]).
+//! A connection that is not admitted uses bounded memory until a timeout. It is then counted, and
+//! logged with rate limiting ([`Refusals`]).
 //!
-//! Everything here is made for one thread: no call blocks, no helper thread is started except
-//! by the runtime itself to look up host names.
+//! The transport is designed for a single thread: no call blocks, and the only extra threads are
+//! the runtime's own, for DNS lookups.
 //!
-//! **Invariant:** nothing here decides anything about leadership; no deadline of a lease and no
-//! vote is known here.
+//! **Invariant:** the transport decides nothing about leadership, and knows no lease deadlines or
+//! votes.
 
 #[cfg(feature = "node")]
 mod accept;
 #[cfg(feature = "node")]
 mod admission;
 pub(crate) mod backoff;
+#[cfg(feature = "node")]
+mod client_certs;
 #[cfg(feature = "node")]
 mod client_conn;
 pub(crate) mod conn;
@@ -49,13 +50,16 @@ mod hub;
 mod listener;
 #[cfg(feature = "node")]
 mod local;
-#[cfg(feature = "node")]
-mod long;
 pub(crate) mod outbox;
+#[cfg(feature = "node")]
+mod oversized;
 mod owner;
 #[cfg(feature = "node")]
 mod peer;
 mod proof;
+#[cfg(feature = "node")]
+mod redact;
+pub(crate) mod refresh;
 #[cfg(feature = "node")]
 mod refusals;
 #[cfg_attr(not(feature = "tls"), path = "never_secure.rs")]
@@ -64,14 +68,9 @@ mod secure;
 mod sender;
 #[cfg(feature = "node")]
 mod server;
-#[cfg(feature = "node")]
-mod shown;
-pub(crate) mod term;
 #[cfg(test)]
 pub(crate) mod tests;
 mod unix;
-#[cfg(feature = "node")]
-mod veil;
 
 use tenure_core::Incarnation;
 use tokio::sync::mpsc;
@@ -84,14 +83,16 @@ pub use server::*;
 
 use crate::wire::{ClientFrame, NodeFrame};
 
-/// The client's end of a connection without a socket. Dropping it ends the connection.
+#[doc(hidden)]
+pub use crate::compat::transport::*;
+
+/// The client's end of an in-process connection. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct LocalClient {
-    /// The process that both share.
+    /// The process that the client and the node share.
     pub process: Incarnation,
-    /// Questions to the node.
+    /// Requests to the node.
     pub questions: mpsc::Sender<ClientFrame>,
-    /// Frames from the node; ends when the node has stopped or has dropped this client for not
-    /// reading.
+    /// Frames from the node. Closed when the node stops, or drops this client for not reading.
     pub frames: mpsc::Receiver<NodeFrame>,
 }

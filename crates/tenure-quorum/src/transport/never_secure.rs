@@ -1,5 +1,5 @@
-//! In place of `secure.rs` in a build without the feature `tls`. Such a build has no
-//! [`Credentials`], so nobody asks for a handshake; one that did would fail.
+//! Replaces `secure.rs` in a build without the `tls` feature. Such a build has no [`Credentials`],
+//! so no handshake is ever attempted; an attempt would fail.
 
 use std::{
     io::{self, IoSlice},
@@ -11,21 +11,21 @@ use tokio::{io::ReadBuf, net::TcpStream};
 
 use crate::tls::{Certificate, Credentials};
 
-/// A connection that was to be encrypted, and carries nothing.
-pub(crate) struct Secure {
+/// A connection that requires TLS. All I/O on it fails.
+pub(crate) struct TlsConn {
     pub(super) socket: TcpStream,
 }
 
-impl Secure {
+impl TlsConn {
     pub(super) fn new(socket: TcpStream) -> Self {
         Self { socket }
     }
 
-    pub(super) fn shown(&self) -> Option<&Certificate> {
+    pub(super) fn peer_certificate(&self) -> Option<&Certificate> {
         None
     }
 
-    pub(super) fn ends(&self) -> Option<WallTime> {
+    pub(super) fn cert_expiry(&self) -> Option<WallTime> {
         None
     }
 
@@ -34,11 +34,11 @@ impl Secure {
     }
 
     pub(super) async fn accept(&self, _: &Credentials) -> io::Result<()> {
-        refused()
+        unsupported()
     }
 
     pub(super) async fn dial(&self, _: &Credentials) -> io::Result<()> {
-        refused()
+        unsupported()
     }
 
     pub(super) fn poll_read(
@@ -46,14 +46,14 @@ impl Secure {
         _: &mut Context<'_>,
         _: &mut ReadBuf<'_>,
     ) -> Option<Poll<io::Result<()>>> {
-        Some(Poll::Ready(refused()))
+        Some(Poll::Ready(unsupported()))
     }
 
     pub(super) fn try_write(&self, _: &[IoSlice<'_>]) -> Option<io::Result<usize>> {
-        Some(refused())
+        Some(unsupported())
     }
 }
 
-fn refused<T>() -> io::Result<T> {
+fn unsupported<T>() -> io::Result<T> {
     Err(io::ErrorKind::Unsupported.into())
 }

@@ -1,8 +1,8 @@
-//! What waits to be written on one connection.
+//! The send queue of one connection.
 //!
-//! When nothing waits and the socket takes it, a message leaves within the call: no task is
-//! woken. What the socket does not take waits in a bounded queue, and the connection's task
-//! writes many messages with one call when the socket has room again.
+//! If the queue is empty and the socket is writable, a message is written inline without waking a
+//! task. The rest goes into a bounded queue, which the connection's task drains with vectored
+//! writes when the socket becomes writable.
 
 use std::{
     collections::VecDeque,
@@ -15,146 +15,147 @@ use std::{
 
 use super::{conn::Conn, framing::Packet};
 
-/// Most pieces given to the kernel at once; it takes no more than 1024.
-const SLICES: usize = 64;
+/// Maximum slices per vectored write. The kernel's limit is 1024.
+const MAX_IO_SLICES: usize = 64;
 
-/// Whether an eighth of what may wait does: what can be said later should be.
-pub(super) fn is_much(waits: usize, most: usize) -> bool {
-    waits > most / 8
+/// Whether the queue is more than an eighth full, so that deferrable messages should wait.
+pub(super) fn is_backlogged(queued: usize, max: usize) -> bool {
+    queued > max / 8
 }
 
-/// How much may wait.
+/// The capacity of a queue.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Bound {
+pub(crate) struct QueueLimit {
     pub(crate) packets: usize,
     pub(crate) bytes: usize,
 }
 
-/// More waits than may.
+/// The queue is full.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Overflow;
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct SendQueue {
     conn: Option<Arc<Conn>>,
     packets: VecDeque<Packet>,
     bytes: usize,
     /// Bytes of the first packet that were written.
     written: usize,
-    /// Packets that were dropped for want of room.
+    /// Packets dropped because the queue was full.
     dropped: u64,
-    /// Woken when the socket did not take everything.
-    driver: Option<Waker>,
+    /// Woken when a write would block.
+    waker: Option<Waker>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Outbox {
-    bound: Bound,
-    waiting: Mutex<Waiting>,
+    limit: QueueLimit,
+    queue: Mutex<SendQueue>,
 }
 
 impl Outbox {
-    /// Without a connection: whatever is pushed is lost.
-    pub(crate) fn new(bound: Bound) -> Self {
-        Self { bound, waiting: Mutex::default() }
+    /// Creates an outbox without a connection, which discards all packets.
+    pub(crate) fn new(limit: QueueLimit) -> Self {
+        Self { limit, queue: Mutex::default() }
     }
 
-    pub(crate) fn connected(bound: Bound, conn: Arc<Conn>) -> Self {
-        let outbox = Self::new(bound);
+    pub(crate) fn connected(limit: QueueLimit, conn: Arc<Conn>) -> Self {
+        let outbox = Self::new(limit);
         outbox.attach(conn);
         outbox
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, SendQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn attach(&self, conn: Arc<Conn>) {
-        self.lock().begin(Some(conn));
+        self.lock().reset(Some(conn));
     }
 
     pub(crate) fn detach(&self) {
-        self.lock().begin(None);
+        self.lock().reset(None);
     }
 
     pub(crate) fn is_attached(&self) -> bool {
         self.lock().conn.is_some()
     }
 
-    /// Whether much waits already.
+    /// Whether the queue is backlogged.
     pub(crate) fn is_busy(&self) -> bool {
-        let waiting = self.lock();
-        let Bound { packets, bytes } = self.bound;
-        is_much(waiting.packets.len(), packets) || is_much(waiting.bytes, bytes)
+        let queue = self.lock();
+        let QueueLimit { packets, bytes } = self.limit;
+        is_backlogged(queue.packets.len(), packets) || is_backlogged(queue.bytes, bytes)
     }
 
     /// Closes the connection; its task will notice.
     pub(crate) fn close(&self) {
-        let mut waiting = self.lock();
-        if let Some(conn) = waiting.conn.take() {
+        let mut queue = self.lock();
+        if let Some(conn) = queue.conn.take() {
             conn.close();
         }
-        waiting.begin(None);
+        queue.reset(None);
     }
 
-    /// Lets a packet wait, and makes room by dropping the oldest that cannot have begun to leave.
-    /// Gives the number of packets dropped by this call.
+    /// Queues a packet, dropping the oldest unstarted packets if the queue is full. Returns the
+    /// number dropped by this call.
     pub(crate) fn push_dropping(&self, packet: Packet) -> u64 {
-        let mut waiting = self.lock();
-        if waiting.conn.is_none() {
+        let mut queue = self.lock();
+        if queue.conn.is_none() {
             return 1;
         }
-        let before = waiting.dropped;
-        while !waiting.has_room(self.bound, &packet) {
-            // Where it is encrypted, a byte of the first one may have left that is not counted yet.
-            let Some(dropped) = waiting.packets.remove(1) else { break };
-            waiting.bytes -= dropped.wire_len();
-            waiting.dropped += 1;
+        let before = queue.dropped;
+        while !queue.has_capacity(self.limit, &packet) {
+            // Never drop the first packet: with TLS, one of its bytes may have been sent but not
+            // counted yet.
+            let Some(dropped) = queue.packets.remove(1) else { break };
+            queue.bytes -= dropped.wire_len();
+            queue.dropped += 1;
         }
-        waiting.push(packet);
-        waiting.dropped - before
+        queue.push(packet);
+        queue.dropped - before
     }
 
-    /// Lets a packet wait, or says that there is no room.
+    /// Queues a packet, or fails if the queue is full.
     pub(crate) fn push(&self, packet: Packet) -> Result<(), Overflow> {
-        let mut waiting = self.lock();
-        if !waiting.has_room(self.bound, &packet) {
+        let mut queue = self.lock();
+        if !queue.has_capacity(self.limit, &packet) {
             return Err(Overflow);
         }
-        if waiting.conn.is_some() {
-            waiting.push(packet);
+        if queue.conn.is_some() {
+            queue.push(packet);
         }
         Ok(())
     }
 
-    /// Writes what waits, as far as the socket takes it now.
+    /// Writes queued packets until the socket would block.
     pub(crate) fn flush(&self) {
-        let mut waiting = self.lock();
-        let Some(conn) = waiting.conn.clone() else { return };
-        while !waiting.packets.is_empty() {
-            match waiting.write_some(&conn) {
-                Ok(count) => waiting.wrote(count),
+        let mut queue = self.lock();
+        let Some(conn) = queue.conn.clone() else { return };
+        while !queue.packets.is_empty() {
+            match queue.write_some(&conn) {
+                Ok(count) => queue.advance(count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let driver = waiting.driver.take();
-                    drop(waiting);
-                    return driver.into_iter().for_each(Waker::wake);
+                    let waker = queue.waker.take();
+                    drop(queue);
+                    return waker.into_iter().for_each(Waker::wake);
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(_) => {
                     conn.close();
-                    return waiting.begin(None);
+                    return queue.reset(None);
                 }
             }
         }
     }
 
-    /// Writes what waits whenever the socket has room. Never ends; cancel safe.
+    /// Drains the queue whenever the socket is writable. Never returns; cancel safe.
     pub(crate) async fn drive(&self) {
         loop {
-            let conn = poll_fn(|context| self.lock().unfinished(context)).await;
+            let conn = poll_fn(|context| self.lock().poll_pending(context)).await;
             if conn.writable().await.is_err() {
-                // The runtime is about to end, or there is no descriptor to wait with: the other end dials
-                // again.
+                // The runtime is shutting down, or there is no free descriptor to poll with. The
+                // peer will reconnect.
                 self.close();
                 return pending().await;
             }
@@ -163,27 +164,27 @@ impl Outbox {
     }
 }
 
-impl Waiting {
-    /// Nothing waits any more; from now on it is for this connection.
-    fn begin(&mut self, conn: Option<Arc<Conn>>) {
-        *self = Self { conn, driver: self.driver.take(), ..Self::default() };
+impl SendQueue {
+    /// Clears the queue and switches to this connection.
+    fn reset(&mut self, conn: Option<Arc<Conn>>) {
+        *self = Self { conn, waker: self.waker.take(), ..Self::default() };
     }
 
-    /// The connection on which something waits for room.
-    fn unfinished(&mut self, context: &Context<'_>) -> Poll<Arc<Conn>> {
+    /// Returns the connection once there are packets to write.
+    fn poll_pending(&mut self, context: &Context<'_>) -> Poll<Arc<Conn>> {
         match &self.conn {
             Some(conn) if !self.packets.is_empty() => Poll::Ready(conn.clone()),
             _ => {
-                self.driver = Some(context.waker().clone());
+                self.waker = Some(context.waker().clone());
                 Poll::Pending
             }
         }
     }
 
-    /// A single packet always has room: a snapshot may be longer than the bound.
-    fn has_room(&self, bound: Bound, packet: &Packet) -> bool {
+    /// An empty queue accepts any packet, because a snapshot may exceed the limit.
+    fn has_capacity(&self, limit: QueueLimit, packet: &Packet) -> bool {
         self.packets.is_empty()
-            || (self.packets.len() < bound.packets && self.bytes + packet.wire_len() <= bound.bytes)
+            || (self.packets.len() < limit.packets && self.bytes + packet.wire_len() <= limit.bytes)
     }
 
     fn push(&mut self, packet: Packet) {
@@ -192,23 +193,24 @@ impl Waiting {
     }
 
     fn write_some(&self, conn: &Conn) -> io::Result<usize> {
-        let mut slices = [IoSlice::new(&[]); SLICES];
-        let (mut written, mut count) = (self.written, 0);
+        let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
+        let mut written = self.written;
+        let mut count = 0;
         for (slice, packet) in slices.iter_mut().zip(&self.packets) {
-            *slice = IoSlice::new(packet.rest(written));
+            *slice = IoSlice::new(packet.remaining(written));
             (written, count) = (0, count + 1);
         }
         conn.try_write(&slices[..count])
     }
 
-    fn wrote(&mut self, mut count: usize) {
+    fn advance(&mut self, mut count: usize) {
         while let Some(first) = self.packets.front() {
-            let left = first.wire_len() - self.written;
-            if count < left {
+            let remaining = first.wire_len() - self.written;
+            if count < remaining {
                 self.written += count;
                 return;
             }
-            count -= left;
+            count -= remaining;
             self.bytes -= first.wire_len();
             self.written = 0;
             self.packets.pop_front();
@@ -222,14 +224,14 @@ mod tests {
 
     use super::*;
 
-    /// Over an encrypted connection, the next packet would have lost its first byte.
+    /// With TLS, dropping it would make the next packet lose its first byte.
     #[tokio::test]
-    async fn what_was_offered_to_the_socket_is_not_dropped_for_what_comes_later() {
-        let (one, _other) = UnixStream::pair().unwrap();
-        let conn = Arc::new(Conn::unix(one).unwrap());
+    async fn packet_offered_to_the_socket_is_never_dropped() {
+        let (stream, _other) = UnixStream::pair().unwrap();
+        let conn = Arc::new(Conn::unix(stream).unwrap());
         conn.writable().await.unwrap();
         while conn.try_write(&[IoSlice::new(&[0; 4096])]).is_ok() {}
-        let outbox = Outbox::connected(Bound { packets: 1, bytes: 1 << 20 }, conn);
+        let outbox = Outbox::connected(QueueLimit { packets: 1, bytes: 1 << 20 }, conn);
         let dropped = ["first", "second", "third"].map(|text| {
             let dropped = outbox.push_dropping(Packet::new(&text, u32::MAX).unwrap());
             outbox.flush();

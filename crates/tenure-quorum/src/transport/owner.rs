@@ -1,12 +1,11 @@
-//! The user whose process is at the other end of a connection that never leaves this machine.
+//! Identifies the user at the other end of a local connection.
 //!
-//! A port on loopback is open to every user of the machine. Without certificates the kernel names
-//! the user: over a socket file by the credentials of the process, over TCP by the owner of the
-//! socket at the other end.
+//! Every local user can reach a loopback port. Without certificates, the kernel identifies the
+//! user: by `SO_PEERCRED` on a Unix socket, and by the owner of the peer's socket on TCP.
 //!
-//! That socket must be seen alive and connected: one that its process has closed has no owner any
-//! more, and the kernel shows it as root's. Afterwards this end must still be connected, too, or
-//! the same pair of ports might belong to another user by now.
+//! The peer's socket must be alive and connected, because the kernel reports a closed socket as
+//! owned by root. This end must also still be connected after the lookup, or another user might
+//! have reused the port pair.
 
 use std::{fs, io, net::IpAddr, net::SocketAddr};
 
@@ -20,27 +19,27 @@ use rustix::{
 
 use super::conn::Conn;
 
-/// The owner of a connection, as far as that decides what it may do beside speaking for itself.
+/// The peer's user, which determines what it may do besides acting for itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Owner {
-    /// The other end may speak as a node, and as an operator: it has a certificate, belongs to root
-    /// or to this node's own user, or comes from another machine, which is let in only by a node
-    /// that was told to trust them all.
+pub(crate) enum PeerUser {
+    /// The peer may act as a node or an operator. It has a certificate, runs as root or as this
+    /// node's user, or is on another host, which a node only admits if it is configured to trust
+    /// all hosts.
     Trusted,
-    /// The other end may do neither: it belongs to this user, as far as the kernel can tell.
+    /// The peer may do neither. Holds its uid, if the kernel reports one.
     Other(Option<u32>),
 }
 
-impl Owner {
+impl PeerUser {
     pub(crate) fn of(conn: &Conn) -> Self {
         let owner = match conn {
             Conn::Secure(_) => return Self::Trusted,
             Conn::Unix(_) => socket_peercred(conn).ok().map(|credentials| credentials.uid.as_raw()),
             Conn::Tcp(socket) => match (socket.peer_addr(), socket.local_addr()) {
-                (Ok(theirs), Ok(_)) if !theirs.ip().to_canonical().is_loopback() => {
+                (Ok(peer), Ok(_)) if !peer.ip().to_canonical().is_loopback() => {
                     return Self::Trusted;
                 }
-                (Ok(theirs), Ok(ours)) => SocketOwner::of(theirs, ours)
+                (Ok(peer), Ok(local)) => SocketOwner::of(peer, local)
                     .filter(|_| socket.peer_addr().is_ok())
                     .map(|owner| owner.user),
                 _ => None,
@@ -54,83 +53,86 @@ impl Owner {
     }
 }
 
-/// Who has a socket of this machine.
+/// The owner of a local socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SocketOwner {
-    /// The number of the user.
+    /// The uid.
     pub user: u32,
-    /// The number of the socket itself, as processes show it among their open files.
+    /// The socket's inode, as shown in `/proc/PID/fd`.
     pub inode: u32,
 }
 
 impl SocketOwner {
-    /// Who has the other end of a TCP connection; none when that is not on this machine, or closed.
+    /// The owner of the peer's end of a TCP connection; `None` if that is remote or closed.
     #[must_use]
-    pub fn of(theirs: SocketAddr, ours: SocketAddr) -> Option<Self> {
-        let canonical = |it: SocketAddr| SocketAddr::new(it.ip().to_canonical(), it.port());
-        let (theirs, ours) = (canonical(theirs), canonical(ours));
-        ask(theirs, ours).unwrap_or_else(|| look_up(theirs, ours))
+    pub fn of(peer: SocketAddr, local: SocketAddr) -> Option<Self> {
+        let canonical = |socket_addr: SocketAddr| {
+            SocketAddr::new(socket_addr.ip().to_canonical(), socket_addr.port())
+        };
+        let peer = canonical(peer);
+        let local = canonical(local);
+        query_owner(peer, local).unwrap_or_else(|| scan_proc_net(peer, local))
     }
 }
 
-/// What the kernel says of the socket at the other end. None when it does not answer such questions,
-/// as in some sandboxes, which know only the table.
+/// Looks up the peer's socket with `sock_diag`. Returns `None` if that is unsupported, as in some
+/// sandboxes, which only have `/proc/net/tcp`.
 ///
-/// Who has hung up has no socket any more. The table would say the same, but takes some 30 ms, in
-/// which the node does nothing else; and after an outage many come at once that have hung up.
-fn ask(theirs: SocketAddr, ours: SocketAddr) -> Option<Option<SocketOwner>> {
-    match ask_kernel(theirs, ours) {
+/// Returns `Some(None)` if the peer has disconnected. `/proc/net/tcp` would give the same result
+/// but blocks the node for about 30 ms, and after an outage many such connections arrive at once.
+fn query_owner(peer: SocketAddr, local: SocketAddr) -> Option<Option<SocketOwner>> {
+    match sock_diag(peer, local) {
         Ok(Some(socket)) => Some(socket.owner()),
-        // A kernel that knows this end would know the other one.
-        _ => matches!(ask_kernel(ours, theirs), Ok(Some(_))).then_some(None),
+        // If the kernel finds the local socket, `sock_diag` works and the peer's socket is gone.
+        _ => matches!(sock_diag(local, peer), Ok(Some(_))).then_some(None),
     }
 }
 
-/// Type of the question and of its answer; `SOCK_DIAG_BY_FAMILY` in linux/sock_diag.h.
-const BY_FAMILY: u16 = 20;
-/// `TCP_ESTABLISHED`.
-const ESTABLISHED: u8 = 1;
+/// The netlink message type of both request and response, from linux/sock_diag.h.
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+/// From the kernel's net/tcp_states.h.
+const TCP_ESTABLISHED: u8 = 1;
 
-/// What the kernel tells of a socket.
+/// The fields used from an `inet_diag_msg`.
 #[derive(Debug)]
-struct Socket {
+struct SocketInfo {
     state: u8,
     owner: SocketOwner,
 }
 
-impl Socket {
-    /// What is left of a closed one is shown as root's.
+impl SocketInfo {
+    /// The owner, unless the socket is closed: the kernel reports those as owned by root.
     fn owner(&self) -> Option<SocketOwner> {
-        (self.state == ESTABLISHED && self.owner.inode != 0).then_some(self.owner)
+        (self.state == TCP_ESTABLISHED && self.owner.inode != 0).then_some(self.owner)
     }
 }
 
-/// Asks for one socket, in microseconds however many there are.
-fn ask_kernel(theirs: SocketAddr, ours: SocketAddr) -> io::Result<Option<Socket>> {
+/// Queries a single socket. Takes microseconds, however many sockets exist.
+fn sock_diag(peer: SocketAddr, local: SocketAddr) -> io::Result<Option<SocketInfo>> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let kind = Some(netlink::SOCK_DIAG);
     let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, kind)?;
-    send(&socket, &question(theirs, ours), SendFlags::empty())?;
-    let mut answer = [0; 256];
-    // The kernel has answered before the call above returned.
-    let (_, length) = recv(&socket, &mut answer, RecvFlags::empty())?;
-    Ok(read(&answer[..length]))
+    send(&socket, &encode_request(peer, local), SendFlags::empty())?;
+    let mut response = [0; 256];
+    // The kernel queues the response before `send` returns.
+    let (_, length) = recv(&socket, &mut response, RecvFlags::empty())?;
+    Ok(parse_response(&response[..length]))
 }
 
 /// A `nlmsghdr` and an `inet_diag_req_v2` that names both ends of the connection.
-fn question(theirs: SocketAddr, ours: SocketAddr) -> Vec<u8> {
+fn encode_request(peer: SocketAddr, local: SocketAddr) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(72);
     bytes.extend(72_u32.to_ne_bytes());
-    bytes.extend(BY_FAMILY.to_ne_bytes());
-    // NLM_F_REQUEST, a number, and nobody's port.
+    bytes.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
+    // NLM_F_REQUEST, then a zero sequence number and port id.
     bytes.extend(1_u16.to_ne_bytes());
     bytes.extend([0; 8]);
     // The family, IPPROTO_TCP, no extensions, any state.
-    bytes.extend([if theirs.is_ipv4() { 2 } else { 10 }, 6, 0, 0]);
+    bytes.extend([if peer.is_ipv4() { 2 } else { 10 }, 6, 0, 0]);
     bytes.extend([0xff; 4]);
-    bytes.extend(theirs.port().to_be_bytes());
-    bytes.extend(ours.port().to_be_bytes());
-    for ip in [theirs.ip(), ours.ip()] {
+    bytes.extend(peer.port().to_be_bytes());
+    bytes.extend(local.port().to_be_bytes());
+    for ip in [peer.ip(), local.ip()] {
         let mut address = [0; 16];
         match ip {
             IpAddr::V4(ip) => address[..4].copy_from_slice(&ip.octets()),
@@ -144,36 +146,41 @@ fn question(theirs: SocketAddr, ours: SocketAddr) -> Vec<u8> {
     bytes
 }
 
-/// An `inet_diag_msg` behind a `nlmsghdr`.
-fn read(answer: &[u8]) -> Option<Socket> {
-    let word = |at: usize| answer.get(at..at + 4)?.try_into().ok().map(u32::from_ne_bytes);
-    let kind = answer.get(4..6)?.try_into().ok().map(u16::from_ne_bytes)?;
-    let (state, owner) = (*answer.get(17)?, SocketOwner { user: word(80)?, inode: word(84)? });
-    (kind == BY_FAMILY).then_some(Socket { state, owner })
+/// Parses a `nlmsghdr` followed by an `inet_diag_msg`.
+fn parse_response(response: &[u8]) -> Option<SocketInfo> {
+    let read_u32 =
+        |offset: usize| response.get(offset..offset + 4)?.try_into().ok().map(u32::from_ne_bytes);
+    let kind = response.get(4..6)?.try_into().ok().map(u16::from_ne_bytes)?;
+    let state = *response.get(17)?;
+    let owner = SocketOwner { user: read_u32(80)?, inode: read_u32(84)? };
+    (kind == SOCK_DIAG_BY_FAMILY).then_some(SocketInfo { state, owner })
 }
 
-/// Who has the socket at the other end, by the table of all connections.
-fn look_up(theirs: SocketAddr, ours: SocketAddr) -> Option<SocketOwner> {
+/// Finds the owner of the peer's socket by scanning `/proc/net/tcp` and `/proc/net/tcp6`.
+fn scan_proc_net(peer: SocketAddr, local: SocketAddr) -> Option<SocketOwner> {
     ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().find_map(|table| {
         let table = fs::read_to_string(table).ok()?;
         table.lines().find_map(|line| {
             let fields: Vec<_> = line.split_whitespace().collect();
-            let [_, local, remote, "01", _, _, _, user, _, inode, ..] = fields[..] else {
+            let [_, local_field, remote_field, "01", _, _, _, user, _, inode, ..] = fields[..]
+            else {
                 return None;
             };
-            let is_it = inode != "0" && address(local)? == theirs && address(remote)? == ours;
+            let matches = inode != "0"
+                && parse_proc_address(local_field)? == peer
+                && parse_proc_address(remote_field)? == local;
             let owner = SocketOwner { user: user.parse().ok()?, inode: inode.parse().ok()? };
-            is_it.then_some(owner)
+            matches.then_some(owner)
         })
     })
 }
 
-/// `0100007F:1CE8`: words in the order of this machine, then the port.
-fn address(text: &str) -> Option<SocketAddr> {
+/// Parses `0100007F:1CE8`: 32-bit words in native byte order, then the port.
+fn parse_proc_address(text: &str) -> Option<SocketAddr> {
     let (ip, port) = text.split_once(':')?;
     let mut octets = Vec::new();
-    for at in (0..ip.len()).step_by(8) {
-        octets.extend(u32::from_str_radix(ip.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    for offset in (0..ip.len()).step_by(8) {
+        octets.extend(u32::from_str_radix(ip.get(offset..offset + 8)?, 16).ok()?.to_ne_bytes());
     }
     let ip = match <[u8; 4]>::try_from(&octets[..]) {
         Ok(four) => IpAddr::from(four),
@@ -188,29 +195,30 @@ mod tests {
 
     use super::*;
 
-    /// Both ends of a connection, the one that dialled first.
+    /// Returns the dialling and the accepted end of a connection.
     fn connection(address: &str) -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind(address).unwrap();
-        let one = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        (one, listener.accept().unwrap().0)
+        let dialled = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        (dialled, listener.accept().unwrap().0)
     }
 
     #[test]
-    fn the_kernel_and_its_table_name_the_owner_of_a_living_socket_only() {
-        let me = Some(geteuid().as_raw());
+    fn sock_diag_and_proc_report_the_owner_of_live_sockets_only() {
+        let own_uid = Some(geteuid().as_raw());
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let (dialled, accepted) = connection(address);
-            let (theirs, ours) = (accepted.peer_addr().unwrap(), accepted.local_addr().unwrap());
-            let owner = ask(theirs, ours).unwrap();
-            assert_eq!(owner.map(|owner| owner.user), me, "{address}");
-            assert_eq!(look_up(theirs, ours), owner, "{address}");
-            // Seen the other way round it is this end.
-            let own = ask(ours, theirs).unwrap();
-            assert!(own != owner && own.map(|owner| owner.user) == me, "{address}");
+            let peer = accepted.peer_addr().unwrap();
+            let local = accepted.local_addr().unwrap();
+            let owner = query_owner(peer, local).unwrap();
+            assert_eq!(owner.map(|owner| owner.user), own_uid, "{address}");
+            assert_eq!(scan_proc_net(peer, local), owner, "{address}");
+            // Swapping the addresses finds this end's socket.
+            let own = query_owner(local, peer).unwrap();
+            assert!(own != owner && own.map(|owner| owner.user) == own_uid, "{address}");
             drop(dialled);
-            // The kernel itself says that the socket is gone: nobody has to read the table.
-            assert_eq!(ask(theirs, ours), Some(None), "{address}");
-            assert_eq!(look_up(theirs, ours), None, "{address}");
+            // `sock_diag` reports that the socket is gone, so no fallback to /proc is needed.
+            assert_eq!(query_owner(peer, local), Some(None), "{address}");
+            assert_eq!(scan_proc_net(peer, local), None, "{address}");
         }
     }
 }

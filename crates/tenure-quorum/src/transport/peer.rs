@@ -1,4 +1,4 @@
-//! A connection with another node: frames in on those accepted, frames out on those dialled.
+//! Serves connections with another node: reads from accepted ones and writes to dialled ones.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -8,148 +8,161 @@ use tokio::time::timeout;
 
 use super::{
     conn::Stream,
-    event::{Flow, TransportEvent},
+    event::{FlowControl, TransportEvent},
     framing::{FrameError, FrameReader},
-    hub::{Hub, Present},
+    hub::{Hub, PeerGuard},
     outbox::Outbox,
-    proof::Proof,
+    proof::PeerPidfd,
     refusals::Reason,
 };
 use crate::clock;
 
-/// Frames of one node that the driver may have before it, in KiB.
+/// Maximum unprocessed frames of one node, in KiB.
 const PEER_FLOW_KIB: u32 = 4 << 10;
-/// For how long a pidfd is watched after the end of its connection. A process that dumps core
-/// closes its sockets long before it is gone.
-const LINGER: Duration = Duration::from_secs(5);
-/// For how long the end of a connection waits for the proof, which follows some 20 us later as a
-/// rule. A takeover that begins with the proof asks nobody whether the quorum leader is missed.
-const PROOF_FOLLOWS: Duration = Duration::from_millis(1);
-/// For how long the last frames of a dead process are read.
-const DRAIN: Duration = Duration::from_secs(1);
+/// How long a pidfd is watched after its connection closes. A process that dumps core closes its
+/// sockets long before it exits.
+const PIDFD_LINGER: Duration = Duration::from_secs(5);
+/// How long a close waits for proof of death, which usually follows about 20 us later. A takeover
+/// that starts from the proof need not ask the other nodes whether they have lost the quorum
+/// leader.
+const PROOF_GRACE: Duration = Duration::from_millis(1);
+/// How long the remaining frames of a dead process are read.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reads the frames of a node until its connection ends.
+/// Reads a node's frames until its connection closes.
 pub(crate) async fn serve(
     hub: &Arc<Hub>,
     mut reader: FrameReader<Stream>,
-    present: Present,
-    proof: Option<Proof>,
+    guard: PeerGuard,
+    proof: Option<PeerPidfd>,
 ) {
-    let flow = Flow::new(PEER_FLOW_KIB);
-    let dead = tokio::select! {
+    let flow = FlowControl::new(PEER_FLOW_KIB);
+    let died_at = tokio::select! {
         biased;
-        () = receive(hub, &present, &mut reader, &flow) => None,
-        observed = death(proof.as_ref()) => Some(observed),
+        () = read_frames(hub, &guard, &mut reader, &flow) => None,
+        observed = wait_for_death(proof.as_ref()) => Some(observed),
         () = hub.closed() => return,
     };
-    if let Some(observed) = dead {
-        present.died(observed).await;
-        // The connection is shut now; what had arrived is still there.
-        let _ = timeout(DRAIN, receive(hub, &present, &mut reader, &flow)).await;
+    if let Some(observed) = died_at {
+        guard.report_death(observed).await;
+        // The connection is shut down, but frames that had already arrived can still be read.
+        let _ = timeout(DRAIN_TIMEOUT, read_frames(hub, &guard, &mut reader, &flow)).await;
         return;
     }
-    end(hub, present, proof).await;
+    on_closed(hub, guard, proof).await;
 }
 
-/// Sends on a connection that this node dialled until it ends. Nothing may arrive on it.
+/// Sends on a dialled connection until it closes. The peer must not send on it.
 pub(crate) async fn send(
     hub: &Arc<Hub>,
     outbox: &Outbox,
     mut reader: FrameReader<Stream>,
-    present: Present,
-    proof: Option<Proof>,
+    guard: PeerGuard,
+    proof: Option<PeerPidfd>,
 ) {
-    let dead = tokio::select! {
+    let died_at = tokio::select! {
         biased;
-        ended = reader.next::<PeerFrame>() => {
-            if let Ok(Some(_)) = ended {
-                note(hub, &present, Reason::Garbage, &"it answers where it should only listen");
+        result = reader.next::<PeerFrame>() => {
+            if let Ok(Some(_)) = result {
+                record_refusal(hub, &guard, Reason::Garbage, &"it sent a frame on a receive-only connection");
             }
             None
         }
-        observed = death(proof.as_ref()) => Some(observed),
+        observed = wait_for_death(proof.as_ref()) => Some(observed),
         () = outbox.drive() => None,
         () = hub.closed() => return,
     };
     outbox.detach();
-    match dead {
-        Some(observed) => present.died(observed).await,
-        None => end(hub, present, proof).await,
+    match died_at {
+        Some(observed) => guard.report_death(observed).await,
+        None => on_closed(hub, guard, proof).await,
     }
 }
 
-async fn receive(hub: &Arc<Hub>, present: &Present, reader: &mut FrameReader<Stream>, flow: &Flow) {
+async fn read_frames(
+    hub: &Arc<Hub>,
+    guard: &PeerGuard,
+    reader: &mut FrameReader<Stream>,
+    flow: &FlowControl,
+) {
     loop {
         let (frame, bytes) = match reader.next::<PeerFrame>().await {
             Ok(Some(message)) => message,
             Ok(None) => return,
-            // Over a network, the kernel asks meanwhile whether the other end is there.
-            Err(FrameError::Slow(_)) if reader.is_between() && hub.may_be_silent(present.id) => {
+            // TCP keepalives still detect a lost peer on an idle connection.
+            Err(FrameError::Slow(_)) if reader.is_at_boundary() && hub.may_be_idle(guard.id) => {
                 continue;
             }
-            Err(error) => return complain(hub, present, &error),
+            Err(error) => return report_read_error(hub, guard, &error),
         };
-        present.heard();
-        let hold = flow.room_for(bytes).await;
-        hub.tell(TransportEvent::PeerFrame { link: present.id, frame, hold });
+        guard.record_frame();
+        let permit = flow.acquire(bytes).await;
+        hub.emit(TransportEvent::PeerFrame { link: guard.id, frame, hold: permit });
     }
 }
 
-fn complain(hub: &Arc<Hub>, present: &Present, error: &FrameError) {
-    match Reason::of(error) {
-        Some(reason) => note(hub, present, reason, error),
-        None => tracing::debug!(peer = %present.id, "the connection ended: {error}"),
+fn report_read_error(hub: &Arc<Hub>, guard: &PeerGuard, error: &FrameError) {
+    match Reason::from_frame_error(error) {
+        Some(reason) => record_refusal(hub, guard, reason, error),
+        None => tracing::debug!(peer = %guard.id, "the connection ended: {error}"),
     }
 }
 
-fn note(hub: &Arc<Hub>, present: &Present, reason: Reason, why: &dyn std::fmt::Display) {
-    hub.refusals.note(reason, &format!("node {}", present.id), why);
+fn record_refusal(
+    hub: &Arc<Hub>,
+    guard: &PeerGuard,
+    reason: Reason,
+    detail: &dyn std::fmt::Display,
+) {
+    hub.refusals.record(reason, &format!("node {}", guard.id), detail);
 }
 
-/// When the process was seen dead; never, without a proof. Cancel safe.
-pub(crate) async fn death(proof: Option<&Proof>) -> WallTime {
+/// Waits for the process to die and returns the time. Never returns without a pidfd. Cancel safe.
+pub(crate) async fn wait_for_death(proof: Option<&PeerPidfd>) -> WallTime {
     match proof {
-        Some(proof) => proof.death().await,
+        Some(proof) => proof.wait_for_exit().await,
         None => std::future::pending().await,
     }
     clock::wall()
 }
 
-/// The connection ended, which is only a hint. Where a proof can follow, it is given a moment to
-/// come first; it still counts when it comes later.
-async fn end(hub: &Arc<Hub>, present: Present, proof: Option<Proof>) {
+/// Handles a closed connection, which is only a hint of death. With a pidfd, waits briefly so that
+/// the death is reported first; a later death is still reported.
+async fn on_closed(hub: &Arc<Hub>, guard: PeerGuard, proof: Option<PeerPidfd>) {
     if proof.is_some()
-        && let Ok(observed) = timeout(PROOF_FOLLOWS, death(proof.as_ref())).await
+        && let Ok(observed) = timeout(PROOF_GRACE, wait_for_death(proof.as_ref())).await
     {
-        return present.died(observed).await;
+        return guard.report_death(observed).await;
     }
-    let process = present.incarnation;
-    drop(present);
-    // The driver takes in what nodes have said before it takes in deaths.
+    let process = guard.incarnation;
+    drop(guard);
+    // No need to wait: the driver processes peer frames before deaths.
     tokio::spawn(linger(hub.clone(), process, proof, ready(())));
 }
 
-/// Watches a pidfd for a while after its connection ended. Its death is told after its last words.
+/// Watches a pidfd for a while after its connection closed. A death is reported once `drained`
+/// completes.
 pub(crate) async fn linger(
     hub: Arc<Hub>,
     process: Incarnation,
-    proof: Option<Proof>,
-    last_words: impl Future<Output = ()>,
+    proof: Option<PeerPidfd>,
+    drained: impl Future<Output = ()>,
 ) {
-    if let Some(observed) = late_death(&hub, proof).await {
-        last_words.await;
-        hub.tell(TransportEvent::Died { process, observed });
+    if let Some(observed) = wait_for_late_death(&hub, proof).await {
+        drained.await;
+        hub.emit(TransportEvent::Died { process, observed });
     }
 }
 
-/// The death that follows soon after the end of a connection, if one does. The pidfd is closed then.
-async fn late_death(hub: &Hub, proof: Option<Proof>) -> Option<WallTime> {
+/// Returns the time of death if the process dies soon after its connection closed. Closes the
+/// pidfd.
+async fn wait_for_late_death(hub: &Hub, proof: Option<PeerPidfd>) -> Option<WallTime> {
     let proof = proof?;
-    // With too many of them, the lease has to run out.
-    let _place = hub.lingering.try_acquire().ok()?;
+    // If too many pidfds are lingering, fall back to lease expiry.
+    let _permit = hub.lingering.try_acquire().ok()?;
     tokio::select! {
-        observed = death(Some(&proof)) => Some(observed),
-        () = tokio::time::sleep(LINGER) => None,
+        observed = wait_for_death(Some(&proof)) => Some(observed),
+        () = tokio::time::sleep(PIDFD_LINGER) => None,
         () = hub.closed() => None,
     }
 }

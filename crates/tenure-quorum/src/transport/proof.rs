@@ -1,10 +1,10 @@
 //! Proof that the process at the other end of a unix connection is dead.
 //!
-//! The kernel remembers the process that connected (or, seen from the other side, that listens),
-//! and gives out a pidfd of exactly that process: no number that could have been used again in
-//! between. It becomes readable when the last thread of the process is gone. It does not name the
-//! process that uses the socket now: an inherited socket of a dead process still speaks. So the pid
-//! that the other end claims in its handshake must be the one that the kernel remembers.
+//! The kernel remembers the process that connected (or, from the other side, that listens) and
+//! returns a pidfd of exactly that process, so pid reuse cannot interfere. The pidfd becomes
+//! readable when the process's last thread exits. It does not identify the socket's current user: a
+//! child can keep using a socket inherited from a dead process. So the pid that the peer claims in
+//! its handshake must match the one that the kernel recorded.
 
 use std::{io, os::fd::OwnedFd};
 
@@ -18,17 +18,17 @@ use tokio::io::{Interest, unix::AsyncFd};
 use super::conn::Conn;
 use crate::wire::Host;
 
-/// A pidfd of the process at the other end, taken race-free.
+/// A pidfd of the peer process, obtained race-free.
 #[derive(Debug)]
-pub(crate) struct Proof {
+pub(crate) struct PeerPidfd {
     pidfd: AsyncFd<OwnedFd>,
     pid: u32,
 }
 
-impl Proof {
-    /// Takes the pidfd. None for a TCP connection, when the process is gone already, or when
-    /// the kernel does not know how (before 6.5).
-    pub(crate) fn take(conn: &Conn) -> Option<Self> {
+impl PeerPidfd {
+    /// Gets the pidfd. Returns `None` for a TCP connection, if the process has already exited, or
+    /// if the kernel lacks `SO_PEERPIDFD` (before 6.5).
+    pub(crate) fn open(conn: &Conn) -> Option<Self> {
         if !conn.is_unix() {
             return None;
         }
@@ -37,10 +37,10 @@ impl Proof {
         Some(Self { pidfd: register(pidfd)?, pid })
     }
 
-    /// The proof, if it is about the process that said `Hello` or `Welcome` from `theirs`, seen
-    /// from `ours`.
-    pub(crate) fn of(self, theirs: &Host, ours: &Host) -> Option<Self> {
-        let same = super::host::share_machine(theirs, ours) && theirs.pid == self.pid;
+    /// Keeps the pidfd only if it refers to the process that `peer` describes in the handshake, and
+    /// that process is on the same host as `local`.
+    pub(crate) fn verify(self, peer: &Host, local: &Host) -> Option<Self> {
+        let same = super::host::same_host(peer, local) && peer.pid == self.pid;
         same.then_some(self)
     }
 
@@ -49,9 +49,9 @@ impl Proof {
         is_dead(self.pidfd.get_ref()).unwrap_or(false)
     }
 
-    /// Waits until the process is dead. Cancel safe. Never ends when the kernel refuses to
-    /// tell: then there is no proof, and the lease must run out.
-    pub(crate) async fn death(&self) {
+    /// Waits until the process is dead. Cancel safe. Never returns if polling fails: without proof,
+    /// the lease must expire.
+    pub(crate) async fn wait_for_exit(&self) {
         loop {
             let Ok(mut guard) = self.pidfd.readable().await else {
                 return std::future::pending().await;
@@ -64,8 +64,8 @@ impl Proof {
     }
 }
 
-/// The constructor is deprecated because a type could close its descriptor behind the
-/// runtime's back; its successor is `unsafe` and asks for just what `OwnedFd` promises.
+/// `with_interest` is deprecated because a type could close its descriptor without the runtime
+/// knowing. Its replacement is `unsafe`, and only requires what `OwnedFd` already guarantees.
 #[allow(deprecated)]
 pub(super) fn register(descriptor: OwnedFd) -> Option<AsyncFd<OwnedFd>> {
     AsyncFd::with_interest(descriptor, Interest::READABLE).ok()

@@ -1,4 +1,4 @@
-//! Connections that were refused, counted by reason and logged now and then.
+//! Counts refused connections by reason, and logs them with rate limiting.
 
 use std::{
     sync::{
@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use super::framing::FrameError;
 use crate::{tls::TlsError, wire::Rejected};
 
-/// At most one log line per reason in this time.
-const LOG_EVERY: Duration = Duration::from_secs(10);
+/// Minimum interval between log lines for one reason.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $reason:ident = $name:literal,)*) => {
@@ -27,7 +27,7 @@ macro_rules! reasons {
         impl Reason {
             const ALL: &[Self] = &[$(Self::$reason,)*];
 
-            /// The reason as one word, as in reports.
+            /// The reason's name in reports.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $(Self::$reason => $name,)* }
@@ -37,15 +37,15 @@ macro_rules! reasons {
 }
 
 reasons! {
-    /// The other end did not introduce itself in time, or fell silent in the middle of a message.
+    /// The peer timed out in the handshake or in the middle of a message.
     Silent = "silent",
-    /// The other end hung up before it was let in.
+    /// The peer disconnected during the handshake.
     Vanished = "vanished",
-    /// The other end does not speak this protocol, or speaks it wrongly.
+    /// The peer sent invalid data or uses another protocol.
     Garbage = "garbage",
-    /// The other end announced a message that is too long.
+    /// The peer announced an oversized message.
     Oversized = "oversized",
-    /// The other end speaks another version.
+    /// The peer uses an incompatible version.
     Protocol = "protocol",
     /// The other end belongs to another cluster.
     Cluster = "wrong_cluster",
@@ -59,17 +59,17 @@ reasons! {
     Directory = "other_directory",
     /// There are too many clients.
     Full = "full",
-    /// There were too many connections that had not introduced themselves; this was the oldest.
+    /// Too many connections were in the handshake, and this was the oldest.
     Crowded = "crowded",
     /// The client did not read what it was sent.
     SlowClient = "slow_client",
-    /// Another process answered at the address of a member.
+    /// An unexpected process responded at a member's address.
     Misdialled = "misdialled",
-    /// The other end does not encrypt, and connections with this node are encrypted.
+    /// The peer uses plaintext, but this node requires TLS.
     Unencrypted = "unencrypted",
-    /// The other end encrypts, and this node has no certificates.
+    /// The peer uses TLS, but this node has no certificates.
     Encrypted = "encrypted",
-    /// The other end showed no certificate.
+    /// The peer presented no certificate.
     NoCertificate = "no_certificate",
     /// The other end's certificate is from a CA that is not trusted here.
     OtherCa = "other_ca",
@@ -77,21 +77,21 @@ reasons! {
     Expired = "expired_certificate",
     /// The other end's certificate is not valid yet, or a clock is wrong.
     NotYetValid = "certificate_not_yet_valid",
-    /// The other end's certificate is not one for what it does, or cannot be used at all.
+    /// The peer's certificate is unusable, or not valid for its role.
     Certificate = "bad_certificate",
     /// The other end's certificate names another bearer.
     Bearer = "other_name",
-    /// A process of another user, without a certificate, as a node.
+    /// Another user's process tried to connect as a node without a certificate.
     OtherUser = "other_user",
     /// The other end does not trust the certificate of this node.
     Distrusted = "distrusted",
 }
 
 impl Reason {
-    /// Whether such a refusal happens where all is well: a relay that is to keep the log is dialled
-    /// before it has heard of that. A probe of the port, or a client that another node has answered
-    /// first, hangs up without a word.
-    fn is_usual(self) -> bool {
+    /// Whether this also happens in normal operation. A promoted relay is dialled before it learns
+    /// of its promotion. Port probes, and clients that got a faster response from another node,
+    /// disconnect without a handshake.
+    fn is_expected(self) -> bool {
         matches!(self, Self::NoLog | Self::Vanished)
     }
 }
@@ -131,9 +131,8 @@ impl From<&TlsError> for Reason {
 }
 
 impl Reason {
-    /// The reason behind a message that could not be read; none when the connection merely
-    /// broke.
-    pub(crate) fn of(error: &FrameError) -> Option<Self> {
+    /// Classifies a read error; `None` if the connection simply broke.
+    pub(crate) fn from_frame_error(error: &FrameError) -> Option<Self> {
         match error {
             FrameError::Io(error) => TlsError::within(error).map(Self::from),
             FrameError::Truncated => None,
@@ -153,7 +152,7 @@ pub struct Refusals {
 #[derive(Debug, Default)]
 struct Counters {
     counts: [AtomicU64; Reason::ALL.len()],
-    logged: Mutex<[Option<Instant>; Reason::ALL.len()]>,
+    last_logged: Mutex<[Option<Instant>; Reason::ALL.len()]>,
 }
 
 impl Refusals {
@@ -163,8 +162,7 @@ impl Refusals {
         self.shared.counts[reason as usize].load(Ordering::Relaxed)
     }
 
-    /// Everything that happened at least once, as [`crate::wire::ClusterView::refused`] wants
-    /// it.
+    /// All non-zero counters, in the format of [`crate::wire::ClusterView::refused`].
     #[must_use]
     pub fn counts(&self) -> Vec<(String, u64)> {
         let counted = Reason::ALL.iter().map(|&reason| (reason, self.count(reason)));
@@ -174,17 +172,18 @@ impl Refusals {
             .collect()
     }
 
-    /// Counts one, and logs it unless the same reason was logged a moment ago.
-    pub(crate) fn note(&self, reason: Reason, who: &str, why: &dyn std::fmt::Display) {
+    /// Counts a refusal, and logs it unless the same reason was logged recently.
+    pub(crate) fn record(&self, reason: Reason, peer: &str, why: &dyn std::fmt::Display) {
         let total = self.shared.counts[reason as usize].fetch_add(1, Ordering::Relaxed) + 1;
-        if reason.is_usual() {
-            return tracing::debug!(reason = reason.name(), from = who, "refused: {why}");
+        if reason.is_expected() {
+            return tracing::debug!(reason = reason.name(), from = peer, "refused: {why}");
         }
-        let mut logged = self.shared.logged.lock().unwrap_or_else(PoisonError::into_inner);
-        let last = &mut logged[reason as usize];
-        if last.is_none_or(|last| last.elapsed() >= LOG_EVERY) {
+        let mut last_logged =
+            self.shared.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = &mut last_logged[reason as usize];
+        if last.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             *last = Some(Instant::now());
-            tracing::warn!(reason = reason.name(), total, from = who, "connection refused: {why}");
+            tracing::warn!(reason = reason.name(), total, from = peer, "connection refused: {why}");
         }
     }
 }

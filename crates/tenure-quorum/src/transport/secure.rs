@@ -1,11 +1,10 @@
-//! TLS over a socket, behind the same two calls as a plain one: read what is there, write what
-//! fits.
+//! TLS over a socket, with the same non-blocking read and write calls as a plain one.
 //!
-//! The session (whose library does no I/O of its own) and the socket are kept in step by two rules.
-//! *What was decrypted is given out before the socket is asked again*: no reader waits for a socket
-//! while a message lies in the session. *A write is only reported in full when all of it has left*:
-//! the last byte is held back until then, so the writer calls again, and nothing encrypted is
-//! forgotten in the session.
+//! rustls does no I/O itself, and two rules keep it in step with the socket. *Decrypted data is
+//! returned before the socket is read again*, so a reader never waits while a message is buffered
+//! in the session. *A write is only reported as complete once all of it has been sent*: until then
+//! the last byte is left out of the count, so the writer calls again and no ciphertext is stranded
+//! in the session.
 
 use std::{
     io::{self, BufRead, IoSlice, Read, Write},
@@ -26,109 +25,114 @@ use crate::{
 };
 
 /// First byte of every TLS connection; [`crate::wire::MAGIC`] begins with another one.
-pub(crate) const HANDSHAKE: u8 = 0x16;
+pub(crate) const TLS_HANDSHAKE_BYTE: u8 = 0x16;
 
-/// A connection that is to be encrypted. Until its handshake it speaks plainly, so that an end that
-/// does not encrypt can be told so.
+/// A connection that requires TLS. It is plaintext until the handshake, so that a peer without TLS
+/// can be sent a rejection.
 #[derive(Debug)]
-pub(crate) struct Secure {
+pub(crate) struct TlsConn {
     pub(super) socket: TcpStream,
     session: OnceLock<Mutex<Session>>,
-    shown: OnceLock<Box<Certificate>>,
-    ends: OnceLock<WallTime>,
+    peer_certificate: OnceLock<Box<Certificate>>,
+    cert_expiry: OnceLock<WallTime>,
 }
 
 #[derive(Debug)]
 struct Session {
     tls: Connection,
     credentials: Credentials,
-    /// The credentials by which the other end was last found good, and until when it is.
+    /// The credentials generation against which the peer was last verified.
     generation: u64,
-    until: WallTime,
-    /// The first byte of the next write was taken already.
-    owed: bool,
+    peer_expiry: WallTime,
+    /// The first byte of the next write has already been passed to rustls.
+    first_byte_consumed: bool,
 }
 
-impl Secure {
+impl TlsConn {
     pub(super) fn new(socket: TcpStream) -> Self {
-        let (session, shown, ends) = (OnceLock::new(), OnceLock::new(), OnceLock::new());
-        Self { socket, session, shown, ends }
+        let session = OnceLock::new();
+        let peer_certificate = OnceLock::new();
+        let cert_expiry = OnceLock::new();
+        Self { socket, session, peer_certificate, cert_expiry }
     }
 
-    /// The other end's certificate, which has a bearer; none before the handshake.
-    pub(super) fn shown(&self) -> Option<&Certificate> {
-        self.shown.get().map(Box::as_ref)
+    /// The peer's certificate, which always has a bearer; `None` before the handshake.
+    pub(super) fn peer_certificate(&self) -> Option<&Certificate> {
+        self.peer_certificate.get().map(Box::as_ref)
     }
 
-    /// When the first of the two certificates ends; known to the end that dialled.
-    pub(super) fn ends(&self) -> Option<WallTime> {
-        self.ends.get().copied()
+    /// When the first of the two certificates expires. Only known on the dialling side.
+    pub(super) fn cert_expiry(&self) -> Option<WallTime> {
+        self.cert_expiry.get().copied()
     }
 
-    /// Whether bytes go through a session.
+    /// Whether a TLS session has started.
     pub(super) fn is_encrypted(&self) -> bool {
         self.session.get().is_some()
     }
 
-    /// Shakes hands with the end that dialled, unless it speaks plainly: then so does this end.
+    /// Runs the server side of the handshake. If the peer sends plaintext, the connection stays
+    /// plaintext.
     pub(super) async fn accept(&self, credentials: &Credentials) -> io::Result<()> {
         let mut first = [0];
         if self.socket.peek(&mut first).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if first[0] != HANDSHAKE {
+        if first[0] != TLS_HANDSHAKE_BYTE {
             return Ok(());
         }
         let generation = credentials.generation();
-        let trust = credentials.fresh().await;
-        let session = ServerConnection::new(trust.accepting.clone()).map_err(io::Error::other)?;
-        self.shake(session.into(), credentials, generation).await
+        let config = credentials.refresh().await;
+        let session =
+            ServerConnection::new(config.server_config.clone()).map_err(io::Error::other)?;
+        self.handshake(session.into(), credentials, generation).await
     }
 
-    /// Shakes hands with the end that was dialled.
+    /// Runs the client side of the handshake.
     pub(super) async fn dial(&self, credentials: &Credentials) -> io::Result<()> {
         let generation = credentials.generation();
-        let trust = credentials.fresh().await;
-        // Not sent, and not compared: the node says its name itself.
+        let config = credentials.refresh().await;
+        // A placeholder that is neither sent nor verified: the node sends its name in its welcome.
         let name = ServerName::try_from("tenure").map_err(io::Error::other)?;
-        let session = ClientConnection::new(trust.dialling.clone(), name);
-        self.shake(session.map_err(io::Error::other)?.into(), credentials, generation).await?;
+        let session = ClientConnection::new(config.client_config.clone(), name);
+        self.handshake(session.map_err(io::Error::other)?.into(), credentials, generation).await?;
         if let Some(session) = self.session.get() {
-            let ends = lock(session).until.min(trust.own.until);
-            self.ends.get_or_init(|| ends);
+            let cert_expiry = lock(session).peer_expiry.min(config.own.until);
+            self.cert_expiry.get_or_init(|| cert_expiry);
         }
         Ok(())
     }
 
-    async fn shake(
+    async fn handshake(
         &self,
         tls: Connection,
         credentials: &Credentials,
         generation: u64,
     ) -> io::Result<()> {
         let credentials = credentials.clone();
-        let until = WallTime::from_micros(u64::MAX);
-        let session = Session { tls, credentials, generation, until, owed: false };
+        let peer_expiry = WallTime::from_micros(u64::MAX);
+        let session =
+            Session { tls, credentials, generation, peer_expiry, first_byte_consumed: false };
         let session = self.session.get_or_init(|| Mutex::new(session));
         loop {
-            let next = lock(session).shake(&self.socket)?;
+            let next = lock(session).handshake(&self.socket)?;
             match next {
                 Some(interest) => _ = self.socket.ready(interest).await?,
                 None => break,
             }
         }
         let mut session = lock(session);
-        let Some(shown) = session.tls.peer_certificates().and_then(<[_]>::first) else {
+        let Some(der) = session.tls.peer_certificates().and_then(<[_]>::first) else {
             return Err(TlsError::NoCertificate.into());
         };
-        let certificate = Certificate::read(shown)?;
-        session.until = certificate.until;
+        let certificate = Certificate::read(der)?;
+        session.peer_expiry = certificate.until;
         certificate.bearer.as_ref().ok_or(TlsError::Nameless)?;
-        self.shown.get_or_init(|| Box::new(certificate));
+        self.peer_certificate.get_or_init(|| Box::new(certificate));
         Ok(())
     }
 
-    /// As [`tokio::io::AsyncRead::poll_read`]; none when nothing is encrypted here.
+    /// Like [`tokio::io::AsyncRead::poll_read`]; `None` if there is no TLS session.
     pub(super) fn poll_read(
         &self,
         cx: &mut Context<'_>,
@@ -136,7 +140,7 @@ impl Secure {
     ) -> Option<Poll<io::Result<()>>> {
         let session = self.session.get()?;
         Some(loop {
-            match lock(session).give(buffer) {
+            match lock(session).read_plaintext(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => break Poll::Ready(result),
             }
@@ -153,8 +157,8 @@ impl Secure {
         })
     }
 
-    /// Writes as much as the socket takes; none when nothing is encrypted here. After an error that
-    /// says that it would block, and after a part was written, the same bytes must come again.
+    /// Writes as much as the socket accepts; `None` if there is no TLS session. After `WouldBlock`
+    /// or a partial write, the caller must retry with the same remaining bytes.
     pub(super) fn try_write(&self, slices: &[IoSlice<'_>]) -> Option<io::Result<usize>> {
         Some(lock(self.session.get()?).write(&self.socket, slices))
     }
@@ -165,8 +169,8 @@ fn lock(session: &Mutex<Session>) -> MutexGuard<'_, Session> {
 }
 
 impl Session {
-    /// Goes on with the handshake; what to wait for, or none when it is over.
-    fn shake(&mut self, socket: &TcpStream) -> io::Result<Option<Interest>> {
+    /// Advances the handshake. Returns the readiness to wait for, or `None` when it is complete.
+    fn handshake(&mut self, socket: &TcpStream) -> io::Result<Option<Interest>> {
         loop {
             match self.flush(socket) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -186,8 +190,8 @@ impl Session {
         }
     }
 
-    /// Gives out what was decrypted. It would block when there is none.
-    fn give(&mut self, buffer: &mut ReadBuf<'_>) -> io::Result<()> {
+    /// Reads decrypted data. Returns `WouldBlock` if there is none.
+    fn read_plaintext(&mut self, buffer: &mut ReadBuf<'_>) -> io::Result<()> {
         let before = buffer.filled().len();
         while buffer.remaining() > 0 {
             let mut reader = self.tls.reader();
@@ -197,8 +201,8 @@ impl Session {
                     buffer.put_slice(&chunk[..count]);
                     count
                 }
-                // A process that dies says no goodbye. Messages have lengths, so a connection that
-                // somebody else cut off is noticed, and the end of a connection means nothing else.
+                // A process that dies sends no close_notify. Treating this as EOF is safe: messages
+                // are length-prefixed, so truncation is detected, and a close has no other meaning.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
                 Err(error) if buffer.filled().len() == before => return Err(error),
                 Err(_) => 0,
@@ -211,87 +215,87 @@ impl Session {
         Ok(())
     }
 
-    /// Takes what the socket has, once.
+    /// Reads from the socket once and processes the TLS records.
     fn receive(&mut self, socket: &TcpStream) -> io::Result<()> {
-        if self.tls.read_tls(&mut Socket(socket))? == 0 && self.tls.is_handshaking() {
+        if self.tls.read_tls(&mut NonBlockingSocket(socket))? == 0 && self.tls.is_handshaking() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if let Err(error) = self.tls.process_new_packets() {
-            // The other end is told why, if it still listens.
+            // Try to send the alert to the peer.
             let _ = self.flush(socket);
-            return Err(TlsError::of(&error, &self.credentials.present().own).into());
+            return Err(TlsError::from_rustls(&error, &self.credentials.current().own).into());
         }
-        self.check()
+        self.revalidate_peer()
     }
 
     fn write(&mut self, socket: &TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.check()?;
+        self.revalidate_peer()?;
         self.flush(socket)?;
-        let owed = usize::from(std::mem::take(&mut self.owed));
-        let taken = if owed == 0 {
+        let skip = usize::from(std::mem::take(&mut self.first_byte_consumed));
+        let taken = if skip == 0 {
             self.tls.writer().write_vectored(slices)?
         } else {
             let mut rest = slices.to_vec();
             let mut rest = rest.as_mut_slice();
-            IoSlice::advance_slices(&mut rest, owed);
+            IoSlice::advance_slices(&mut rest, skip);
             self.tls.writer().write_vectored(rest)?
         };
-        match (self.flush(socket), owed + taken) {
+        match (self.flush(socket), skip + taken) {
             (Ok(()), count) => Ok(count),
             (Err(error), count) if error.kind() == io::ErrorKind::WouldBlock => {
-                self.owed = true;
+                self.first_byte_consumed = true;
                 if count > 1 { Ok(count - 1) } else { Err(error) }
             }
             (Err(error), _) => Err(error),
         }
     }
 
-    /// Sends what was encrypted.
+    /// Sends pending ciphertext.
     fn flush(&mut self, socket: &TcpStream) -> io::Result<()> {
         while self.tls.wants_write() {
-            match self.tls.write_tls(&mut Socket(socket)) {
+            match self.tls.write_tls(&mut NonBlockingSocket(socket)) {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(error),
-                Err(error) => return Err(self.last_words(socket).unwrap_or(error)),
+                Err(error) => return Err(self.read_final_alert(socket).unwrap_or(error)),
             }
         }
         Ok(())
     }
 
-    /// Why the other end has closed the connection, when it has said so before.
-    fn last_words(&mut self, socket: &TcpStream) -> Option<io::Error> {
-        while self.tls.read_tls(&mut Remainder(socket)).ok()? > 0 {
+    /// Reads the alert that the peer sent before it closed the connection, if any.
+    fn read_final_alert(&mut self, socket: &TcpStream) -> Option<io::Error> {
+        while self.tls.read_tls(&mut RawReader(socket)).ok()? > 0 {
             if let Err(error) = self.tls.process_new_packets() {
-                return Some(TlsError::of(&error, &self.credentials.present().own).into());
+                return Some(TlsError::from_rustls(&error, &self.credentials.current().own).into());
             }
         }
         None
     }
 
-    /// Checks that the other end would still be let in: its certificate has not run out, and its CA
-    /// is one of those that are trusted now. While nothing is said or heard, nobody need be judged.
-    fn check(&mut self) -> io::Result<()> {
+    /// Checks that the peer would still be admitted: its certificate has not expired and its CA is
+    /// still trusted. An idle connection needs no check, so this only runs on reads and writes.
+    fn revalidate_peer(&mut self) -> io::Result<()> {
         let generation = self.credentials.generation();
         let now = clock::wall();
-        if generation == self.generation && now < self.until {
+        if generation == self.generation && now < self.peer_expiry {
             return Ok(());
         }
-        let Some(shown) = self.tls.peer_certificates() else { return Ok(()) };
+        let Some(chain) = self.tls.peer_certificates() else { return Ok(()) };
         let is_node = matches!(self.tls, Connection::Client(_));
-        self.credentials.present().check(shown, is_node, now)?;
+        self.credentials.current().check(chain, is_node, now)?;
         self.generation = generation;
         Ok(())
     }
 }
 
-/// A socket that never waits, as the session takes it.
-struct Socket<'a>(&'a TcpStream);
+/// Adapts a non-blocking socket to the `Read` and `Write` that rustls needs.
+struct NonBlockingSocket<'a>(&'a TcpStream);
 
-impl Read for Socket<'_> {
+impl Read for NonBlockingSocket<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut count = 0;
-        // As with a plain connection, a short read has emptied the socket, and the runtime is told
-        // so in the same step.
+        // As for a plain connection, a short read drained the socket, so clear tokio's readiness
+        // now.
         let read = self.0.try_io(Interest::READABLE, || {
             count = self.0.try_read(buffer)?;
             let is_empty = (1..buffer.len()).contains(&count);
@@ -304,16 +308,16 @@ impl Read for Socket<'_> {
     }
 }
 
-/// What a socket still has that takes no more. The runtime may not know of it yet.
-struct Remainder<'a>(&'a TcpStream);
+/// Reads what is left in a socket after a write error, bypassing tokio's possibly stale readiness.
+struct RawReader<'a>(&'a TcpStream);
 
-impl Read for Remainder<'_> {
+impl Read for RawReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         Ok(rustix::io::read(self.0, buffer)?)
     }
 }
 
-impl Write for Socket<'_> {
+impl Write for NonBlockingSocket<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }

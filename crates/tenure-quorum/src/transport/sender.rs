@@ -1,4 +1,4 @@
-//! Where the driver puts what is to be sent.
+//! The driver's handles for sending to nodes and clients.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -8,22 +8,22 @@ use tokio::{sync::mpsc, task::JoinHandle};
 
 use super::{
     framing::{FrameError, Packet},
-    long::{in_short, without_parts},
-    outbox::{Bound, Outbox, is_much},
+    outbox::{Outbox, QueueLimit, is_backlogged},
+    oversized::{fallback_frame, without_parts},
+    redact::redact,
     refusals::{Reason, Refusals},
-    veil::veil,
 };
 use crate::wire::{MAX_CLIENT_FRAME, MAX_PEER_FRAME, NodeFrame};
 
-/// What may wait for a node; beyond it the oldest frames are dropped.
-pub(crate) const PEER_BOUND: Bound = Bound { packets: 4096, bytes: 32 << 20 };
-/// What may wait for a client; beyond it the client is dropped. One process may lead so many
-/// elections that the end of another is thousands of frames for it.
-pub(crate) const CLIENT_BOUND: Bound = Bound { packets: 65_536, bytes: 8 << 20 };
-/// What may wait for a relay, behind which there are many such processes.
-pub(crate) const MEMBER_BOUND: Bound = Bound { packets: 1 << 20, bytes: 128 << 20 };
+/// Queue limit for a node; beyond it the oldest frames are dropped.
+pub(crate) const PEER_QUEUE_LIMIT: QueueLimit = QueueLimit { packets: 4096, bytes: 32 << 20 };
+/// Queue limit for a client; beyond it the client is disconnected. A process may be in so many
+/// elections that another's exit sends it thousands of frames.
+pub(crate) const CLIENT_QUEUE_LIMIT: QueueLimit = QueueLimit { packets: 65_536, bytes: 8 << 20 };
+/// Queue limit for a relay, which serves many such processes.
+pub(crate) const RELAY_QUEUE_LIMIT: QueueLimit = QueueLimit { packets: 1 << 20, bytes: 128 << 20 };
 
-/// The way to another node. Dropping it ends the connection and its task.
+/// Sends to another node. Dropping it closes the connection and stops its task.
 #[derive(Debug)]
 pub struct Link {
     pub(crate) id: NodeId,
@@ -44,9 +44,9 @@ impl Link {
         self.outbox.is_attached()
     }
 
-    /// Lets a frame wait for [`Link::flush`], so that several leave with one write. Never blocks
-    /// and never fails: without a connection, or with too much waiting, frames are lost, which Raft
-    /// allows.
+    /// Queues a frame until [`Link::flush`], so that several share one write. Never blocks or
+    /// fails: frames are dropped if there is no connection or the queue is full, which Raft
+    /// tolerates.
     pub fn push(&self, frame: &PeerFrame) {
         if !self.is_up() {
             return;
@@ -62,7 +62,7 @@ impl Link {
         }
     }
 
-    /// Writes what waits, as far as the socket takes it now; the rest follows by itself.
+    /// Writes queued frames until the socket would block; the rest is sent in the background.
     pub fn flush(&self) {
         self.outbox.flush();
     }
@@ -75,7 +75,7 @@ impl Drop for Link {
     }
 }
 
-/// A frame for many clients, encoded once, when the first of them needs it.
+/// A frame for many clients, encoded once on first use.
 #[derive(Debug, Clone)]
 pub struct Broadcast {
     shared: Arc<(NodeFrame, OnceLock<Option<Packet>>)>,
@@ -89,32 +89,33 @@ impl Broadcast {
     }
 
     fn packet(&self) -> Option<Packet> {
-        self.shared.1.get_or_init(|| packet(&self.shared.0)).clone()
+        self.shared.1.get_or_init(|| encode_frame(&self.shared.0)).clone()
     }
 }
 
-/// Nothing longer than the bound is sent. Whoever waits for it is told why.
-fn packet(frame: &NodeFrame) -> Option<Packet> {
-    let shorter = match Packet::new(frame, MAX_CLIENT_FRAME) {
+/// Encodes a frame. An oversized one is replaced by a fallback, so that a waiting client learns
+/// why.
+fn encode_frame(frame: &NodeFrame) -> Option<Packet> {
+    let fallback = match Packet::new(frame, MAX_CLIENT_FRAME) {
         Ok(packet) => return Some(packet),
-        Err(FrameError::Oversized { length, max }) => in_short(frame, length, max),
+        Err(FrameError::Oversized { length, max }) => fallback_frame(frame, length, max),
         Err(_) => None,
     };
-    let packet = shorter.and_then(|frame| Packet::new(&frame, MAX_CLIENT_FRAME).ok());
+    let packet = fallback.and_then(|frame| Packet::new(&frame, MAX_CLIENT_FRAME).ok());
     if packet.is_none() {
         tracing::error!("a frame to a client cannot be sent");
     }
     packet
 }
 
-/// The way to one client, cheap to clone. A client that does not read is dropped.
+/// Sends to one client. Cheap to clone. A client that does not read is disconnected.
 #[derive(Debug, Clone)]
 pub struct ClientSender {
-    pub(crate) way: Channel,
-    /// Whether the client can put the parts of a long answer together.
+    pub(crate) channel: Channel,
+    /// Whether the client can reassemble a response sent in parts.
     pub(crate) reads_parts: bool,
-    /// Set for a process of another user: it is not told the sessions of others.
-    pub(crate) veiled_for: Option<Incarnation>,
+    /// Set for another user's process, which must not see other processes' sessions.
+    pub(crate) redact_for: Option<Incarnation>,
     pub(crate) refusals: Refusals,
 }
 
@@ -122,98 +123,98 @@ pub struct ClientSender {
 pub(crate) enum Channel {
     /// Over a socket.
     Socket(Arc<Outbox>),
-    /// In this process; none once it was closed.
-    Here(Arc<Mutex<Option<mpsc::Sender<NodeFrame>>>>),
+    /// In this process; `None` once closed.
+    InProcess(Arc<Mutex<Option<mpsc::Sender<NodeFrame>>>>),
 }
 
 impl ClientSender {
-    /// Sends a frame, within this call when the socket takes it. Never blocks. A client with
-    /// more than 65536 frames or 8 MiB waiting is disconnected.
+    /// Sends a frame, inline if the socket is writable. Never blocks. A client with more than 65536
+    /// frames or 8 MiB queued is disconnected.
     pub fn send(&self, frame: NodeFrame) {
         self.queue(frame);
         self.flush();
     }
 
-    /// Lets a frame wait for [`ClientSender::flush`].
+    /// Queues a frame until [`ClientSender::flush`].
     pub fn queue(&self, frame: NodeFrame) {
-        let frame = match self.veiled_for {
-            Some(process) => veil(frame, process),
+        let frame = match self.redact_for {
+            Some(process) => redact(frame, process),
             None => frame,
         };
         let frame = if self.reads_parts { frame } else { without_parts(frame) };
-        match &self.way {
+        match &self.channel {
             Channel::Socket(outbox) => {
-                if let Some(packet) = packet(&frame) {
-                    self.put(outbox, packet);
+                if let Some(packet) = encode_frame(&frame) {
+                    self.enqueue(outbox, packet);
                 }
             }
-            Channel::Here(channel) => self.hand_over(channel, frame),
+            Channel::InProcess(channel) => self.send_in_process(channel, frame),
         }
     }
 
-    /// Lets a shared frame wait for [`ClientSender::flush`].
+    /// Queues a shared frame until [`ClientSender::flush`].
     pub fn push(&self, frame: &Broadcast) {
-        if self.veiled_for.is_some() {
+        if self.redact_for.is_some() {
             return self.queue(frame.shared.0.clone());
         }
-        match &self.way {
+        match &self.channel {
             Channel::Socket(outbox) => {
                 if let Some(packet) = frame.packet() {
-                    self.put(outbox, packet);
+                    self.enqueue(outbox, packet);
                 }
             }
-            Channel::Here(channel) => self.hand_over(channel, frame.shared.0.clone()),
+            Channel::InProcess(channel) => self.send_in_process(channel, frame.shared.0.clone()),
         }
     }
 
-    /// Writes what waits, as far as the socket takes it now; the rest follows by itself.
+    /// Writes queued frames until the socket would block; the rest is sent in the background.
     pub fn flush(&self) {
-        if let Channel::Socket(outbox) = &self.way {
+        if let Channel::Socket(outbox) = &self.channel {
             outbox.flush();
         }
     }
 
-    /// Whether much waits for the client already: news that can wait should.
+    /// Whether the client's queue is backlogged, so that deferrable updates should wait.
     pub(crate) fn is_busy(&self) -> bool {
-        match &self.way {
+        match &self.channel {
             Channel::Socket(outbox) => outbox.is_busy(),
-            Channel::Here(channel) => {
+            Channel::InProcess(channel) => {
                 let channel = channel.lock().unwrap_or_else(PoisonError::into_inner);
                 channel.as_ref().is_some_and(|sender| {
-                    let most = sender.max_capacity();
-                    is_much(most - sender.capacity(), most)
+                    let max = sender.max_capacity();
+                    is_backlogged(max - sender.capacity(), max)
                 })
             }
         }
     }
 
-    /// Ends the connection; [`super::TransportEvent::ClientDown`] follows.
+    /// Closes the connection; [`super::TransportEvent::ClientDown`] follows.
     pub fn close(&self) {
-        match &self.way {
+        match &self.channel {
             Channel::Socket(outbox) => outbox.close(),
-            Channel::Here(channel) => {
+            Channel::InProcess(channel) => {
                 *channel.lock().unwrap_or_else(PoisonError::into_inner) = None;
             }
         }
     }
 
-    fn put(&self, outbox: &Outbox, packet: Packet) {
+    fn enqueue(&self, outbox: &Outbox, packet: Packet) {
         if outbox.push(packet).is_err() {
             outbox.close();
-            self.too_slow();
+            self.record_slow_client();
         }
     }
 
-    fn hand_over(&self, channel: &Mutex<Option<mpsc::Sender<NodeFrame>>>, frame: NodeFrame) {
+    fn send_in_process(&self, channel: &Mutex<Option<mpsc::Sender<NodeFrame>>>, frame: NodeFrame) {
         let mut channel = channel.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(sender) = channel.as_ref() else { return };
         if let Err(mpsc::error::TrySendError::Full(_)) = sender.try_send(frame) {
             *channel = None;
-            self.too_slow();
+            self.record_slow_client();
         }
     }
 
-    fn too_slow(&self) {
-        self.refusals.note(Reason::SlowClient, "a client", &"it does not read what it is sent");
+    fn record_slow_client(&self) {
+        self.refusals.record(Reason::SlowClient, "a client", &"it does not read what it is sent");
     }
 }

@@ -12,15 +12,15 @@ use tokio::{sync::mpsc::UnboundedSender, task::JoinHandle};
 
 pub use super::{
     admission::Identity,
-    event::{Hold, MemberEnd, TransportEvent},
-    hub::Settings,
-    listener::{BindError, Listener, is_answered},
-    local::{LocalEnds, local_pair},
+    event::{FlowPermit, RelayPeer, TransportEvent},
+    hub::TransportConfig,
+    listener::{BindError, Listener, is_listening},
+    local::{LocalNodeEnd, local_pair},
     refusals::{Reason, Refusals},
     sender::{Broadcast, ClientSender, Link},
 };
 use super::{
-    admission::Roll,
+    admission::MemberTable,
     dialler,
     hub::Hub,
     listener::{self, LocalListener, SocketFile},
@@ -28,70 +28,76 @@ use super::{
     outbox::Outbox,
     sender,
 };
-use crate::{clock, tls::LOOK_EVERY, wire::CertificateView};
+use crate::{clock, tls::RELOAD_INTERVAL, wire::CertificateView};
 
-/// Binds. Ports are free when the end of the process that had them is known, so there is nothing to wait for.
+/// Calls `bind`. A port is free as soon as its process is known to have exited, so there is nothing
+/// to wait for.
 ///
 /// # Errors
-/// What `bind` says.
-#[deprecated = "it only calls `bind`: a port is free when the end of its process is known"]
+/// Any error from `bind`.
+#[deprecated = "it only calls `bind`: a port is free once its process has exited"]
 pub fn bind_when_free<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
     bind()
 }
 
-/// The connections of one node. Dropping it stops listening and dialling; dropping the
-/// receiver of its events ends all connections.
+/// The connections of one node. Dropping it stops listening and dialling; dropping the event
+/// receiver closes all connections.
 #[derive(Debug)]
 pub struct Transport {
     hub: Arc<Hub>,
-    listening: Vec<JoinHandle<()>>,
+    tasks: Vec<JoinHandle<()>>,
     links: BTreeMap<NodeId, (String, Link)>,
     _file: Option<SocketFile>,
 }
 
 impl Transport {
-    /// Begins to accept connections. Until [`Transport::set_members`] was called, every node of
-    /// the cluster is let in. Needs a runtime, on which all connections are served.
+    /// Starts accepting connections. Until [`Transport::set_members`] is called, every node of the
+    /// cluster is admitted. Needs a runtime, which serves all connections.
     ///
     /// # Errors
-    /// When the runtime cannot take the sockets.
+    /// If the sockets cannot be registered with the runtime.
     pub fn start(
         listener: Listener,
         identity: Identity,
-        settings: Settings,
+        settings: TransportConfig,
         events: UnboundedSender<TransportEvent>,
     ) -> io::Result<Self> {
         let socket = listener.socket().and_then(|path| path.to_str()).map(str::to_owned);
         let hub = Arc::new(Hub::new(identity, socket, settings, events));
         let Listener { tcp, unix, .. } = listener;
-        let mut listening = Vec::new();
+        let mut tasks = Vec::new();
         for tcp in tcp {
             let tcp = tokio::net::TcpListener::from_std(tcp)?;
-            listening.push(tokio::spawn(listener::accept_tcp(hub.clone(), tcp)));
+            tasks.push(tokio::spawn(listener::accept_tcp(hub.clone(), tcp)));
         }
         if let Some(credentials) = hub.settings.credentials.clone() {
-            listening.push(tokio::spawn(async move { credentials.watch(LOOK_EVERY).await }));
+            tasks.push(tokio::spawn(async move { credentials.watch(RELOAD_INTERVAL).await }));
         }
         let mut file = None;
-        if let Some(LocalListener { listener, file: made }) = unix {
+        if let Some(LocalListener { listener, file: socket_file }) = unix {
             let unix = tokio::net::UnixListener::from_std(listener)?;
-            listening.push(tokio::spawn(listener::accept_unix(hub.clone(), unix)));
-            file = Some(made);
+            tasks.push(tokio::spawn(listener::accept_unix(hub.clone(), unix)));
+            file = Some(socket_file);
         }
-        Ok(Self { hub, listening, links: BTreeMap::new(), _file: file })
+        Ok(Self { hub, tasks, links: BTreeMap::new(), _file: file })
     }
 
-    /// Keeps a connection to another node, from now until the link is dropped. `address` is
-    /// `host:port`; a name is looked up again for each attempt. Needs a runtime.
+    /// Maintains a connection to another node until the link is dropped. `address` is `host:port`;
+    /// a name is resolved again for each attempt. Needs a runtime.
     #[must_use]
     pub fn dial(&self, id: NodeId, address: String) -> Link {
-        let outbox = Arc::new(Outbox::new(sender::PEER_BOUND));
-        let task = tokio::spawn(dialler::keep(self.hub.clone(), id, address, outbox.clone()));
+        let outbox = Arc::new(Outbox::new(sender::PEER_QUEUE_LIMIT));
+        let task = tokio::spawn(dialler::maintain_connection(
+            self.hub.clone(),
+            id,
+            address,
+            outbox.clone(),
+        ));
         Link { id, outbox, task }
     }
 
-    /// Keeps connections to exactly these nodes: dials the new ones, lets go of the others, and
-    /// dials again where the address changed.
+    /// Maintains connections to exactly these nodes: dials new ones, drops the others, and redials
+    /// those whose address changed.
     pub fn set_peers(&mut self, peers: BTreeMap<NodeId, String>) {
         self.links.retain(|id, (address, _)| peers.get(id) == Some(address));
         for (id, address) in peers {
@@ -108,23 +114,23 @@ impl Transport {
         self.links.get(&to).map(|(_, link)| link)
     }
 
-    /// A node that speaks all the time was silent for longer than [`Transport::doubts_after`]: what
-    /// is sent to it may not arrive either.
-    pub fn doubt(&self, id: NodeId) {
-        self.hub.doubt(id);
+    /// Reports that a node that normally sends constantly has been idle for longer than
+    /// [`Transport::suspect_after`]. Frames sent to it may not be arriving either.
+    pub fn mark_suspect(&self, id: NodeId) {
+        self.hub.mark_suspect(id);
     }
 
-    /// The silence after which there is reason to doubt a link, long before it is given up.
+    /// The idle time after which a link is suspect, long before it is closed.
     #[must_use]
-    pub fn doubts_after(&self) -> Duration {
-        self.hub.settings.doubt()
+    pub fn suspect_after(&self) -> Duration {
+        self.hub.settings.suspect_after()
     }
 
-    /// The members as the ledger of this node shows them now; call it after every change.
-    /// Removed nodes are refused, and their connections are closed. Ids above all that were
-    /// ever used here are let in: this node may have been away while they were added.
+    /// Updates the membership from this node's ledger; call it after every change. Removed nodes
+    /// are rejected and their connections closed. Ids higher than any known one are admitted,
+    /// because they may have been added while this node was offline.
     pub fn set_members(&self, members: &Members) {
-        self.hub.set_roll(Roll::of(members));
+        self.hub.set_members(MemberTable::from_members(members));
     }
 
     /// The founding id of the cluster, if it has been set.
@@ -138,27 +144,27 @@ impl Transport {
         let _ = self.hub.founding.set(founding);
     }
 
-    /// Whether other nodes may connect, or only clients, as at a node that has no log.
-    pub fn take_nodes(&self, take: bool) {
-        self.hub.takes_nodes.store(take, Ordering::Relaxed);
+    /// Sets whether other nodes may connect, or only clients, as on a relay.
+    pub fn set_accepts_nodes(&self, accept: bool) {
+        self.hub.accepts_nodes.store(accept, Ordering::Relaxed);
     }
 
     /// Serves a client in this process.
-    pub fn attach(&self, ends: LocalEnds) {
-        tokio::spawn(local::serve(self.hub.clone(), ends));
+    pub fn attach(&self, node_end: LocalNodeEnd) {
+        tokio::spawn(local::serve(self.hub.clone(), node_end));
     }
 
-    /// Another node leads the quorum, or none. While one on this machine does, the deaths of other
-    /// nodes there are told a little later: it sees them for itself.
+    /// Records which other node leads the quorum, if any. If it is on this host, deaths of other
+    /// local nodes are reported slightly later, because the leader sees them itself.
     pub fn set_leader(&self, leader: Option<NodeId>) {
         self.hub.set_leader(leader);
     }
 
-    /// Whether the death of the process of this node would be proved: a unix connection with it
-    /// exists, and its pidfd is held.
+    /// Whether that node's death would be proved: it is connected over a Unix socket and its pidfd
+    /// is held.
     #[must_use]
-    pub fn would_prove(&self, id: NodeId) -> bool {
-        self.hub.proves(id)
+    pub fn can_prove_death(&self, id: NodeId) -> bool {
+        self.hub.can_prove_death(id)
     }
 
     /// Counters of refused connections.
@@ -174,13 +180,13 @@ impl Transport {
         Some(CertificateView { until: own.until, ends_soon: own.ends_soon(clock::wall()) })
     }
 
-    /// The clients whose certificates end soon, each with the end of its certificate, the earliest first.
+    /// The clients whose certificates expire soon, with the expiry times, earliest first.
     #[must_use]
-    pub fn ending_clients(&self) -> Vec<(String, WallTime)> {
-        self.hub.shown.ending(clock::wall())
+    pub fn expiring_clients(&self) -> Vec<(String, WallTime)> {
+        self.hub.client_certs.expiring(clock::wall())
     }
 
-    /// What this node is to others.
+    /// The identity that this node presents to its peers.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.hub.identity
@@ -195,6 +201,6 @@ impl Transport {
 
 impl Drop for Transport {
     fn drop(&mut self) {
-        self.listening.iter().for_each(JoinHandle::abort);
+        self.tasks.iter().for_each(JoinHandle::abort);
     }
 }

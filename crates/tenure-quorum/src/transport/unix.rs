@@ -1,8 +1,8 @@
-//! A socket between two processes of one machine.
+//! A Unix socket connection that avoids spurious write wakeups.
 //!
-//! Whenever the other end has read, the kernel tells this one that there is room, which it does for TCP
-//! only when there was none. A node would wake twice for each message. So nothing is asked about room
-//! until the socket was full once.
+//! The kernel signals writability each time the peer reads, whereas for TCP it only does so after
+//! the buffer was full. A node would wake twice per message, so write interest is only registered
+//! once the socket has been full.
 
 use std::{
     io::{self, IoSlice},
@@ -17,29 +17,28 @@ use tokio::{
     net::UnixStream,
 };
 
-const SENDING: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
+const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
-/// The socket of one process.
+/// One end of a Unix socket connection.
 #[derive(Debug)]
 pub(crate) struct Unix {
-    /// Tells when there is something to read.
+    /// Registered for read readiness.
     socket: AsyncFd<OwnedFd>,
-    /// A second handle of the socket, which tells when there is room.
-    room: OnceLock<AsyncFd<OwnedFd>>,
+    /// A duplicate of the descriptor, registered for write readiness on first use.
+    write_fd: OnceLock<AsyncFd<OwnedFd>>,
 }
 
 impl Unix {
     pub(super) fn new(socket: UnixStream) -> io::Result<Self> {
         let socket = register(socket.into_std()?.into(), Interest::READABLE)?;
-        Ok(Self { socket, room: OnceLock::new() })
+        Ok(Self { socket, write_fd: OnceLock::new() })
     }
 
     pub(super) fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.socket.poll_read_ready(cx).map_ok(|_| ())
     }
 
-    /// Does this if there may be something to read; when it would block, the next word of the kernel is
-    /// waited for.
+    /// Calls `read` if the socket may be readable, and clears the readiness if it would block.
     pub(super) fn try_io<T>(
         &self,
         interest: Interest,
@@ -48,43 +47,43 @@ impl Unix {
         self.socket.try_io(interest, |_| read())
     }
 
-    /// Within [`Unix::try_io`].
+    /// Must be called inside [`Unix::try_io`].
     pub(super) fn try_read(&self, buffer: &mut ReadBuf<'_>) -> io::Result<usize> {
         let (_, read) = recv(self, buffer.initialize_unfilled(), RecvFlags::DONTWAIT)?;
         buffer.advance(read);
         Ok(read)
     }
 
-    fn room(&self) -> io::Result<&AsyncFd<OwnedFd>> {
-        if let Some(room) = self.room.get() {
-            return Ok(room);
+    fn write_fd(&self) -> io::Result<&AsyncFd<OwnedFd>> {
+        if let Some(write_fd) = self.write_fd.get() {
+            return Ok(write_fd);
         }
-        let room = register(self.as_fd().try_clone_to_owned()?, Interest::WRITABLE)?;
-        Ok(self.room.get_or_init(|| room))
+        let write_fd = register(self.as_fd().try_clone_to_owned()?, Interest::WRITABLE)?;
+        Ok(self.write_fd.get_or_init(|| write_fd))
     }
 
-    /// Waits until there is room. Cancel safe.
+    /// Waits until the socket is writable. Cancel safe.
     pub(super) async fn writable(&self) -> io::Result<()> {
-        self.room()?.writable().await.map(|_| ())
+        self.write_fd()?.writable().await.map(|_| ())
     }
 
     pub(super) fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.room()?.poll_write_ready(cx).map_ok(|_| ())
+        self.write_fd()?.poll_write_ready(cx).map_ok(|_| ())
     }
 
     fn write(&self, write: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
-        match self.room.get() {
-            Some(room) => room.try_io(Interest::WRITABLE, |_| write()),
+        match self.write_fd.get() {
+            Some(write_fd) => write_fd.try_io(Interest::WRITABLE, |_| write()),
             None => write(),
         }
     }
 
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        self.write(|| Ok(send(self, bytes, SENDING)?))
+        self.write(|| Ok(send(self, bytes, SEND_FLAGS)?))
     }
 
     pub(super) fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.write(|| Ok(sendmsg(self, slices, &mut SendAncillaryBuffer::default(), SENDING)?))
+        self.write(|| Ok(sendmsg(self, slices, &mut SendAncillaryBuffer::default(), SEND_FLAGS)?))
     }
 }
 
@@ -94,7 +93,8 @@ impl AsFd for Unix {
     }
 }
 
-/// The successor of `with_interest` is `unsafe`, and asks for just what `OwnedFd` promises.
+/// The replacement for `with_interest` is `unsafe`, and only requires what `OwnedFd` already
+/// guarantees.
 #[allow(deprecated)]
 fn register(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {
     AsyncFd::with_interest(socket, interest)
@@ -120,17 +120,18 @@ mod tests {
         }
     }
 
-    /// Each message woke its sender once more, when it was read.
+    /// Regression: reading a message woke its sender again.
     #[tokio::test]
-    async fn nobody_is_told_of_room_before_the_socket_was_full() {
+    async fn write_interest_is_registered_only_after_the_socket_was_full() {
         let (one, other) = UnixStream::pair().unwrap();
-        let (one, other) = (Unix::new(one).unwrap(), Unix::new(other).unwrap());
+        let one = Unix::new(one).unwrap();
+        let other = Unix::new(other).unwrap();
         assert_eq!(one.try_write(b"ping").unwrap(), 4);
         assert_eq!(read(&other).await, 4);
         let slices = [IoSlice::new(b"po"), IoSlice::new(b"ng")];
         assert_eq!(other.try_write_vectored(&slices).unwrap(), 4);
         assert_eq!(read(&one).await, 4);
-        assert!(one.room.get().is_none() && other.room.get().is_none());
+        assert!(one.write_fd.get().is_none() && other.write_fd.get().is_none());
         for _ in 0..2 {
             let full = loop {
                 if let Err(error) = one.try_write(&[0; 1 << 16]) {
@@ -145,7 +146,7 @@ mod tests {
                 }
             };
             tokio::select! {
-                room = one.writable() => room.unwrap(),
+                ready = one.writable() => ready.unwrap(),
                 () = reading => {}
             }
         }

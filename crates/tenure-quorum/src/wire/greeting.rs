@@ -1,4 +1,4 @@
-//! How the two ends of a connection introduce themselves, and why one is refused.
+//! The handshake messages, and the reasons for rejecting a connection.
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
@@ -6,19 +6,19 @@ use tenure_core::{
     ledger::{Location, Versions},
 };
 
-/// The machine and process at one end of a connection. Two processes whose boot and pid
-/// namespace are equal can hold each other's pidfd.
+/// The host and process at one end of a connection. Two processes with the same boot id and pid
+/// namespace can hold each other's pidfd.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
-    /// Random id of this boot of the machine.
+    /// The kernel's random boot id.
     pub boot: String,
     /// Inode of the pid namespace.
     pub pid_namespace: u64,
-    /// Process id in that namespace; for people only.
+    /// Process id in that namespace. A pidfd is only trusted if it refers to this pid.
     pub pid: u32,
 }
 
-/// The process that dials.
+/// The kind of process that opens a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Dialler {
@@ -28,42 +28,42 @@ pub enum Dialler {
         id: NodeId,
         /// The node's name.
         name: NodeName,
-        /// The number of the node's data directory.
+        /// The id of the node's data directory.
         directory: u64,
-        /// Where the others reach it, `host:port`: it may have moved.
+        /// The node's advertised address, `host:port`, which may have changed.
         #[serde(default)]
         address: Option<String>,
     },
-    /// A relay, which asks for itself and for the processes that it serves.
+    /// A relay, which sends requests for itself and for its clients.
     Member {
         /// The relay's id.
         id: NodeId,
         /// The relay's name.
         name: NodeName,
-        /// The number of the relay's data directory.
+        /// The id of the relay's data directory.
         directory: u64,
-        /// Where the relay is.
+        /// The relay's location.
         #[serde(default)]
         at: Location,
     },
-    /// A process that contends, watches or operates.
+    /// A candidate, observer or operator.
     Client,
 }
 
-/// First message of the end that dials.
+/// The first message from the dialling end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Version of the protocol it speaks.
+    /// The sender's protocol version.
     pub protocol: u16,
-    /// Version of its software.
+    /// The sender's software version.
     pub software: String,
-    /// The cluster it means, by cluster id or founding id; a client may not know it yet.
+    /// The expected cluster, by cluster id or founding id; a client may not know it yet.
     pub cluster: Option<ClusterId>,
-    /// What kind of process dials.
+    /// The kind of process that is connecting.
     pub dialler: Dialler,
-    /// This start of its process.
+    /// Identifies this run of the sender's process.
     pub incarnation: Incarnation,
-    /// Where it runs.
+    /// The sender's host.
     pub host: Host,
     /// Always false: an older node would send [`NodeFrame::Board`](super::NodeFrame::Board) otherwise.
     #[serde(default)]
@@ -71,27 +71,27 @@ pub struct Hello {
     /// Whether the process understands [`Reply::Part`](super::Reply::Part).
     #[serde(default)]
     pub reads_parts: bool,
-    /// The versions of the cluster that it speaks; an older program does not say.
+    /// The cluster versions that the sender supports; older versions omit this.
     #[serde(default)]
     pub speaks: Versions,
 }
 
-/// Answer to a [`Hello`].
+/// The response to a [`Hello`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Greeting {
-    /// Go on.
+    /// The connection is accepted.
     Welcome(Welcome),
-    /// The connection is closed.
+    /// The connection is rejected and will be closed.
     Rejected(Rejected),
 }
 
-/// What the node that was dialled says of itself.
+/// The accepting node's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// Version of the protocol it speaks.
+    /// The node's protocol version.
     pub protocol: u16,
-    /// Version of its software.
+    /// The node's software version.
     pub software: String,
     /// The node's cluster.
     pub cluster: ClusterId,
@@ -99,14 +99,14 @@ pub struct Welcome {
     pub id: NodeId,
     /// The node's name.
     pub name: NodeName,
-    /// This start of its process.
+    /// Identifies this run of the node's process.
     pub incarnation: Incarnation,
-    /// Where it runs.
+    /// The node's host.
     pub host: Host,
-    /// The node's unix socket, for processes on the same machine.
+    /// The node's Unix socket, for processes on the same host.
     pub socket: Option<String>,
-    /// Clients that it serves, this one included: if they lose it together, each looks for another
-    /// node a little later than the one before it.
+    /// The number of connected clients, including this one. Clients use it to stagger their
+    /// reconnects if they all lose the node at once.
     #[serde(default)]
     pub clients: u32,
     /// Whether the node understands [`Question::Unsubscribe`](super::Question::Unsubscribe).
@@ -116,7 +116,7 @@ pub struct Welcome {
     /// node has not caught up that far; see [`Reply::Founding`](super::Reply::Founding).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<ClusterId>,
-    /// Always empty, and not read. Nodes of an earlier release name the sockets of their neighbours.
+    /// Always empty, and ignored. Nodes of an earlier release list their neighbours' sockets here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub near: Vec<(String, String)>,
 }
@@ -125,16 +125,16 @@ pub struct Welcome {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Rejected {
-    /// The versions have nothing in common. For a node that is too old for the cluster, `ours` is
-    /// the version of the cluster, so that older programs understand it, too.
+    /// No common version. If a node is too old for the cluster, `ours` is the cluster version; this
+    /// variant is reused so that older binaries can decode it.
     #[error(
         "version {theirs} is not spoken here, where version {ours} is needed: run the newer tenure on \
          both sides"
     )]
     Protocol {
-        /// What the node speaks.
+        /// The version that the node requires.
         ours: u16,
-        /// What was offered.
+        /// The version that the peer offered.
         theirs: u16,
     },
     /// The two ends belong to different clusters.
@@ -145,9 +145,9 @@ pub enum Rejected {
     Cluster {
         /// The node's cluster.
         ours: ClusterId,
-        /// The one asked for.
+        /// The cluster that the peer expected.
         theirs: ClusterId,
-        /// Whether the node's cluster took the place of that one.
+        /// Whether the node's cluster replaced the expected one.
         #[serde(default)]
         replaced: bool,
     },
@@ -163,7 +163,7 @@ pub enum Rejected {
         /// The node that dialled.
         id: NodeId,
     },
-    /// The node comes with another data directory than it used to.
+    /// The node's data directory id differs from the one on record.
     #[error(
         "node {id} came back with another data directory: a voter that lost its disk must not \
          vote under its old id. Start {name} with an empty one and `tenure node --join`"
@@ -174,30 +174,30 @@ pub enum Rejected {
         /// The name of the node that dialled.
         name: NodeName,
     },
-    /// Nodes ask those that keep the log.
+    /// The dialled node is a relay. Nodes must connect to a node that keeps the log.
     #[error("{name} keeps no log: nodes must ask a voter")]
     NoLog {
         /// The node that was dialled.
         name: NodeName,
     },
-    /// Connections with this node are encrypted, and this one is not.
+    /// The node requires TLS, but the connection is plaintext.
     #[error(
         "this node takes encrypted connections only: give certificates with --certs DIR or \
          ?certs=DIR in the URL (`tenure certs issue` makes them)"
     )]
     Unencrypted,
-    /// This node has no certificates, and an encrypted connection was begun.
+    /// The peer started a TLS handshake, but this node has no certificates.
     #[error("this node was started without certificates: its connections are not encrypted")]
     Encrypted,
     /// The certificate names another bearer.
     #[error("the certificate shown is that of {certified}, and cannot speak as {claimed}")]
     Bearer {
-        /// The bearer that it names.
+        /// The bearer in the certificate.
         certified: String,
-        /// The name that the other end gives.
+        /// The identity that the peer claims.
         claimed: String,
     },
-    /// A process of another user of this machine speaks as a node, without a certificate.
+    /// Another local user's process tried to connect as a node, without a certificate.
     #[error(
         "without certificates, only root and the user of this node may run another node that \
          connects from this machine: use one user for all, or give each a certificate (`tenure certs \
@@ -207,13 +207,13 @@ pub enum Rejected {
     /// Too many connections.
     #[error("too many connections ({max})")]
     Full {
-        /// How many are allowed.
+        /// The limit.
         max: u32,
     },
 }
 
 impl Rejected {
-    /// Whether other certificates would help.
+    /// Whether different certificates could fix this.
     #[must_use]
     pub fn is_distrust(&self) -> bool {
         matches!(self, Self::Unencrypted | Self::Encrypted | Self::Bearer { .. } | Self::OtherUser)

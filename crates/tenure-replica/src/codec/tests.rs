@@ -1,4 +1,4 @@
-//! What is read, and what is refused.
+//! Tests for which inputs the decoder accepts and rejects.
 
 use std::{
     cell::Cell,
@@ -15,12 +15,12 @@ use serde::{
 };
 use tenure_core::ledger::records::{Operation, Transaction};
 
-use super::DEPTH;
+use super::MAX_DEPTH;
 use crate::{PeerFrame, decode_bare};
 
-/// One field for each way to write something.
+/// One field for each kind of serde value.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct All {
+struct AllTypes {
     yes: bool,
     letter: char,
     share: f64,
@@ -32,7 +32,7 @@ struct All {
     kinds: BTreeMap<u64, Kind>,
     time: Duration,
     happened: Vec<Sample>,
-    inner: Option<Box<All>>,
+    inner: Option<Box<AllTypes>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -54,12 +54,12 @@ enum Sample {
 }
 
 #[derive(Debug, PartialEq, Deserialize)]
-struct Less {
+struct Subset {
     #[serde(default)]
     share: f64,
 }
 
-fn all() -> All {
+fn all_types() -> AllTypes {
     let ended = |after, kind| Sample::Ended { after, kind };
     let kinds = [
         Kind::Bare,
@@ -67,7 +67,7 @@ fn all() -> All {
         Kind::Two(-3, String::from("ä")),
         Kind::Named { a: -300, b: Some(false) },
     ];
-    let inner = All {
+    let inner = AllTypes {
         yes: true,
         letter: 'ü',
         share: 0.25,
@@ -81,52 +81,52 @@ fn all() -> All {
         inner: None,
     };
     let happened = kinds.into_iter().map(|kind| ended(None, kind)).collect();
-    All { happened, inner: Some(Box::new(inner.clone())), ..inner }
+    AllTypes { happened, inner: Some(Box::new(inner.clone())), ..inner }
 }
 
-fn written(value: &impl Serialize) -> Vec<u8> {
+fn to_msgpack(value: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec_named(value).unwrap()
 }
 
-fn reads_back<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
-    assert_eq!(decode_bare::<T>(&written(value)).unwrap(), *value);
+fn assert_round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
+    assert_eq!(decode_bare::<T>(&to_msgpack(value)).unwrap(), *value);
 }
 
 #[test]
-fn what_is_written_reads_back() {
-    reads_back(&all());
+fn values_round_trip() {
+    assert_round_trip(&all_types());
     for power in 0..64 {
         let number = 1_u64 << power;
-        [number - 1, number, number + 1].iter().for_each(reads_back);
+        [number - 1, number, number + 1].iter().for_each(assert_round_trip);
         let number = number.cast_signed();
-        [number.wrapping_neg(), !number, number].iter().for_each(reads_back);
+        [number.wrapping_neg(), !number, number].iter().for_each(assert_round_trip);
     }
     for length in [0, 1, 15, 16, 31, 32, 255, 256, 65_535, 65_536] {
-        reads_back(&"x".repeat(length));
-        reads_back(&vec![7_u8; length]);
-        reads_back(&serde_bytes::ByteBuf::from(vec![7; length]));
-        reads_back(&(0..length).map(|key| (key, ())).collect::<BTreeMap<_, _>>());
+        assert_round_trip(&"x".repeat(length));
+        assert_round_trip(&vec![7_u8; length]);
+        assert_round_trip(&serde_bytes::ByteBuf::from(vec![7; length]));
+        assert_round_trip(&(0..length).map(|key| (key, ())).collect::<BTreeMap<_, _>>());
     }
 }
 
 #[test]
-fn what_is_cut_off_or_of_another_kind_is_refused() {
-    let bytes = written(&all());
-    assert!((0..bytes.len()).all(|length| decode_bare::<All>(&bytes[..length]).is_err()));
-    assert!(decode_bare::<u8>(&written(&256)).is_err());
-    assert!(decode_bare::<u64>(&written(&-1)).is_err());
-    assert!(decode_bare::<String>(&written(&1)).is_err());
-    assert!(decode_bare::<(u8, u8)>(&written(&[1, 2, 3])).is_err());
-    assert!(decode_bare::<Kind>(&written(&"One")).is_err());
-    assert!(decode_bare::<Kind>(&written(&"Three")).is_err());
+fn truncated_or_mistyped_input_is_rejected() {
+    let bytes = to_msgpack(&all_types());
+    assert!((0..bytes.len()).all(|length| decode_bare::<AllTypes>(&bytes[..length]).is_err()));
+    assert!(decode_bare::<u8>(&to_msgpack(&256)).is_err());
+    assert!(decode_bare::<u64>(&to_msgpack(&-1)).is_err());
+    assert!(decode_bare::<String>(&to_msgpack(&1)).is_err());
+    assert!(decode_bare::<(u8, u8)>(&to_msgpack(&[1, 2, 3])).is_err());
+    assert!(decode_bare::<Kind>(&to_msgpack(&"One")).is_err());
+    assert!(decode_bare::<Kind>(&to_msgpack(&"Three")).is_err());
 }
 
 #[test]
-fn what_is_not_known_is_passed_over() {
-    assert_eq!(decode_bare::<Less>(&written(&all())).unwrap(), Less { share: 0.25 });
+fn unknown_fields_are_skipped() {
+    assert_eq!(decode_bare::<Subset>(&to_msgpack(&all_types())).unwrap(), Subset { share: 0.25 });
 }
 
-/// A type that may be within itself. The library does not count how deep it is.
+/// A recursive type. `rmp_serde` does not count enum nesting towards its depth limit.
 #[derive(Debug, Serialize, Deserialize)]
 enum Nest {
     Empty,
@@ -134,37 +134,37 @@ enum Nest {
 }
 
 #[test]
-fn what_is_too_deep_is_refused_whether_it_is_known_or_not() {
-    let nests = |deep| [[0x81, 0xa2, b'O', b'f'].repeat(deep), written(&Nest::Empty)].concat();
-    let unknown = |deep| [&[0x81, 0xa1, b'x'][..], &vec![0x91; deep - 1], &[0xc0]].concat();
-    assert!(decode_bare::<Nest>(&nests(DEPTH)).is_ok());
-    assert!(decode_bare::<Less>(&unknown(DEPTH)).is_ok());
-    for deep in [DEPTH + 1, 100_000] {
-        let known = decode_bare::<Nest>(&nests(deep)).unwrap_err();
-        let unknown = decode_bare::<Less>(&unknown(deep)).unwrap_err();
+fn excessive_nesting_is_rejected_in_known_and_unknown_fields() {
+    let nests = |depth| [[0x81, 0xa2, b'O', b'f'].repeat(depth), to_msgpack(&Nest::Empty)].concat();
+    let unknown = |depth| [&[0x81, 0xa1, b'x'][..], &vec![0x91; depth - 1], &[0xc0]].concat();
+    assert!(decode_bare::<Nest>(&nests(MAX_DEPTH)).is_ok());
+    assert!(decode_bare::<Subset>(&unknown(MAX_DEPTH)).is_ok());
+    for depth in [MAX_DEPTH + 1, 100_000] {
+        let known = decode_bare::<Nest>(&nests(depth)).unwrap_err();
+        let unknown = decode_bare::<Subset>(&unknown(depth)).unwrap_err();
         assert!(known.to_string().contains("depth") && unknown == known, "{known}, {unknown}");
     }
 }
 
-/// Strangers choose the depth, and a stack that is too short ends the process.
+/// Untrusted peers control the depth, and a stack overflow aborts the process.
 #[test]
-fn what_is_as_deep_as_may_be_fits_into_the_stack_of_a_thread() {
-    let deepest = (0..DEPTH / 3).fold(Transaction::default(), |inner, _| Transaction {
+fn max_nesting_fits_in_a_default_thread_stack() {
+    let deepest = (0..MAX_DEPTH / 3).fold(Transaction::default(), |inner, _| Transaction {
         then: vec![Operation::Within(inner)],
         ..Transaction::default()
     });
-    let bytes = written(&deepest);
+    let bytes = to_msgpack(&deepest);
     let thread = thread::Builder::new().stack_size(2 << 20);
     let read = thread.spawn(move || decode_bare::<Transaction>(&bytes).is_ok());
     assert!(read.unwrap().join().unwrap());
 }
 
 thread_local! {
-    /// For how many values lists made room.
-    static ROOM: Cell<usize> = const { Cell::new(0) };
+    /// Total list capacity that the visitor was asked to reserve.
+    static RESERVED: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Lists within lists.
+/// Nested lists.
 struct Lists;
 
 impl<'de> Deserialize<'de> for Lists {
@@ -181,35 +181,35 @@ impl<'de> Visitor<'de> for Lists {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self, A::Error> {
-        ROOM.set(ROOM.get() + list.size_hint().unwrap_or_default());
+        RESERVED.set(RESERVED.get() + list.size_hint().unwrap_or_default());
         while list.next_element::<Self>()?.is_some() {}
         Ok(self)
     }
 }
 
 #[test]
-fn no_room_is_made_for_what_is_only_announced() {
-    // A hundred lists within each other, each of 256 values, and nothing else.
-    let announced = [0xdc, 0x01, 0x00].repeat(100);
-    assert!(decode_bare::<Lists>(&announced).is_err());
-    assert_eq!(ROOM.get(), 0);
-    let complete = [announced, vec![0x90; 100 * 255 + 1]].concat();
+fn declared_length_alone_does_not_allocate() {
+    // A hundred nested list headers, each declaring 256 elements, with no elements.
+    let headers_only = [0xdc, 0x01, 0x00].repeat(100);
+    assert!(decode_bare::<Lists>(&headers_only).is_err());
+    assert_eq!(RESERVED.get(), 0);
+    let complete = [headers_only, vec![0x90; 100 * 255 + 1]].concat();
     assert!(decode_bare::<Lists>(&complete).is_ok());
-    assert_eq!(ROOM.get(), 100 * 256);
+    assert_eq!(RESERVED.get(), 100 * 256);
 }
 
 proptest! {
     #[test]
-    fn no_bytes_are_too_strange(
+    fn arbitrary_bytes_never_panic(
         bytes in proptest::collection::vec(any::<u8>(), 0..200),
         at in any::<prop::sample::Index>(),
     ) {
-        let _ = decode_bare::<All>(&bytes);
+        let _ = decode_bare::<AllTypes>(&bytes);
         let _ = decode_bare::<PeerFrame>(&bytes);
-        let mut good = written(&all());
+        let mut good = to_msgpack(&all_types());
         let at = at.index(good.len());
         let end = good.len().min(at + bytes.len());
         good[at..end].copy_from_slice(&bytes[..end - at]);
-        let _ = decode_bare::<All>(&good);
+        let _ = decode_bare::<AllTypes>(&good);
     }
 }

@@ -1,4 +1,4 @@
-//! Meshes joined by links that may be cut in either direction.
+//! Tests with meshes connected by links that can be cut in either direction.
 
 use super::*;
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ impl Net {
 }
 
 #[test]
-fn links_are_taken_to_be_alive_until_something_speaks_against_them() {
+fn links_are_up_by_default() {
     let net = Net::new(3);
     assert_eq!(net.route(1, 2), Route::Direct);
     let mut net = Net::new(3);
@@ -69,7 +69,7 @@ fn links_are_taken_to_be_alive_until_something_speaks_against_them() {
 }
 
 #[test]
-fn a_cut_is_bridged_soon_after_the_dark_time_and_forgotten_when_it_heals() {
+fn cut_link_is_bypassed_after_timeout_until_it_heals() {
     let mut net = Net::new(3);
     net.run(1_000);
     net.cut_both(1, 2);
@@ -87,12 +87,12 @@ fn a_cut_is_bridged_soon_after_the_dark_time_and_forgotten_when_it_heals() {
 }
 
 #[test]
-fn a_cut_in_one_direction_concerns_that_direction_only() {
+fn one_way_cut_affects_only_that_direction() {
     let mut net = Net::new(3);
     net.run(1_000);
     net.cut.insert((1, 2));
     net.run(170);
-    // 2 no longer hears 1 and says so on the way back, which is open.
+    // 2 no longer hears 1 and reports that on the reverse link, which is up.
     assert_eq!(net.route(1, 2), Route::Via(id(3)));
     assert_eq!(net.route(2, 1), Route::Direct);
     net.run(2_000);
@@ -101,7 +101,7 @@ fn a_cut_in_one_direction_concerns_that_direction_only() {
 }
 
 #[test]
-fn two_cuts_in_a_circle_leave_a_way() {
+fn two_one_way_cuts_in_a_ring_leave_a_route() {
     // 1→2 and 2→3 are cut: 1 reaches 2 by 3, whose link to 2 is open; 2 reaches 3 by 1.
     let mut net = Net::new(3);
     net.run(1_000);
@@ -114,30 +114,30 @@ fn two_cuts_in_a_circle_leave_a_way() {
 }
 
 #[test]
-fn a_dead_node_is_dark_for_all_and_nobody_relays_to_it() {
+fn dead_node_is_unreachable_from_all_voters() {
     let mut net = Net::new(3);
     net.run(1_000);
     net.meshes.remove(&id(2));
     net.run(1_000);
-    assert_eq!(net.route(1, 2), Route::Dark);
-    assert_eq!(net.route(3, 2), Route::Dark);
+    assert_eq!(net.route(1, 2), Route::Unreachable);
+    assert_eq!(net.route(3, 2), Route::Unreachable);
     assert_eq!(net.route(1, 3), Route::Direct);
 }
 
 #[test]
-fn a_node_that_hears_nobody_is_dark_but_its_own_frames_go_directly() {
+fn node_with_no_inbound_links_still_sends_directly() {
     let mut net = Net::new(3);
     net.run(1_000);
     net.cut.insert((2, 1));
     net.cut.insert((3, 1));
     net.run(400);
-    assert_eq!(net.route(2, 1), Route::Dark);
-    // 1 cannot know: no voter that it hears says so. Its frames arrive.
+    assert_eq!(net.route(2, 1), Route::Unreachable);
+    // 1 cannot know, because it hears no voter. Its frames still arrive.
     assert_ne!(net.route(1, 2), Route::Via(id(3)));
 }
 
 #[test]
-fn a_restarted_node_is_believed_again() {
+fn rows_of_a_restarted_node_are_accepted() {
     let mut net = Net::new(3);
     net.run(3_000);
     let voters: Vec<NodeId> = (1..=3).map(id).collect();
@@ -172,7 +172,7 @@ fn learners_are_reached_directly_and_relay_nothing() {
 }
 
 #[test]
-fn frames_of_learners_are_passed_on_to_voters() {
+fn learner_frames_are_forwarded_to_voters() {
     let mut mesh = Mesh::new(id(1), MS * 150, MS * 50);
     mesh.set_members(&[id(1), id(2), id(3)], &[id(9)]);
     assert!(mesh.may_relay(id(9), id(3), false));
@@ -181,45 +181,45 @@ fn frames_of_learners_are_passed_on_to_voters() {
     assert!(!mesh.may_relay(id(8), id(3), false), "a node that is no member");
 }
 
-/// The simulator found it (seeds 100357 and 100550 of its 0.1 form): a node that was away while
-/// the present quorum leader joined had no way to answer it, and was never sent what it lacked.
+/// Regression (simulator 0.1, seeds 100357 and 100550): a node that was down while the current
+/// quorum leader joined could not respond to it, and was never sent the missing entries.
 #[test]
-fn the_way_to_a_stranger_is_through_everybody_else() {
+fn unknown_peer_is_routed_through_all_connected_nodes() {
     let mut mesh = Mesh::new(id(1), MS * 150, MS * 50);
     let now = Moment::from_nanos(1);
-    assert_eq!(ways(&mesh, 7), [], "nobody is connected");
-    mesh.arrived(id(7), now);
-    assert_eq!(ways(&mesh, 7), [], "only the stranger itself is");
-    mesh.arrived(id(2), now);
-    mesh.arrived(id(3), now);
-    assert_eq!(ways(&mesh, 7), [id(2), id(3)]);
-    mesh.left(id(2));
-    assert_eq!(ways(&mesh, 7), [id(3)]);
+    assert_eq!(fallback_routes(&mesh, 7), [], "nobody is connected");
+    mesh.on_connected(id(7), now);
+    assert_eq!(fallback_routes(&mesh, 7), [], "only the destination is connected");
+    mesh.on_connected(id(2), now);
+    mesh.on_connected(id(3), now);
+    assert_eq!(fallback_routes(&mesh, 7), [id(2), id(3)]);
+    mesh.on_disconnected(id(2));
+    assert_eq!(fallback_routes(&mesh, 7), [id(3)]);
 }
 
-fn ways(mesh: &Mesh, to: u64) -> Vec<NodeId> {
-    mesh.ways_to_stranger(id(to)).collect()
+fn fallback_routes(mesh: &Mesh, to: u64) -> Vec<NodeId> {
+    mesh.routes_to_unknown(id(to)).collect()
 }
 
 #[test]
-fn two_learners_are_strangers_and_a_voter_is_one_to_nobody() {
+fn only_learner_pairs_need_fallback_routes() {
     let mut mesh = Mesh::new(id(1), MS * 150, MS * 50);
-    mesh.arrived(id(2), Moment::from_nanos(1));
+    mesh.on_connected(id(2), Moment::from_nanos(1));
     mesh.set_members(&[id(2), id(3)], &[id(1), id(4)]);
-    assert_eq!(ways(&mesh, 4), [id(2)], "two learners keep no connection");
-    assert_eq!(ways(&mesh, 3), [], "a learner dials every voter");
+    assert_eq!(fallback_routes(&mesh, 4), [id(2)], "two learners keep no connection");
+    assert_eq!(fallback_routes(&mesh, 3), [], "a learner dials every voter");
     mesh.set_members(&[id(1), id(2)], &[id(4)]);
-    assert_eq!(ways(&mesh, 4), [], "a voter dials every member");
+    assert_eq!(fallback_routes(&mesh, 4), [], "a voter dials every member");
 }
 
 #[test]
-fn damaged_rows_change_nothing() {
+fn corrupt_rows_are_ignored() {
     let mut net = Net::new(3);
     net.run(500);
     let now = net.now;
     let mesh = net.meshes.get_mut(&id(1)).expect("known");
     let row = |node, version| Row { node: id(node), version, hears: Vec::new(), patience_us: None };
-    let ping = |rows| Rows(Arc::new(rows));
+    let ping = |rows| ReachabilityTable(Arc::new(rows));
     mesh.on_ping(id(2), &ping(vec![row(1, u64::MAX), row(3, u64::MAX), row(7, 5)]), now);
     mesh.on_ping(id(8), &ping(vec![row(3, 1 << 40)]), now);
     net.run(500);
@@ -228,56 +228,56 @@ fn damaged_rows_change_nothing() {
 }
 
 #[test]
-fn a_busy_link_is_pinged_less_often_and_told_of_a_change_at_once() {
+fn busy_link_skips_pings_unless_a_row_changes() {
     let peers = [id(2), id(3)];
     let mut mesh = Mesh::new(id(1), MS * 150, MS * 50);
     mesh.set_voters(&[id(1), id(2), id(3)]);
     let mut now = Moment::from_nanos(1_000_000_000);
     let mut pings = BTreeMap::from(peers.map(|peer| (peer, 0)));
-    let mut beat = |mesh: &mut Mesh, heard: &[NodeId]| {
+    let mut tick = |mesh: &mut Mesh, heard: &[NodeId]| {
         now = now + MS * 50;
         for peer in heard {
-            mesh.spoke(*peer, now);
-            mesh.heard(*peer, now);
+            mesh.on_sent(*peer, now);
+            mesh.on_received(*peer, now);
         }
         let due = mesh.pings_due(true, now);
         due.iter().for_each(|(peer, _)| *pings.get_mut(peer).expect("a peer") += 1);
         due.len()
     };
-    // Only one of the two talks; the other one is dark soon, which is told to both.
-    let count: usize = (0..30).map(|_| beat(&mut mesh, &[id(2)])).sum();
+    // Only node 2 has traffic. The link to node 3 soon times out, which is reported to both.
+    let count: usize = (0..30).map(|_| tick(&mut mesh, &[id(2)])).sum();
     assert_eq!(pings[&id(3)], 30);
     assert!((10..=12).contains(&pings[&id(2)]), "{count} pings: {pings:?}");
     // Rows stay fresh at a peer that gets one ping in three.
-    assert!(MS * 50 * BUSY <= MS * 150 * 2 - MS * 50);
+    assert!(MS * 50 * BUSY_PING_RATIO <= MS * 150 * 2 - MS * 50);
 }
 
 #[test]
-fn whoever_is_awake_pings_a_little_early_and_nobody_late() {
+fn awake_node_pings_early_but_never_late() {
     let mut mesh = Mesh::new(id(1), MS * 150, MS * 50);
     mesh.set_voters(&[id(1), id(2), id(3)]);
-    let begun = Moment::from_nanos(1_000_000_000);
-    assert_eq!(mesh.pings_due(true, begun).len(), 2);
+    let start = Moment::from_nanos(1_000_000_000);
+    assert_eq!(mesh.pings_due(true, start).len(), 2);
     // Another frame wakes the node.
-    assert!(mesh.pings_due(true, begun + MS * 37).is_empty());
-    assert_eq!(mesh.next_deadline(), Some(begun + MS * 50));
-    assert_eq!(mesh.pings_due(true, begun + MS * 38).len(), 2);
-    assert_eq!(mesh.next_deadline(), Some(begun + MS * 88));
-    // Somebody waits for what woke it.
-    assert!(mesh.pings_due(false, begun + MS * 87).is_empty());
-    assert_eq!(mesh.pings_due(false, begun + MS * 88).len(), 2);
+    assert!(mesh.pings_due(true, start + MS * 37).is_empty());
+    assert_eq!(mesh.next_deadline(), Some(start + MS * 50));
+    assert_eq!(mesh.pings_due(true, start + MS * 38).len(), 2);
+    assert_eq!(mesh.next_deadline(), Some(start + MS * 88));
+    // Woken by urgent work, it does not ping early.
+    assert!(mesh.pings_due(false, start + MS * 87).is_empty());
+    assert_eq!(mesh.pings_due(false, start + MS * 88).len(), 2);
 }
 
 #[test]
-fn voters_are_expected_to_speak_all_the_time_and_a_node_without_a_vote_expects_nobody_to() {
+fn last_heard_is_reported_only_on_voters() {
     let mut net = Net::new(3);
     net.run(1_000);
     net.meshes.remove(&id(2));
     net.run(200);
     let mesh = net.meshes.get_mut(&id(1)).expect("known");
-    let silence: BTreeMap<_, _> =
+    let idle: BTreeMap<_, _> =
         mesh.last_heard().map(|(peer, heard)| (peer, net.now.since(heard))).collect();
-    assert!(silence[&id(2)] >= MS * 200 && silence[&id(3)] <= MS * 51, "{silence:?}");
+    assert!(idle[&id(2)] >= MS * 200 && idle[&id(3)] <= MS * 51, "{idle:?}");
     mesh.set_voters(&[id(2), id(3)]);
     assert_eq!(mesh.last_heard().count(), 0);
 }

@@ -1,60 +1,60 @@
-//! What a message from the network must satisfy before the library sees it.
+//! Validation of network messages before they reach the Raft library.
 //!
-//! The library trusts its peers: an index out of range, a zero term or a gap between entries is
-//! a panic there. Peers are authenticated, but a peer can be of another version, restored from
-//! an old disk or simply wrong, and one bad frame must not take a voter down.
+//! The library trusts its peers, and panics on an out-of-range index, a zero term or a gap between
+//! entries. Peers are authenticated, but one may run another version, be restored from an old disk
+//! or have a bug, and one bad frame must not crash a voter.
 
 use super::message::{MessageKind, RaftMessage};
 use crate::log::{Entry, Snapshot};
 use tenure_core::NodeId;
 
-/// No cluster ever gets here: far enough from `u64::MAX` for every sum the library forms.
-const LARGEST: u64 = 1 << 62;
+/// Unreachable in practice, and far enough from `u64::MAX` that the library's sums cannot overflow.
+const MAX_INDEX_OR_TERM: u64 = 1 << 62;
 
-/// Terms grow by one per election. A message whose term is further ahead than all elections of
-/// a century, one per second, is damaged; following it would bring `LARGEST` within reach.
-const LARGEST_TERM_STEP: u64 = 1 << 32;
+/// Terms grow by one per election. A jump larger than a century of one election per second means
+/// corruption, and accepting it would bring `MAX_INDEX_OR_TERM` within reach.
+const MAX_TERM_JUMP: u64 = 1 << 32;
 
-/// The library marks votes of a leadership transfer with this context; they pass the lease.
-pub(super) const TRANSFER: &[u8] = ::raft::CAMPAIGN_TRANSFER;
+/// The context of vote requests during a leadership transfer. They bypass the leader lease.
+pub(super) const TRANSFER_CONTEXT: &[u8] = ::raft::CAMPAIGN_TRANSFER;
 
 /// Length of the context that [`super::Consensus::read_barrier`] puts into heartbeats.
-pub(super) const BARRIER_BYTES: usize = 16;
+pub(super) const READ_CONTEXT_LEN: usize = 16;
 
-/// Why a message was not taken. The state is as before in every case.
+/// Why a message was rejected. The state is unchanged in every case.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StepError {
     /// The sender is at fault, or the transport delivered to the wrong node.
     #[error("a Raft message for node {to} from node {from} arrived here")]
     Misdelivered {
-        /// The node that it was for.
+        /// The intended recipient.
         to: NodeId,
         /// The sender.
         from: NodeId,
     },
-    /// The sender is at fault: another version or a damaged frame.
-    #[error("node {from} sent a Raft message that makes no sense: {problem}")]
+    /// The sender is at fault: an incompatible version or a corrupt frame.
+    #[error("node {from} sent an invalid Raft message: {problem}")]
     Malformed {
         /// The sender.
         from: NodeId,
         /// What is wrong with it.
         problem: &'static str,
     },
-    /// An answer from a node that is not in the membership: late, or removed. Harmless.
+    /// A response from a node that is not a member, for example a removed one. Harmless.
     #[error("node {0} answered but is not a member")]
     NotMember(NodeId),
-    /// **This node is at fault.** Its log is shorter than what it once confirmed, so its disk
-    /// lost acknowledged entries. It must stop and come back under a new id.
+    /// **This node is at fault.** Its log is shorter than what it acknowledged, so its disk lost
+    /// entries. It must stop and rejoin under a new ID.
     #[error(
         "node {leader} knows entries up to {confirmed} to be stored here, but the log ends at \
          {last}: this node's disk has lost acknowledged entries"
     )]
     LogLost {
-        /// The leader that knows.
+        /// The leader that reported it.
         leader: NodeId,
-        /// What this node had confirmed.
+        /// The index that this node had acknowledged.
         confirmed: u64,
-        /// Where its log ends now.
+        /// The current last index of its log.
         last: u64,
     },
     /// This node and the leader have committed different entries. It must stop.
@@ -65,7 +65,7 @@ pub(crate) enum StepError {
     },
 }
 
-/// What the checks need to know of the receiver.
+/// The receiver's state that validation needs.
 pub(super) struct Receiver {
     pub(super) me: NodeId,
     pub(super) term: u64,
@@ -74,32 +74,37 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
-    /// Refuses everything that the library would answer with a panic or with nonsense.
+    /// Rejects messages that would make the library panic or misbehave.
     pub(super) fn check(&self, message: &RaftMessage) -> Result<(), StepError> {
         let from = message.from;
         if message.to != self.me || from == self.me {
             return Err(StepError::Misdelivered { to: message.to, from });
         }
         self.check_shape(message).map_err(|problem| StepError::Malformed { from, problem })?;
-        // Below our term the library looks at nothing but the term.
+        // The library ignores everything but the term in messages from earlier terms.
         let leading = self.leader == Some(self.me) && message.term == self.term;
         if message.kind == MessageKind::Heartbeat
             && message.term >= self.term
             && !leading
             && message.commit > self.last_index
         {
-            let (leader, confirmed, last) = (from, message.commit, self.last_index);
+            let leader = from;
+            let confirmed = message.commit;
+            let last = self.last_index;
             return Err(StepError::LogLost { leader, confirmed, last });
         }
         Ok(())
     }
 
     fn check_shape(&self, m: &RaftMessage) -> Result<(), &'static str> {
-        if m.term == 0 || m.term > LARGEST || m.term > self.term.saturating_add(LARGEST_TERM_STEP) {
+        if m.term == 0
+            || m.term > MAX_INDEX_OR_TERM
+            || m.term > self.term.saturating_add(MAX_TERM_JUMP)
+        {
             return Err("its term is out of range");
         }
         let largest = m.log_term.max(m.index).max(m.commit).max(m.commit_term).max(m.reject_hint);
-        if largest > LARGEST {
+        if largest > MAX_INDEX_OR_TERM {
             return Err("an index is out of range");
         }
         if m.kind != MessageKind::Append && !m.entries.is_empty() {
@@ -116,11 +121,11 @@ impl Receiver {
             },
             MessageKind::AppendResponse => self.check_append_response(m),
             MessageKind::Vote | MessageKind::PreVote => {
-                let known = m.context.is_empty() || m.context == TRANSFER;
+                let known = m.context.is_empty() || m.context == TRANSFER_CONTEXT;
                 known.then_some(()).ok_or("its campaign is of an unknown kind")
             }
             MessageKind::Heartbeat | MessageKind::HeartbeatResponse => {
-                let known = m.context.is_empty() || m.context.len() == BARRIER_BYTES;
+                let known = m.context.is_empty() || m.context.len() == READ_CONTEXT_LEN;
                 known.then_some(()).ok_or("its read context is of an unknown kind")
             }
             MessageKind::VoteResponse | MessageKind::PreVoteResponse | MessageKind::TimeoutNow => {
@@ -130,9 +135,9 @@ impl Receiver {
     }
 
     fn check_append_response(&self, m: &RaftMessage) -> Result<(), &'static str> {
-        let mine = self.leader == Some(self.me) && m.term == self.term;
-        // Within one term a leader's log only grows, so no honest answer is beyond its end.
-        if mine && (m.index > self.last_index || m.reject_hint > self.last_index) {
+        let is_current_leader = self.leader == Some(self.me) && m.term == self.term;
+        // A leader's log only grows within a term, so no valid response points beyond its end.
+        if is_current_leader && (m.index > self.last_index || m.reject_hint > self.last_index) {
             return Err("it confirms entries that this leader does not have");
         }
         Ok(())
@@ -140,20 +145,24 @@ impl Receiver {
 }
 
 fn check_entries(m: &RaftMessage) -> Result<(), &'static str> {
-    // The log of every node starts behind a snapshot (see `Consensus::new`), so position 0 never
-    // precedes an entry; the library would match it against any position it does not have.
+    // Every log starts after a snapshot (see `Consensus::new`), so no entry follows index 0. The
+    // library would match term 0 against any index that it does not have.
     if m.index == 0 || m.log_term == 0 {
         return Err("its entries start before the first position");
     }
-    check_run(&m.entries, m.index, m.log_term)?;
+    check_contiguous(&m.entries, m.index, m.log_term)?;
     if m.entries.last().is_some_and(|last| last.term > m.term) || m.log_term > m.term {
         return Err("its entries are of a later term");
     }
     Ok(())
 }
 
-/// Entries follow each other and `(index, term)` without a gap, with terms that never go back.
-pub(super) fn check_run(entries: &[Entry], index: u64, term: u64) -> Result<(), &'static str> {
+/// Checks that the entries follow `(index, term)` without gaps and with non-decreasing terms.
+pub(super) fn check_contiguous(
+    entries: &[Entry],
+    index: u64,
+    term: u64,
+) -> Result<(), &'static str> {
     let mut previous = (index, term);
     for entry in entries {
         if Some(entry.index) != previous.0.checked_add(1) {
@@ -167,18 +176,18 @@ pub(super) fn check_run(entries: &[Entry], index: u64, term: u64) -> Result<(), 
     Ok(())
 }
 
-/// A snapshot that the library can restore.
+/// Checks that the library can restore the snapshot.
 pub(super) fn check_snapshot(snapshot: &Snapshot) -> Result<(), &'static str> {
-    if snapshot.index == 0 || snapshot.index > LARGEST {
+    if snapshot.index == 0 || snapshot.index > MAX_INDEX_OR_TERM {
         return Err("its snapshot is at no position");
     }
-    if snapshot.term == 0 || snapshot.term > LARGEST {
+    if snapshot.term == 0 || snapshot.term > MAX_INDEX_OR_TERM {
         return Err("its snapshot is of no term");
     }
     check_membership(&snapshot.membership.voters, &snapshot.membership.learners)
 }
 
-/// At least one voter, and nobody twice.
+/// Checks that there is at least one voter and no duplicate.
 pub(super) fn check_membership(voters: &[NodeId], learners: &[NodeId]) -> Result<(), &'static str> {
     if voters.is_empty() {
         return Err("its membership has no voter");

@@ -1,5 +1,5 @@
-//! Between our structs and the library's, field by field. Nothing here encodes or parses: the
-//! library's codec never sees a byte from the network or the disk (RUSTSEC-2024-0437).
+//! Field-by-field conversion between our types and the library's. Nothing here encodes or parses:
+//! the library's protobuf codec never sees bytes from the network or the disk (RUSTSEC-2024-0437).
 
 use super::message::{MessageKind, RaftMessage};
 use crate::log::{Entry, EntryKind, HardState, Membership, Snapshot};
@@ -49,8 +49,8 @@ pub(super) fn message_in(m: RaftMessage) -> eraftpb::Message {
     out
 }
 
-/// None for the kinds that stay inside a node. The library makes one of them into a message
-/// only to forward what a follower was asked, which [`super::Consensus`] never does.
+/// `None` for node-local message types. The library only sends these when a follower forwards a
+/// request, which [`super::Consensus`] never does.
 fn kind_out(kind: MessageType) -> Option<MessageKind> {
     Some(match kind {
         MessageType::MsgAppend => MessageKind::Append,
@@ -90,8 +90,8 @@ fn kind_in(kind: MessageKind) -> MessageType {
     }
 }
 
-/// A membership entry keeps our encoding in the library's context. Its `data`, which the
-/// proposing leader's library fills and reads back in the same call, is dropped here.
+/// A membership entry stores our encoding in the library's `context` field. Its `data` is dropped:
+/// the proposing leader's library only reads it in the call that wrote it.
 pub(super) fn entry_out(mut e: eraftpb::Entry) -> Entry {
     let (kind, data) = match e.get_entry_type() {
         EntryType::EntryNormal => (EntryKind::Command, e.take_data()),

@@ -1,6 +1,6 @@
-//! What drives consensus: time, peers, proposals and what is known about the dead.
+//! Inputs to Raft: ticks, peer messages, proposals and failure reports.
 
-use super::check::{BARRIER_BYTES, Receiver};
+use super::check::{READ_CONTEXT_LEN, Receiver};
 use super::message::{MessageKind, RaftMessage};
 use super::{Consensus, StepError, convert};
 use crate::RaftRole;
@@ -10,23 +10,23 @@ use ::raft::{ProgressState, SnapshotStatus, StateRole, Storage};
 use bytes::Bytes;
 use tenure_core::NodeId;
 
-/// Why a proposal was not taken. Nothing was appended: it may be proposed again, elsewhere.
+/// Why a proposal was rejected. Nothing was appended, so it is safe to retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProposeError {
-    /// Ask the leader.
+    /// Retry at the leader.
     #[error("this node is not the leader")]
     NotLeader,
-    /// The leadership is being handed over; ask again in a moment.
+    /// A leadership transfer is in progress. Retry shortly.
     #[error("the leadership is being transferred")]
     Transferring,
-    /// Too much is proposed and not committed; ask again in a moment.
+    /// Too many uncommitted bytes. Retry shortly.
     #[error("too many proposals are waiting to be committed")]
     Overloaded,
-    /// One membership change at a time; ask again in a moment.
+    /// Only one membership change may be pending. Retry shortly.
     #[error("another membership change is under way")]
     ChangePending,
-    /// The change makes no sense for the present membership.
-    #[error("the membership change does not fit the present membership")]
+    /// The change is invalid for the current membership.
+    #[error("the membership change does not fit the current membership")]
     ChangeRefused,
 }
 
@@ -36,61 +36,62 @@ impl Consensus {
         let raft = &self.node.raft;
         let due = raft.election_elapsed + 1 >= raft.randomized_election_timeout();
         let would_campaign = raft.state != StateRole::Leader && raft.promotable() && due;
-        if would_campaign && (!self.may_campaign() || self.is_writing_its_vote()) {
-            return; // It stays due, or begins anew with the vote written: seldom more than one write away.
+        if would_campaign && (!self.may_campaign() || self.is_persisting_vote()) {
+            return; // The timer stays expired, or restarts once the vote is durable: usually one write.
         }
         self.node.tick();
         self.retry_snapshots();
-        self.settle();
+        self.override_election_timeout();
     }
 
-    /// Whether this node's word in the present election is still on its way to the disk: its own
-    /// campaign, or its vote for another one. A new term now would undo that, and find the same disk.
-    pub(crate) fn is_writing_its_vote(&self) -> bool {
-        self.writes.forgets(self.node.raft.term)
+    /// Whether this node's vote in the current term, for itself or another candidate, is not
+    /// durable yet. Starting a new term now would waste that vote and wait for the same slow disk.
+    pub(crate) fn is_persisting_vote(&self) -> bool {
+        self.writes.is_term_volatile(self.node.raft.term)
     }
 
-    /// Another node asks whether it would be elected, and this one would vote for it. Of two that
-    /// ask at the same time, the one with the lower id goes on: the votes would be split. Returns
-    /// whether this one is to wait.
-    pub(crate) fn stands_back(&mut self, message: &RaftMessage) -> bool {
+    /// Handles a pre-vote that this node would grant. If two nodes campaign at once, the one with
+    /// the lower ID continues, to avoid a split vote. Returns whether this node should wait.
+    pub(crate) fn yield_to_pre_vote(&mut self, message: &RaftMessage) -> bool {
         let raft = &mut self.node.raft;
-        let asks = message.kind == MessageKind::PreVote && message.term > raft.term;
-        let is_free = matches!(raft.state, StateRole::Follower | StateRole::PreCandidate)
+        let is_pre_vote = message.kind == MessageKind::PreVote && message.term > raft.term;
+        let has_no_leader = matches!(raft.state, StateRole::Follower | StateRole::PreCandidate)
             && raft.leader_id == ::raft::INVALID_ID;
-        let is_better =
+        let sender_has_priority =
             message.from < self.me && raft.raft_log.is_up_to_date(message.index, message.log_term);
-        let stands_back = asks && is_free && is_better;
-        if stands_back && raft.state == StateRole::PreCandidate {
+        let yields = is_pre_vote && has_no_leader && sender_has_priority;
+        if yields && raft.state == StateRole::PreCandidate {
             raft.become_follower(raft.term, ::raft::INVALID_ID);
-            self.settle();
+            self.override_election_timeout();
         }
-        stands_back
+        yields
     }
 
-    /// Whether the library survives a campaign now. A campaign looks at all entries that are
-    /// committed but not applied, which after a received snapshot exist only once that is
-    /// applied; and a single voter leads as soon as it campaigns, for which the library wants
-    /// its whole log persisted.
+    /// Whether the library can campaign now without panicking. A campaign scans all committed but
+    /// unapplied entries, which after a received snapshot exist only once it is applied. A single
+    /// voter becomes leader as soon as it campaigns, and the library then requires its whole log to
+    /// be persisted.
     fn may_campaign(&self) -> bool {
         let raft = &self.node.raft;
         let log = &raft.raft_log;
         raft.promotable()
             && log.applied + 1 >= log.first_index()
-            && (self.is_all_written() || !raft.prs().is_singleton())
+            && (self.is_fully_persisted() || !raft.prs().is_singleton())
     }
 
-    fn is_all_written(&self) -> bool {
+    fn is_fully_persisted(&self) -> bool {
         let log = &self.node.raft.raft_log;
-        let handed_out = log.unstable_entries().is_empty() && log.unstable_snapshot().is_none();
-        handed_out && self.writes.is_settled()
+        let nothing_unstable =
+            log.unstable_entries().is_empty() && log.unstable_snapshot().is_none();
+        nothing_unstable && self.writes.is_unblocked()
     }
 
-    /// A message from a peer, direct or relayed.
+    /// Processes a message from a peer, direct or forwarded.
     ///
     /// # Errors
     ///
-    /// When it cannot be taken; the state is as before. [`StepError`] says which side is at fault.
+    /// If the message is rejected; the state is unchanged. [`StepError`] says which side is at
+    /// fault.
     pub(crate) fn step(&mut self, message: RaftMessage) -> Result<(), StepError> {
         let raft = &self.node.raft;
         let receiver = Receiver {
@@ -105,20 +106,20 @@ impl Consensus {
         }
         let from = message.from;
         if message.kind == MessageKind::TimeoutNow {
-            // Only the leader can hand over: from another node, or late, this would depose a
-            // leader. If it is not taken nothing is lost: the leader takes its offer back after a
-            // while.
-            let handed_over = receiver.leader == Some(from) && message.term == receiver.term;
-            if !handed_over || !self.may_campaign() {
+            // Only the current leader may transfer leadership: from another node, or delayed, this
+            // would depose a leader. Ignoring it is safe, because the leader aborts the transfer
+            // after a timeout.
+            let from_leader = receiver.leader == Some(from) && message.term == receiver.term;
+            if !from_leader || !self.may_campaign() {
                 return Ok(());
             }
         }
-        if message.kind == MessageKind::VoteResponse && !self.has_written_its_vote() {
-            self.keep_early_vote(message);
+        if message.kind == MessageKind::VoteResponse && !self.is_vote_durable() {
+            self.buffer_early_vote(message);
             return Ok(());
         }
         let outcome = self.node.step(convert::message_in(message));
-        self.settle();
+        self.override_election_timeout();
         match outcome {
             Ok(()) => Ok(()),
             Err(::raft::Error::StepPeerNotFound) => Err(StepError::NotMember(from)),
@@ -147,60 +148,61 @@ impl Consensus {
             && self.committed_in_term()
     }
 
-    /// Whether everything is written, also a vote that was not even handed out yet: an answer can be
-    /// there before this node asks, when it asks in the term in which it did before a crash.
-    fn has_written_its_vote(&self) -> bool {
+    /// Whether everything is persisted, including a vote that `ready` has not returned yet. A
+    /// response can arrive before the request is sent, if this node campaigned in the same term
+    /// before a crash.
+    fn is_vote_durable(&self) -> bool {
         let is_candidate = self.node.raft.state == StateRole::Candidate;
-        self.is_all_written() && !(is_candidate && self.hard_state_is_due())
+        self.is_fully_persisted() && !(is_candidate && self.must_persist_hard_state())
     }
 
-    /// A candidate counts no vote before its own is on the disk: after a crash it could give that
-    /// one to another candidate of the same term, and both would lead.
-    fn keep_early_vote(&mut self, vote: RaftMessage) {
+    /// A candidate must not count votes before its own is durable: after a crash it could vote for
+    /// another candidate in the same term, and both would become leader.
+    fn buffer_early_vote(&mut self, vote: RaftMessage) {
         let raft = &self.node.raft;
-        let asked = raft.state == StateRole::Candidate && raft.term == vote.term;
-        if asked && raft.prs().get(vote.from.get()).is_some() {
+        let is_current_campaign = raft.state == StateRole::Candidate && raft.term == vote.term;
+        if is_current_campaign && raft.prs().get(vote.from.get()).is_some() {
             self.early_votes.insert(vote.from, vote);
         }
     }
 
-    /// To be called when something was written.
+    /// Call after each completed write.
     pub(super) fn count_early_votes(&mut self) {
-        if !self.has_written_its_vote() {
+        if !self.is_vote_durable() {
             return;
         }
         for vote in std::mem::take(&mut self.early_votes).into_values() {
-            // Refused only when its sender is no member any more.
+            // Fails only if the sender is no longer a member.
             let _ = self.node.step(convert::message_in(vote));
         }
     }
 
-    /// Appends commands, if this node leads; they travel in one message to each node. Returns the
-    /// term and index that the last will have *if* it is committed: another leader can still put
-    /// something else there.
+    /// Appends commands if this node is the leader, and sends them in one message per follower.
+    /// Returns the term and index that the last one will have *if* it commits; another leader may
+    /// still overwrite it.
     ///
     /// # Errors
     ///
-    /// When none was appended.
+    /// If nothing was appended.
     pub(crate) fn propose(&mut self, commands: Vec<Vec<u8>>) -> Result<(u64, u64), ProposeError> {
-        self.may_propose()?;
+        self.check_can_propose()?;
         let entry = |data: Vec<u8>| Entry { data: data.into(), ..Entry::default() };
         let entries: Vec<_> = commands.into_iter().map(entry).collect();
-        // The library proposes one at a time; that is the same message with one entry.
+        // The library's own `propose` builds the same message, but with a single entry.
         let mut message = Message { from: self.me.get(), ..Message::default() };
         message.set_msg_type(MessageType::MsgPropose);
         message.set_entries(entries.into());
         let outcome = self.node.raft.step(message);
         if self.reported.role != RaftRole::Leader {
-            self.send_first_entries_together();
+            self.rebuild_first_append();
         }
-        self.proposed(outcome)
+        self.proposal_result(outcome)
     }
 
-    /// A new leader's first append is made with its empty entry in the moment of its election,
-    /// and the library sends no second one before the first is answered. Nothing has left yet:
-    /// the append is made again, with what was proposed since.
-    fn send_first_entries_together(&mut self) {
+    /// A new leader builds its first append, with the empty entry, as soon as it is elected, and
+    /// the library sends no second one until that is acknowledged. It has not been sent yet, so
+    /// rebuild it to include the entries proposed since.
+    fn rebuild_first_append(&mut self) {
         let raft = &mut self.node.raft;
         raft.msgs.retain(|message| message.get_msg_type() != MessageType::MsgAppend);
         for (_, progress) in raft.mut_prs().iter_mut() {
@@ -211,9 +213,9 @@ impl Consensus {
         raft.bcast_append();
     }
 
-    pub(super) fn may_propose(&self) -> Result<(), ProposeError> {
-        // A follower's library would forward the proposal on its own, with an outcome that
-        // nobody could ever tell its proposer.
+    pub(super) fn check_can_propose(&self) -> Result<(), ProposeError> {
+        // On a follower the library would forward the proposal, and the proposer would never learn
+        // the result.
         if !self.is_leader() {
             return Err(ProposeError::NotLeader);
         }
@@ -223,7 +225,7 @@ impl Consensus {
         }
     }
 
-    pub(super) fn proposed(
+    pub(super) fn proposal_result(
         &mut self,
         outcome: ::raft::Result<()>,
     ) -> Result<(u64, u64), ProposeError> {
@@ -231,39 +233,39 @@ impl Consensus {
         Ok((self.node.raft.term, self.last_index()))
     }
 
-    /// Asks a quorum to confirm that this node still leads. The answer comes out of `ready` as a
-    /// [`super::Barrier`] with this `ctx`; every barrier asked for before it comes with it at
-    /// the latest. Unanswered ones are asked again with each heartbeat, and are dropped without
-    /// a word when this node stops leading. False when it does not lead, or has not committed an
-    /// entry of its term yet: ask again later.
+    /// Starts a read-index round, in which a quorum confirms that this node is still the leader.
+    /// `ready` returns the result as a [`super::Barrier`] with this `ctx`, no earlier than all
+    /// previous barriers. Pending barriers are retried with each heartbeat, and silently dropped if
+    /// this node steps down. Returns `false` if it is not the leader or has not committed an entry
+    /// of its term yet; retry later.
     pub(crate) fn read_barrier(&mut self, ctx: u64) -> bool {
         if !self.is_leader() || !self.committed_in_term() {
             return false;
         }
-        // Never the same context twice: a late answer to the first would confirm the second.
-        self.barriers += 1;
-        let mut context = [0; BARRIER_BYTES];
-        let (count, own) = context.split_at_mut(BARRIER_BYTES / 2);
-        count.copy_from_slice(&self.barriers.to_be_bytes());
-        own.copy_from_slice(&ctx.to_be_bytes());
+        // Contexts must be unique: a late response to one round would otherwise confirm another.
+        self.read_counter += 1;
+        let mut context = [0; READ_CONTEXT_LEN];
+        let (count, caller_ctx) = context.split_at_mut(READ_CONTEXT_LEN / 2);
+        count.copy_from_slice(&self.read_counter.to_be_bytes());
+        caller_ctx.copy_from_slice(&ctx.to_be_bytes());
         self.node.read_index(context.to_vec());
         true
     }
 
-    /// The best next leader among the voters that may lead: heard from lately, with the longest
-    /// log.
-    pub(crate) fn heir(&self, may: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    /// The best transfer target among the eligible voters: recently active, with the highest match
+    /// index.
+    pub(crate) fn best_transferee(&self, is_eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let others = self.peers().into_iter();
-        let others = others.filter(|peer| peer.voter && peer.id != self.me && may(peer.id));
+        let others = others.filter(|peer| peer.voter && peer.id != self.me && is_eligible(peer.id));
         let best = |peer: &super::PeerProgress| {
             (peer.recent_active, peer.matched, core::cmp::Reverse(peer.id))
         };
         others.max_by_key(best).map(|peer| peer.id)
     }
 
-    /// Starts to hand the leadership to a voter. Proposals are refused until it has it, or until
-    /// an election time-out has passed. False when this node does not lead or the other one is
-    /// no voter.
+    /// Starts a leadership transfer. Proposals are rejected until it completes or an election
+    /// timeout passes. Returns `false` if this node is not the leader or the target is not another
+    /// voter.
     pub(crate) fn transfer_to(&mut self, to: NodeId) -> bool {
         let voter = self.node.raft.prs().conf().voters().contains(to.get());
         if !self.is_leader() || !voter || to == self.me {
@@ -273,65 +275,66 @@ impl Consensus {
         true
     }
 
-    /// The connection to a peer ended. If that peer is the leader this node believes in, it
-    /// believes in none any more: it then answers other nodes' pre-votes, which it would not
-    /// while it hears a leader. Returns whether that was so. Call it after every frame of that
-    /// connection has been stepped, as each would bring the belief back.
+    /// Called when the connection to a peer closes. If the peer is the current leader, forgets it
+    /// and returns `true`. This node then responds to pre-votes, which it ignores while it has a
+    /// leader. Call it after stepping all frames of that connection, since each would restore the
+    /// leader.
     pub(crate) fn forget_leader(&mut self, peer: NodeId) -> bool {
         let raft = &mut self.node.raft;
-        let was = raft.leader_id == peer.get() && raft.state != StateRole::Leader;
-        if was {
+        let was_leader = raft.leader_id == peer.get() && raft.state != StateRole::Leader;
+        if was_leader {
             raft.leader_id = ::raft::INVALID_ID;
         }
-        was
+        was_leader
     }
 
-    /// Asks the others whether they would elect this node, and if a majority would, to do so. It
-    /// deposes nobody: nodes that still hear a leader refuse. They do so without a word, so repeat
-    /// it while this node is a pre-candidate. A candidate starts over, as after votes that were
-    /// split. Returns whether a campaign was started.
+    /// Starts an election with a pre-vote. It cannot depose a live leader: nodes that still hear
+    /// one ignore the request. They send no rejection, so repeat this while the node is a
+    /// pre-candidate. A candidate starts over, as after a split vote. Returns whether a campaign
+    /// was started.
     pub(crate) fn campaign(&mut self) -> bool {
         if self.is_leader() || !self.may_campaign() {
             return false;
         }
         let outcome = self.node.campaign();
-        self.settle();
+        self.override_election_timeout();
         outcome.is_ok() && self.node.raft.state != StateRole::Follower
     }
 
-    /// Asks to be elected even by nodes that still hear a leader. Only where that leader's death is
-    /// *proved*: it deposes a living one. Once per death: every call starts a new term.
+    /// Starts an election that even nodes with a leader take part in. Use it only if the leader is
+    /// *proven* dead, because it deposes a live one, and only once per death, because each call
+    /// starts a new term.
     pub(crate) fn campaign_forced(&mut self) -> bool {
         if self.is_leader() || !self.may_campaign() {
             return false;
         }
         let raft = &mut self.node.raft;
         if raft.state != StateRole::Follower {
-            // Candidates ignore what comes next.
+            // Candidates ignore `MsgTimeoutNow`.
             raft.become_follower(raft.term, ::raft::INVALID_ID);
         }
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgTimeoutNow);
         message.from = self.me.get();
         let outcome = raft.step(message);
-        self.settle();
+        self.override_election_timeout();
         outcome.is_ok() && self.node.raft.state != StateRole::Follower
     }
 
-    /// Frames to this peer are being lost: the leader goes back to probing where it is.
+    /// Frames to this peer are being lost, so the leader goes back to probing it.
     pub(crate) fn report_unreachable(&mut self, peer: NodeId) {
         self.node.report_unreachable(peer.get());
         self.report_snapshot(peer, false);
     }
 
-    /// A snapshot sent to this peer has left this node, or could not be sent.
+    /// Reports whether a snapshot for this peer was sent.
     pub(crate) fn report_snapshot(&mut self, peer: NodeId, ok: bool) {
         let status = if ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.node.report_snapshot(peer.get(), status);
     }
 
-    /// A snapshot is on its way to this peer, perhaps an older one than the library asked for.
-    pub(crate) fn sends_snapshot(&mut self, to: NodeId, index: u64) {
+    /// A snapshot is being sent to this peer, possibly an older one than the library asked for.
+    pub(crate) fn on_snapshot_started(&mut self, to: NodeId, index: u64) {
         if let Some(progress) = self.node.raft.mut_prs().get_mut(to.get())
             && progress.state == ProgressState::Snapshot
         {
@@ -339,20 +342,20 @@ impl Consensus {
         }
     }
 
-    /// More of a snapshot has arrived: it is not lost.
-    pub(crate) fn snapshot_gets_on(&mut self, to: NodeId) {
-        self.snapshot_waits.remove(&to.get());
+    /// The peer acknowledged more of a snapshot, so restart its retry timer.
+    pub(crate) fn on_snapshot_progress(&mut self, to: NodeId) {
+        self.snapshot_wait_ticks.remove(&to.get());
     }
 
-    /// The library waits for ever for a follower to confirm a snapshot. A lost one is sent again
-    /// after two election time-outs.
+    /// The library waits forever for a follower to acknowledge a snapshot. Resend after two
+    /// election timeouts.
     fn retry_snapshots(&mut self) {
         if !self.is_leader() {
-            self.snapshot_waits.clear();
+            self.snapshot_wait_ticks.clear();
             return;
         }
         let mut overdue = Vec::new();
-        let waits = &mut self.snapshot_waits;
+        let waits = &mut self.snapshot_wait_ticks;
         let prs = self.node.raft.prs();
         waits.retain(|id, _| prs.get(*id).is_some_and(|p| p.state == ProgressState::Snapshot));
         for (id, _) in prs.iter().filter(|(_, p)| p.state == ProgressState::Snapshot) {
@@ -369,13 +372,12 @@ impl Consensus {
         }
     }
 
-    /// What a snapshot of the state machine as it is now says of itself, without its data. None
-    /// when the log cannot take one now: nothing new is applied, or a snapshot from the leader is
-    /// still being written.
-    pub(crate) fn blank_snapshot(&self) -> Option<Snapshot> {
+    /// Returns a snapshot of the current state without its data. `None` if a snapshot cannot be
+    /// taken now: nothing new is applied, or a snapshot from the leader is still being written.
+    pub(crate) fn snapshot_metadata(&self) -> Option<Snapshot> {
         let index = self.node.raft.raft_log.applied;
         let store = self.node.store();
-        let newer = index > store.snapshot_index() && index == self.state_at;
+        let newer = index > store.snapshot_index() && index == self.applied_index;
         if !newer || self.membership_ahead {
             return None;
         }
@@ -383,10 +385,11 @@ impl Consensus {
         Some(Snapshot { index, term, membership: self.membership(), data: Bytes::new() })
     }
 
-    /// A snapshot that began as [`Consensus::blank_snapshot`], perhaps a while ago. It is kept for
-    /// followers that are far behind, comes out of `ready` to be persisted, and lets the log before
-    /// it be cut but for a tail: of `log_tail` entries, or of `tail_bytes` where that is more, and
-    /// of all behind `needed`. False when there is a newer one from the leader by now.
+    /// Stores a snapshot that was started with [`Consensus::snapshot_metadata`], possibly a while
+    /// ago. It is kept for lagging followers and returned by `ready` to be persisted. The log
+    /// before it is compacted except for a tail: `log_tail` entries or `tail_bytes`, whichever is
+    /// more, and all entries after `needed`. Returns `false` if a newer snapshot has arrived from
+    /// the leader.
     pub(crate) fn offer_snapshot(
         &mut self,
         snapshot: Snapshot,
@@ -398,21 +401,22 @@ impl Consensus {
             return false;
         }
         let wanted = store.wants_snapshot();
-        let compact_to = store.before_tail(snapshot.index, self.log_tail, tail_bytes);
+        let compact_to = store.compaction_index(snapshot.index, self.log_tail, tail_bytes);
         let compact_to = compact_to.min(needed.unwrap_or(u64::MAX));
         let first = store.first_index().unwrap_or(0);
-        let cut = (compact_to >= first).then_some(compact_to);
-        self.made = Some((snapshot.clone(), cut));
+        let compaction = (compact_to >= first).then_some(compact_to);
+        self.local_snapshot = Some((snapshot.clone(), compaction));
         let store = self.node.mut_store();
         store.compact(convert::snapshot_in(snapshot), compact_to);
         if wanted && self.is_leader() {
-            self.offer_to_waiting();
+            self.send_to_lagging_followers();
         }
         true
     }
 
-    /// Followers that could not be sent a snapshot would be tried again with a heartbeat.
-    fn offer_to_waiting(&mut self) {
+    /// Retries followers that were waiting for a snapshot, instead of waiting for the next
+    /// heartbeat.
+    fn send_to_lagging_followers(&mut self) {
         let first = self.node.raft.raft_log.first_index();
         let mut waiting: Vec<u64> = Vec::new();
         for (id, progress) in self.node.raft.prs().iter() {

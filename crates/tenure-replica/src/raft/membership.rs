@@ -1,4 +1,4 @@
-//! Changes of the voters, one node at a time.
+//! Single-node membership changes.
 
 use super::{Consensus, ProposeError};
 use crate::log::Membership;
@@ -10,20 +10,20 @@ use tenure_core::NodeId;
 /// One step of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MembershipChange {
-    /// A new node receives the log without a vote. Every node starts so.
+    /// Adds a learner. Every node starts as one.
     AddLearner(NodeId),
-    /// A learner gets a vote. Whether it has caught up is for the caller to see to.
+    /// Promotes a learner. The caller must check that it has caught up.
     AddVoter(NodeId),
-    /// A voter becomes a learner, which may get a vote again.
+    /// Demotes a voter to a learner, which may be promoted again.
     DropVote(NodeId),
-    /// A learner or voter leaves. Its id must never come back.
+    /// Removes a learner or voter. Its ID must never be reused.
     Remove(NodeId),
 }
 
 impl MembershipChange {
-    /// The membership after this change, or none when the change makes no sense: a node added
-    /// twice, a voter made a learner, a vote for a node that is no learner, the last voter
-    /// removed. Every node comes to the same answer from the same membership.
+    /// Returns the membership after this change, or `None` if the change is invalid: adding an
+    /// existing member, promoting a non-learner, demoting a non-voter, or removing the last voter.
+    /// The result is deterministic.
     pub(crate) fn apply_to(self, membership: &Membership) -> Option<Membership> {
         let Membership { mut voters, mut learners } = membership.clone();
         match self {
@@ -56,7 +56,7 @@ impl MembershipChange {
 
     fn to_library(self) -> ConfChange {
         let (kind, id) = match self {
-            // For a voter, this takes its vote.
+            // `AddLearnerNode` demotes an existing voter.
             Self::AddLearner(id) | Self::DropVote(id) => (ConfChangeType::AddLearnerNode, id),
             Self::AddVoter(id) => (ConfChangeType::AddNode, id),
             Self::Remove(id) => (ConfChangeType::RemoveNode, id),
@@ -69,19 +69,19 @@ impl MembershipChange {
 }
 
 impl Consensus {
-    /// Proposes a membership change, one at a time. `data` is the caller's encoding of it, which
-    /// comes back in the committed entry; the library's own encoding stays in this process, and
-    /// only the call that made it reads it.
+    /// Proposes a membership change; only one may be pending. `data` is the caller's encoding of
+    /// it, which comes back in the committed entry. The library's own encoding never leaves this
+    /// call.
     ///
     /// # Errors
     ///
-    /// As [`Consensus::propose`]; and when a change is under way or this one makes no sense.
+    /// As [`Consensus::propose`], and if another change is pending or this one is invalid.
     pub(crate) fn propose_membership(
         &mut self,
         change: MembershipChange,
         data: Vec<u8>,
     ) -> Result<(u64, u64), ProposeError> {
-        self.may_propose()?;
+        self.check_can_propose()?;
         if self.has_pending_membership() {
             return Err(ProposeError::ChangePending);
         }
@@ -89,23 +89,22 @@ impl Consensus {
             return Err(ProposeError::ChangeRefused);
         }
         let outcome = self.node.propose_conf_change(data, change.to_library());
-        self.proposed(outcome)
+        self.proposal_result(outcome)
     }
 
-    /// Puts a committed membership change into force; `None` when the state machine refuses it.
-    /// To be called in its place among the committed entries, before [`Consensus::applied_to`] goes
-    /// past it. Returns the membership from now on: unchanged if the change makes no sense by
-    /// now, which all nodes see alike.
+    /// Applies a committed membership change; pass `None` if the state machine rejected it. Call it
+    /// in log order, before [`Consensus::applied_to`] passes the entry. Returns the resulting
+    /// membership, which is unchanged, on all nodes alike, if the change is no longer valid.
     ///
-    /// A leader that removes itself or drops its own vote hands over to the best follower and
-    /// steps down.
+    /// A leader that removes or demotes itself transfers leadership to the best follower and steps
+    /// down.
     pub(crate) fn apply_membership(&mut self, change: Option<MembershipChange>) -> Membership {
         let before = self.membership();
         let Some(change) = change.filter(|change| change.apply_to(&before).is_some()) else {
             return before;
         };
         if self.node.apply_conf_change(&change.to_library()).is_err() {
-            // `apply_to` refuses everything that the library refuses.
+            // `apply_to` rejects everything that the library rejects.
             debug_assert!(false, "the library refused {change:?} in {before:?}");
             return before;
         }
@@ -113,23 +112,24 @@ impl Consensus {
         let raft = &mut self.node.raft;
         let alone = raft.prs().is_singleton();
         match raft.state {
-            // The library lets a removed leader go on, and panics at its next commit.
-            StateRole::Leader if !raft.promotable() => self.hand_over(),
-            // The campaign counted other votes; a lone voter starts over, see `may_campaign`.
+            // The library lets a removed leader continue, and panics at its next commit.
+            StateRole::Leader if !raft.promotable() => self.transfer_and_step_down(),
+            // The campaign was for the old membership. A single voter starts over, see
+            // `may_campaign`.
             StateRole::Candidate | StateRole::PreCandidate if alone || !raft.promotable() => {
                 raft.become_follower(raft.term, ::raft::INVALID_ID);
             }
             _ => {}
         }
-        self.settle();
+        self.override_election_timeout();
         self.membership()
     }
 
-    fn hand_over(&mut self) {
-        let heir = self.heir(|_| true);
+    fn transfer_and_step_down(&mut self) {
+        let transferee = self.best_transferee(|_| true);
         let raft = &mut self.node.raft;
-        if let Some(heir) = heir {
-            raft.send_timeout_now(heir.get());
+        if let Some(transferee) = transferee {
+            raft.send_timeout_now(transferee.get());
         }
         raft.become_follower(raft.term, ::raft::INVALID_ID);
     }

@@ -1,4 +1,4 @@
-//! What Raft peers say to each other, in our own words.
+//! Our own wire types for Raft messages.
 
 use crate::log::{Entry, Snapshot};
 use bytes::Bytes;
@@ -6,42 +6,42 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use tenure_core::NodeId;
 
-/// What a [`RaftMessage`] asks or answers. Only what travels between nodes has a name here, so
-/// the library's local kinds cannot arrive from the network at all.
+/// The type of a [`RaftMessage`]. Only types that are sent between nodes have a variant, so the
+/// library's local types cannot arrive from the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum MessageKind {
     /// The leader's entries, possibly none.
     Append,
-    /// Answer to [`MessageKind::Append`] and to [`MessageKind::Snapshot`].
+    /// Response to [`MessageKind::Append`] and [`MessageKind::Snapshot`].
     AppendResponse,
     /// A candidate asks for a vote.
     Vote,
-    /// Answer to [`MessageKind::Vote`].
+    /// Response to [`MessageKind::Vote`].
     VoteResponse,
     /// A node asks whether it would get a vote.
     PreVote,
-    /// Answer to [`MessageKind::PreVote`].
+    /// Response to [`MessageKind::PreVote`].
     PreVoteResponse,
-    /// The whole state, for a follower that is behind the leader's log.
+    /// The full state, for a follower that needs compacted entries.
     Snapshot,
     /// The leader is alive; carries the context of a read barrier.
     Heartbeat,
-    /// Answer to [`MessageKind::Heartbeat`].
+    /// Response to [`MessageKind::Heartbeat`].
     HeartbeatResponse,
-    /// The leader hands over: campaign at once.
+    /// Leadership transfer: the receiver campaigns immediately.
     TimeoutNow,
 }
 
 impl MessageKind {
     /// Whether only the leader of the message's term sends this.
-    pub(crate) fn is_leaders(self) -> bool {
+    pub(crate) fn is_from_leader(self) -> bool {
         matches!(self, Self::Append | Self::Snapshot | Self::Heartbeat | Self::TimeoutNow)
     }
 }
 
-/// One message from one Raft peer to another. Opaque to everybody but the consensus module,
-/// which checks all of it before the library sees any of it.
+/// A message between Raft peers. Opaque outside the consensus module, which validates it before
+/// passing it to the library.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftMessage {
     pub(crate) kind: MessageKind,
@@ -52,8 +52,8 @@ pub struct RaftMessage {
     /// Term of the entry at `index`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) log_term: u64,
-    /// Append: position before `entries`. Vote: end of the candidate's log. Response: position
-    /// accepted or refused.
+    /// Append: the index before `entries`. Vote: the candidate's last index. Response: the index
+    /// accepted or rejected.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) index: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -67,13 +67,13 @@ pub struct RaftMessage {
     pub(crate) snapshot: Option<Box<Snapshot>>,
     #[serde(default, skip_serializing_if = "is_false")]
     pub(crate) reject: bool,
-    /// Where the refusing follower suggests to go on.
+    /// The index from which a rejecting follower suggests to retry.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) reject_hint: u64,
-    /// Votes that are given: for how long the voter had heard no leader. Older nodes do not say.
+    /// In granted votes: the time since the voter last heard from a leader. Older nodes omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) silent_ms: Option<u64>,
-    /// Heartbeats: the read barrier asked for. Votes: whether the leader itself handed over.
+    /// Heartbeats: the read barrier's context. Votes: marks a leadership transfer.
     #[serde(default, with = "serde_bytes", skip_serializing_if = "Vec::is_empty")]
     pub(crate) context: Vec<u8>,
 }
@@ -87,7 +87,7 @@ fn is_false(flag: &bool) -> bool {
 }
 
 impl RaftMessage {
-    /// What the message is, in a word or two, for people.
+    /// A short human-readable label for the message type.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self.kind {
@@ -106,33 +106,34 @@ impl RaftMessage {
         }
     }
 
-    /// Whether the message only keeps the leader's place, in either direction.
+    /// Whether this is a heartbeat or a heartbeat response.
     pub(crate) fn is_heartbeat(&self) -> bool {
         matches!(self.kind, MessageKind::Heartbeat | MessageKind::HeartbeatResponse)
     }
 
-    /// Whether only a leader says this.
-    pub(crate) fn is_leaders(&self) -> bool {
-        self.kind.is_leaders()
+    /// Whether only a leader sends this message.
+    pub(crate) fn is_from_leader(&self) -> bool {
+        self.kind.is_from_leader()
     }
 
-    fn gives_vote(&self) -> bool {
+    fn grants_vote(&self) -> bool {
         self.kind == MessageKind::VoteResponse && !self.reject
     }
 
-    /// A voter says with its vote for how long it has heard no leader.
-    pub(crate) fn say_silence(&mut self, silent: Duration) {
-        if self.gives_vote() {
-            self.silent_ms = u64::try_from(silent.as_millis()).ok();
+    /// If this grants a vote, adds the time since the voter last heard from a leader.
+    pub(crate) fn set_leader_idle_time(&mut self, idle: Duration) {
+        if self.grants_vote() {
+            self.silent_ms = u64::try_from(idle.as_millis()).ok();
         }
     }
 
-    /// The term of the vote that this gives, and what it says of that.
-    pub(crate) fn vote(&self) -> Option<(u64, Option<Duration>)> {
-        self.gives_vote().then_some((self.term, self.silent_ms.map(Duration::from_millis)))
+    /// If this grants a vote, returns its term and the time since the voter last heard from a
+    /// leader.
+    pub(crate) fn granted_vote(&self) -> Option<(u64, Option<Duration>)> {
+        self.grants_vote().then_some((self.term, self.silent_ms.map(Duration::from_millis)))
     }
 
-    /// The author. Passing it on does not change this.
+    /// The original sender. Forwarding does not change it.
     #[must_use]
     pub fn from(&self) -> NodeId {
         self.from
@@ -149,24 +150,24 @@ impl RaftMessage {
         self.snapshot.as_ref().map(|snapshot| (snapshot.index, snapshot.term))
     }
 
-    /// Takes the state out of a message with a snapshot, which is of no use until it is put back.
-    pub(crate) fn take_state(&mut self) -> Option<Bytes> {
+    /// Takes the data out of a snapshot message, which is unusable until the data is put back.
+    pub(crate) fn take_snapshot_data(&mut self) -> Option<Bytes> {
         self.snapshot.as_mut().map(|snapshot| std::mem::take(&mut snapshot.data))
     }
 
-    pub(crate) fn put_state(&mut self, state: Bytes) {
+    pub(crate) fn set_snapshot_data(&mut self, data: Bytes) {
         if let Some(snapshot) = &mut self.snapshot {
-            snapshot.data = state;
+            snapshot.data = data;
         }
     }
 
-    /// An older message is still meant by a sender that is in a later term now.
-    pub(crate) fn follow_term_of(&mut self, newer: &Self) {
+    /// Raises the term of a message that the sender is still transmitting in a later term.
+    pub(crate) fn update_term_from(&mut self, newer: &Self) {
         self.term = self.term.max(newer.term);
     }
 
     #[cfg(test)]
-    pub(crate) fn of_snapshot(from: NodeId, to: NodeId, term: u64, snapshot: Snapshot) -> Self {
+    pub(crate) fn with_snapshot(from: NodeId, to: NodeId, term: u64, snapshot: Snapshot) -> Self {
         Self {
             kind: MessageKind::Snapshot,
             from,

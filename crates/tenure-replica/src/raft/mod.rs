@@ -1,15 +1,15 @@
-//! The consensus library behind our own vocabulary.
+//! A wrapper around the `raft` crate.
 //!
-//! **Invariant:** only this folder names the `raft` crate; replacing the library means
-//! rewriting this folder and nothing else.
+//! **Invariant:** only this module uses the `raft` crate, so replacing the library means rewriting
+//! this module and nothing else.
 //!
-//! What it adds to the library, and why:
-//! - pre-vote and check-quorum are always on: either alone is not live under partial partitions;
-//! - persist before send, as data ([`writes`]): what depends on a write comes out after it;
-//! - everything from the network or the disk is checked first ([`check`]), because the library
-//!   panics on what it does not expect;
-//! - election time-outs from a seed ([`timeouts`]), so that a run is a function of its inputs;
-//! - snapshots that contain the node they are sent to ([`store`]), and a leader that steps down
+//! What the wrapper adds, and why:
+//! - pre-vote and check-quorum are always on: neither alone is live under partial partitions;
+//! - persist before send ([`writes`]): a message that depends on a write is held until it is done;
+//! - all input from the network or the disk is validated first ([`check`]), because the library
+//!   panics on unexpected input;
+//! - seeded election timeouts ([`timeouts`]), so that runs are deterministic;
+//! - snapshots whose membership includes the recipient ([`store`]), and a leader that steps down
 //!   when it is removed: the library leaves both to its user.
 
 mod check;
@@ -33,97 +33,97 @@ pub(crate) use ready::Ready;
 use crate::log::{HardState, Membership, Restored, Snapshot};
 use crate::status::RaftRole;
 use ::raft::{Config, RawNode, StateRole};
-use check::BARRIER_BYTES;
+use check::READ_CONTEXT_LEN;
 use std::collections::BTreeMap;
-use store::Store;
+use store::LogStore;
 use tenure_core::NodeId;
-use timeouts::Timeouts;
-use writes::Writes;
+use timeouts::ElectionTimeouts;
+use writes::PendingWrites;
 
 /// Index and term of the snapshot that every founding node starts from. Not 0: a node that joins
-/// later must be sent the founding membership, and the library sends a snapshot only to a node that
-/// it cannot send the log from its first entry.
-const FOUNDING: u64 = 1;
+/// later must receive the initial membership, and the library only sends a snapshot if it cannot
+/// send the log from its first entry.
+const BOOTSTRAP_INDEX: u64 = 1;
 
-/// Appends to one follower that may be on their way unconfirmed. Past it the leader waits: heartbeats
-/// travel behind them, and whatever does not fit into the connection's queue would be lost.
+/// Maximum unacknowledged appends per follower. Heartbeats queue behind them, and frames that do
+/// not fit into the connection's queue are dropped.
 const MAX_INFLIGHT: usize = 32;
 
-/// Bytes of entries in one append.
+/// Maximum size of the entries in one append.
 const MAX_APPEND_BYTES: u64 = 256 * 1024;
 
-/// Bytes proposed but not committed, past which proposals are refused: what a leader may pile
-/// up while it does not know yet that it lost its quorum.
+/// Proposals are rejected above this many uncommitted bytes. Bounds what a leader accumulates
+/// before it notices that it has lost its quorum.
 const MAX_UNCOMMITTED_BYTES: u64 = 32 * 1024 * 1024;
 
-/// Bytes of committed entries in one [`Ready`].
+/// Maximum size of the committed entries in one [`Ready`].
 const MAX_COMMITTED_BYTES: u64 = 4 * 1024 * 1024;
 
-/// This node's id and how fast its clock ticks.
+/// This node's ID and Raft settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConsensusConfig {
     /// This node.
     pub(crate) id: NodeId,
     /// Ticks between the leader's heartbeats.
     pub(crate) heartbeat_ticks: usize,
-    /// Ticks without a leader before a follower campaigns; the actual number is drawn from
-    /// `election_ticks..2 * election_ticks`. Also how often a leader checks that it still has a
-    /// quorum. Must be greater than `heartbeat_ticks`; five to ten times is sane.
+    /// Ticks without a leader before a follower campaigns; the actual value is drawn from
+    /// `election_ticks..2 * election_ticks`. Also the leader's check-quorum interval. Must be
+    /// greater than `heartbeat_ticks`; five to ten times is typical.
     pub(crate) election_ticks: usize,
-    /// Entries kept behind a snapshot, so that a follower that is only a little behind gets
-    /// them instead of the whole state.
+    /// Entries to keep before a snapshot, so that a slightly lagging follower can catch up from the
+    /// log.
     pub(crate) log_tail: u64,
 }
 
 /// Why a node cannot start.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConsensusError {
-    /// The caller's settings do not fit together.
-    #[error("consensus settings do not fit together: {0}")]
+    /// The configuration is invalid.
+    #[error("invalid consensus settings: {0}")]
     Config(String),
-    /// What the disk gave back contradicts itself.
+    /// The stored state is inconsistent.
     #[error("the stored consensus state is damaged: {problem}")]
     Corrupt {
-        /// What contradicts what.
+        /// The inconsistency.
         problem: &'static str,
     },
-    /// The disk remembers a commit beyond the end of the log: it lost entries that were
-    /// acknowledged. The node must come back under a new id.
+    /// The stored commit index is beyond the end of the log, so the disk lost acknowledged entries.
+    /// The node must rejoin under a new ID.
     #[error("the log ends at {last}, but {committed} was known to be committed: entries are lost")]
     LogLost {
-        /// The commit index remembered.
+        /// The stored commit index.
         committed: u64,
-        /// Where the log ends.
+        /// The last index of the log.
         last: u64,
     },
 }
 
-/// What a new cluster starts from. Every founding node must be given the same.
+/// The initial state of a new cluster. Must be identical on every founding node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Founding {
+pub(crate) struct Bootstrap {
     /// The founding voters; this node is one of them.
     pub(crate) membership: Membership,
-    /// The encoded state machine at the start.
+    /// The encoded initial state machine.
     pub(crate) data: Vec<u8>,
 }
 
-/// Role, leader and term, as far as this node knows. Never a lease: a deposed leader calls
-/// itself leader until it hears of the next one or misses its quorum.
+/// Role, leader and term, as far as this node knows. This is not a lease: a deposed leader reports
+/// itself as leader until it learns of its successor or fails check-quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RaftState {
-    /// [`RaftRole::Learner`] for every node without a vote: it receives the log only, was
-    /// removed, or has not joined yet.
+    /// [`RaftRole::Learner`] for every non-voter: a learner, a removed node, or one that has not
+    /// joined yet.
     pub(crate) role: RaftRole,
     pub(crate) leader: Option<NodeId>,
     pub(crate) term: u64,
 }
 
-/// What the leader knows of one member.
+/// The leader's replication state for one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerProgress {
     pub(crate) id: NodeId,
     pub(crate) voter: bool,
-    /// The member's log equals the leader's up to here, and is persisted there.
+    /// Highest index known to be replicated and persisted on the member.
     pub(crate) matched: u64,
     /// Heard from since the leader last checked its quorum, which is every `election_ticks`.
     pub(crate) recent_active: bool,
@@ -131,59 +131,60 @@ pub(crate) struct PeerProgress {
     pub(crate) snapshotting: bool,
 }
 
-/// One node's share of the consensus.
+/// One node's Raft instance.
 ///
-/// Kinds of methods: *inputs* (`tick`, `step`, `propose…`, `read_barrier`, `transfer_to`,
+/// Methods are *inputs* (`tick`, `step`, `propose…`, `read_barrier`, `transfer_to`,
 /// `forget_leader`, `campaign…`, `report_…`, `persisted`, `applied_to`, `apply_membership`,
-/// `offer_snapshot`), *output* (`ready`, to be drained after every input) and *getters*.
-/// `persisted` takes numbers that never go back; `applied_to` follows what `ready` handed out.
+/// `offer_snapshot`), the *output* (`ready`, to be drained after every input) or *getters*. The
+/// numbers passed to `persisted` must not decrease, and `applied_to` must not exceed what `ready`
+/// returned.
 pub(crate) struct Consensus {
     me: NodeId,
-    node: RawNode<Store>,
-    timeouts: Timeouts,
-    writes: Writes,
-    /// Answers to this candidate that came before its own vote was on the disk, by their sender.
+    node: RawNode<LogStore>,
+    timeouts: ElectionTimeouts,
+    writes: PendingWrites,
+    /// Vote responses that arrived before this candidate's own vote was durable, by sender.
     early_votes: BTreeMap<NodeId, RaftMessage>,
-    /// A snapshot made here that is still to be persisted, with where to cut the log.
-    made: Option<(Snapshot, Option<u64>)>,
-    /// Last index given out in [`Ready::committed`] or [`Ready::install`].
-    handed_out: u64,
-    /// Last index that the state machine contains. The library may be told later.
-    state_at: u64,
-    /// A membership change is in force at an index that `state_at` has not reached yet.
+    /// A local snapshot that still has to be persisted, and the index to compact to.
+    local_snapshot: Option<(Snapshot, Option<u64>)>,
+    /// Last index returned in [`Ready::committed`] or [`Ready::install`].
+    delivered_index: u64,
+    /// Last index applied to the state machine. The library's applied index may lag.
+    applied_index: u64,
+    /// A membership change has taken effect at an index that `state_at` has not reached yet.
     membership_ahead: bool,
-    /// A membership change is in force of which the disk does not say that it is committed.
-    commit_is_due: bool,
-    /// Read barriers asked for, so that no two ever share a context.
-    barriers: u64,
-    /// Ticks for which a member has been waiting for the end of a snapshot.
-    snapshot_waits: BTreeMap<u64, usize>,
+    /// A membership change has taken effect, but the persisted commit index does not cover it yet.
+    must_persist_commit: bool,
+    /// Counts read barriers, to make their contexts unique.
+    read_counter: u64,
+    /// Ticks that each member has spent waiting for a snapshot to complete.
+    snapshot_wait_ticks: BTreeMap<u64, usize>,
     election_ticks: usize,
     log_tail: u64,
     reported: RaftState,
 }
 
 impl Consensus {
-    /// Starts a node from what its disk gave back.
+    /// Starts a node from its persisted state.
     ///
-    /// With `founding` and an empty disk the node founds a cluster: it starts from a snapshot of
-    /// that membership and data, which comes out of the first [`Consensus::ready`] to be
-    /// persisted. On a disk with a snapshot `founding` is ignored. With neither, the node has no
-    /// members and waits for a leader's snapshot. `seed` sets the election time-outs apart; take
-    /// another one on every node.
+    /// With `bootstrap` and an empty disk, the node bootstraps a cluster: it starts from a snapshot
+    /// of that membership and data, which the first [`Consensus::ready`] returns to be persisted.
+    /// `bootstrap` is ignored if the disk has a snapshot. With neither, the node has no membership
+    /// and waits for a leader's snapshot. `seed` randomizes election timeouts and should differ
+    /// between nodes.
     ///
     /// # Errors
     ///
-    /// When the settings or the stored state cannot be worked with; nothing was changed.
+    /// If the configuration or the stored state is invalid. Nothing was changed.
     pub(crate) fn new(
         config: ConsensusConfig,
         restored: Restored,
-        founding: Option<Founding>,
+        bootstrap: Option<Bootstrap>,
         seed: u64,
     ) -> Result<Self, ConsensusError> {
-        let founded = match founding {
-            Some(founding) if restored == Restored::default() => {
-                Some(founding_snapshot(config.id, founding)?)
+        let bootstrap_state = match bootstrap {
+            Some(bootstrap) if restored == Restored::default() => {
+                Some(bootstrap_snapshot(config.id, bootstrap)?)
             }
             Some(_) if restored.snapshot.is_none() => {
                 let problem = "a node that waited to join is told to found a cluster";
@@ -192,49 +193,53 @@ impl Consensus {
             _ => None,
         };
         let durable = restored.hard_state;
-        let restored = match &founded {
+        let restored = match &bootstrap_state {
             Some(snapshot) => Restored {
-                hard_state: HardState { term: FOUNDING, vote: None, commit: FOUNDING },
+                hard_state: HardState {
+                    term: BOOTSTRAP_INDEX,
+                    vote: None,
+                    commit: BOOTSTRAP_INDEX,
+                },
                 snapshot: Some(snapshot.clone()),
                 entries: Vec::new(),
             },
             None => restored,
         };
-        let store = Store::restore(restored)?;
-        let state_at = store.snapshot_index();
-        let node = RawNode::new(&library_config(config, state_at), store, &silent())
+        let store = LogStore::restore(restored)?;
+        let applied_index = store.snapshot_index();
+        let node = RawNode::new(&library_config(config, applied_index), store, &discard_logger())
             .map_err(|error| ConsensusError::Config(error.to_string()))?;
         let mut consensus = Self {
             me: config.id,
             node,
-            timeouts: Timeouts::new(seed, config.election_ticks),
-            writes: Writes::new(durable),
+            timeouts: ElectionTimeouts::new(seed, config.election_ticks),
+            writes: PendingWrites::new(durable),
             early_votes: BTreeMap::new(),
-            made: founded.map(|snapshot| (snapshot, None)),
-            handed_out: state_at,
-            state_at,
+            local_snapshot: bootstrap_state.map(|snapshot| (snapshot, None)),
+            delivered_index: applied_index,
+            applied_index,
             membership_ahead: false,
-            commit_is_due: false,
-            barriers: 0,
-            snapshot_waits: BTreeMap::new(),
+            must_persist_commit: false,
+            read_counter: 0,
+            snapshot_wait_ticks: BTreeMap::new(),
             election_ticks: config.election_ticks,
             log_tail: config.log_tail,
             reported: RaftState { role: RaftRole::Learner, leader: None, term: 0 },
         };
-        consensus.settle();
+        consensus.override_election_timeout();
         Ok(consensus)
     }
 
-    /// Overwrites the library's own random number; to be called after everything that may have
+    /// Replaces the library's random election timeout with ours. Call after anything that may have
     /// reset the election timer.
-    fn settle(&mut self) {
+    fn override_election_timeout(&mut self) {
         let raft = &mut self.node.raft;
         let timeout = self.timeouts.current(raft.term, raft.state);
         raft.set_randomized_election_timeout(timeout);
     }
 
     /// Role, leader and term.
-    pub(crate) fn standing(&self) -> RaftState {
+    pub(crate) fn state(&self) -> RaftState {
         let raft = &self.node.raft;
         let role = match raft.state {
             StateRole::Leader => RaftRole::Leader,
@@ -256,9 +261,9 @@ impl Consensus {
         self.node.raft.raft_log.committed
     }
 
-    /// Index up to which the state machine was last said to be.
+    /// The last index reported as applied.
     pub(crate) fn applied(&self) -> u64 {
-        self.state_at
+        self.applied_index
     }
 
     /// Index of the last entry, persisted or not.
@@ -266,8 +271,8 @@ impl Consensus {
         self.node.raft.raft_log.last_index()
     }
 
-    /// Whether an entry of the current term is committed: until then a new leader does not know
-    /// how far its predecessors' entries are committed, and answers no reads.
+    /// Whether an entry of the current term is committed. Until then a new leader does not know the
+    /// true commit index, and serves no reads.
     pub(crate) fn committed_in_term(&self) -> bool {
         self.node.raft.commit_to_current_term()
     }
@@ -277,7 +282,7 @@ impl Consensus {
         self.node.store().bytes_since_snapshot()
     }
 
-    /// A follower needs a newer snapshot than there is: see [`Consensus::blank_snapshot`].
+    /// A follower needs a newer snapshot than there is: see [`Consensus::snapshot_metadata`].
     pub(crate) fn wants_snapshot(&self) -> bool {
         self.node.store().wants_snapshot()
     }
@@ -287,8 +292,8 @@ impl Consensus {
         convert::membership_out(&self.node.raft.prs().conf().to_conf_state())
     }
 
-    /// Whether a membership change may still be under way; another one is refused until then.
-    /// A new leader says yes until it has applied everything that its predecessors left.
+    /// Whether a membership change may still be pending, in which case another is rejected. True on
+    /// a new leader until it has applied all entries of earlier terms.
     pub(crate) fn has_pending_membership(&self) -> bool {
         self.node.raft.has_pending_conf()
     }
@@ -298,13 +303,13 @@ impl Consensus {
         self.node.raft.promotable()
     }
 
-    /// Voters that have answered this candidate, itself included.
+    /// Number of voters that have responded to this candidate, including itself.
     pub(crate) fn votes_counted(&self) -> usize {
         let (granted, rejected, _) = self.node.raft.prs().tally_votes();
         granted + rejected
     }
 
-    /// How far the log of a member is known to equal this leader's; none on other nodes.
+    /// A member's match index. `None` unless this node is the leader.
     pub(crate) fn matched(&self, id: NodeId) -> Option<u64> {
         let progress = self.node.raft.prs().get(id.get()).filter(|_| self.is_leader())?;
         Some(progress.matched)
@@ -327,7 +332,7 @@ impl Consensus {
         ticks.max(1)
     }
 
-    /// What the leader knows of each member, itself included; nothing on other nodes.
+    /// The progress of each member, including this node. Empty unless this node is the leader.
     pub(crate) fn peers(&self) -> Vec<PeerProgress> {
         if !self.is_leader() {
             return Vec::new();
@@ -354,22 +359,22 @@ impl std::fmt::Debug for Consensus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Consensus")
             .field("me", &self.me)
-            .field("standing", &self.standing())
+            .field("standing", &self.state())
             .field("committed", &self.committed())
-            .field("applied", &self.state_at)
+            .field("applied", &self.applied_index)
             .field("last_index", &self.last_index())
             .finish_non_exhaustive()
     }
 }
 
-fn founding_snapshot(me: NodeId, founding: Founding) -> Result<Snapshot, ConsensusError> {
-    let Founding { membership, data } = founding;
+fn bootstrap_snapshot(me: NodeId, bootstrap: Bootstrap) -> Result<Snapshot, ConsensusError> {
+    let Bootstrap { membership, data } = bootstrap;
     check::check_membership(&membership.voters, &membership.learners)
         .map_err(|problem| ConsensusError::Config(format!("the founding cluster: {problem}")))?;
     if !membership.voters.contains(&me) {
         return Err(ConsensusError::Config(format!("node {me} is not a founding voter")));
     }
-    Ok(Snapshot { index: FOUNDING, term: FOUNDING, membership, data: data.into() })
+    Ok(Snapshot { index: BOOTSTRAP_INDEX, term: BOOTSTRAP_INDEX, membership, data: data.into() })
 }
 
 fn library_config(config: ConsensusConfig, applied: u64) -> Config {
@@ -383,9 +388,9 @@ fn library_config(config: ConsensusConfig, applied: u64) -> Config {
         check_quorum: true,
         pre_vote: true,
         read_only_option: ::raft::ReadOnlyOption::Safe,
-        // Followers learn of a commit at once instead of with the next heartbeat.
+        // Broadcast a new commit index immediately instead of with the next heartbeat.
         skip_bcast_commit: false,
-        // The library's batching can join entries to a queued append of another position.
+        // The library's batching can add entries to a queued append for a different index.
         batch_append: false,
         max_uncommitted_size: MAX_UNCOMMITTED_BYTES,
         max_committed_size_per_ready: MAX_COMMITTED_BYTES,
@@ -393,7 +398,7 @@ fn library_config(config: ConsensusConfig, applied: u64) -> Config {
     }
 }
 
-/// The library's log lines are written for its authors; ours come from what `ready` reports.
-fn silent() -> slog::Logger {
+/// Discard the library's debug-oriented logs. We log from what `ready` reports.
+fn discard_logger() -> slog::Logger {
     slog::Logger::root(slog::Discard, slog::o!())
 }

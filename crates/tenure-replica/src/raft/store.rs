@@ -1,7 +1,7 @@
-//! The log as the library reads it: a mirror in memory of what the disk has or will have.
+//! The library's `Storage`: an in-memory copy of the log on disk.
 //!
-//! Entries get here when they are handed out to be persisted, not when the disk is done: the
-//! library asks for that, and keeps what is only mirrored apart from what is persisted.
+//! Entries are added when their write is issued, not when it completes. The library requires that,
+//! and tracks the persisted index separately.
 
 use super::ConsensusError;
 use super::check;
@@ -13,56 +13,57 @@ use protobuf::Message as _;
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-/// Most bytes that are kept behind a snapshot, unless the state is so large that they are little beside
-/// it: an entry may have a megabyte.
-const TAIL_BYTES: usize = 8 << 20;
+/// Maximum size of the entries kept before a snapshot, unless that is small relative to the state.
+/// One entry can be a megabyte.
+const MAX_TAIL_BYTES: usize = 8 << 20;
 
-pub(super) struct Store {
+pub(super) struct LogStore {
     /// Read once, when the library starts.
     hard_state: eraftpb::HardState,
-    /// The latest snapshot; index 0 stands for none (a node that has not joined yet).
+    /// The latest snapshot. Index 0 means none: the node has not joined yet.
     snapshot: eraftpb::Snapshot,
-    /// Index and term of the entry before the first one kept. Never beyond the snapshot, so a
-    /// follower that needs something older can always be sent the snapshot instead.
+    /// Index and term of the entry before the first retained one. Never beyond the snapshot, so a
+    /// follower that needs older entries can always be sent the snapshot.
     base: (u64, u64),
     entries: VecDeque<eraftpb::Entry>,
     /// Bytes of the entries that the snapshot does not cover.
     bytes_since_snapshot: usize,
-    /// The library asked for a snapshot that contains a node which ours does not know yet.
-    wanted: Cell<bool>,
+    /// The library needs a newer snapshot, for example for a node that is not in this one's
+    /// membership.
+    snapshot_requested: Cell<bool>,
 }
 
-impl Store {
-    /// Takes over what the disk gave back, or says what is wrong with it.
+impl LogStore {
+    /// Validates and loads the persisted state.
     pub(super) fn restore(restored: Restored) -> Result<Self, ConsensusError> {
         let Restored { hard_state, snapshot, mut entries } = restored;
         let corrupt = |problem| ConsensusError::Corrupt { problem };
-        let (snapshot, at) = match snapshot {
+        let (snapshot, snapshot_id) = match snapshot {
             Some(snapshot) => {
                 check::check_snapshot(&snapshot).map_err(corrupt)?;
-                let at = (snapshot.index, snapshot.term);
-                (convert::snapshot_in(snapshot), at)
+                let snapshot_id = (snapshot.index, snapshot.term);
+                (convert::snapshot_in(snapshot), snapshot_id)
             }
             None if entries.is_empty() => (eraftpb::Snapshot::default(), (0, 0)),
             None => return Err(corrupt("there are entries but no snapshot before them")),
         };
-        // A snapshot from the leader replaced a log that did not contain its position (else the
-        // library would have kept the log). If the disk still has that log, it must not come
-        // back: its end could be of an older term than what this node has confirmed since.
-        if entries.last().is_some_and(|last| last.index <= at.0)
-            || entries.iter().any(|e| e.index == at.0 && e.term != at.1)
+        // A snapshot from the leader replaces a log that does not contain its index and term. If
+        // that log is still on disk, discard it: its last term could be older than what this node
+        // has acknowledged since.
+        if entries.last().is_some_and(|last| last.index <= snapshot_id.0)
+            || entries.iter().any(|e| e.index == snapshot_id.0 && e.term != snapshot_id.1)
         {
             entries.clear();
         }
         let base = match entries.first() {
-            Some(first) if first.index <= at.0 => {
+            Some(first) if first.index <= snapshot_id.0 => {
                 // The first entry's term is known, that of the entry before it is not.
                 let first = entries.remove(0);
                 (first.index, first.term)
             }
-            _ => at,
+            _ => snapshot_id,
         };
-        check::check_run(&entries, base.0, base.1).map_err(corrupt)?;
+        check::check_contiguous(&entries, base.0, base.1).map_err(corrupt)?;
         let last = entries.last().map_or(base, |last| (last.index, last.term));
         if hard_state.term < last.1 {
             return Err(corrupt("the log has a later term than the hard state"));
@@ -71,14 +72,14 @@ impl Store {
             return Err(ConsensusError::LogLost { committed: hard_state.commit, last: last.0 });
         }
         let mut hard_state = convert::hard_state_in(hard_state);
-        hard_state.commit = hard_state.commit.max(at.0);
+        hard_state.commit = hard_state.commit.max(snapshot_id.0);
         let mut store = Self {
             hard_state,
             snapshot,
             base,
             entries: entries.into_iter().map(convert::entry_in).collect(),
             bytes_since_snapshot: 0,
-            wanted: Cell::new(false),
+            snapshot_requested: Cell::new(false),
         };
         store.count_bytes();
         Ok(store)
@@ -97,10 +98,10 @@ impl Store {
     }
 
     pub(super) fn wants_snapshot(&self) -> bool {
-        self.wanted.get()
+        self.snapshot_requested.get()
     }
 
-    /// Appends; a first entry that is already there overwrites it and all after it.
+    /// Appends entries, first truncating any that they overlap.
     pub(super) fn append(&mut self, entries: &[eraftpb::Entry]) {
         let Some(first) = entries.first() else { return };
         let keep = usize::try_from(first.index - self.base.0 - 1).unwrap_or(usize::MAX);
@@ -113,25 +114,26 @@ impl Store {
         self.entries.extend(entries.iter().cloned());
     }
 
-    /// Replaces everything by a snapshot from the leader, which contradicts our log or is
-    /// beyond it: otherwise the library would have moved the commit index instead.
+    /// Replaces the log with a snapshot from the leader. The snapshot conflicts with the log or is
+    /// ahead of it; otherwise the library would only have advanced the commit index.
     pub(super) fn install(&mut self, snapshot: eraftpb::Snapshot) {
         self.base = (snapshot.get_metadata().index, snapshot.get_metadata().term);
         self.entries.clear();
         self.snapshot = snapshot;
         self.bytes_since_snapshot = 0;
-        self.wanted.set(false);
+        self.snapshot_requested.set(false);
     }
 
-    /// Index of the last entry before the tail that ends at `index`: so many entries, and more while
-    /// all of them together have no more than so many bytes. Few long ones are enough.
-    pub(super) fn before_tail(&self, index: u64, entries: u64, bytes: usize) -> u64 {
-        let most = bytes.max(TAIL_BYTES);
-        let (mut before, mut kept) = (index, 0);
+    /// Returns the last index before the tail that ends at `index`. The tail has `entries` entries,
+    /// or more while their total size is within `bytes`. It has fewer if they exceed the size cap.
+    pub(super) fn compaction_index(&self, index: u64, entries: u64, bytes: usize) -> u64 {
+        let max_bytes = bytes.max(MAX_TAIL_BYTES);
+        let mut before = index;
+        let mut kept = 0;
         while before > self.base.0 {
             kept += self.entries.get(self.position(before)).map_or(0, size);
             let is_long_enough = index - before >= entries && kept > bytes;
-            if is_long_enough || kept > most {
+            if is_long_enough || kept > max_bytes {
                 break;
             }
             before -= 1;
@@ -139,10 +141,10 @@ impl Store {
         before
     }
 
-    /// Takes a snapshot made here at an applied index and drops entries up to `compact_to`.
+    /// Stores a local snapshot of an applied index and drops entries up to `compact_to`.
     pub(super) fn compact(&mut self, snapshot: eraftpb::Snapshot, compact_to: u64) {
         self.snapshot = snapshot;
-        self.wanted.set(false);
+        self.snapshot_requested.set(false);
         while self.base.0 < compact_to {
             let Some(first) = self.entries.pop_front() else { break };
             self.base = (first.index, first.term);
@@ -165,7 +167,7 @@ fn size(entry: &eraftpb::Entry) -> usize {
     entry.data.len() + entry.context.len()
 }
 
-impl Storage for Store {
+impl Storage for LogStore {
     fn initial_state(&self) -> ::raft::Result<RaftState> {
         let conf: ConfState = self.snapshot.get_metadata().get_conf_state().clone();
         Ok(RaftState::new(self.hard_state.clone(), conf))
@@ -185,13 +187,14 @@ impl Storage for Store {
             return Err(StorageError::Unavailable.into());
         }
         let range = self.position(low)..self.position(high);
-        // A follower that is ten thousand entries behind is sent few at a time: only those are
-        // copied.
-        let (most, mut bytes) = (max_size.into().unwrap_or(u64::MAX), 0);
+        // A follower may be ten thousand entries behind, so clone only those that fit in one
+        // message.
+        let max_bytes = max_size.into().unwrap_or(u64::MAX);
+        let mut bytes = 0;
         let fits = |entry: &&eraftpb::Entry| {
             let is_first = bytes == 0;
             bytes += u64::from(entry.compute_size());
-            is_first || bytes <= most
+            is_first || bytes <= max_bytes
         };
         Ok(self.entries.range(range).take_while(fits).cloned().collect())
     }
@@ -220,11 +223,11 @@ impl Storage for Store {
     fn snapshot(&self, request_index: u64, to: u64) -> ::raft::Result<eraftpb::Snapshot> {
         let meta = self.snapshot.get_metadata();
         let conf = meta.get_conf_state();
-        // A node that does not find itself in a snapshot's membership refuses it, so a node that
-        // was added after our latest snapshot needs a newer one.
+        // A node rejects a snapshot whose membership does not include it, so a node that was added
+        // after our latest snapshot needs a newer one.
         let contains = conf.get_voters().contains(&to) || conf.get_learners().contains(&to);
         if meta.index < request_index || !contains {
-            self.wanted.set(true);
+            self.snapshot_requested.set(true);
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
         Ok(self.snapshot.clone())
@@ -236,8 +239,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tail_is_as_long_as_asked_in_entries_and_longer_when_that_is_little() {
-        let mut store = Store::restore(Restored::default()).expect("an empty disk");
+    fn tail_covers_both_entry_count_and_byte_size() {
+        let mut store = LogStore::restore(Restored::default()).expect("an empty disk");
         let entry = |index| eraftpb::Entry {
             index,
             term: 1,
@@ -246,25 +249,28 @@ mod tests {
         };
         let entries: Vec<_> = (1..=100).map(entry).collect();
         store.append(&entries);
-        assert_eq!(store.before_tail(90, 20, 0), 70);
-        assert_eq!(store.before_tail(90, 20, 209), 70);
-        assert_eq!(store.before_tail(90, 20, 210), 69);
-        assert_eq!(store.before_tail(90, 20, 350), 55);
-        assert_eq!(store.before_tail(90, 20, 1 << 20), 0);
-        assert_eq!(store.before_tail(90, 200, 0), 0);
+        assert_eq!(store.compaction_index(90, 20, 0), 70);
+        assert_eq!(store.compaction_index(90, 20, 209), 70);
+        assert_eq!(store.compaction_index(90, 20, 210), 69);
+        assert_eq!(store.compaction_index(90, 20, 350), 55);
+        assert_eq!(store.compaction_index(90, 20, 1 << 20), 0);
+        assert_eq!(store.compaction_index(90, 200, 0), 0);
         let mut snapshot = eraftpb::Snapshot::default();
         snapshot.mut_metadata().index = 90;
         store.compact(snapshot, 70);
-        assert_eq!((store.before_tail(95, 20, 350), store.before_tail(95, 40, 0)), (70, 70));
+        assert_eq!(
+            (store.compaction_index(95, 20, 350), store.compaction_index(95, 40, 0)),
+            (70, 70)
+        );
         assert_eq!(store.first_index(), Ok(71));
     }
 
-    /// Regression: eight thousand entries were kept however long they were, and a node ran out of
-    /// memory over one key that was written again and again.
+    /// Regression: 8192 entries were kept regardless of size, and a node ran out of memory when one
+    /// key was overwritten repeatedly.
     #[test]
-    fn a_tail_of_long_entries_has_fewer_of_them() {
-        let mut store = Store::restore(Restored::default()).expect("an empty disk");
-        let data = bytes::Bytes::from(vec![0; TAIL_BYTES / 8]);
+    fn tail_of_large_entries_is_capped_in_bytes() {
+        let mut store = LogStore::restore(Restored::default()).expect("an empty disk");
+        let data = bytes::Bytes::from(vec![0; MAX_TAIL_BYTES / 8]);
         let entry = |index| eraftpb::Entry {
             index,
             term: 1,
@@ -272,9 +278,9 @@ mod tests {
             ..eraftpb::Entry::default()
         };
         store.append(&(1..=100).map(entry).collect::<Vec<_>>());
-        assert_eq!(store.before_tail(90, 50, 0), 82);
-        // Beside a large state, more are little.
-        assert_eq!(store.before_tail(90, 50, 2 * TAIL_BYTES), 74);
-        assert_eq!(store.before_tail(90, 50, 100 * TAIL_BYTES), 0);
+        assert_eq!(store.compaction_index(90, 50, 0), 82);
+        // A large state raises the cap.
+        assert_eq!(store.compaction_index(90, 50, 2 * MAX_TAIL_BYTES), 74);
+        assert_eq!(store.compaction_index(90, 50, 100 * MAX_TAIL_BYTES), 0);
     }
 }

@@ -1,59 +1,58 @@
-//! What the disk still owes, and which messages wait for it.
+//! In-flight disk writes, and the messages that wait for them.
 
 use super::message::{MessageKind, RaftMessage};
 use crate::log::HardState;
 use std::collections::VecDeque;
 
-/// Bytes of entries that may wait for the disk of a node that still answers heartbeats: more than a
-/// leader sends without an answer. For each answer it sends a little more, without an end.
+/// Maximum bytes of unwritten entries at which a node still responds to heartbeats. This is more
+/// than a leader sends unacknowledged, but each heartbeat response lets it send a little more,
+/// without bound.
 const MAX_UNWRITTEN_BYTES: usize = 32 << 20;
 
-/// One unit that was handed out to be persisted.
-struct Unit {
+/// A write batch that is in flight.
+struct Batch {
     number: u64,
-    /// The library's number of the latest of its readies that this unit completes: the one it
-    /// came from, or a later one without anything to persist. 0 for a unit that the library
-    /// knows nothing of.
+    /// The number of the latest library `Ready` that this batch completes: the one it came from, or
+    /// a later one with nothing to persist. 0 if the batch did not come from the library.
     ready: u64,
     term: u64,
-    /// Of its entries.
+    /// Total size of its entries.
     bytes: usize,
 }
 
-/// Persist before send, as data.
+/// Enforces persist before send.
 ///
-/// Messages that depend on the disk are tagged with the last unit they could depend on and wait
-/// here. A message can depend on a unit of an earlier round too (a repeated append is confirmed
-/// again while the write of the first one is under way), hence "the last one handed out" and
-/// not "the one it came with".
-pub(super) struct Writes {
+/// A message that depends on the disk is tagged with the last batch issued so far, and waits here.
+/// Tagging it with the batch of its own round is not enough: a duplicate append is acknowledged
+/// again while the write of the original is still in flight.
+pub(super) struct PendingWrites {
     issued: u64,
-    in_flight: VecDeque<Unit>,
-    /// Of all that is in flight.
+    in_flight: VecDeque<Batch>,
+    /// Total size of all entries in flight.
     unwritten_bytes: usize,
-    /// The last unit that holds messages back: one with a term, a vote, entries or a snapshot
-    /// from the leader. A snapshot made here delays nobody.
-    gate: u64,
-    /// The last unit with a part of the log.
-    log: u64,
-    done: u64,
+    /// The last batch that blocks messages: one with a term, a vote, entries or a snapshot from the
+    /// leader. A local snapshot blocks nothing.
+    last_blocking: u64,
+    /// The last batch with entries or a snapshot.
+    last_log_batch: u64,
+    completed_number: u64,
     held: VecDeque<(u64, RaftMessage)>,
     released: Vec<RaftMessage>,
-    /// As in the last unit handed out.
+    /// The hard state as of the last issued batch.
     pub(super) hard_state: HardState,
-    /// The highest term that a crash would not take back.
+    /// The highest term that would survive a crash.
     durable_term: u64,
 }
 
-impl Writes {
+impl PendingWrites {
     pub(super) fn new(durable: HardState) -> Self {
         Self {
             issued: 0,
             in_flight: VecDeque::new(),
             unwritten_bytes: 0,
-            gate: 0,
-            log: 0,
-            done: 0,
+            last_blocking: 0,
+            last_log_batch: 0,
+            completed_number: 0,
             held: VecDeque::new(),
             released: Vec::new(),
             hard_state: durable,
@@ -61,74 +60,82 @@ impl Writes {
         }
     }
 
-    /// Numbers a new unit. One with a part of the log comes with the bytes of its entries.
-    pub(super) fn issue(&mut self, ready: u64, gates: bool, log: Option<usize>) -> u64 {
+    /// Assigns a number to a new batch. `log_bytes` is the size of its entries, if it writes to the
+    /// log.
+    pub(super) fn issue(
+        &mut self,
+        ready: u64,
+        blocks_messages: bool,
+        log_bytes: Option<usize>,
+    ) -> u64 {
         self.issued += 1;
-        if gates {
-            self.gate = self.issued;
+        if blocks_messages {
+            self.last_blocking = self.issued;
         }
-        if log.is_some() {
-            self.log = self.issued;
+        if log_bytes.is_some() {
+            self.last_log_batch = self.issued;
         }
-        let (term, bytes) = (self.hard_state.term, log.unwrap_or(0));
+        let term = self.hard_state.term;
+        let bytes = log_bytes.unwrap_or(0);
         self.unwritten_bytes += bytes;
-        self.in_flight.push_back(Unit { number: self.issued, ready, term, bytes });
+        self.in_flight.push_back(Batch { number: self.issued, ready, term, bytes });
         self.issued
     }
 
-    /// A ready of the library that has nothing to persist. Returns whether it is complete now;
-    /// otherwise it is complete with the last unit in flight.
+    /// Records a library `Ready` with nothing to persist. Returns whether it is complete now;
+    /// otherwise it completes with the last batch in flight.
     pub(super) fn nothing_to_write(&mut self, ready: u64) -> bool {
         match self.in_flight.back_mut() {
-            Some(unit) => {
-                unit.ready = ready;
+            Some(batch) => {
+                batch.ready = ready;
                 false
             }
             None => true,
         }
     }
 
-    /// Sends a message now or when the disk is done. A leader's own messages may overtake its
-    /// writes, which is safe because it counts itself towards a commit only once its write is
-    /// done; but not before its *term* is durable. That matters for a single voter, which elects
-    /// itself without asking anybody: after a crash it would lead the same term again and put
-    /// other entries at positions that its learners already have.
+    /// Releases a message now, or holds it until the pending writes finish. A leader's messages may
+    /// overtake its writes, which is safe because it counts itself towards a commit only after its
+    /// own write. But its *term* must be durable first. That matters for a single voter, which
+    /// elects itself: after a crash it would lead the same term again and write different entries
+    /// at indexes that its learners already have.
     ///
-    /// The same holds for the answer to a heartbeat: it says in which term this node hears its
-    /// leader, and nothing of its log. It waits all the same where the disk is far behind. A
-    /// pre-vote binds nobody, so it waits for nothing.
+    /// The same applies to a heartbeat response, which only states a term and says nothing about
+    /// the log. It is still held if the disk is far behind, as backpressure. A pre-vote promises
+    /// nothing, so it is never held.
     ///
-    /// A candidate asks for votes while its own is written: none counts before that, and those of
-    /// the others stay true after a crash, being for this node with the log that is on its disk.
+    /// A candidate requests votes while its own vote is being written. It counts none before that
+    /// finishes, and the others' votes stay valid after a crash, because they were granted for the
+    /// log that is on its disk.
     pub(super) fn send(&mut self, message: RaftMessage) {
         let kind = message.kind;
-        let needs_nothing = matches!(kind, MessageKind::PreVote | MessageKind::PreVoteResponse);
-        let keeps_up = self.unwritten_bytes <= MAX_UNWRITTEN_BYTES;
-        let needs_its_term =
-            kind.is_leaders() || (kind == MessageKind::HeartbeatResponse && keeps_up);
-        let needs_its_log = kind == MessageKind::Vote;
-        let may_overtake = needs_nothing
-            || (needs_its_term && message.term <= self.durable_term)
-            || (needs_its_log && self.log <= self.done);
-        if may_overtake || self.is_settled() {
+        let is_pre_vote = matches!(kind, MessageKind::PreVote | MessageKind::PreVoteResponse);
+        let disk_keeps_up = self.unwritten_bytes <= MAX_UNWRITTEN_BYTES;
+        let needs_durable_term =
+            kind.is_from_leader() || (kind == MessageKind::HeartbeatResponse && disk_keeps_up);
+        let needs_durable_log = kind == MessageKind::Vote;
+        let may_overtake = is_pre_vote
+            || (needs_durable_term && message.term <= self.durable_term)
+            || (needs_durable_log && self.last_log_batch <= self.completed_number);
+        if may_overtake || self.is_unblocked() {
             self.released.push(message);
         } else {
-            self.held.push_back((self.gate, message));
+            self.held.push_back((self.last_blocking, message));
         }
     }
 
-    /// The disk has finished this unit and all before it. Returns the library's number of the
-    /// last ready completed by that.
+    /// Marks all batches up to this number as durable. Returns the number of the last library
+    /// `Ready` that this completes.
     pub(super) fn finish(&mut self, number: u64) -> Option<u64> {
         let mut completed = None;
-        while self.in_flight.front().is_some_and(|unit| unit.number <= number) {
-            let Some(unit) = self.in_flight.pop_front() else { break };
-            self.done = unit.number;
-            self.durable_term = unit.term;
-            self.unwritten_bytes -= unit.bytes;
-            completed = completed.max(Some(unit.ready));
+        while self.in_flight.front().is_some_and(|batch| batch.number <= number) {
+            let Some(batch) = self.in_flight.pop_front() else { break };
+            self.completed_number = batch.number;
+            self.durable_term = batch.term;
+            self.unwritten_bytes -= batch.bytes;
+            completed = completed.max(Some(batch.ready));
         }
-        while self.held.front().is_some_and(|(gate, _)| *gate <= self.done) {
+        while self.held.front().is_some_and(|(gate, _)| *gate <= self.completed_number) {
             let Some((_, message)) = self.held.pop_front() else { break };
             self.released.push(message);
         }
@@ -143,14 +150,14 @@ impl Writes {
         !self.released.is_empty()
     }
 
-    /// Whether a crash would take this node back to an earlier term than this.
-    pub(super) fn forgets(&self, term: u64) -> bool {
+    /// Whether `term` is not durable yet.
+    pub(super) fn is_term_volatile(&self, term: u64) -> bool {
         term > self.durable_term
     }
 
-    /// No message is waiting for the disk, nor would the next one.
-    pub(super) fn is_settled(&self) -> bool {
-        self.gate <= self.done
+    /// Whether no write in flight blocks messages.
+    pub(super) fn is_unblocked(&self) -> bool {
+        self.last_blocking <= self.completed_number
     }
 }
 
@@ -161,24 +168,24 @@ mod tests {
     use tenure_core::NodeId;
 
     #[test]
-    fn a_node_whose_disk_is_far_behind_asks_for_no_more() {
+    fn heartbeat_responses_are_held_while_disk_backlog_is_large() {
         let id = |number| NodeId::new(number).expect("not zero");
         let membership = Membership { voters: Vec::new(), learners: Vec::new() };
         let snapshot = Snapshot { index: 1, term: 1, membership, data: Vec::new().into() };
-        let message = RaftMessage::of_snapshot(id(2), id(1), 3, snapshot);
+        let message = RaftMessage::with_snapshot(id(2), id(1), 3, snapshot);
         let kind = MessageKind::HeartbeatResponse;
-        let answer = RaftMessage { kind, snapshot: None, ..message };
-        let mut writes = Writes::new(HardState { term: 3, vote: None, commit: 0 });
+        let response = RaftMessage { kind, snapshot: None, ..message };
+        let mut writes = PendingWrites::new(HardState { term: 3, vote: None, commit: 0 });
         writes.issue(1, true, Some(MAX_UNWRITTEN_BYTES));
-        writes.send(answer.clone());
+        writes.send(response.clone());
         assert_eq!(writes.take_released().len(), 1);
         writes.issue(2, true, Some(1));
-        writes.send(answer.clone());
+        writes.send(response.clone());
         assert!(!writes.has_released());
         writes.finish(1);
-        writes.send(answer);
+        writes.send(response);
         assert_eq!(writes.take_released().len(), 1, "it has caught up");
         writes.finish(2);
-        assert_eq!(writes.take_released().len(), 1, "what was held back");
+        assert_eq!(writes.take_released().len(), 1, "the held response");
     }
 }

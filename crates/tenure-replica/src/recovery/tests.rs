@@ -1,4 +1,4 @@
-//! Clusters with random pasts, of which one node is left that knows a random part of them.
+//! Recovery tests: one node survives with a random prefix of a random history.
 
 use core::time::Duration;
 use proptest::prelude::*;
@@ -17,11 +17,12 @@ fn node(number: u64) -> NodeId {
 
 fn survivor() -> Member {
     let name = NodeName::new("n3").expect("a name");
-    let (address, role) = (String::from("c:1"), Role::Voter);
+    let address = String::from("c:1");
+    let role = Role::Voter;
     Member { name, address, role, directory: Some(3), zone: None, retiring: false }
 }
 
-fn founded() -> Ledger {
+fn initial_ledger() -> Ledger {
     let founders =
         ["n1", "n2", "n3"].map(|name| (NodeName::new(name).expect("a name"), name.into()));
     Ledger::new(Members::founding(founders))
@@ -31,24 +32,26 @@ fn election(number: u8) -> ElectionName {
     ElectionName::new(format!("e{}", number % 3)).expect("a name")
 }
 
-/// What was asked of the old cluster: small choices, so that they meet.
-fn command((kind, who, number): (u8, u64, u8), ledger: &Ledger) -> Command {
+/// A command for the old cluster, from a small range so that commands interact.
+fn command((kind, process, number): (u8, u64, u8), ledger: &Ledger) -> Command {
     let session =
-        SessionId { process: Incarnation::from_random(who), number: u32::from(number % 3) };
-    let (name, tenure) = (election(number), ledger.election(&election(number)));
+        SessionId { process: Incarnation::from_random(process), number: u32::from(number % 3) };
+    let name = election(number);
+    let tenure = ledger.election(&election(number));
     let tenure = tenure.and_then(|election| election.tenure());
     match (kind, tenure) {
         (0..=3, _) => {
-            let ttl = Ttl::new(Duration::from_secs(1 + who)).expect("in range");
+            let ttl = Ttl::new(Duration::from_secs(1 + process)).expect("in range");
             Command::OpenSession { session, ttl, supersedes: None }
         }
         (4 | 5, _) => Command::CloseSession { session, reason: SessionEnd::Closed },
         (6, Some(tenure)) => {
-            let (session, token) = (tenure.session, tenure.token);
+            let session = tenure.session;
+            let token = tenure.token;
             Command::Resign { session, election: name, token }
         }
         (7, Some(_)) => {
-            let ban = (who > 2).then_some(Duration::from_secs(1));
+            let ban = (process > 2).then_some(Duration::from_secs(1));
             Command::Evict { election: name, if_token: None, ban }
         }
         (8, _) => Command::Pause { election: name },
@@ -57,7 +60,7 @@ fn command((kind, who, number): (u8, u64, u8), ledger: &Ledger) -> Command {
         _ => Command::Campaign {
             session,
             election: name,
-            candidate: CandidateId::new(format!("c{who}")).expect("a name"),
+            candidate: CandidateId::new(format!("c{process}")).expect("a name"),
             value: Value::default(),
             standing: Standing::default(),
         },
@@ -65,12 +68,14 @@ fn command((kind, who, number): (u8, u64, u8), ledger: &Ledger) -> Command {
 }
 
 /// The whole log, and the ledger after each entry.
-fn past(choices: &[(u8, u64, u8)]) -> (Vec<Entry>, Vec<Ledger>) {
-    let (mut entries, mut ledgers) = (Vec::new(), vec![founded()]);
-    for (at, &choice) in choices.iter().enumerate() {
-        let mut ledger = ledgers[at].clone();
-        let (index, term, wall) =
-            (at as u64 + 2, 1 + at as u64 / 9, WallTime::from_micros(at as u64));
+fn history(choices: &[(u8, u64, u8)]) -> (Vec<Entry>, Vec<Ledger>) {
+    let mut entries = Vec::new();
+    let mut ledgers = vec![initial_ledger()];
+    for (position, &choice) in choices.iter().enumerate() {
+        let mut ledger = ledgers[position].clone();
+        let index = position as u64 + 2;
+        let term = 1 + position as u64 / 9;
+        let wall = WallTime::from_micros(position as u64);
         let (kind, data) = if choice.0 == 11 {
             let change =
                 MemberChange::Seen { id: node(1 + choice.1 % 3), directory: 1 + choice.1 % 3 };
@@ -89,37 +94,38 @@ fn past(choices: &[(u8, u64, u8)]) -> (Vec<Entry>, Vec<Ledger>) {
 }
 
 fn tokens(ledger: &Ledger) -> Vec<Token> {
-    let of = |election: &tenure_core::ledger::Election| {
+    let tokens_of = |election: &tenure_core::ledger::Election| {
         let past: Vec<_> = election.history().map(|past| past.token).collect();
         past.into_iter().chain(election.tenure().map(|tenure| tenure.token)).collect::<Vec<_>>()
     };
-    ledger.elections("").flat_map(|(_, election)| of(election)).collect()
+    ledger.elections("").flat_map(|(_, election)| tokens_of(election)).collect()
 }
 
-/// Starts a replica on such a disk and lets it apply what it then decides.
+/// Starts a replica from this batch and runs it until it is idle.
 fn run(disk: Persist) -> Replica {
-    let (hard_state, snapshot) = (disk.hard_state.expect("it has a term"), disk.snapshot);
+    let hard_state = disk.hard_state.expect("it has a term");
+    let snapshot = disk.snapshot;
     let restored = Restored { hard_state, snapshot, entries: disk.entries };
     let now = Now { moment: Moment::from_nanos(1_000_000_000), wall: WallTime::default() };
     let config = Config::new(node(3), 3);
     let mut replica = Replica::start(config, restored, None, 1, now).expect("a whole disk");
     while let Some(output) = replica.poll() {
-        if let Output::Persist(unit) = output {
-            replica.handle(Input::Persisted(unit.number), now);
+        if let Output::Persist(batch) = output {
+            replica.handle(Input::Persisted(batch.number), now);
         }
     }
     replica
 }
 
 proptest! {
-    /// However much the lost nodes had done beyond what is left, and whatever the clock says.
+    /// Holds regardless of how far ahead the lost nodes were, and of the clock.
     #[test]
-    fn a_lone_node_leads_again_and_every_token_is_new(
+    fn recovered_node_leads_and_never_reuses_a_token(
         choices in prop::collection::vec((0u8..20, 0u64..5, 0u8..9), 1..120),
         cuts in (0usize..120, 0usize..120),
         clock in 0u64..2_000_000_000,
     ) {
-        let (entries, ledgers) = past(&choices);
+        let (entries, ledgers) = history(&choices);
         let known = cuts.0.min(entries.len());
         let cut = cuts.1.min(known);
         let snapshot = Snapshot {
@@ -128,18 +134,18 @@ proptest! {
             membership: Membership { voters: vec![node(1), node(2), node(3)], learners: Vec::new() },
             data: codec::encode(&ledgers[cut]).into(),
         };
-        // The node's log reaches back behind the snapshot, as it does on a disk.
+        // The log starts before the snapshot, as it does on disk.
         let kept = entries[cut.saturating_sub(3)..known].to_vec();
         let hard_state = HardState { term: 20, vote: Some(node(1)), commit: snapshot.index };
         let restored = Restored { hard_state, snapshot: Some(snapshot), entries: kept };
-        let remains = Remains::read(restored).expect("it can be read");
-        prop_assert_eq!(remains.ledger(), &ledgers[known]);
-        let copy = Remains::of_snapshot(remains.snapshot()).expect("a backup can be read");
-        prop_assert_eq!(copy.ledger(), remains.ledger());
+        let state = RecoveredState::read(restored).expect("it can be read");
+        prop_assert_eq!(state.ledger(), &ledgers[known]);
+        let copy = RecoveredState::from_snapshot(state.snapshot()).expect("a backup can be read");
+        prop_assert_eq!(copy.ledger(), state.ledger());
 
         let at = WallTime::from_micros(clock);
-        let above = remains.beyond_all(at);
-        let replica = run(remains.begin_anew(node(3), survivor(), above, at));
+        let above = state.safe_revision(at);
+        let replica = run(state.force_new_cluster(node(3), survivor(), above, at));
         prop_assert_eq!(replica.status(Moment::from_nanos(2_000_000_000)).leader, Some(node(3)));
         let mut ledger = replica.ledger().clone();
         prop_assert_eq!(ledger.members().iter().map(|(id, _)| id).collect::<Vec<_>>(), [node(3)]);
@@ -158,27 +164,28 @@ proptest! {
         for choice in [open, (9, 9, 0), (9, 9, 1), (9, 9, 2), (19, 9, 0), (19, 9, 3), (19, 9, 6)] {
             ledger.apply(None, at, command(choice, &ledger));
         }
-        let led = tokens(&ledger).into_iter().filter(|token| !before.contains(token));
-        let led: Vec<_> = led.collect();
-        prop_assert!(led.len() == 1 && led[0] > highest, "{led:?} after {highest}");
+        let new_tokens = tokens(&ledger).into_iter().filter(|token| !before.contains(token));
+        let new_tokens: Vec<_> = new_tokens.collect();
+        prop_assert!(new_tokens.len() == 1 && new_tokens[0] > highest, "{new_tokens:?} after {highest}");
     }
 }
 
 #[test]
-fn a_long_silence_raises_tokens_further_and_a_wrong_clock_does_not_use_them_up() {
+fn revision_bump_grows_with_downtime_and_is_capped() {
     let snapshot = |at| {
-        let mut ledger = founded();
+        let mut ledger = initial_ledger();
         ledger.apply(None, at, Command::Pause { election: election(0) });
         let membership = Membership { voters: vec![node(3)], learners: Vec::new() };
         Snapshot { index: 1, term: 1, membership, data: codec::encode(&ledger).into() }
     };
-    let remains = Remains::of_snapshot(snapshot(WallTime::from_micros(5))).expect("it can be read");
-    let above = |days: u64| remains.beyond_all(WallTime::from_micros(days * 86_400_000_000)).get();
-    assert_eq!(above(0), AT_LEAST);
+    let state =
+        RecoveredState::from_snapshot(snapshot(WallTime::from_micros(5))).expect("it can be read");
+    let above = |days: u64| state.safe_revision(WallTime::from_micros(days * 86_400_000_000)).get();
+    assert_eq!(above(0), MIN_REVISION_BUMP);
     // Regression: for twelve days, each restore of a backup gave the same tokens again.
-    assert!(above(2) - above(1) >= 86_399 * CHANGES_A_SECOND);
-    assert!(above(365) >= 365 * 86_400 * CHANGES_A_SECOND);
+    assert!(above(2) - above(1) >= 86_399 * MAX_CHANGES_PER_SECOND);
+    assert!(above(365) >= 365 * 86_400 * MAX_CHANGES_PER_SECOND);
     assert!(above(200_000) < (1 << 53) / 10);
-    let nothing = Remains::read(Restored::default());
-    assert_eq!(nothing, Err(RemainsError::Nothing));
+    let nothing = RecoveredState::read(Restored::default());
+    assert_eq!(nothing, Err(RecoveryError::Nothing));
 }

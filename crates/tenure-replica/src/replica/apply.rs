@@ -1,32 +1,32 @@
-//! From the log into the ledger, and out to disk, peers and clients.
+//! Handles Raft output, and applies committed entries to the ledger.
 
 use tenure_core::{
     NodeId,
     ledger::{self, Command, Event, EventKind, Ledger, MemberChange, Outcome},
 };
 
-use super::{Now, Output, Replica, record_entry, snapshots::PIECES};
+use super::{Now, Output, Replica, record_entry, snapshots::CHUNKED_SNAPSHOT_VERSION};
 use crate::{
-    Answer, Entry, EntryKind, Membership, PeerBody, Snapshot,
+    Entry, EntryKind, Membership, PeerBody, ReplicaResponse, Snapshot,
     codec::{self, DecodeError},
     proposal::{MemberProposal, Proposal},
     raft::{MembershipChange, Ready},
-    status::removed,
+    status::removal_message,
 };
 
 impl Replica {
-    /// Carries out what the Raft library has ready.
-    pub(super) fn carry_out(&mut self, ready: Ready, now: Now) {
+    pub(super) fn handle_ready(&mut self, ready: Ready, now: Now) {
         if let Some(snapshot) = &ready.install {
             self.to_apply.clear();
             self.install(snapshot, now);
         }
-        self.note_role(now);
-        // These may leave before the write below is durable; what may not is held back inside
-        // the consensus until `Persisted`.
+        self.update_role(now);
+        // These may be sent before the write below is durable. `Consensus` holds back all others
+        // until `Persisted`.
         for mut message in ready.messages {
-            message.say_silence(self.silence.length(now.moment));
-            if message.snapshot_id().is_some() && self.ledger.version() >= PIECES {
+            message.set_leader_idle_time(self.leader_contact.elapsed(now.moment));
+            if message.snapshot_id().is_some() && self.ledger.version() >= CHUNKED_SNAPSHOT_VERSION
+            {
                 self.begin_transfer(message, now.moment);
             } else {
                 self.send(message.to(), PeerBody::Raft(Box::new(message)), now);
@@ -36,51 +36,54 @@ impl Replica {
             self.outputs.push_back(Output::Persist(persist));
         }
         self.to_apply.extend(ready.committed);
-        if let Some(leading) = &mut self.leading {
+        if let Some(leader_state) = &mut self.leader_state {
             for barrier in &ready.barriers {
-                if let Some(begun) = leading.read_index.begun_at(barrier.ctx) {
-                    self.adaptive_timeout.answered(now.moment.since(begun), now.moment);
+                if let Some(started_at) = leader_state.read_index.started_at(barrier.ctx) {
+                    self.adaptive_timeout.on_quorum_ack(now.moment.since(started_at), now.moment);
                 }
-                leading.confirmed.push_back((barrier.ctx, barrier.index));
+                leader_state.confirmed.push_back((barrier.ctx, barrier.index));
             }
         }
     }
 
     fn install(&mut self, snapshot: &Snapshot, now: Now) {
-        let opened = self.opened.take_if(|(id, _)| *id == (snapshot.index, snapshot.term));
-        let ledger = opened.map(|(_, ledger)| Ok(ledger));
+        let decoded =
+            self.decoded_snapshot.take_if(|(id, _)| *id == (snapshot.index, snapshot.term));
+        let ledger = decoded.map(|(_, ledger)| Ok(ledger));
         match ledger.unwrap_or_else(|| codec::decode::<Ledger>(&snapshot.data)) {
             Ok(ledger) => {
                 self.ledger = ledger;
                 self.verify(snapshot.index);
                 self.members_changed();
-                self.snapshots.restored(snapshot.data.len());
-                self.dead.begin_again(now.moment);
+                self.snapshots.reset(snapshot.data.len());
+                self.dead.report_all_again(now.moment);
                 self.outputs.push_back(Output::Publish(Vec::new()));
-                self.stop_if_unfit();
+                self.stop_if_version_unsupported();
             }
             Err(error) => self.stop_unreadable("snapshot", snapshot.index, &error),
         }
     }
 
-    /// Applies what is committed, as long as there is room for more changes.
-    pub(super) fn apply_some(&mut self, now: Now) {
+    /// Applies committed entries until the apply budget is used up.
+    pub(super) fn apply_committed(&mut self, now: Now) {
         let mut last = None;
-        while self.room > 0 && !self.divergence.is_detected() {
+        while self.apply_budget > 0 && !self.divergence.is_detected() {
             let Some(entry) = self.to_apply.pop_front() else { break };
             let before = self.ledger.revision().get();
             self.apply(&entry, now);
             record_entry(&mut self.ledger, &entry);
             self.verify(entry.index);
             let changes = self.ledger.revision().get() - before;
-            self.room = self.room.saturating_sub(1 + changes);
+            self.apply_budget = self.apply_budget.saturating_sub(1 + changes);
             last = Some(entry.index);
-            if let Some(leading) = &mut self.leading {
-                // The entries of earlier terms show until when a quorum worked.
-                if let Some(outage) = leading.outage.as_mut().filter(|_| !leading.up_to_date) {
+            if let Some(leader_state) = &mut self.leader_state {
+                // Entries of earlier terms show when the quorum was last available.
+                if let Some(outage) =
+                    leader_state.outage.as_mut().filter(|_| !leader_state.up_to_date)
+                {
                     outage.since = outage.since.max(self.ledger.last_timestamp());
                 }
-                leading.up_to_date |= entry.term == self.standing.term;
+                leader_state.up_to_date |= entry.term == self.raft_state.term;
             }
         }
         if let Some(last) = last {
@@ -89,7 +92,7 @@ impl Replica {
     }
 
     fn apply(&mut self, entry: &Entry, now: Now) {
-        self.snapshots.applied_one();
+        self.snapshots.on_entry_applied();
         match entry.kind {
             // A new quorum leader's first entry.
             EntryKind::Command if entry.data.is_empty() => {}
@@ -98,7 +101,7 @@ impl Replica {
                     let Proposal { request, at, command } = proposal;
                     let applied = self.ledger.apply(request, at, command);
                     self.publish(applied.events, now);
-                    self.answer(request, &applied.outcome);
+                    self.respond(request, &applied.outcome);
                 }
                 Err(error) => self.stop_unreadable("entry", entry.index, &error),
             },
@@ -126,14 +129,14 @@ impl Replica {
         let refused = matches!(applied.outcome, Outcome::Refused(_));
         self.consensus.apply_membership(raft_change.filter(|_| !refused));
         self.members_changed();
-        self.note_member();
+        self.on_member_changed();
         self.publish(applied.events, now);
-        self.answer(request, &applied.outcome);
+        self.respond(request, &applied.outcome);
     }
 
-    fn answer(&mut self, request: Option<tenure_core::RequestId>, outcome: &Outcome) {
+    fn respond(&mut self, request: Option<tenure_core::RequestId>, outcome: &Outcome) {
         for waiter in request.map(|id| self.requests.take(id)).unwrap_or_default() {
-            self.reply(waiter, Answer::Outcome(outcome.clone()));
+            self.reply(waiter, ReplicaResponse::Outcome(outcome.clone()));
         }
     }
 
@@ -142,16 +145,19 @@ impl Replica {
             return;
         }
         for event in &events {
-            if let Some(leading) = &mut self.leading {
-                leading.clocks.applied(&self.ledger, event, now.moment);
+            if let Some(leader_state) = &mut self.leader_state {
+                leader_state.timers.on_event(&self.ledger, event, now.moment);
             }
             match &event.kind {
-                // Perhaps by a process that is dead by now.
-                EventKind::SessionOpened { session, .. } => self.dead.opened(session.process),
-                EventKind::MemberRemoved { id, name } if *id == self.config.id => {
-                    self.outputs.push_back(Output::Stop { why: removed(name), outside: true });
+                // The process may have died in the meantime.
+                EventKind::SessionOpened { session, .. } => {
+                    self.dead.on_session_opened(session.process);
                 }
-                EventKind::VersionRaised { .. } => self.stop_if_unfit(),
+                EventKind::MemberRemoved { id, name } if *id == self.config.id => {
+                    self.outputs
+                        .push_back(Output::Stop { why: removal_message(name), outside: true });
+                }
+                EventKind::VersionRaised { .. } => self.stop_if_version_unsupported(),
                 _ => {}
             }
         }
@@ -164,16 +170,16 @@ impl Replica {
         self.voters = membership.voters;
     }
 
-    pub(super) fn stop_unreadable(&mut self, what: &str, index: u64, error: &DecodeError) {
-        let why = format!(
-            "the {what} at index {index} of the committed log cannot be read: {error}. Going on \
+    pub(super) fn stop_unreadable(&mut self, kind: &str, index: u64, error: &DecodeError) {
+        let reason = format!(
+            "the {kind} at index {index} of the committed log cannot be read: {error}. Continuing \
              would make this node differ from the others"
         );
-        self.outputs.push_back(Output::Stop { why, outside: false });
+        self.outputs.push_back(Output::Stop { why: reason, outside: false });
     }
 }
 
-/// The Raft membership that a ledger's members stand for.
+/// Derives the Raft membership from the ledger's members.
 pub(super) fn membership_of(ledger: &Ledger) -> Option<Membership> {
     let of_role = |role: ledger::Role| -> Vec<NodeId> {
         let members = ledger.members().iter();

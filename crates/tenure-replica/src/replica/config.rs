@@ -1,4 +1,4 @@
-//! How a replica is set up.
+//! Replica configuration.
 
 use std::collections::BTreeMap;
 
@@ -9,57 +9,59 @@ use tenure_core::{
     timing::Drift,
 };
 
-/// How a replica is set up.
+/// Replica configuration.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// This node.
     pub id: NodeId,
-    /// Random number of the data directory.
+    /// The random ID of the data directory.
     pub directory: u64,
-    /// Whether a founder hears all others before it decides anything. Default: it does not ask.
+    /// Whether a founding node waits for all other founders before it takes part in Raft. Default
+    /// `false`.
     pub asks_founders: bool,
-    /// The founders' data directories, as [`crate::Output::Founded`] once gave them.
+    /// The founders' data directory IDs, from an earlier [`crate::Output::Founded`].
     pub founders: Option<BTreeMap<NodeId, u64>>,
-    /// A founder that has no others decides nothing for so long: nodes that know it call it meanwhile.
-    /// Default: it begins at once.
+    /// How long a sole founder waits before it bootstraps, so that nodes of an existing cluster can
+    /// contact it. Default: no delay.
     pub alone_after: Duration,
-    /// Time between two signs of life of the quorum leader. Default 50 ms.
+    /// The quorum leader's heartbeat interval. Default 50 ms.
     pub heartbeat: Duration,
-    /// A follower that hears nothing for one to two of these asks for votes. At least three
-    /// heartbeats. Default 500 ms.
+    /// A follower campaigns after one to two times this without contact with a leader. At least
+    /// three heartbeat intervals. Default 500 ms.
     pub election_timeout: Duration,
-    /// Down to this the election timeout, and the heartbeat in proportion, follow what is
-    /// measured. Default: both stay as they are.
+    /// The minimum election timeout. If set, the timeout adapts to measured latency, and the
+    /// heartbeat interval scales with it. Default: both are fixed.
     pub election_timeout_least: Option<Duration>,
     /// Bound on clock rates.
     pub drift: Drift,
-    /// How long a wish may wait for its outcome before it is reported as unknown, and three
-    /// election timeouts at least. Default 5 s.
+    /// The request timeout, after which the outcome is reported as unknown. Writes wait at least
+    /// three election timeouts. Default 5 s.
     pub patience: Duration,
     /// Snapshot after this many applied entries. Default 4096.
     pub snapshot_every: u64,
-    /// Entries kept behind a snapshot, so that a follower that is only a little behind gets
-    /// them instead of the whole state; fewer when they are long. Default 8192: at ten thousand
-    /// entries a second not a second.
+    /// Entries to keep before a snapshot, so that a slightly lagging follower can catch up from the
+    /// log; fewer if they are large. Default 8192, which is under a second at ten thousand entries
+    /// per second.
     pub log_tail: u64,
-    /// Bytes in one piece of a snapshot on its way to a follower. Default 64 KiB.
+    /// The size of a snapshot chunk, in bytes. Default 64 KiB.
     pub piece: usize,
-    /// Changes that are applied before the node looks at what else has come: the end of a session
-    /// may be a hundred thousand. Default 2048.
+    /// Maximum number of changes to apply before handling other inputs. Closing one session can
+    /// cause a hundred thousand. Default 2048.
     pub changes_at_once: u64,
-    /// Learners that have caught up get a vote while there are fewer voters. Default 5.
+    /// The target number of voters. Learners that have caught up are promoted until it is reached.
+    /// Default 5.
     pub voters: usize,
-    /// Nodes that join become relays once this many keep the log. Default 5.
+    /// The number of nodes that store the log. Further nodes join as relays. Default 5.
     pub keepers: usize,
-    /// A voter that was silent for this long is replaced, when a healthy node is there to take
-    /// its place: the other one votes first. Default: never.
+    /// A voter that is unresponsive for this long is replaced if a healthy node is available. The
+    /// replacement is promoted first. Default: never.
     pub replace_after: Option<Duration>,
-    /// Whether this node is a witness: it votes, and leads only while no other voter can. The first
-    /// that can takes the lead from it at once.
+    /// Whether this node is a witness: it votes, but leads only while no other voter can, and
+    /// transfers leadership as soon as one can.
     pub witness: bool,
-    /// Where this node is, as far as it says so.
+    /// This node's zone and advertised address, if set.
     pub location: Location,
-    /// The versions of the cluster that it speaks. Default: all that this build does.
+    /// The cluster versions that this node supports. Default: all that this build supports.
     pub speaks: Versions,
 }
 
@@ -87,23 +89,23 @@ impl Config {
             replace_after: None,
             witness: false,
             location: Location::default(),
-            speaks: Versions::HERE,
+            speaks: Versions::SUPPORTED,
         }
     }
 
-    /// Length of the Raft library's tick, at most: heartbeats and timeouts are multiples of it.
+    /// The maximum length of a Raft tick. Heartbeat intervals and timeouts are multiples of it.
     pub(super) fn tick(&self) -> Duration {
         (self.heartbeat / 5).max(Duration::from_millis(1))
     }
 
-    /// Whether a node can be removed is known after two election timeouts. A client that gave up
-    /// before that would never hear why not.
-    pub(super) fn wishes_wait(&self) -> Duration {
+    /// Deciding whether a node can be removed takes two election timeouts. With a shorter timeout,
+    /// the client would never see the reason for a rejection.
+    pub(super) fn write_timeout(&self) -> Duration {
         self.patience.max(self.election_timeout * 3)
     }
 
-    /// A direct link that was silent for this long is taken for dark.
-    pub(super) fn dark_after(&self) -> Duration {
+    /// A direct link is considered down after this long without a frame.
+    pub(super) fn link_timeout(&self) -> Duration {
         self.heartbeat * 3
     }
 }

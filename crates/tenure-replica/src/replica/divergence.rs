@@ -1,8 +1,8 @@
 //! Detects that this node has applied a different log than the quorum leader.
 //!
-//! Raft rules that out as long as disks keep what they have confirmed. A node whose disk was reverted
-//! to a snapshot can vote twice in one term, and the log forks. Nothing can save the entries of the
-//! losing branch, but a node that has applied them must not go on serving. It stops when:
+//! Raft rules that out as long as disks keep what they have acknowledged. A node whose disk was
+//! reverted to a snapshot can vote twice in one term, and the log forks. The entries of the losing
+//! branch cannot be saved, but a node that has applied them must not keep serving. It stops when:
 //!
 //! - its checksum of the applied entries differs from the leader's at the same index;
 //! - a committed entry has a different term at the leader ([`crate::raft::StepError::Diverged`]);
@@ -27,7 +27,7 @@ pub(super) struct Divergence {
 #[derive(Debug, PartialEq, Eq)]
 enum State {
     Consistent,
-    /// With the reason, until the shell has been told to stop.
+    /// Holds the reason until [`Output::Stop`] has been emitted.
     Diverged(Option<String>),
 }
 
@@ -42,8 +42,8 @@ impl Divergence {
 
     /// The only output of a diverged replica.
     pub(super) fn take_stop(&mut self) -> Option<Output> {
-        let State::Diverged(why) = &mut self.state else { return None };
-        why.take().map(|why| Output::Stop { why, outside: true })
+        let State::Diverged(reason) = &mut self.state else { return None };
+        reason.take().map(|reason| Output::Stop { why: reason, outside: true })
     }
 }
 
@@ -77,7 +77,9 @@ impl Replica {
     pub(super) fn verify(&mut self, applied: u64) {
         self.divergence.applied = applied;
         let reached = self.divergence.pending.take_if(|pending| pending.index <= applied);
-        if reached.is_some_and(|leaders| leaders.index == applied) && reached != self.checkpoint() {
+        if reached.is_some_and(|checkpoint| checkpoint.index == applied)
+            && reached != self.checkpoint()
+        {
             self.diverged(applied);
         }
     }
@@ -93,13 +95,13 @@ impl Replica {
             return;
         }
         let name = self.name_of(self.config.id);
-        let why = format!(
+        let reason = format!(
             "the log of {name} has diverged from the quorum leader's at or before index {index}, as \
              happens when any node's data directory is put back from a snapshot or a copy. Start \
              {name} with an empty data directory and `tenure node --join`; if most nodes stop like \
              this, run `tenure cluster recover` on one of them"
         );
-        self.divergence.state = State::Diverged(Some(why));
+        self.divergence.state = State::Diverged(Some(reason));
         self.to_apply.clear();
     }
 }

@@ -1,4 +1,4 @@
-//! What goes into the machine, and what comes out of it.
+//! The replica's inputs and outputs.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,15 @@ use tenure_core::{
     ledger::{Event, Outcome},
 };
 
-use super::Draft;
+use super::PendingSnapshot;
 use crate::{
-    PeerBody, PeerFrame, Persist, Presence, RaftRole, Snapshot, Wish,
+    NodeInfo, PeerBody, PeerFrame, Persist, RaftRole, Snapshot, WriteRequest,
     codec::DecodeError,
     raft::ConsensusError,
-    transfer::{Opened, Parcel},
+    transfer::{DecodedSnapshot, SnapshotTransfer},
 };
 
-/// The time, as the shell read it.
+/// The current time, as read by the shell.
 #[derive(Debug, Clone, Copy)]
 pub struct Now {
     /// For deadlines.
@@ -24,59 +24,59 @@ pub struct Now {
     pub wall: WallTime,
 }
 
-/// Something happened.
+/// An event for the replica to handle.
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// Nothing but time.
+    /// Time has passed.
     Tick,
     /// A frame arrived over the connection with `link`.
     Peer {
         /// The node at the other end of the connection.
         link: NodeId,
-        /// What that node sent, perhaps for another node.
+        /// The frame, which may be addressed to another node.
         frame: PeerFrame,
     },
-    /// A connection with this node exists.
+    /// A connection to this node was established.
     PeerUp(NodeId),
-    /// The last connection with this node broke. Deliver it after the frames that came before.
+    /// The last connection to this node closed. Deliver it after all frames from that connection.
     PeerLost {
         /// The node.
         peer: NodeId,
-        /// Whether the death of its process is proved.
+        /// Whether its process is proven dead.
         proven: bool,
     },
-    /// A client of this node asks.
+    /// A request from a client of this node.
     Asked {
-        /// The shell's key of the client.
+        /// The shell's key for the client.
         client: u64,
-        /// The client's own number for the question.
+        /// The client's request number.
         number: u64,
-        /// The question.
-        ask: Ask,
+        /// The request.
+        ask: ReplicaRequest,
     },
-    /// The disk has everything up to this [`Persist::number`].
+    /// All batches up to this [`Persist::number`] are durable.
     Persisted(u64),
-    /// What [`Output::Encode`] asked for.
+    /// The result of [`Output::Encode`].
     Encoded(Snapshot),
-    /// What [`Output::Open`] asked for.
-    Opened(Box<Opened>),
-    /// These relays are connected with this node, each with what it says of itself. To be given
-    /// soon after each change.
-    Members(BTreeMap<NodeId, Presence>),
-    /// This process was seen dead, by a pidfd that was taken race-free.
+    /// The result of [`Output::Open`].
+    Opened(Box<DecodedSnapshot>),
+    /// The relays connected to this node, with what each advertises. Pass it soon after every
+    /// change.
+    Members(BTreeMap<NodeId, NodeInfo>),
+    /// A process is proven dead, by a pidfd that was opened without a race.
     Died {
         /// The process.
         process: Incarnation,
-        /// When that was seen.
+        /// When the death was observed.
         observed: WallTime,
     },
-    /// This node is to end. One that leads the quorum hands it over first, while it still
-    /// answers; [`Output::HandedOver`] comes when there is nothing to wait for.
+    /// Starts a graceful shutdown. A quorum leader first transfers leadership, and keeps serving
+    /// meanwhile. [`Output::HandedOver`] signals that the node may exit.
     HandOver,
 }
 
 impl Input {
-    /// Whether somebody may wait for what follows from it.
+    /// Whether this input is latency-sensitive.
     pub(super) fn is_urgent(&self) -> bool {
         match self {
             Self::Peer { frame, .. } => match &frame.body {
@@ -90,83 +90,86 @@ impl Input {
     }
 }
 
-/// What a client may ask of a replica. Reads that need not be current are answered by the
-/// shell from [`Replica::ledger`](crate::Replica::ledger).
+/// A client request to a replica. The shell serves stale reads directly from
+/// [`Replica::ledger`](crate::Replica::ledger).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ask {
-    /// Carry out a wish.
-    Wish(RequestId, Wish),
-    /// Renew these sessions; with none, only confirm that what this node shows is current.
+pub enum ReplicaRequest {
+    /// A write request.
+    Wish(RequestId, WriteRequest),
+    /// Renews these sessions. With no sessions, only confirms that this node's state is current.
     Confirm(Vec<SessionId>),
-    /// Make this node the quorum leader, or the best one.
+    /// Transfers Raft leadership to this node, or to the best candidate.
     TransferQuorum(Option<NodeId>),
 }
 
-/// What a client is answered.
+/// A replica's response to a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
-    /// The wish has this outcome, and this node shows it.
+pub enum ReplicaResponse {
+    /// The outcome of a write, which this node's ledger already reflects.
     Outcome(Outcome),
-    /// A quorum stood behind the quorum leader after the question came; these sessions are gone.
+    /// A quorum confirmed the leader after the request arrived.
     Confirmed {
         /// Sessions that are not open.
         gone: Vec<SessionId>,
     },
-    /// Sent on; whether it happens shows in the status.
+    /// The request was forwarded. The status shows whether it took effect.
     Accepted,
-    /// No quorum answered in time: a wish may still be carried out, its outcome is unknown.
+    /// No quorum responded in time. The outcome of a write is unknown: it may still take effect.
     Unavailable {
-        /// Why, in words.
+        /// A human-readable reason.
         why: String,
     },
 }
 
-/// The shell must do this, in this order.
+/// An action for the shell. Outputs must be performed in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Output {
-    /// Make it durable, then give [`Input::Persisted`]. What depends on it comes out after.
+    /// Make the batch durable, then pass [`Input::Persisted`]. Outputs that depend on it are
+    /// emitted after that.
     Persist(Persist),
-    /// Encode this beside everything else, then give [`Input::Encoded`]. No other one comes before.
-    Encode(Box<Draft>),
-    /// Decode this beside everything else, then give [`Input::Opened`].
-    Open(Box<Parcel>),
-    /// Send to this neighbour, if there is a connection; frames may be lost.
+    /// Encode the snapshot in the background, then pass [`Input::Encoded`]. At most one is
+    /// outstanding.
+    Encode(Box<PendingSnapshot>),
+    /// Decode the snapshot in the background, then pass [`Input::Opened`].
+    Open(Box<SnapshotTransfer>),
+    /// Send a frame to this peer if it is connected. Frames may be dropped.
     Send {
         /// The next hop.
         to: NodeId,
         /// What to send.
         frame: PeerFrame,
     },
-    /// Answer a client.
+    /// Respond to a client.
     Reply {
-        /// The shell's key of the client.
+        /// The shell's key for the client.
         client: u64,
-        /// The client's own number for the question.
+        /// The client's request number.
         number: u64,
-        /// The answer.
-        answer: Answer,
+        /// The response.
+        answer: ReplicaResponse,
     },
-    /// These changes are committed, and [`Replica::ledger`](crate::Replica::ledger) shows them.
+    /// These changes are committed and visible in [`Replica::ledger`](crate::Replica::ledger).
     Publish(Vec<Event>),
-    /// The founders have found each other: these are their data directories. To be made durable
-    /// before anything else that comes out, and given back with [`super::Config::founders`].
+    /// Bootstrap is complete; holds the founders' data directory IDs. Persist them before
+    /// performing any later output, and pass them in [`super::Config::founders`] after a restart.
     Founded(BTreeMap<NodeId, u64>),
     /// The role, the term or the quorum leader changed.
     Role {
-        /// This node's part.
+        /// This node's role.
         role: RaftRole,
         /// The term.
         term: u64,
         /// The quorum leader.
         leader: Option<NodeId>,
     },
-    /// This node leads nothing (any more), or nobody took it over in time: it may end.
+    /// The node may exit: it is not the quorum leader, or the transfer timed out.
     HandedOver,
-    /// The node must stop: its log holds what it cannot read, or it was removed.
+    /// The node must stop, for example because it cannot decode its log or was removed.
     Stop {
-        /// Why, and what to do next.
+        /// The reason, and what to do next.
         why: String,
-        /// Whether the cluster goes on without this node: started again as it is, it would stop again.
+        /// Whether this node is excluded from the cluster, so that it would stop again if restarted
+        /// unchanged.
         outside: bool,
     },
 }
@@ -174,7 +177,7 @@ pub enum Output {
 /// Why a replica could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The Raft library refused what the disk gave back. Nothing was changed.
+    /// The Raft layer rejected the persisted state. Nothing was changed.
     #[error(transparent)]
     Consensus(#[from] ConsensusError),
     /// The snapshot cannot be read. Nothing was changed.
@@ -185,10 +188,10 @@ pub enum StartError {
         /// What is wrong with it.
         source: DecodeError,
     },
-    /// The cluster has a version that this program does not speak. Nothing was changed.
+    /// This build does not support the cluster's version. Nothing was changed.
     #[error("this node cannot be started: {why}")]
     Version {
-        /// Which one, and what to do.
+        /// The version mismatch, and what to do.
         why: String,
     },
 }

@@ -1,4 +1,4 @@
-//! What only the quorum leader does: propose, keep the clocks, answer for the quorum.
+//! The quorum leader's duties: proposals, lease timers, read-index rounds and membership changes.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -10,62 +10,64 @@ use tenure_core::{
     ledger::{Command, Location, MemberChange, Outage, Outcome, Refusal, Role},
 };
 
-use super::{Now, Replica, endings::Endings, version::Spoken, voters::Voting};
+use super::{
+    Now, Replica, session_close::SessionCloseQueue, version::PeerVersions, voters::VoterState,
+};
 use crate::{
-    MemberWish, NamedWish, PeerBody, Proposal, Wish,
-    clocks::Clocks,
+    ForwardedWrite, MemberRequest, PeerBody, Proposal, WriteRequest,
+    clocks::LeaseTimers,
     codec,
     proposal::MemberProposal,
     raft::MembershipChange,
-    read_index::{Question, ReadIndex},
+    read_index::{ReadIndex, ReadRequest},
 };
 
 #[derive(Debug)]
-pub(super) struct MemberRequest {
+pub(super) struct QueuedMemberRequest {
     from: NodeId,
     request: Option<RequestId>,
     at: WallTime,
-    wish: MemberWish,
-    /// When the request came.
-    since: Moment,
-    /// When the node was last removed whose name the newcomer has.
-    makes_room: Option<Moment>,
+    change: MemberRequest,
+    received_at: Moment,
+    /// When the removal of the existing member with the joining node's name was last proposed.
+    removal_proposed_at: Option<Moment>,
 }
 
 /// State that lives for as long as this node is the quorum leader.
 #[derive(Debug)]
-pub(super) struct Leading {
-    pub(super) clocks: Clocks,
-    pub(super) endings: Endings,
-    /// An entry of this term is applied, and with it everything that was committed before: the
-    /// clocks know every lease as its holder does.
+pub(super) struct LeaderState {
+    pub(super) timers: LeaseTimers,
+    pub(super) close_queue: SessionCloseQueue,
+    /// An entry of this term is applied, and therefore all earlier committed entries. The timers
+    /// then know every lease's current TTL.
     pub(super) up_to_date: bool,
     pub(super) read_index: ReadIndex,
-    /// Rounds that a quorum confirmed, with what must be applied before they are answered.
+    /// Confirmed rounds, each with the read index that must be applied before responding.
     pub(super) confirmed: VecDeque<(u64, u64)>,
-    members: VecDeque<MemberRequest>,
-    /// Encoded proposals of clients that enter the log together.
+    members: VecDeque<QueuedMemberRequest>,
+    /// Encoded client proposals, to be appended as one batch.
     proposals: Vec<(RequestId, Vec<u8>)>,
-    uncommitted: PendingWishes,
-    pub(super) voting: Voting,
-    pub(super) spoken: Spoken,
+    uncommitted: UncommittedWrites,
+    pub(super) voter_state: VoterState,
+    pub(super) peer_versions: PeerVersions,
     /// The outage that this term has ended, until it is proposed.
     pub(super) outage: Option<Outage>,
 }
 
-/// Wishes that this quorum leader has put into the log, until they are committed there.
+/// Write requests that this leader has appended but not yet committed.
 ///
-/// Whoever is late to hear of an outcome asks again, and where disks are slow that is everybody: half of
-/// the log was copies. As long as nobody can have applied the first, all will, and a copy says nothing.
-/// Later it may: whoever asks then may be a node that has applied the first before it was asked.
+/// Clients retry when a response is slow, and with slow disks they all do: half of the log was
+/// duplicates. Drop a retry while the original is uncommitted, because every node will still apply
+/// the original. After the commit a retry is needed: it may come from a node that applied the
+/// original before it got the request.
 #[derive(Debug, Default)]
-struct PendingWishes {
+struct UncommittedWrites {
     requests: BTreeSet<RequestId>,
     by_index: VecDeque<(u64, RequestId)>,
 }
 
-impl PendingWishes {
-    /// These are at the end of the log, which is at `last`.
+impl UncommittedWrites {
+    /// Records requests that were just appended, the last one at index `last`.
     fn add(&mut self, last: u64, requests: Vec<RequestId>) {
         let first = last + 1 - requests.len() as u64;
         self.requests.extend(&requests);
@@ -73,87 +75,98 @@ impl PendingWishes {
     }
 
     fn contains(&mut self, request: RequestId, committed: u64) -> bool {
-        while let Some(&(at, known)) = self.by_index.front()
-            && at <= committed
+        while let Some(&(index, committed_request)) = self.by_index.front()
+            && index <= committed
         {
             self.by_index.pop_front();
-            self.requests.remove(&known);
+            self.requests.remove(&committed_request);
         }
         self.requests.contains(&request)
     }
 }
 
-impl Leading {
+impl LeaderState {
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        let clocks = self.clocks.next_deadline().filter(|_| self.up_to_date);
-        clocks.into_iter().chain(self.endings.next_deadline()).min()
+        let timers = self.timers.next_deadline().filter(|_| self.up_to_date);
+        timers.into_iter().chain(self.close_queue.next_deadline()).min()
     }
 }
 
-/// A lease of fewer heartbeats than this is renewed at once: renewals come every quarter of it,
-/// and two of them would otherwise wait for one heartbeat.
-const SHORT_LEASE: u32 = 8;
+/// A lease shorter than this many heartbeat intervals is renewed immediately. Renewals arrive every
+/// quarter of the TTL, so two of them would otherwise wait for the same heartbeat.
+const SHORT_LEASE_HEARTBEATS: u32 = 8;
 /// A shorter time without a quorum leader is an ordinary election, not an outage.
 const MIN_OUTAGE: Duration = Duration::from_secs(5);
 
 impl Replica {
     pub(super) fn start_leading(&mut self, now: Now) {
-        self.adaptive_timeout.begins_to_lead();
-        let silent = self.silence.before(self.standing.term, now.moment);
-        let outage = match self.silence.since_contact(now.moment) {
+        self.adaptive_timeout.on_elected();
+        let last_leader_contact =
+            self.leader_contact.latest_before_election(self.raft_state.term, now.moment);
+        let outage = match self.leader_contact.since_contact(now.moment) {
             Some(length) if length < MIN_OUTAGE => None,
             Some(length) => Some(Outage { since: now.wall.before(length), until: now.wall }),
             None => Some(Outage { since: WallTime::default(), until: now.wall }),
         };
-        self.leading = Some(Leading {
+        self.leader_state = Some(LeaderState {
             outage,
-            clocks: Clocks::start(self.config.drift, &self.ledger, silent, now.moment),
-            endings: Endings::default(),
+            timers: LeaseTimers::start(
+                self.config.drift,
+                &self.ledger,
+                last_leader_contact,
+                now.moment,
+            ),
+            close_queue: SessionCloseQueue::default(),
             up_to_date: false,
             read_index: ReadIndex::default(),
             confirmed: VecDeque::new(),
             members: VecDeque::new(),
             proposals: Vec::new(),
-            uncommitted: PendingWishes::default(),
-            voting: Voting::start(now.moment),
-            spoken: Spoken::default(),
+            uncommitted: UncommittedWrites::default(),
+            voter_state: VoterState::start(now.moment),
+            peer_versions: PeerVersions::default(),
         });
     }
 
-    /// Does what is due for the quorum leader.
-    pub(super) fn lead(&mut self, now: Now) {
-        let Some(leading) = &mut self.leading else { return };
-        let mut due = match leading.up_to_date {
-            true => leading.clocks.due(now.moment),
-            false => Vec::new(),
+    /// Runs the quorum leader's pending work.
+    pub(super) fn run_leader_tasks(&mut self, now: Now) {
+        let Some(leader_state) = &mut self.leader_state else { return };
+        let mut due = if leader_state.up_to_date {
+            leader_state.timers.poll_expired(now.moment)
+        } else {
+            Vec::new()
         };
-        // Sessions that run out together, as after a restart of everything: those that only
-        // wait go first, so that few elections pass from one of the dead to the next. Evictions
-        // come last: nobody may lead instead of a lease that was evicted before that has run out,
-        // and a quorum leader that comes between the two would renew it.
+        // When many sessions expire together, as after a full restart, close the standbys first, so
+        // that few elections pass from one dead process to the next. Finish evictions last: an
+        // evicted lease must be closed before a successor leads, or a new quorum leader elected
+        // between the two entries would renew it.
         due.sort_by_cached_key(|command| {
             (matches!(command, Command::FinishEviction { .. }), self.ends_a_tenure(command))
         });
-        let (ends, others): (Vec<_>, Vec<_>) = due.into_iter().partition(Endings::may_wait);
-        self.end_sessions(ends, now);
+        let (closes, others): (Vec<_>, Vec<_>) =
+            due.into_iter().partition(SessionCloseQueue::is_deferrable);
+        self.close_sessions(closes, now);
         for command in others {
             self.propose_or_retry(command, now);
         }
         self.record_outage(now);
-        self.run_rounds(now);
+        self.drive_read_rounds(now);
         self.change_members(now);
     }
 
     /// Records the outage for the history. This is best effort: no decision depends on it.
     fn record_outage(&mut self, now: Now) {
-        let Some(leading) = self.leading.as_mut().filter(|leading| leading.up_to_date) else {
+        let Some(leader_state) =
+            self.leader_state.as_mut().filter(|leader_state| leader_state.up_to_date)
+        else {
             return;
         };
-        leading.outage.take_if(|_| self.ledger.sessions().next().is_none());
-        // A cluster that went down right after its founding raises its version first.
-        let is_supported =
-            |outage: &mut Outage| Command::RecordOutage(*outage).needs() <= self.ledger.version();
-        if let Some(outage) = leading.outage.take_if(is_supported) {
+        leader_state.outage.take_if(|_| self.ledger.sessions().next().is_none());
+        // A cluster that went down right after bootstrap has to raise its version first.
+        let is_supported = |outage: &mut Outage| {
+            Command::RecordOutage(*outage).min_version() <= self.ledger.version()
+        };
+        if let Some(outage) = leader_state.outage.take_if(is_supported) {
             self.propose(None, now.wall, Command::RecordOutage(outage));
         }
     }
@@ -165,46 +178,47 @@ impl Replica {
         elections.any(|election| tenure(election).is_some_and(|tenure| tenure.session == *session))
     }
 
-    fn run_rounds(&mut self, now: Now) {
-        while let Some(answers) = self.finish_round() {
-            for (from, body) in answers {
+    fn drive_read_rounds(&mut self, now: Now) {
+        while let Some(responses) = self.finish_read_round() {
+            for (from, body) in responses {
                 self.send(from, body, now);
             }
         }
-        self.begin_round(now, false);
+        self.start_read_round(now, false);
     }
 
-    /// Begins a round if one is wanted; before a heartbeat, so that both are one message.
-    pub(super) fn begin_round(&mut self, now: Now, heartbeat_is_due: bool) {
-        let Some(leading) = &mut self.leading else { return };
-        let patience = self.adaptive_timeout.heartbeat();
-        // A node that adapts measures with every heartbeat.
-        let wanted = heartbeat_is_due && self.adaptive_timeout.adapts();
+    /// Starts a read-index round if one is needed. Call it before a heartbeat, so that both share
+    /// one message.
+    pub(super) fn start_read_round(&mut self, now: Now, heartbeat_is_due: bool) {
+        let Some(leader_state) = &mut self.leader_state else { return };
+        let timeout = self.adaptive_timeout.heartbeat();
+        // The adaptive timeout measures a round trip with every heartbeat.
+        let is_measuring = heartbeat_is_due && self.adaptive_timeout.is_adaptive();
         if let Some(round) =
-            leading.read_index.begin(now.moment, patience, heartbeat_is_due, wanted)
+            leader_state.read_index.next_round(now.moment, timeout, heartbeat_is_due, is_measuring)
             && self.consensus.read_barrier(round)
         {
-            leading.read_index.began(round, now.moment);
+            leader_state.read_index.on_round_started(round, now.moment);
         }
     }
 
-    /// Answers of a round that a quorum confirmed and whose index is applied here: only then is
-    /// it known which sessions are open.
-    fn finish_round(&mut self) -> Option<Vec<(NodeId, PeerBody)>> {
+    /// Returns the responses of a confirmed round once its read index is applied. Only then is it
+    /// known which sessions are open.
+    fn finish_read_round(&mut self) -> Option<Vec<(NodeId, PeerBody)>> {
         let applied = self.consensus.applied();
-        let leading = self.leading.as_mut()?;
-        leading.confirmed.front().filter(|(_, index)| *index <= applied)?;
-        let (round, index) = leading.confirmed.pop_front()?;
-        let answer = |question: Question| {
-            let Question { from, number, mut sessions } = question;
-            sessions.retain(|&session| !leading.clocks.is_open(session));
+        let leader_state = self.leader_state.as_mut()?;
+        leader_state.confirmed.front().filter(|(_, index)| *index <= applied)?;
+        let (round, index) = leader_state.confirmed.pop_front()?;
+        let respond = |read: ReadRequest| {
+            let ReadRequest { from, number, mut sessions } = read;
+            sessions.retain(|&session| !leader_state.timers.is_open(session));
             (from, PeerBody::Confirmed { number, index, gone: sessions })
         };
-        Some(leading.read_index.confirmed(round).into_iter().map(answer).collect())
+        Some(leader_state.read_index.on_round_confirmed(round).into_iter().map(respond).collect())
     }
 
-    /// Puts a command into the log. False when this node does not lead (any more), is handing
-    /// over, or has too much under way.
+    /// Proposes a command. Returns `false` if this node is not the leader, is transferring
+    /// leadership, or has too many uncommitted entries.
     pub(super) fn propose(
         &mut self,
         request: Option<RequestId>,
@@ -214,54 +228,55 @@ impl Replica {
         self.consensus.propose(vec![Proposal { request, at, command }.encode()]).is_ok()
     }
 
-    /// Puts what clients wish into the log, all that came together as one append.
-    pub(super) fn propose_wishes(&mut self) {
-        let Some(leading) = &mut self.leading else { return };
-        if leading.proposals.is_empty() {
+    /// Proposes the queued client writes as one append.
+    pub(super) fn propose_writes(&mut self) {
+        let Some(leader_state) = &mut self.leader_state else { return };
+        if leader_state.proposals.is_empty() {
             return;
         }
-        let proposals = std::mem::take(&mut leading.proposals);
+        let proposals = std::mem::take(&mut leader_state.proposals);
         let (requests, proposals): (Vec<_>, _) = proposals.into_iter().unzip();
-        // Not taken: the node that wishes it sends it again.
+        // If this fails, the requesting node retries.
         if let Ok((_, last)) = self.consensus.propose(proposals) {
-            leading.uncommitted.add(last, requests);
+            leader_state.uncommitted.add(last, requests);
         }
     }
 
-    /// Proposes what a clock asked for; what the log cannot take now is asked for again.
+    /// Proposes a timer's command, and schedules a retry if that fails.
     fn propose_or_retry(&mut self, command: Command, now: Now) {
         if !self.propose(None, now.wall, command.clone())
-            && let Some(leading) = &mut self.leading
+            && let Some(leader_state) = &mut self.leader_state
         {
-            leading.clocks.again(command, now.moment + self.config.heartbeat);
+            leader_state.timers.retry_at(command, now.moment + self.config.heartbeat);
         }
     }
 
-    pub(super) fn on_wish(&mut self, from: NodeId, wish: NamedWish, now: Now) {
-        let Some(leading) = &mut self.leading else { return };
-        let NamedWish { request, at, wish } = wish;
-        match wish {
-            Wish::Command(command) => {
+    pub(super) fn on_write_request(&mut self, from: NodeId, write: ForwardedWrite, now: Now) {
+        let Some(leader_state) = &mut self.leader_state else { return };
+        let ForwardedWrite { request, at, wish: write } = write;
+        match write {
+            WriteRequest::Command(command) => {
                 let proposal = Proposal { request: Some(request), at, command };
                 let committed = self.consensus.committed();
                 match proposal.command.check_version(self.ledger.version()) {
-                    Ok(()) if leading.uncommitted.contains(request, committed) => {}
-                    Ok(()) => leading.proposals.push((request, proposal.encode())),
-                    // The log may say more, and hold an earlier copy of the wish: it comes again.
-                    Err(_) if !leading.up_to_date => {}
+                    Ok(()) if leader_state.uncommitted.contains(request, committed) => {}
+                    Ok(()) => leader_state.proposals.push((request, proposal.encode())),
+                    // Unapplied entries may raise the version and include this very request. The
+                    // sender will retry.
+                    Err(_) if !leader_state.up_to_date => {}
                     Err(refusal) => self.send(from, PeerBody::Declined { request, refusal }, now),
                 }
             }
-            Wish::Member(wish) => {
-                let known = |other: &MemberRequest| other.request == Some(request);
-                if !leading.members.iter().any(known) {
-                    leading.members.push_back(MemberRequest {
+            WriteRequest::Member(write) => {
+                let known = |other: &QueuedMemberRequest| other.request == Some(request);
+                if !leader_state.members.iter().any(known) {
+                    leader_state.members.push_back(QueuedMemberRequest {
                         from,
                         request: Some(request),
                         at,
-                        wish,
-                        since: now.moment,
-                        makes_room: None,
+                        change: write,
+                        received_at: now.moment,
+                        removal_proposed_at: None,
                     });
                 }
             }
@@ -275,17 +290,19 @@ impl Replica {
         sessions: Vec<tenure_core::SessionId>,
         now: Now,
     ) {
-        let Some(leading) = &mut self.leading else { return };
+        let Some(leader_state) = &mut self.leader_state else { return };
         for &session in &sessions {
-            leading.clocks.renew(session, now.moment);
+            leader_state.timers.renew(session, now.moment);
         }
-        let patient = SHORT_LEASE * self.adaptive_timeout.heartbeat();
-        let lease = |session| self.ledger.session(session).map(|it| it.ttl().get());
-        let short = sessions.iter().any(|id| lease(*id).is_some_and(|ttl| ttl < patient));
-        let hurry = short || sessions.is_empty();
-        leading.read_index.ask(Question { from, number, sessions }, hurry);
-        // What this node asks itself is taken in when everything else is done for now.
-        self.begin_round(now, false);
+        let min_deferrable_ttl = SHORT_LEASE_HEARTBEATS * self.adaptive_timeout.heartbeat();
+        let lease = |session| self.ledger.session(session).map(|session| session.ttl().get());
+        let short =
+            sessions.iter().any(|id| lease(*id).is_some_and(|ttl| ttl < min_deferrable_ttl));
+        let urgent = short || sessions.is_empty();
+        leader_state.read_index.enqueue(ReadRequest { from, number, sessions }, urgent);
+        // This node's own requests arrive after the other pending work is done, so start the round
+        // here.
+        self.start_read_round(now, false);
     }
 
     pub(super) fn on_dead(
@@ -294,13 +311,13 @@ impl Replica {
         observed: WallTime,
         now: Now,
     ) {
-        let Some(leading) = &mut self.leading else { return };
-        let ends = leading.clocks.died(process, observed);
-        self.end_sessions(ends, now);
+        let Some(leader_state) = &mut self.leader_state else { return };
+        let closes = leader_state.timers.on_process_died(process, observed);
+        self.close_sessions(closes, now);
     }
 
     pub(super) fn on_hello(&mut self, from: NodeId, directory: u64, now: Now) {
-        if self.leading.is_some() {
+        if self.leader_state.is_some() {
             let change = MemberChange::Seen { id: from, directory };
             if self.ledger.members().check(&change).is_ok() {
                 self.propose(None, now.wall, Command::Member(change));
@@ -309,8 +326,8 @@ impl Replica {
     }
 
     pub(super) fn on_transfer_quorum(&mut self, to: Option<NodeId>) {
-        if self.leading.is_some()
-            && let Some(to) = to.or_else(|| self.consensus.heir(|_| true))
+        if self.leader_state.is_some()
+            && let Some(to) = to.or_else(|| self.consensus.best_transferee(|_| true))
         {
             self.consensus.transfer_to(to);
         }
@@ -319,76 +336,90 @@ impl Replica {
     // Membership: one change at a time
 
     fn change_members(&mut self, now: Now) {
-        let Some(leading) = &mut self.leading else { return };
+        let Some(leader_state) = &mut self.leader_state else { return };
         if self.consensus.has_pending_membership() {
             return;
         }
-        // A new relay neither votes nor keeps the log: any number may join at once.
-        let at_once = leading.members.len();
-        for _ in 0..at_once {
-            let Some(leading) = &mut self.leading else { return };
-            let Some(request) = leading.members.pop_front() else { break };
+        // A new relay neither votes nor stores the log, so any number may join at once.
+        let queued = leader_state.members.len();
+        for _ in 0..queued {
+            let Some(leader_state) = &mut self.leader_state else { return };
+            let Some(request) = leader_state.members.pop_front() else { break };
             self.change_member(request, now);
             if self.consensus.has_pending_membership() {
                 return;
             }
         }
-        if at_once == 0 {
-            self.keep_voters(now);
+        if queued == 0 {
+            self.reconcile_voters(now);
         }
     }
 
-    /// What a node that joins becomes: a learner, which may soon vote, while votes are missing.
-    fn role_of_newcomer(&self) -> Role {
+    /// A joining node becomes a learner while more log replicas are needed, and a relay otherwise.
+    fn role_for_new_member(&self) -> Role {
         let wanted = self.config.keepers.max(self.config.voters);
         let log = self.ledger.members().iter().filter(|(_, member)| member.role != Role::Relay);
         if log.count() < wanted { Role::Learner } else { Role::Relay }
     }
 
-    fn change_member(&mut self, request: MemberRequest, now: Now) {
-        let MemberRequest { from, request: id, at, ref wish, since, .. } = request;
+    fn change_member(&mut self, request: QueuedMemberRequest, now: Now) {
+        let QueuedMemberRequest {
+            from, request: id, at, change: ref wish, received_at: since, ..
+        } = request;
         let members = self.ledger.members();
         if let Some(Outcome::Member { id: node }) = id.and_then(|id| self.ledger.answered(id)) {
-            // The request was carried out, and the node that asks has not applied that. In the log
-            // once more it is answered as it was then; the name may belong to another node by now.
+            // The request was already applied here, but not at the requesting node. Propose a no-op
+            // under the same ID, which yields the original outcome. The name may belong to another
+            // node by now.
             let zone = members.get(node).and_then(|member| member.zone.clone());
-            let as_it_is = Location { zone, address: None };
-            let change = MemberChange::Locate { id: node, at: as_it_is };
+            let unchanged = Location { zone, address: None };
+            let change = MemberChange::Locate { id: node, at: unchanged };
             self.propose(id, at, Command::Member(change));
             return;
         }
         let change = match wish.clone() {
-            MemberWish::Add { name, address, directory, zone, speaks } => match members.find(&name)
-            {
-                // A known node asks again because the answer was lost.
-                Some((known, member)) if member.directory == Some(directory) => {
-                    Ok(MemberChange::Seen { id: known, directory })
+            MemberRequest::Add { name, address, directory, zone, speaks } => {
+                match members.find(&name) {
+                    // A retry by an existing member whose response was lost.
+                    Some((known, member)) if member.directory == Some(directory) => {
+                        Ok(MemberChange::Seen { id: known, directory })
+                    }
+                    Some((previous, _)) => match self.check_rejoin(previous, since, now) {
+                        Some(Err(refusal)) => Err(refusal),
+                        allowed => {
+                            return self.remove_previous_member(
+                                request,
+                                previous,
+                                allowed.is_some(),
+                                now,
+                            );
+                        }
+                    },
+                    _ => self.check_join_version(&name, speaks).map(|()| {
+                        let id = members.next_id();
+                        let role = self.role_for_new_member();
+                        MemberChange::Add { id, name, address, directory, role, zone }
+                    }),
                 }
-                Some((former, _)) => match self.check_return(former, since, now) {
-                    Some(Err(refusal)) => Err(refusal),
-                    allowed => return self.make_room(request, former, allowed.is_some(), now),
-                },
-                _ => self.check_newcomer(&name, speaks).map(|()| {
-                    let (id, role) = (members.next_id(), self.role_of_newcomer());
-                    MemberChange::Add { id, name, address, directory, role, zone }
-                }),
-            },
-            MemberWish::Remove { name } => match members.find(&name) {
+            }
+            MemberRequest::Remove { name } => match members.find(&name) {
                 Some((id, _)) => Ok(MemberChange::Remove { id }),
                 None => Err(Refusal::Member { why: format!("no node is named {name}") }),
             },
-            MemberWish::Enrol { id } => Ok(MemberChange::Enrol { id }),
-            MemberWish::Promote { id } => Ok(MemberChange::Promote { id, instead_of: None }),
-            MemberWish::Vote { name, instead_of } => self.vote(&name, instead_of.as_ref(), now),
+            MemberRequest::Enrol { id } => Ok(MemberChange::Enrol { id }),
+            MemberRequest::Promote { id } => Ok(MemberChange::Promote { id, instead_of: None }),
+            MemberRequest::Vote { name, instead_of } => {
+                self.plan_promotion(&name, instead_of.as_ref(), now)
+            }
         };
         let checked = change.and_then(|change| members.check(&change).map(|()| change));
         let checked = match checked {
             Ok(MemberChange::Remove { id }) => match self.check_removal(id, since, now) {
                 Some(allowed) => allowed.map(|()| MemberChange::Remove { id }),
                 None => {
-                    // Asked again with the next heartbeat.
-                    if let Some(leading) = &mut self.leading {
-                        leading.members.push_back(request);
+                    // Check again at the next heartbeat.
+                    if let Some(leader_state) = &mut self.leader_state {
+                        leader_state.members.push_back(request);
                     }
                     return;
                 }
@@ -397,7 +428,8 @@ impl Replica {
         };
         match checked {
             Ok(MemberChange::Remove { id: node }) if node == self.config.id => {
-                // Another leader must remove this one: hand over first; the wish comes again.
+                // A leader does not remove itself. Transfer leadership; the request is retried at
+                // the next leader.
                 self.on_transfer_quorum(None);
             }
             Ok(change) => self.propose_member(id, at, change, now),
@@ -409,16 +441,24 @@ impl Replica {
         }
     }
 
-    /// The newcomer joins when the node is out that had its name, if that may leave now.
-    fn make_room(&mut self, mut request: MemberRequest, former: NodeId, may_leave: bool, now: Now) {
-        let patience = self.config.election_timeout;
-        let is_leaving = request.makes_room.is_some_and(|at| now.moment.since(at) < patience);
-        if may_leave && !is_leaving {
-            request.makes_room = Some(now.moment);
-            self.propose_member(None, now.wall, MemberChange::Remove { id: former }, now);
+    /// Removes the member that has the joining node's name, if that is allowed now, and requeues
+    /// the join.
+    fn remove_previous_member(
+        &mut self,
+        mut request: QueuedMemberRequest,
+        previous: NodeId,
+        may_remove: bool,
+        now: Now,
+    ) {
+        let timeout = self.config.election_timeout;
+        let removal_pending =
+            request.removal_proposed_at.is_some_and(|at| now.moment.since(at) < timeout);
+        if may_remove && !removal_pending {
+            request.removal_proposed_at = Some(now.moment);
+            self.propose_member(None, now.wall, MemberChange::Remove { id: previous }, now);
         }
-        if let Some(leading) = &mut self.leading {
-            leading.members.push_back(request);
+        if let Some(leader_state) = &mut self.leader_state {
+            leader_state.members.push_back(request);
         }
     }
 
@@ -430,28 +470,29 @@ impl Replica {
         now: Now,
     ) {
         if let MemberChange::Enrol { id } = change {
-            self.note_enrolment(id, now.moment);
+            self.record_enrolment(id, now.moment);
         }
-        let logs = |id| self.ledger.members().get(id).is_none_or(|it| it.role != Role::Relay);
+        let stores_log =
+            |id| self.ledger.members().get(id).is_none_or(|member| member.role != Role::Relay);
         let raft_change = match change {
             MemberChange::Add { id, role: Role::Learner, .. } | MemberChange::Enrol { id } => {
                 MembershipChange::AddLearner(id)
             }
             MemberChange::Promote { id, .. } => MembershipChange::AddVoter(id),
             MemberChange::Demote { id } => MembershipChange::DropVote(id),
-            MemberChange::Remove { id } if logs(id) => MembershipChange::Remove(id),
+            MemberChange::Remove { id } if stores_log(id) => MembershipChange::Remove(id),
             MemberChange::Add { .. }
             | MemberChange::Remove { .. }
             | MemberChange::Seen { .. }
             | MemberChange::Locate { .. }
             | MemberChange::Raise { .. } => {
-                // Not taken: the node that wishes it sends it again.
+                // If this fails, the requesting node retries.
                 let _ = self.propose(request, at, Command::Member(change));
                 return;
             }
         };
         let data = codec::encode(&MemberProposal { request, at, change });
-        // Refused only when leadership is being lost: the wish is sent again to the next leader.
+        // Fails only while leadership is being lost. The request is retried at the next leader.
         let _ = self.consensus.propose_membership(raft_change, data);
     }
 }

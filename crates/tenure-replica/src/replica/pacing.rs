@@ -1,52 +1,57 @@
-//! The adaptive timeout at work: what is measured, what is told, what is in force.
+//! Connects the adaptive election timeout to the replica.
 
 use core::time::Duration;
 use tenure_core::{Moment, NodeId};
 
 use super::{Now, Replica};
-use crate::{RaftRole, adaptive_timeout::Part, raft::RaftState};
+use crate::{RaftRole, adaptive_timeout::TimeoutRole, raft::RaftState};
 
 impl Replica {
-    /// Length of the Raft library's tick as it is now: its heartbeats and time-outs are fixed
+    /// The current length of a Raft tick. The library's heartbeat interval and timeouts are fixed
     /// numbers of ticks.
-    pub(super) fn tick(&self) -> Duration {
-        self.adaptive_timeout.scaled(self.config.tick(), self.leading.is_some())
+    pub(super) fn tick_interval(&self) -> Duration {
+        self.adaptive_timeout.scaled(self.config.tick(), self.leader_state.is_some())
     }
 
-    /// Brings what is in force up to date, and tells the other voters.
-    pub(super) fn follow_pulse(&mut self, now: Now) {
-        if !self.adaptive_timeout.adapts() {
+    /// Recomputes the timeout and advertises it to the other voters.
+    pub(super) fn update_adaptive_timeout(&mut self, now: Now) {
+        if !self.adaptive_timeout.is_adaptive() {
             return;
         }
-        let told = |id| self.mesh.patience_of(id, now.moment);
-        let part = match self.leading {
-            Some(_) => Part::Leads(self.voters.iter().filter_map(|id| told(*id)).min()),
-            None => self.leader().map_or(Part::Seeks, |leader| Part::Follows(told(leader))),
+        let advertised = |id| self.mesh.election_timeout_of(id, now.moment);
+        let role = match self.leader_state {
+            Some(_) => {
+                TimeoutRole::Leader(self.voters.iter().filter_map(|id| advertised(*id)).min())
+            }
+            None => self
+                .leader()
+                .map_or(TimeoutRole::NoLeader, |leader| TimeoutRole::Follower(advertised(leader))),
         };
-        self.adaptive_timeout.settle(part);
-        self.mesh.set_patience(self.adaptive_timeout.timeout());
+        self.adaptive_timeout.update(role);
+        self.mesh.set_election_timeout(self.adaptive_timeout.timeout());
     }
 
-    /// A message of the Raft library came: from its leader, a sign of life.
-    pub(super) fn note_sign(&mut self, from: NodeId, now: Moment) {
-        if self.adaptive_timeout.adapts() && self.leader() == Some(from) {
-            let keeps = self.mesh.patience_of(from, now);
-            self.adaptive_timeout.heard_leader(from, keeps, now);
+    /// Samples the gap between Raft messages from the leader.
+    pub(super) fn record_leader_message(&mut self, from: NodeId, now: Moment) {
+        if self.adaptive_timeout.is_adaptive() && self.leader() == Some(from) {
+            let leader_timeout = self.mesh.election_timeout_of(from, now);
+            self.adaptive_timeout.on_leader_message(from, leader_timeout, now);
         }
     }
 
-    /// The clock of the Raft library has ticked: perhaps the leader was silent for too long, or
-    /// votes took too long.
-    pub(super) fn note_silence(&mut self, now: Moment) {
-        let RaftState { role, .. } = self.consensus.standing();
-        let before = self.standing;
+    /// Called after a Raft tick, to detect that the leader or an election timed out.
+    pub(super) fn record_election_timeout(&mut self, now: Moment) {
+        let RaftState { role, .. } = self.consensus.state();
+        let before = self.raft_state;
         if !matches!(role, RaftRole::PreCandidate | RaftRole::Candidate) {
             return;
         }
         match (before.role, before.leader) {
-            (RaftRole::Follower, Some(leader)) => self.adaptive_timeout.missed(leader, now),
+            (RaftRole::Follower, Some(leader)) => {
+                self.adaptive_timeout.on_leader_timeout(leader, now);
+            }
             (RaftRole::Candidate, _) if role == RaftRole::PreCandidate => {
-                self.adaptive_timeout.voted_too_late();
+                self.adaptive_timeout.on_votes_late();
             }
             _ => {}
         }

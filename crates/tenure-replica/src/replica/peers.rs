@@ -1,14 +1,14 @@
-//! Frames from and to the other nodes.
+//! Sending and receiving peer frames.
 
 use core::time::Duration;
 use tenure_core::{NodeId, ledger::Lineage};
 
 use super::{Now, Output, Replica};
-use crate::{PeerBody, PeerFrame, RaftRole, mesh::Route, raft::StepError, takeover::Attempt};
+use crate::{PeerBody, PeerFrame, RaftRole, mesh::Route, raft::StepError, takeover::CampaignKind};
 
 impl Replica {
     pub(super) fn on_frame(&mut self, link: NodeId, frame: PeerFrame, now: Now) {
-        self.mesh.heard(link, now.moment);
+        self.mesh.on_received(link, now.moment);
         if frame.to != self.config.id {
             let to = frame.to;
             if frame.from == link && self.mesh.may_relay(link, to, frame.relayed) {
@@ -17,43 +17,44 @@ impl Replica {
             }
             return;
         }
-        self.on_founder(frame.from, frame.founder, now);
-        self.contact.heard(frame.from, self.ledger.members(), now.moment);
-        self.adaptive_timeout.heard(frame.from, now.moment);
+        self.on_founder_status(frame.from, frame.founder, now);
+        self.contact.on_frame(frame.from, self.ledger.members(), now.moment);
+        self.adaptive_timeout.on_frame(frame.from, now.moment);
         if let Some((age, committed)) = frame.contact_ms.zip(frame.committed)
             && self.leader() == Some(frame.from)
         {
             let age = Duration::from_millis(u64::from(age));
-            // What waited unread while this process was stopped counts as said just now, so views may
-            // be too old for one election timeout. Leases are not: an answer names its question.
-            self.contact.stood(now.moment - age, committed);
+            // A frame that waited unread while this process was stopped is treated as just sent, so
+            // views can be stale for one election timeout. Leases are not affected: a response
+            // carries its request's number.
+            self.contact.on_quorum_confirmed(now.moment - age, committed);
         }
-        // A ping speaks of the link that it came on.
+        // A ping is only meaningful for the link that it arrived on.
         if matches!(frame.body, PeerBody::Ping(_)) && (frame.relayed || frame.from != link) {
             return;
         }
         if matches!(frame.body, PeerBody::Raft(_)) {
-            self.note_sign(frame.from, now.moment);
+            self.record_leader_message(frame.from, now.moment);
         }
-        self.on_body(frame.from, frame.body, now);
+        self.on_message(frame.from, frame.body, now);
         // After the body: it may be the first message of a new leader.
         if let Some(checkpoint) = frame.checkpoint.filter(|_| self.leader() == Some(frame.from)) {
             self.on_checkpoint(checkpoint);
         }
     }
 
-    pub(super) fn on_body(&mut self, from: NodeId, body: PeerBody, now: Now) {
+    pub(super) fn on_message(&mut self, from: NodeId, body: PeerBody, now: Now) {
         match body {
-            PeerBody::Raft(message) if message.from() != from || self.founders.are_awaited() => {}
+            PeerBody::Raft(message) if message.from() != from || self.founders.is_waiting() => {}
             PeerBody::Raft(message) => {
-                if message.is_leaders() {
-                    self.silence.ends(now.moment);
+                if message.is_from_leader() {
+                    self.leader_contact.record_contact(now.moment);
                 }
-                if let Some((term, silent)) = message.vote() {
-                    self.silence.voted(term, silent, now.moment);
+                if let Some((term, idle)) = message.granted_vote() {
+                    self.leader_contact.record_vote(term, idle, now.moment);
                 }
-                if self.consensus.stands_back(&message) {
-                    self.takeover.give_way(now.moment);
+                if self.consensus.yield_to_pre_vote(&message) {
+                    self.takeover.yield_to_other(now.moment);
                 }
                 if self.consensus.is_beyond_log(&message)
                     && self.ledger.version() >= Lineage::SINCE_VERSION
@@ -62,97 +63,97 @@ impl Replica {
                 }
                 match self.consensus.step(*message) {
                     Err(error @ StepError::LogLost { .. }) => {
-                        let why = format!(
+                        let reason = format!(
                             "{error}. It must not vote under its old id: start {} with an empty \
                              data directory and `tenure node --join`",
                             self.name_of(self.config.id)
                         );
-                        self.outputs.push_back(Output::Stop { why, outside: true });
+                        self.outputs.push_back(Output::Stop { why: reason, outside: true });
                     }
                     Err(StepError::Diverged { index }) => self.diverged(index),
-                    // An unusable message is dropped like a lost one.
+                    // An invalid message is dropped as if it were lost.
                     Ok(()) | Err(_) => {}
                 }
             }
             PeerBody::Diverged => self.on_diverged(from),
             PeerBody::Ping(rows) => self.mesh.on_ping(from, &rows, now.moment),
-            PeerBody::Wishes(wishes) => {
-                for wish in wishes {
-                    self.on_wish(from, wish, now);
+            PeerBody::Wishes(writes) => {
+                for write in writes {
+                    self.on_write_request(from, write, now);
                 }
             }
             PeerBody::Declined { request, refusal } => {
-                // The present quorum leader was asked, too. A former one knows less, and nothing of
-                // what became of the wish there.
+                // The request was also sent to the current leader. A former leader has older state
+                // and does not know the outcome there.
                 if self.leader() == Some(from) {
                     self.refuse(request, &refusal);
                 }
             }
             PeerBody::Confirm { number, sessions } => self.on_confirm(from, number, sessions, now),
             PeerBody::Confirmed { number, index, gone } => {
-                self.questions.confirmed(number, index, gone);
+                self.reads.on_response(number, index, gone);
             }
             PeerBody::Dead { process, observed } => self.on_dead(process, observed, now),
             PeerBody::Hello { directory } => self.on_hello(from, directory, now),
             PeerBody::Members(members) => self.on_members(members, now),
             PeerBody::Located(located) => self.on_located(located, now),
             PeerBody::TransferQuorum { to } => self.on_transfer_quorum(to),
-            PeerBody::Piece(piece) => self.on_piece(from, piece, now),
+            PeerBody::Piece(chunk) => self.on_chunk(from, chunk, now),
             PeerBody::Received(received) => {
-                if self.transfers.received(from, received, now.moment) {
-                    self.consensus.snapshot_gets_on(from);
+                if self.transfers.on_ack(from, received, now.moment) {
+                    self.consensus.on_snapshot_progress(from);
                 }
             }
         }
     }
 
-    /// Sends by the direct link, or through a voter that reaches both when it is dark or not
-    /// there. What is for this node itself is taken in at once.
+    /// Sends on the direct link or, if that is down, through a voter that reaches both nodes. A
+    /// message to this node is handled immediately.
     pub(super) fn send(&mut self, dst: NodeId, body: PeerBody, now: Now) {
         if dst == self.config.id {
-            return self.on_body(dst, body, now);
+            return self.on_message(dst, body, now);
         }
         let hop = match self.mesh.route(dst, now.moment) {
             Route::Via(hop) => hop,
-            Route::Direct | Route::Dark => dst,
+            Route::Direct | Route::Unreachable => dst,
         };
-        self.mesh.spoke(hop, now.moment);
-        let frame = self.frame(dst, body, now);
-        // A frame that arrives twice does no harm.
-        for hop in self.mesh.ways_to_stranger(dst) {
+        self.mesh.on_sent(hop, now.moment);
+        let frame = self.build_frame(dst, body, now);
+        // Duplicate frames are harmless.
+        for hop in self.mesh.routes_to_unknown(dst) {
             self.outputs.push_back(Output::Send { to: hop, frame: frame.clone() });
         }
         self.outputs.push_back(Output::Send { to: hop, frame });
     }
 
-    pub(super) fn frame(&self, to: NodeId, body: PeerBody, now: Now) -> PeerFrame {
-        let contact = self.quorum_moment(now.moment).map(|at| now.moment.since(at));
+    pub(super) fn build_frame(&self, to: NodeId, body: PeerBody, now: Now) -> PeerFrame {
+        let contact = self.last_quorum_contact(now.moment).map(|at| now.moment.since(at));
         PeerFrame {
             from: self.config.id,
             to,
             relayed: false,
             contact_ms: contact.map(|age| u32::try_from(age.as_millis()).unwrap_or(u32::MAX)),
             committed: contact.map(|_| self.consensus.committed()),
-            founder: self.word_of_founder(to),
+            founder: self.founder_status(to),
             checkpoint: contact.and_then(|_| self.checkpoint()),
             body,
         }
     }
 
     pub(super) fn on_peer_lost(&mut self, peer: NodeId, proven: bool, now: Now) {
-        self.mesh.left(peer);
-        self.contact.left(peer);
+        self.mesh.on_disconnected(peer);
+        self.contact.on_disconnected(peer);
         self.consensus.report_unreachable(peer);
-        let led = self.leader() == Some(peer) || self.takeover.is_about(peer);
-        if !led || !self.consensus.promotable() {
+        let was_leader = self.leader() == Some(peer) || self.takeover.is_for_leader(peer);
+        if !was_leader || !self.consensus.promotable() {
             return;
         }
         if self.takeover.begin(peer, self.config.id, &self.voters, proven, now.moment) {
             self.consensus.forget_leader(peer);
-            self.note_role(now);
+            self.update_role(now);
         }
         if self.config.witness {
-            // A witness votes at once, and asks for votes only when the election timeout is over.
+            // A witness votes immediately, but only campaigns after the election timeout.
             self.takeover.end();
         }
     }
@@ -162,21 +163,21 @@ impl Replica {
             self.takeover.end();
             return;
         }
-        let counting = self.consensus.standing().role == RaftRole::Candidate;
-        // The lost leader will not vote. Of two voters, only it can: it is waited for.
+        let is_candidate = self.consensus.state().role == RaftRole::Candidate;
+        // The lost leader will not vote. With two voters its vote is required, so wait for it.
         let voters = self.voters.len();
-        if counting && voters > 2 && self.consensus.votes_counted() + 1 >= voters {
-            self.takeover.split(now.moment);
+        if is_candidate && voters > 2 && self.consensus.votes_counted() + 1 >= voters {
+            self.takeover.on_split_vote(now.moment);
         }
-        if self.consensus.is_writing_its_vote() {
-            self.takeover.wait(now.moment);
+        if self.consensus.is_persisting_vote() {
+            self.takeover.back_off(now.moment);
         }
         match self.takeover.attempt(now.moment) {
-            Some(Attempt::Ask) => _ = self.consensus.campaign(),
-            // Votes are on their way already; a new term would waste them.
-            Some(Attempt::AskAgain | Attempt::Forced) if counting => {}
-            Some(Attempt::AskAgain) => _ = self.consensus.campaign(),
-            Some(Attempt::Forced) => _ = self.consensus.campaign_forced(),
+            Some(CampaignKind::PreVote) => _ = self.consensus.campaign(),
+            // Votes are already in flight, and a new term would waste them.
+            Some(CampaignKind::RetryPreVote | CampaignKind::Forced) if is_candidate => {}
+            Some(CampaignKind::RetryPreVote) => _ = self.consensus.campaign(),
+            Some(CampaignKind::Forced) => _ = self.consensus.campaign_forced(),
             None => {}
         }
     }

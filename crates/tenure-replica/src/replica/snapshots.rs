@@ -1,7 +1,8 @@
-//! Snapshots of the ledger, so that the log can be cut: when one is made, and of what.
+//! Snapshots of the ledger for log compaction: when to take them, and how they are sent.
 //!
-//! To encode a hundred thousand elections takes longer than a heartbeat. The replica therefore
-//! gives away a copy of the ledger, goes on, and is handed the encoded snapshot when it is ready.
+//! Encoding a hundred thousand elections takes longer than a heartbeat interval. The replica
+//! therefore hands a copy of the ledger to the shell, continues, and receives the encoded snapshot
+//! later.
 
 use core::time::Duration;
 use tenure_core::{Moment, NodeId, ledger::Ledger};
@@ -10,144 +11,145 @@ use super::{Now, Output, Replica};
 use crate::{
     PeerBody, Snapshot, codec,
     raft::RaftMessage,
-    transfer::{Opened, Piece},
+    transfer::{DecodedSnapshot, SnapshotChunk},
 };
 
-/// From this version of the cluster on, every node can put a snapshot together from pieces.
-pub(super) const PIECES: u16 = 2;
+/// The first cluster version in which every node supports chunked snapshots.
+pub(super) const CHUNKED_SNAPSHOT_VERSION: u16 = 2;
 
-/// Log size after which a snapshot is made even when few entries were applied.
-const LOG_BYTES: usize = 8 << 20;
-/// A state of this size is not written again for a few entries, but when the log has grown to so
-/// many times its size, so that all its snapshots together are little work beside the log.
-const LARGE: usize = 256 << 10;
-const TIMES: usize = 4;
-/// No longer log than this is kept in memory, and read at a start, unless the state is longer
-/// still.
-const LONG_LOG: usize = 32 << 20;
+/// Log size that triggers a snapshot even if few entries were applied.
+const SNAPSHOT_LOG_BYTES: usize = 8 << 20;
+/// A state of this size is only snapshotted once the log has grown to `LOG_TO_STATE_RATIO` times
+/// its size, so that snapshots cost little relative to the log.
+const LARGE_STATE_BYTES: usize = 256 << 10;
+const LOG_TO_STATE_RATIO: usize = 4;
+/// Limit on the log that is kept in memory and replayed at startup, unless the state is even
+/// larger.
+const MAX_LOG_BYTES: usize = 32 << 20;
 
-/// A snapshot that is still to be encoded.
+/// A snapshot that has not been encoded yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Draft {
-    /// Without its data.
-    blank: Snapshot,
+pub struct PendingSnapshot {
+    /// The snapshot without its data.
+    metadata: Snapshot,
     ledger: Ledger,
 }
 
-impl Draft {
-    /// Encodes the state, which may take long; nothing waits for it.
+impl PendingSnapshot {
+    /// Encodes the state. This can be slow, and is meant to run in the background.
     #[must_use]
     pub fn encode(self) -> Snapshot {
         let data = codec::encode_for(self.ledger.version(), &self.ledger).into();
-        Snapshot { data, ..self.blank }
+        Snapshot { data, ..self.metadata }
     }
 }
 
-/// What decides when the next snapshot is made.
+/// Decides when to take the next snapshot.
 #[derive(Debug, Default)]
-pub(super) struct Snapshots {
-    /// Applied since the last one was begun.
+pub(super) struct SnapshotPolicy {
+    /// Entries applied since the last snapshot was started.
     entries: u64,
-    /// Size of the last one.
+    /// Size of the last snapshot.
     bytes: usize,
-    /// One is being encoded.
-    under_way: bool,
+    encoding: bool,
 }
 
-impl Snapshots {
-    /// The state is the one of a snapshot of this size.
-    pub(super) fn restored(&mut self, bytes: usize) {
+impl SnapshotPolicy {
+    /// Called after loading a snapshot of this size.
+    pub(super) fn reset(&mut self, bytes: usize) {
         (self.entries, self.bytes) = (0, bytes);
     }
 
-    pub(super) fn applied_one(&mut self) {
+    pub(super) fn on_entry_applied(&mut self) {
         self.entries += 1;
     }
 
     /// Whether the log has grown enough.
-    fn are_due(&self, log_bytes: usize, every: u64, me: NodeId) -> bool {
-        let grown = self.bytes < LARGE || log_bytes >= self.longest_log(me);
-        grown && (log_bytes >= LOG_BYTES || self.entries >= every)
+    fn is_due(&self, log_bytes: usize, every: u64, me: NodeId) -> bool {
+        let grown = self.bytes < LARGE_STATE_BYTES || log_bytes >= self.log_size_threshold(me);
+        grown && (log_bytes >= SNAPSHOT_LOG_BYTES || self.entries >= every)
     }
 
-    /// Every node applies the same: without a turn for each, all disks of a quorum would write a
-    /// large snapshot at the same time, and nothing would be committed meanwhile.
-    fn longest_log(&self, me: NodeId) -> usize {
-        let log = (self.bytes * TIMES).min(LONG_LOG).max(self.bytes);
+    /// All nodes apply the same entries, so stagger the threshold by node ID. Otherwise all voters
+    /// would write a large snapshot at once, and commits would stall.
+    fn log_size_threshold(&self, me: NodeId) -> usize {
+        let log = (self.bytes * LOG_TO_STATE_RATIO).min(MAX_LOG_BYTES).max(self.bytes);
         log + log / 8 * usize::try_from(me.get() % 5).unwrap_or(0)
     }
 }
 
 impl Replica {
-    /// Begins a snapshot when the log has grown or a follower needs one.
+    /// Starts a snapshot if the log has grown enough or a follower needs one.
     pub(super) fn snapshot_if_due(&mut self) {
         let log_bytes = self.consensus.bytes_since_snapshot();
-        let due = self.snapshots.are_due(log_bytes, self.config.snapshot_every, self.config.id);
-        if self.snapshots.under_way || !(due || self.consensus.wants_snapshot()) {
+        let due = self.snapshots.is_due(log_bytes, self.config.snapshot_every, self.config.id);
+        if self.snapshots.encoding || !(due || self.consensus.wants_snapshot()) {
             return;
         }
-        let Some(blank) = self.consensus.blank_snapshot() else { return };
-        self.snapshots.under_way = true;
+        let Some(metadata) = self.consensus.snapshot_metadata() else { return };
+        self.snapshots.encoding = true;
         self.snapshots.entries = 0;
-        self.outputs
-            .push_back(Output::Encode(Box::new(Draft { blank, ledger: self.ledger.clone() })));
+        self.outputs.push_back(Output::Encode(Box::new(PendingSnapshot {
+            metadata,
+            ledger: self.ledger.clone(),
+        })));
     }
 
     pub(super) fn on_encoded(&mut self, snapshot: Snapshot, now: Moment) {
-        self.snapshots.under_way = false;
-        // A follower that has most of an older one goes on from there.
-        let patience = 2 * self.piece_patience();
-        let needed = self.transfers.needs_log_after(now, patience);
+        self.snapshots.encoding = false;
+        // Keep the log for a follower that is still receiving an older snapshot.
+        let timeout = 2 * self.chunk_timeout();
+        let needed = self.transfers.needs_log_after(now, timeout);
         let bytes = snapshot.data.len();
-        // While ten thousand entries a second are applied, a follower that is a moment behind is
-        // sooner up to date with these than with the whole of a large state.
-        let tail = if bytes < LARGE { 0 } else { bytes / 4 };
+        // At ten thousand entries per second, a slightly lagging follower catches up faster from
+        // the log than from a large snapshot.
+        let tail = if bytes < LARGE_STATE_BYTES { 0 } else { bytes / 4 };
         if self.consensus.offer_snapshot(snapshot, tail, needed) {
             self.snapshots.bytes = bytes;
         }
     }
 
-    // On their way to followers
+    // Sending snapshots to followers
 
-    /// What is not confirmed for so long is sent again.
-    fn piece_patience(&self) -> Duration {
+    /// Unacknowledged chunks are resent after this long.
+    fn chunk_timeout(&self) -> Duration {
         self.config.election_timeout
     }
 
     pub(super) fn begin_transfer(&mut self, message: RaftMessage, now: Moment) {
         let to = message.to();
         if let Some(index) = self.transfers.begin(message, now) {
-            self.consensus.sends_snapshot(to, index);
+            self.consensus.on_snapshot_started(to, index);
         }
     }
 
-    pub(super) fn send_pieces(&mut self, now: Now) {
+    pub(super) fn send_chunks(&mut self, now: Now) {
         if self.transfers.next_deadline().is_none() {
             return;
         }
         let matched = |to, index| self.consensus.matched(to).is_none_or(|matched| matched >= index);
-        self.transfers.forget(matched);
-        for (to, piece) in self.transfers.due(now.moment, self.piece_patience()) {
-            self.send(to, PeerBody::Piece(piece), now);
+        self.transfers.remove_finished(matched);
+        for (to, chunk) in self.transfers.poll_chunks(now.moment, self.chunk_timeout()) {
+            self.send(to, PeerBody::Piece(chunk), now);
         }
     }
 
-    pub(super) fn on_piece(&mut self, from: NodeId, piece: Piece, now: Now) {
-        let Some((received, whole)) = self.transfers.take(from, piece) else { return };
+    pub(super) fn on_chunk(&mut self, from: NodeId, chunk: SnapshotChunk, now: Now) {
+        let Some((received, complete)) = self.transfers.on_chunk(from, chunk) else { return };
         self.send(from, PeerBody::Received(received), now);
-        if let Some(parcel) = whole {
-            self.outputs.push_back(Output::Open(Box::new(parcel)));
+        if let Some(transfer) = complete {
+            self.outputs.push_back(Output::Open(Box::new(transfer)));
         }
     }
 
-    pub(super) fn on_opened(&mut self, opened: Opened, now: Now) {
-        self.transfers.opened();
-        let Opened { message, ledger } = opened;
+    pub(super) fn on_decoded(&mut self, decoded: DecodedSnapshot, now: Now) {
+        self.transfers.on_decoded();
+        let DecodedSnapshot { message, ledger } = decoded;
         let Some(id) = message.snapshot_id() else { return };
         match ledger {
             Ok(ledger) => {
-                self.opened = Some((id, ledger));
-                self.on_body(message.from(), PeerBody::Raft(Box::new(message)), now);
+                self.decoded_snapshot = Some((id, ledger));
+                self.on_message(message.from(), PeerBody::Raft(Box::new(message)), now);
             }
             Err(error) => self.stop_unreadable("snapshot", id.0, &error),
         }
@@ -158,31 +160,34 @@ impl Replica {
 mod tests {
     use super::*;
 
-    /// Grows a state from nothing, by entries of 350 bytes that each add 300 to it, as campaigns
-    /// do; gives after how many entries each snapshot was begun.
+    /// Simulates campaigns: 350-byte entries that each add 300 bytes of state. Returns the entry
+    /// counts at which snapshots were taken.
     fn snapshots_of(me: u64, entries: usize) -> Vec<usize> {
         let me = NodeId::new(me).expect("not zero");
-        let (mut snapshots, mut log, mut made) = (Snapshots::default(), 0, Vec::new());
+        let mut snapshots = SnapshotPolicy::default();
+        let mut log = 0;
+        let mut taken = Vec::new();
         for entry in 1..=entries {
-            snapshots.applied_one();
+            snapshots.on_entry_applied();
             log += 350;
-            if snapshots.are_due(log, 4096, me) {
-                snapshots.restored(entry * 300);
-                made.push(entry);
+            if snapshots.is_due(log, 4096, me) {
+                snapshots.reset(entry * 300);
+                taken.push(entry);
                 log = 0;
             }
         }
-        made
+        taken
     }
 
     #[test]
-    fn a_large_state_is_seldom_written_and_never_by_all_voters_at_once() {
+    fn large_snapshots_are_rare_and_staggered_across_voters() {
         let voters: Vec<_> = (1..=5).map(|me| snapshots_of(me, 500_000)).collect();
-        assert!(voters.iter().all(|begun| begun.len() <= 5), "{voters:?}");
-        // The first is small.
-        let mut begun: Vec<usize> = voters.iter().flat_map(|begun| &begun[1..]).copied().collect();
-        begun.sort_unstable();
-        let together = begun.windows(3).filter(|three| three[2] - three[0] < 500).count();
-        assert_eq!(together, 0, "a majority at once: {begun:?}");
+        assert!(voters.iter().all(|taken_at| taken_at.len() <= 5), "{voters:?}");
+        // Skip the first snapshot, which is small.
+        let mut taken_at: Vec<usize> =
+            voters.iter().flat_map(|taken_at| &taken_at[1..]).copied().collect();
+        taken_at.sort_unstable();
+        let together = taken_at.windows(3).filter(|three| three[2] - three[0] < 500).count();
+        assert_eq!(together, 0, "a majority at once: {taken_at:?}");
     }
 }

@@ -1,15 +1,15 @@
-//! Whole replicas on links without delay and disks without delay: what only shows between them.
+//! Multi-replica tests. Links and disks have no latency unless a test sets one.
 
-mod founding;
-mod hand_over;
+mod bootstrap;
+mod handover;
 mod leases;
 mod records;
 mod removal;
 mod snapshots;
 mod takeover;
 mod version;
-mod wishes;
 mod witness;
+mod writes;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,8 +22,8 @@ use tenure_core::{
 };
 
 use crate::{
-    Answer, Ask, Config, Input, MemberWish, Now, Output, PeerBody, PeerFrame, Replica, Restored,
-    Wish,
+    Config, Input, MemberRequest, Now, Output, PeerBody, PeerFrame, Replica, ReplicaRequest,
+    ReplicaResponse, Restored, WriteRequest,
 };
 
 const MS: Duration = Duration::from_millis(1);
@@ -36,41 +36,41 @@ fn name(number: u64) -> NodeName {
     NodeName::new(format!("n{number}")).expect("a name of letters")
 }
 
-/// Replicas, and a shell that connects them as the real one does: by what the ledger of the
-/// dialling node says.
+/// Replicas and a test shell that connects them like the real one: based on the dialing node's
+/// ledger.
 struct Cluster {
     now: Moment,
     heartbeat: Duration,
     replicas: BTreeMap<NodeId, Replica>,
     /// Nodes that are cut off from all others.
-    away: BTreeSet<NodeId>,
-    /// Nodes that hear nothing, though connections stay.
-    deaf: BTreeSet<NodeId>,
+    partitioned: BTreeSet<NodeId>,
+    /// Nodes whose connections stay open but that receive nothing.
+    drop_inbound: BTreeSet<NodeId>,
     linked: BTreeSet<(NodeId, NodeId)>,
-    answers: Vec<(u64, Answer)>,
-    /// Nodes that have handed over what they led, and may end.
-    ready_to_end: BTreeSet<NodeId>,
-    /// Nodes that have found the other founders, with what they found.
+    responses: Vec<(u64, ReplicaResponse)>,
+    /// Nodes that have finished their handover and may exit.
+    ready_to_exit: BTreeSet<NodeId>,
+    /// Nodes that have bootstrapped, with the founders' directory IDs.
     founded: BTreeMap<NodeId, BTreeMap<NodeId, u64>>,
-    /// Nodes that stopped, with what they said, where that is no failure of the test.
+    /// Nodes that stopped while `may_stop` was set, with the reason.
     stopped: Vec<(NodeId, String)>,
     may_stop: bool,
-    /// Pieces of snapshots that were carried, and how many more will be.
-    pieces: (u32, u32),
-    asked: u64,
-    /// How long disks take, and what they write: until when, at which node, and its number.
-    flush: Duration,
-    /// The disks that take so long; all, if none is named.
+    /// Snapshot chunks delivered so far, and how many more may be delivered.
+    chunks: (u32, u32),
+    last_request: u64,
+    /// How long a write takes. `writing` holds the completion time, node and number of each.
+    fsync_latency: Duration,
+    /// The nodes with that latency; all if empty.
     slow: Vec<NodeId>,
     writing: VecDeque<(Moment, NodeId, u64)>,
-    /// How long a frame is under way, and those that are: until when, from whom, to whom.
-    wire: Duration,
-    flying: VecDeque<(Moment, NodeId, NodeId, PeerFrame)>,
+    /// The link delay. `in_flight` holds the arrival time, sender and receiver of each frame.
+    link_latency: Duration,
+    in_flight: VecDeque<(Moment, NodeId, NodeId, PeerFrame)>,
     settings: fn(u64, Config) -> Config,
 }
 
 impl Cluster {
-    /// One founding voter, and learners that have joined. None gets a vote but by wish.
+    /// One founding voter and joined learners, which are only promoted on request.
     fn new(nodes: u64, heartbeat: Duration) -> Self {
         Self::with(nodes, heartbeat, |_, config| Config { voters: 1, ..config })
     }
@@ -91,29 +91,30 @@ impl Cluster {
             now: Moment::from_nanos(1_000_000_000),
             heartbeat,
             replicas: BTreeMap::new(),
-            away: BTreeSet::new(),
-            deaf: BTreeSet::new(),
+            partitioned: BTreeSet::new(),
+            drop_inbound: BTreeSet::new(),
             linked: BTreeSet::new(),
-            answers: Vec::new(),
-            ready_to_end: BTreeSet::new(),
+            responses: Vec::new(),
+            ready_to_exit: BTreeSet::new(),
             founded: BTreeMap::new(),
             stopped: Vec::new(),
             may_stop: false,
-            pieces: (0, u32::MAX),
-            asked: 0,
-            flush: Duration::ZERO,
+            chunks: (0, u32::MAX),
+            last_request: 0,
+            fsync_latency: Duration::ZERO,
             slow: Vec::new(),
             writing: VecDeque::new(),
-            wire: Duration::ZERO,
-            flying: VecDeque::new(),
+            link_latency: Duration::ZERO,
+            in_flight: VecDeque::new(),
             settings,
         }
     }
 
     fn join(&mut self, number: u64) {
-        let (name, address) = (name(number), String::from("a:1"));
-        let speaks = Versions::HERE;
-        self.change(MemberWish::Add { name, address, directory: number, zone: None, speaks });
+        let name = name(number);
+        let address = String::from("a:1");
+        let speaks = Versions::SUPPORTED;
+        self.change(MemberRequest::Add { name, address, directory: number, zone: None, speaks });
         self.start(number, None);
     }
 
@@ -134,7 +135,7 @@ impl Cluster {
         Now { moment: self.now, wall: WallTime::default() }
     }
 
-    fn give(&mut self, to: NodeId, input: Input) {
+    fn input(&mut self, to: NodeId, input: Input) {
         let now = self.time();
         if let Some(replica) = self.replicas.get_mut(&to) {
             replica.handle(input, now);
@@ -147,10 +148,10 @@ impl Cluster {
             while let Some((_, at, number)) =
                 self.writing.pop_front_if(|(until, ..)| *until <= self.now)
             {
-                self.give(at, Input::Persisted(number));
+                self.input(at, Input::Persisted(number));
             }
             while let Some((_, from, to, frame)) =
-                self.flying.pop_front_if(|(until, ..)| *until <= self.now)
+                self.in_flight.pop_front_if(|(until, ..)| *until <= self.now)
             {
                 self.arrive(from, to, frame);
             }
@@ -158,13 +159,13 @@ impl Cluster {
                 (replica.next_deadline() <= self.now).then_some(*id)
             };
             for id in self.replicas.iter().filter_map(due).collect::<Vec<_>>() {
-                self.give(id, Input::Tick);
+                self.input(id, Input::Tick);
             }
             self.deliver();
         }
     }
 
-    /// Carries everything out until nothing is left to do.
+    /// Performs all outputs until the cluster is idle.
     fn deliver(&mut self) {
         loop {
             self.connect();
@@ -175,26 +176,28 @@ impl Cluster {
             };
             let Some((at, output)) = ids.iter().find_map(next) else { return };
             match output {
-                Output::Persist(unit) if self.flush.is_zero() || !self.is_slow(at) => {
-                    self.give(at, Input::Persisted(unit.number));
+                Output::Persist(batch) if self.fsync_latency.is_zero() || !self.is_slow(at) => {
+                    self.input(at, Input::Persisted(batch.number));
                 }
-                Output::Persist(unit) => {
-                    self.writing.push_back((self.now + self.flush, at, unit.number));
+                Output::Persist(batch) => {
+                    self.writing.push_back((self.now + self.fsync_latency, at, batch.number));
                 }
-                Output::Encode(draft) => self.give(at, Input::Encoded(draft.encode())),
-                Output::Open(parcel) => self.give(at, Input::Opened(Box::new(parcel.open()))),
+                Output::Encode(snapshot) => self.input(at, Input::Encoded(snapshot.encode())),
+                Output::Open(transfer) => self.input(at, Input::Opened(Box::new(transfer.open()))),
                 Output::Founded(founders) => _ = self.founded.insert(at, founders),
-                Output::Stop { why, .. } if self.may_stop => {
+                Output::Stop { why: reason, .. } if self.may_stop => {
                     self.replicas.remove(&at);
-                    self.stopped.push((at, why));
+                    self.stopped.push((at, reason));
                 }
                 Output::Send { to, frame } => self.transmit(at, to, frame),
-                Output::Reply { number, answer, .. } => self.answers.push((number, answer)),
-                Output::HandedOver => _ = self.ready_to_end.insert(at),
-                Output::Stop { why, .. } if why.contains("was removed") => {
+                Output::Reply { number, answer: response, .. } => {
+                    self.responses.push((number, response));
+                }
+                Output::HandedOver => _ = self.ready_to_exit.insert(at),
+                Output::Stop { why: reason, .. } if reason.contains("was removed") => {
                     self.replicas.remove(&at);
                 }
-                Output::Stop { why, .. } => panic!("{at} stops: {why}"),
+                Output::Stop { why: reason, .. } => panic!("{at} stops: {reason}"),
                 Output::Publish(_) | Output::Role { .. } => {}
             }
         }
@@ -206,29 +209,30 @@ impl Cluster {
 
     fn transmit(&mut self, from: NodeId, to: NodeId, frame: PeerFrame) {
         if let PeerBody::Piece(_) = &frame.body {
-            if self.pieces.1 == 0 {
+            if self.chunks.1 == 0 {
                 return;
             }
-            self.pieces = (self.pieces.0 + 1, self.pieces.1 - 1);
+            self.chunks = (self.chunks.0 + 1, self.chunks.1 - 1);
         }
-        match self.wire.is_zero() {
-            true => self.arrive(from, to, frame),
-            false => self.flying.push_back((self.now + self.wire, from, to, frame)),
+        if self.link_latency.is_zero() {
+            self.arrive(from, to, frame);
+        } else {
+            self.in_flight.push_back((self.now + self.link_latency, from, to, frame));
         }
     }
 
     fn arrive(&mut self, from: NodeId, to: NodeId, frame: PeerFrame) {
-        if self.linked.contains(&(from, to)) && !self.deaf.contains(&to) {
-            self.give(to, Input::Peer { link: from, frame });
+        if self.linked.contains(&(from, to)) && !self.drop_inbound.contains(&to) {
+            self.input(to, Input::Peer { link: from, frame });
         }
     }
 
-    /// Whether a node dials another: one of the two votes, as far as it knows. A node that joins
-    /// dials everybody, and a node that is dialled under an id that is new to it dials back.
+    /// Whether one node dials another: it does if its ledger lists either as a voter. A joining
+    /// node dials all nodes, and a node that is dialed by an unknown ID dials back.
     fn dials(&self, from: NodeId, to: NodeId) -> bool {
         let members = self.replicas[&from].ledger().members();
         let votes = |id| members.get(id).is_some_and(|member| member.role == Role::Voter);
-        let together = !self.away.contains(&from) && !self.away.contains(&to);
+        let together = !self.partitioned.contains(&from) && !self.partitioned.contains(&to);
         let known = members.get(to).is_some() && (votes(from) || votes(to));
         let is_new = to >= members.next_id() && self.linked.contains(&(to, from));
         from != to && together && (known || is_new || members.iter().len() == 0)
@@ -238,61 +242,62 @@ impl Cluster {
         let ids: Vec<NodeId> = self.replicas.keys().copied().collect();
         for (from, to) in ids.iter().flat_map(|a| ids.iter().map(|b| (*a, *b))) {
             let was = self.linked.contains(&(from, to)) || self.linked.contains(&(to, from));
-            match self.dials(from, to) {
-                true => self.linked.insert((from, to)),
-                false => self.linked.remove(&(from, to)),
+            if self.dials(from, to) {
+                self.linked.insert((from, to))
+            } else {
+                self.linked.remove(&(from, to))
             };
             let is = self.linked.contains(&(from, to)) || self.linked.contains(&(to, from));
             for (at, peer) in [(from, to), (to, from)] {
                 match (was, is) {
-                    (false, true) => self.give(at, Input::PeerUp(peer)),
-                    (true, false) => self.give(at, Input::PeerLost { peer, proven: false }),
+                    (false, true) => self.input(at, Input::PeerUp(peer)),
+                    (true, false) => self.input(at, Input::PeerLost { peer, proven: false }),
                     _ => {}
                 }
             }
         }
     }
 
-    fn ask(&mut self, at: u64, ask: Ask) -> u64 {
-        self.asked += 1;
-        self.give(id(at), Input::Asked { client: 1, number: self.asked, ask });
+    fn request(&mut self, at: u64, request: ReplicaRequest) -> u64 {
+        self.last_request += 1;
+        self.input(id(at), Input::Asked { client: 1, number: self.last_request, ask: request });
         self.deliver();
-        self.asked
+        self.last_request
     }
 
-    fn wish(&mut self, at: u64, wish: Wish) {
+    fn write(&mut self, at: u64, write: WriteRequest) {
         let process = Incarnation::from_random(99);
-        let request = RequestId { process, number: self.asked + 1 };
-        self.ask(at, Ask::Wish(request, wish));
+        let request = RequestId { process, number: self.last_request + 1 };
+        self.request(at, ReplicaRequest::Wish(request, write));
     }
 
-    fn change(&mut self, wish: MemberWish) {
-        self.wish(1, Wish::Member(wish));
+    fn change(&mut self, change: MemberRequest) {
+        self.write(1, WriteRequest::Member(change));
         self.run(20);
     }
 
-    fn answered(&self, number: u64) -> bool {
-        self.answers.iter().any(|(known, _)| *known == number)
+    fn has_response(&self, number: u64) -> bool {
+        self.responses.iter().any(|(known, _)| *known == number)
     }
 
-    fn leads(&self, number: u64) -> bool {
+    fn is_leader(&self, number: u64) -> bool {
         self.replicas[&id(number)].status(self.now).leader == Some(id(number))
     }
 }
 
-/// The simulator found it (seeds 975 and 1453): two learners keep no connection, and one that
-/// had missed that the other got its vote, and leads by now, could not answer it.
+/// Regression (simulator seeds 975 and 1453): learners do not connect to each other, so one that
+/// missed the other's promotion and election could not respond to it.
 #[test]
-fn a_learner_that_missed_a_promotion_answers_whom_it_takes_for_a_learner() {
+fn learner_responds_to_a_leader_whose_promotion_it_missed() {
     let mut cluster = Cluster::new(3, MS * 50);
-    cluster.away.insert(id(2));
+    cluster.partitioned.insert(id(2));
     cluster.run(1000);
-    cluster.change(MemberWish::Promote { id: id(3) });
+    cluster.change(MemberRequest::Promote { id: id(3) });
     cluster.run(100);
-    cluster.ask(1, Ask::TransferQuorum(Some(id(3))));
+    cluster.request(1, ReplicaRequest::TransferQuorum(Some(id(3))));
     cluster.run(100);
-    assert!(cluster.leads(3), "the vote, and then the leadership, went to node 3");
-    cluster.away.clear();
+    assert!(cluster.is_leader(3), "the vote, and then the leadership, went to node 3");
+    cluster.partitioned.clear();
     cluster.run(3000);
     let revision = |number| cluster.replicas[&id(number)].ledger().revision();
     assert_eq!(revision(2), revision(3));
@@ -300,21 +305,21 @@ fn a_learner_that_missed_a_promotion_answers_whom_it_takes_for_a_learner() {
     assert_eq!(role, Some(Role::Voter));
 }
 
-/// The simulator found it (seed 3657): of three ways to the present quorum leader one was open.
-/// Taken in turn, the answers to heartbeats got it, and those to appends never.
+/// Regression (simulator seed 3657): one of three routes to the leader worked. With round-robin,
+/// heartbeat responses always took it and append responses never did.
 #[test]
-fn a_learner_answers_a_leader_that_joined_meanwhile_by_the_one_open_way() {
+fn learner_responds_to_a_new_leader_over_the_only_working_route() {
     let mut cluster = Cluster::new(5, MS * 50);
-    cluster.away.insert(id(2));
+    cluster.partitioned.insert(id(2));
     cluster.run(1000);
     for voter in 3..=5 {
-        cluster.change(MemberWish::Promote { id: id(voter) });
+        cluster.change(MemberRequest::Promote { id: id(voter) });
         cluster.run(100);
     }
-    cluster.ask(1, Ask::TransferQuorum(Some(id(5))));
+    cluster.request(1, ReplicaRequest::TransferQuorum(Some(id(5))));
     cluster.run(100);
-    assert!(cluster.leads(5), "the votes, and then the leadership, went to others");
-    cluster.away.clear();
+    assert!(cluster.is_leader(5), "the votes, and then the leadership, went to others");
+    cluster.partitioned.clear();
     cluster.run(3000);
     let revision = |number| cluster.replicas[&id(number)].ledger().revision();
     assert_eq!(revision(2), revision(5));
@@ -322,95 +327,97 @@ fn a_learner_answers_a_leader_that_joined_meanwhile_by_the_one_open_way() {
 
 /// Every member that it knew is gone, and the quorum needs its vote.
 #[test]
-fn a_voter_answers_members_that_all_joined_while_it_was_away() {
+fn voter_responds_to_members_that_joined_while_it_was_partitioned() {
     let mut cluster = Cluster::with(3, MS * 50, |_, config| config);
-    cluster.away.insert(id(2));
+    cluster.partitioned.insert(id(2));
     for number in [4, 5] {
         cluster.join(number);
         cluster.run(1000);
     }
     for number in [3, 1] {
-        cluster.wish(4, Wish::Member(MemberWish::Remove { name: name(number) }));
+        cluster.write(4, WriteRequest::Member(MemberRequest::Remove { name: name(number) }));
         cluster.run(2000);
     }
     assert_eq!(cluster.replicas[&id(4)].voters, [2, 4, 5].map(id));
-    cluster.away = [1, 3, 5].map(id).into();
+    cluster.partitioned = [1, 3, 5].map(id).into();
     cluster.run(3000);
     let revision = |number| cluster.replicas[&id(number)].ledger().revision();
     assert_eq!(revision(2), revision(4));
-    assert!(cluster.leads(2) || cluster.leads(4));
+    assert!(cluster.is_leader(2) || cluster.is_leader(4));
 }
 
-/// The simulator found it (seed 3483): a lone voter that started with a change of the members
-/// still to apply slept until its time-out, took that for an absence, and so counted one tick
-/// for each such sleep.
+/// Regression (simulator seed 3483): a single voter that started with an unapplied membership
+/// change slept until its timeout, mistook that for a stall, and so counted only one tick per
+/// sleep.
 #[test]
-fn a_lone_voter_that_nothing_wakes_leads_after_its_time_out() {
+fn idle_single_voter_leads_after_its_election_timeout() {
     let founding = Ledger::new(Members::founding([(name(1), String::from("a:1"))]));
     let start = |disk: &Restored, moment| {
         let now = Now { moment, wall: WallTime::default() };
         let config = Config::new(id(1), 1);
         Replica::start(config, disk.clone(), Some(founding.clone()), 1, now).expect("its own disk")
     };
-    let (mut disk, mut moment) = (Restored::default(), Moment::from_nanos(1_000_000_000));
+    let mut disk = Restored::default();
+    let mut moment = Moment::from_nanos(1_000_000_000);
     let mut replica = start(&disk, moment);
     let process = Incarnation::from_random(99);
     let ttl = Ttl::try_from(1000).expect("a ttl in range");
     let open = |number| {
         let session = SessionId { process, number };
-        Wish::Command(Command::OpenSession { session, ttl, supersedes: None })
+        WriteRequest::Command(Command::OpenSession { session, ttl, supersedes: None })
     };
     let address = String::from("a:1");
-    let (second, speaks) = (name(2), Versions::HERE);
-    let add = MemberWish::Add { name: second, address, directory: 2, zone: None, speaks };
-    let add = Wish::Member(add);
-    // What is written after the change says that it is committed.
-    let wishes = [add, open(1), open(2)];
+    let second = name(2);
+    let speaks = Versions::SUPPORTED;
+    let add = MemberRequest::Add { name: second, address, directory: 2, zone: None, speaks };
+    let add = WriteRequest::Member(add);
+    // The later writes persist a commit index that covers the change.
+    let writes = [add, open(1), open(2)];
     write_all(&mut replica, &mut disk, moment);
-    for (number, wish) in (1..).zip(wishes) {
-        let ask = Ask::Wish(RequestId { process, number }, wish);
+    for (number, wish) in (1..).zip(writes) {
+        let ask = ReplicaRequest::Wish(RequestId { process, number }, wish);
         let now = Now { moment, wall: WallTime::default() };
         replica.handle(Input::Asked { client: 1, number, ask }, now);
         write_all(&mut replica, &mut disk, moment);
     }
     assert!(replica.ledger().members().get(id(2)).is_some());
     for late in [Duration::ZERO, MS * 20] {
-        let begun = moment;
+        let started_at = moment;
         let mut replica = start(&disk, moment);
-        let leads = |replica: &Replica, now| replica.status(now).leader == Some(id(1));
-        assert!(!leads(&replica, moment), "a change of the members is to be applied first");
-        while !leads(&replica, moment) {
+        let is_leader = |replica: &Replica, now| replica.status(now).leader == Some(id(1));
+        assert!(!is_leader(&replica, moment), "a change of the members is to be applied first");
+        while !is_leader(&replica, moment) {
             write_all(&mut replica, &mut disk.clone(), moment);
             moment = replica.next_deadline() + late;
             replica.handle(Input::Tick, Now { moment, wall: WallTime::default() });
-            let took = moment.since(begun);
+            let took = moment.since(started_at);
             assert!(took <= MS * 1100, "no leader after {took:?}, woken {late:?} late");
         }
     }
 }
 
-/// Carries out what a replica without neighbours writes.
+/// Persists the writes of a replica that has no peers.
 fn write_all(replica: &mut Replica, disk: &mut Restored, moment: Moment) {
     while let Some(output) = replica.poll() {
-        let Output::Persist(unit) = output else { continue };
-        disk.hard_state = unit.hard_state.unwrap_or(disk.hard_state);
-        // A later one would cover the change of the members.
-        disk.snapshot = disk.snapshot.take().or(unit.snapshot);
-        disk.entries.extend(unit.entries);
+        let Output::Persist(batch) = output else { continue };
+        disk.hard_state = batch.hard_state.unwrap_or(disk.hard_state);
+        // Keep the first snapshot: a later one would cover the membership change.
+        disk.snapshot = disk.snapshot.take().or(batch.snapshot);
+        disk.entries.extend(batch.entries);
         let now = Now { moment, wall: WallTime::default() };
-        replica.handle(Input::Persisted(unit.number), now);
+        replica.handle(Input::Persisted(batch.number), now);
     }
 }
 
-/// Lets a lone voter lead while its disk has not finished anything. Gives the numbers of what is
-/// being written.
-fn lead_behind_a_slow_disk(replica: &mut Replica, moment: &mut Moment) -> Vec<u64> {
+/// Lets a single voter become leader while no write completes. Returns the numbers of the pending
+/// writes.
+fn lead_with_stalled_disk(replica: &mut Replica, moment: &mut Moment) -> Vec<u64> {
     let mut slow = Vec::new();
     for _ in 0..100 {
         while let Some(output) = replica.poll() {
             match output {
-                Output::Persist(unit) => slow.push(unit.number),
-                Output::Stop { why, .. } => panic!("{why}"),
+                Output::Persist(batch) => slow.push(batch.number),
+                Output::Stop { why: reason, .. } => panic!("{reason}"),
                 _ => {}
             }
         }
@@ -420,12 +427,13 @@ fn lead_behind_a_slow_disk(replica: &mut Replica, moment: &mut Moment) -> Vec<u6
     slow
 }
 
-/// A lease was lengthened, its holder knows, and the node that leads next has not applied that:
-/// its disk takes longer over its first entry than the old lease lasts. It must not end it.
+/// A TTL was extended and the holder knows, but the next leader has not applied that, and its first
+/// write takes longer than the old TTL. It must not expire the lease.
 #[test]
-fn a_new_leader_ends_no_lease_before_it_knows_its_length() {
+fn new_leader_expires_no_lease_before_applying_ttl_changes() {
     let founding = Ledger::new(Members::founding([(name(1), String::from("a:1"))]));
-    let (mut disk, mut moment) = (Restored::default(), Moment::from_nanos(1_000_000_000));
+    let mut disk = Restored::default();
+    let mut moment = Moment::from_nanos(1_000_000_000);
     let start = |disk: &Restored, moment| {
         let now = Now { moment, wall: WallTime::default() };
         let config = Config::new(id(1), 1);
@@ -435,14 +443,15 @@ fn a_new_leader_ends_no_lease_before_it_knows_its_length() {
     write_all(&mut replica, &mut disk, moment);
     let session = SessionId { process: Incarnation::from_random(99), number: 1 };
     let length = |ms| Ttl::try_from(ms).expect("a ttl in range");
-    let (short, long) = (length(100), length(60_000));
+    let short = length(100);
+    let long = length(60_000);
     let commands = [
         Command::OpenSession { session, ttl: short, supersedes: None },
         Command::Retime { session, ttl: long, number: 1 },
     ];
     for (number, command) in (1..).zip(commands) {
         let request = RequestId { process: session.process, number };
-        let ask = Ask::Wish(request, Wish::Command(command));
+        let ask = ReplicaRequest::Wish(request, WriteRequest::Command(command));
         let now = Now { moment, wall: WallTime::default() };
         replica.handle(Input::Asked { client: 1, number, ask }, now);
         write_all(&mut replica, &mut disk, moment);
@@ -450,9 +459,9 @@ fn a_new_leader_ends_no_lease_before_it_knows_its_length() {
     let ttl = |replica: &Replica| replica.ledger().session(session).map(|session| session.ttl());
     assert_eq!(ttl(&replica), Some(long));
 
-    // The replica's first writes after the restart, its own first entry among them, take long.
+    // After the restart all writes are slow, including the leader's first entry.
     let mut replica = start(&disk, moment);
-    let slow = lead_behind_a_slow_disk(&mut replica, &mut moment);
+    let slow = lead_with_stalled_disk(&mut replica, &mut moment);
     let leader = replica.status(moment).leader;
     assert_eq!(
         (leader, ttl(&replica)),
@@ -466,8 +475,8 @@ fn a_new_leader_ends_no_lease_before_it_knows_its_length() {
     assert_eq!(ttl(&replica), Some(long));
 }
 
-/// Renewals come every quarter of a lease. Two of them would wait for one heartbeat where the
-/// lease is two heartbeats long, and it would run out between them.
+/// Renewals arrive every quarter of the TTL. With a TTL of two heartbeat intervals, two renewals
+/// would wait for the same heartbeat and the lease would expire in between.
 #[test]
 fn short_leases_are_renewed_without_waiting_for_a_heartbeat() {
     let heartbeat = MS * 50;
@@ -476,21 +485,21 @@ fn short_leases_are_renewed_without_waiting_for_a_heartbeat() {
         let ttl = Ttl::try_from(lease).expect("a ttl in range");
         let session = SessionId { process: Incarnation::from_random(7), number: 1 };
         let open = Command::OpenSession { session, ttl, supersedes: None };
-        cluster.wish(2, Wish::Command(open));
+        cluster.write(2, WriteRequest::Command(open));
         cluster.run(5);
-        // At many points between two heartbeats; a renewal never takes longer than one.
+        // Renew at many offsets between heartbeats. No renewal takes longer than one interval.
         for at in [1, 2] {
             let mut waited = 0;
             for _ in 0..20 {
-                let renewal = cluster.ask(at, Ask::Confirm(vec![session]));
-                while !cluster.answered(renewal) {
+                let renewal = cluster.request(at, ReplicaRequest::Confirm(vec![session]));
+                while !cluster.has_response(renewal) {
                     cluster.run(1);
                     waited += 1;
                     assert!(waited <= 20 * 50, "a renewal waits for one heartbeat at most");
                 }
-                let gone = cluster.answers.iter().find(|(number, _)| *number == renewal);
-                let confirmed = Answer::Confirmed { gone: Vec::new() };
-                assert_eq!(gone.map(|(_, answer)| answer), Some(&confirmed));
+                let gone = cluster.responses.iter().find(|(number, _)| *number == renewal);
+                let confirmed = ReplicaResponse::Confirmed { gone: Vec::new() };
+                assert_eq!(gone.map(|(_, response)| response), Some(&confirmed));
                 cluster.run(7);
             }
             assert_eq!(waited > 0, waits, "a lease of {lease} ms, renewed at node {at}");
@@ -498,10 +507,11 @@ fn short_leases_are_renewed_without_waiting_for_a_heartbeat() {
     }
 }
 
-/// A lone voter that applies few changes at once, and has a hundred sessions to open.
-fn with_much_to_apply() -> (Replica, Restored, Moment) {
+/// A single voter with a small apply budget and a hundred `OpenSession` entries to apply.
+fn with_apply_backlog() -> (Replica, Restored, Moment) {
     let founding = Ledger::new(Members::founding([(name(1), String::from("a:1"))]));
-    let (mut disk, mut moment) = (Restored::default(), Moment::from_nanos(1_000_000_000));
+    let mut disk = Restored::default();
+    let mut moment = Moment::from_nanos(1_000_000_000);
     let config = Config { changes_at_once: 10, ..Config::new(id(1), 1) };
     let now = |moment| Now { moment, wall: WallTime::default() };
     let replica = Replica::start(config, disk.clone(), Some(founding), 1, now(moment));
@@ -516,15 +526,20 @@ fn with_much_to_apply() -> (Replica, Restored, Moment) {
     let ttl = Ttl::try_from(1000).expect("a ttl in range");
     for number in 1..=100 {
         let session = SessionId { process, number };
-        let open = Wish::Command(Command::OpenSession { session, ttl, supersedes: None });
+        let open = WriteRequest::Command(Command::OpenSession { session, ttl, supersedes: None });
         let number = u64::from(number);
-        replica.ask(1, number, Ask::Wish(RequestId { process, number }, open), now(moment));
+        replica.ask(
+            1,
+            number,
+            ReplicaRequest::Wish(RequestId { process, number }, open),
+            now(moment),
+        );
     }
     replica.handle(Input::Tick, now(moment));
     let writes = core::iter::from_fn(|| replica.poll());
     let writes: Vec<_> = writes
         .filter_map(|output| match output {
-            Output::Persist(unit) => Some(unit.number),
+            Output::Persist(batch) => Some(batch.number),
             _ => None,
         })
         .collect();
@@ -532,12 +547,12 @@ fn with_much_to_apply() -> (Replica, Restored, Moment) {
     (replica, disk, moment)
 }
 
-/// The shell takes in many inputs before it carries out what follows. Each used to apply as many
-/// changes as there is time for between two looks: the first of a hundred thousand grants was told,
-/// and the log went on to other nodes, when this node had applied the last.
+/// Regression: the shell passes many inputs before it drains the outputs, and each input got a full
+/// apply budget. The first of a hundred thousand grants was only published, and replication only
+/// resumed, after the last was applied.
 #[test]
-fn what_was_applied_is_carried_out_before_more_is_applied() {
-    let (mut replica, mut disk, moment) = with_much_to_apply();
+fn outputs_are_drained_before_more_entries_are_applied() {
+    let (mut replica, mut disk, moment) = with_apply_backlog();
     let now = |moment| Now { moment, wall: WallTime::default() };
     let opened = |replica: &Replica| replica.ledger().sessions().count();
     (0..20).for_each(|_| replica.handle(Input::Tick, now(moment)));
@@ -549,20 +564,21 @@ fn what_was_applied_is_carried_out_before_more_is_applied() {
     assert_eq!((opened(&replica), replica.has_to_apply()), (100, false));
 }
 
-/// The answer came with the next input, which may be a heartbeat away.
+/// Regression: the response waited for the next input, which could be a heartbeat interval later.
 #[test]
-fn a_question_is_answered_with_the_last_piece_that_it_waits_for() {
-    let (mut replica, _, moment) = with_much_to_apply();
-    let (now, question) = (Now { moment, wall: WallTime::default() }, 1000);
-    replica.ask(1, question, Ask::Confirm(Vec::new()), now);
+fn read_completes_as_soon_as_its_index_is_applied() {
+    let (mut replica, _, moment) = with_apply_backlog();
+    let now = Now { moment, wall: WallTime::default() };
+    let read_number = 1000;
+    replica.ask(1, read_number, ReplicaRequest::Confirm(Vec::new()), now);
     replica.handle(Input::Tick, now);
     assert!(replica.has_to_apply());
-    let mut answered = false;
+    let mut has_response = false;
     while replica.has_to_apply() {
         replica.handle(Input::Tick, now);
         while let Some(output) = replica.poll() {
-            answered |= matches!(output, Output::Reply { number, .. } if number == question);
+            has_response |= matches!(output, Output::Reply { number, .. } if number == read_number);
         }
     }
-    assert!(answered);
+    assert!(has_response);
 }

@@ -1,9 +1,9 @@
-//! The version of the cluster: the quorum leader raises it when all nodes speak a later one.
+//! The cluster version, which the quorum leader raises once all nodes support a newer one.
 //!
-//! The log does not hold what a node speaks: an older node could not read that. Each node tells the
-//! quorum leader, once a second and for as long as there is something to raise; a voter also speaks
-//! for the relays that are connected with it. A node that says nothing, because it is away or
-//! older, holds the version back: nobody may come back to a log that it cannot read.
+//! Supported versions are not stored in the log, because older nodes could not read that. Instead
+//! each node reports them to the quorum leader once a second while it supports a newer version than
+//! the cluster's, and voters also report for their relays. A node that does not report, because it
+//! is down or older, blocks the upgrade: no node may come back to a log that it cannot read.
 
 use std::collections::BTreeMap;
 
@@ -15,86 +15,100 @@ use tenure_core::{
 
 use super::{Now, Output, Replica};
 
-/// What a node said counts for this long: it may have been started again as an older one since.
-const LATELY: Duration = Duration::from_secs(5);
-/// What the log did not take is proposed again after this.
-const AGAIN: Duration = Duration::from_secs(1);
+/// A report expires after this long, since the node may have restarted with an older build.
+const REPORT_TTL: Duration = Duration::from_secs(5);
+/// Delay before a version raise that was not applied is proposed again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What the quorum leader was told.
+/// The versions that nodes have reported to the quorum leader.
 #[derive(Debug, Default)]
-pub(super) struct Spoken {
-    said: BTreeMap<NodeId, (Versions, Moment)>,
-    /// The version that is on its way into the log, and since when.
+pub(super) struct PeerVersions {
+    reported: BTreeMap<NodeId, (Versions, Moment)>,
+    /// The version that was proposed, and when.
     raising: Option<(u16, Moment)>,
 }
 
-impl Spoken {
-    pub(super) fn heard(&mut self, id: NodeId, speaks: Versions, members: &Members, now: Moment) {
-        if self.said.insert(id, (speaks, now)).is_none() {
-            members.keep_known(&mut self.said);
+impl PeerVersions {
+    pub(super) fn record(
+        &mut self,
+        id: NodeId,
+        supported: Versions,
+        members: &Members,
+        now: Moment,
+    ) {
+        if self.reported.insert(id, (supported, now)).is_none() {
+            members.keep_known(&mut self.reported);
         }
     }
 
-    pub(super) fn lately(&self, id: NodeId, now: Moment) -> Option<Versions> {
-        let (speaks, at) = self.said.get(&id)?;
-        (now.since(*at) < LATELY).then_some(*speaks)
+    pub(super) fn get(&self, id: NodeId, now: Moment) -> Option<Versions> {
+        let (supported, at) = self.reported.get(&id)?;
+        (now.since(*at) < REPORT_TTL).then_some(*supported)
     }
 }
 
 impl Replica {
-    /// Proposes the highest version that every node speaks, when the cluster has a lower one.
+    /// Proposes the highest version that every node supports, if it is above the cluster's.
     pub(super) fn raise_version(&mut self, now: Now) {
         let members = self.ledger.members();
-        let Some(leading) = self.leading.as_mut().filter(|leading| leading.up_to_date) else {
+        let Some(leader_state) =
+            self.leader_state.as_mut().filter(|leader_state| leader_state.up_to_date)
+        else {
             return;
         };
-        let spoken = &mut leading.spoken;
-        let most = |id| spoken.lately(id, now.moment).unwrap_or_default().most;
-        let common = members.iter().map(|(id, _)| most(id)).min().unwrap_or_default();
+        let peer_versions = &mut leader_state.peer_versions;
+        let max_version = |id| peer_versions.get(id, now.moment).unwrap_or_default().most;
+        let common = members.iter().map(|(id, _)| max_version(id)).min().unwrap_or_default();
         if common <= members.version() {
-            spoken.raising = None;
+            peer_versions.raising = None;
             return;
         }
-        let under_way =
-            |(version, at): (u16, Moment)| version == common && now.moment.since(at) < AGAIN;
-        if !spoken.raising.is_some_and(under_way) {
-            spoken.raising = Some((common, now.moment));
+        let in_flight =
+            |(version, at): (u16, Moment)| version == common && now.moment.since(at) < RETRY_DELAY;
+        if !peer_versions.raising.is_some_and(in_flight) {
+            peer_versions.raising = Some((common, now.moment));
             let change = members.raise_to(common);
             self.propose(None, now.wall, Command::Member(change));
         }
     }
 
-    /// Whether a node with such a program may join.
-    pub(super) fn check_newcomer(&self, name: &NodeName, speaks: Versions) -> Result<(), Refusal> {
-        let raising = self.leading.as_ref().and_then(|leading| leading.spoken.raising);
+    /// Checks that a node that supports these versions may join.
+    pub(super) fn check_join_version(
+        &self,
+        name: &NodeName,
+        supported: Versions,
+    ) -> Result<(), Refusal> {
+        let raising =
+            self.leader_state.as_ref().and_then(|leader_state| leader_state.peer_versions.raising);
         let version = self.ledger.version().max(raising.map_or(0, |(version, _)| version));
-        match misfit(speaks, version) {
-            Some(why) => Err(Refusal::Member { why: format!("{name} cannot join: {why}") }),
+        match version_mismatch(supported, version) {
+            Some(reason) => Err(Refusal::Member { why: format!("{name} cannot join: {reason}") }),
             None => Ok(()),
         }
     }
 
-    /// A node that cannot read what the log may hold from now on must not go on.
-    pub(super) fn stop_if_unfit(&mut self) {
-        if let Some(why) = misfit(self.config.speaks, self.ledger.version()) {
-            self.outputs.push_back(Output::Stop { why, outside: false });
+    /// Stops this node if it cannot read the entries that the log may contain from now on.
+    pub(super) fn stop_if_version_unsupported(&mut self) {
+        if let Some(reason) = version_mismatch(self.config.speaks, self.ledger.version()) {
+            self.outputs.push_back(Output::Stop { why: reason, outside: false });
         }
     }
 }
 
-/// Why a program that speaks these versions cannot be part of a cluster of that one.
-pub(super) fn misfit(speaks: Versions, version: u16) -> Option<String> {
-    let Versions { least, most } = speaks;
+/// Returns the reason, if any, why a build that supports these versions cannot run at this cluster
+/// version.
+pub(super) fn version_mismatch(supported: Versions, version: u16) -> Option<String> {
+    let Versions { least, most } = supported;
     if version > most {
         return Some(format!(
-            "its program speaks the cluster's versions up to {most}, and the cluster has version \
-             {version}: start a newer tenure there. Its data is as good as it was"
+            "its build supports cluster versions up to {most}, and the cluster has version \
+             {version}: start a newer tenure there. Its data is intact"
         ));
     }
     (version < least).then(|| {
         format!(
-            "its program speaks the cluster's versions from {least} on, and the cluster has version \
-             {version}: start a tenure between the two first, on every node"
+            "its build supports cluster versions from {least} on, and the cluster has version \
+             {version}: upgrade every node to an intermediate release first"
         )
     })
 }

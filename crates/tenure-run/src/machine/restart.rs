@@ -7,12 +7,12 @@ use tenure_core::{
     work::{RunResult, ServiceState, ServiceStatus},
 };
 
-use super::{Cause, End, Machine, OnExit, Phase};
+use super::{End, OnExit, Phase, StateMachine, StopCause};
 
 /// After this many consecutive short runs, an instance lets another one try.
-const CRASH_LOOP: u32 = 3;
+const CRASH_LOOP_THRESHOLD: u32 = 3;
 /// Minimum time out of the queue. At a store without a queue, a standby needs it to win.
-const MIN_STEP_ASIDE: Duration = Duration::from_secs(1);
+const MIN_STEP_ASIDE_DELAY: Duration = Duration::from_secs(1);
 
 /// The failures of this instance's work. They outlive a tenure.
 #[derive(Debug, Clone, Copy, Default)]
@@ -27,28 +27,30 @@ pub(crate) struct Failures {
     pub(crate) last_exit: Option<End>,
 }
 
-impl Machine {
+impl StateMachine {
     /// The command is about to stop, or has exited. A long run clears the earlier failures.
-    pub(super) fn note_run_time(&mut self, now: Moment) {
-        let ran = now.since(self.started);
-        self.ran_stably = ran >= ServiceStatus::STABLE_AFTER;
+    pub(super) fn record_run_time(&mut self, now: Moment) {
+        let run_time = now.since(self.started);
+        self.ran_stably = run_time >= ServiceStatus::STABLE_AFTER;
         if self.ran_stably {
             self.failures.consecutive = 0;
         }
-        if ran > self.rules.backoff.1 {
+        if run_time > self.config.backoff.1 {
             self.failures.delay = Duration::ZERO;
         }
     }
 
     /// Nothing runs any more. Returns the next phase if this instance keeps leading.
     pub(super) fn after_work(&mut self, now: Moment) -> Option<Phase> {
-        if self.leave.is_some() || self.deadline.is_none() {
+        if self.exit_request.is_some() || self.deadline.is_none() {
             return None;
         }
-        match (self.why?, self.rules.on_exit) {
-            (Cause::Exited, OnExit::Hold) => Some(Phase::Holding),
-            (Cause::Exited, OnExit::Restart { max_restarts }) => self.restart(max_restarts, now),
-            (Cause::CheckFailed, _) => {
+        match (self.cause?, self.config.on_exit) {
+            (StopCause::Exited, OnExit::Hold) => Some(Phase::Holding),
+            (StopCause::Exited, OnExit::Restart { max_restarts }) => {
+                self.restart(max_restarts, now)
+            }
+            (StopCause::CheckFailed, _) => {
                 self.failures.consecutive = self.failures.consecutive.saturating_add(1);
                 None
             }
@@ -66,16 +68,16 @@ impl Machine {
         }
         self.count_failure();
         self.failures.restarts = self.failures.restarts.saturating_add(1);
-        if max_restarts.is_none() && self.failures.consecutive >= CRASH_LOOP {
-            self.why = Some(Cause::CrashLoop);
+        if max_restarts.is_none() && self.failures.consecutive >= CRASH_LOOP_THRESHOLD {
+            self.cause = Some(StopCause::CrashLoop);
             return None;
         }
         self.restarts += 1;
-        Some(Phase::Resting { until: now + self.failures.delay })
+        Some(Phase::RestartPending { until: now + self.failures.delay })
     }
 
     fn count_failure(&mut self) {
-        let (min, max) = self.rules.backoff;
+        let (min, max) = self.config.backoff;
         self.failures.delay = self.failures.delay.saturating_mul(2).clamp(min, max);
         if !self.ran_stably {
             self.failures.consecutive = self.failures.consecutive.saturating_add(1);
@@ -84,14 +86,16 @@ impl Machine {
 
     /// Whether this instance leaves the queue, backs off, and then contends again.
     pub(crate) fn steps_aside(&self) -> bool {
-        match self.ends_for() {
+        match self.effective_cause() {
             _ if self.alarmed => false,
             // The parent of a partition's holder does that, and can move the partition elsewhere.
-            Some(Cause::CrashLoop) => !self.rules.is_partition,
-            Some(Cause::PromoteFailed) => self.rules.is_forever && !self.rules.is_partition,
-            Some(Cause::Exited) => self.has_attempts_left && self.end != Some(End::Code(0)),
-            Some(Cause::TimeLimit | Cause::Lost | Cause::AtRisk) => {
-                self.has_attempts_left && self.begun
+            Some(StopCause::CrashLoop) => !self.config.is_partition,
+            Some(StopCause::PromoteFailed) => self.config.is_forever && !self.config.is_partition,
+            Some(StopCause::Exited) => {
+                self.has_attempts_left && self.exit_status != Some(End::Code(0))
+            }
+            Some(StopCause::TimeLimit | StopCause::Lost | StopCause::AtRisk) => {
+                self.has_attempts_left && self.work_started
             }
             _ => false,
         }
@@ -99,7 +103,7 @@ impl Machine {
 
     /// How long an instance that steps aside stays out of the queue.
     pub(crate) fn step_aside_delay(&self) -> Duration {
-        self.failures.delay.max(MIN_STEP_ASIDE)
+        self.failures.delay.max(MIN_STEP_ASIDE_DELAY)
     }
 
     pub(crate) fn failures(&self) -> Failures {
@@ -108,12 +112,14 @@ impl Machine {
 
     /// The state of the work, from the election until the release.
     pub(crate) fn service_state(&self) -> Option<ServiceState> {
-        let restarts = matches!(self.rules.on_exit, OnExit::Restart { .. });
-        let ending = match self.ends_for() {
-            Some(Cause::Exited) if !restarts => ServiceState::Exited,
-            Some(Cause::Exited | Cause::CrashLoop) => ServiceState::Restarting,
-            Some(Cause::PromoteFailed) if self.rules.is_forever => ServiceState::Restarting,
-            Some(Cause::CheckFailed) if self.rules.standby_after_loss => ServiceState::Restarting,
+        let restarts = matches!(self.config.on_exit, OnExit::Restart { .. });
+        let ending = match self.effective_cause() {
+            Some(StopCause::Exited) if !restarts => ServiceState::Exited,
+            Some(StopCause::Exited | StopCause::CrashLoop) => ServiceState::Restarting,
+            Some(StopCause::PromoteFailed) if self.config.is_forever => ServiceState::Restarting,
+            Some(StopCause::CheckFailed) if self.config.standby_after_loss => {
+                ServiceState::Restarting
+            }
             _ => ServiceState::Stopping,
         };
         Some(match self.phase {
@@ -121,10 +127,10 @@ impl Machine {
                 ServiceState::Starting
             }
             Phase::Running => ServiceState::Running,
-            Phase::Resting { .. } => ServiceState::Restarting,
+            Phase::RestartPending { .. } => ServiceState::Restarting,
             Phase::Holding => ServiceState::Exited,
             Phase::Stopping { .. } | Phase::Demoting { .. } | Phase::Releasing => ending,
-            Phase::Preparing | Phase::Contending | Phase::BackingOff { .. } | Phase::Over => {
+            Phase::Preparing | Phase::Campaigning | Phase::BackingOff { .. } | Phase::Done => {
                 return None;
             }
         })
@@ -132,13 +138,13 @@ impl Machine {
 
     /// The result of this tenure's run, once nothing runs any more.
     pub(crate) fn run_result(&self) -> RunResult {
-        let failure = self.end.filter(|end| *end != End::Code(0));
-        match self.why {
-            Some(Cause::Exited) if failure.is_none() => RunResult::Succeeded,
-            Some(Cause::TimeLimit) => RunResult::TimedOut,
-            Some(why) if why.is_loss() || why == Cause::Handover => RunResult::Lost,
+        let failure = self.exit_status.filter(|status| *status != End::Code(0));
+        match self.cause {
+            Some(StopCause::Exited) if failure.is_none() => RunResult::Succeeded,
+            Some(StopCause::TimeLimit) => RunResult::TimedOut,
+            Some(cause) if cause.is_loss() || cause == StopCause::Handover => RunResult::Lost,
             // A command that exits with 0 when it is told to stop has not finished its work.
-            Some(Cause::Signal(signal)) => {
+            Some(StopCause::Signal(signal)) => {
                 RunResult::Failed(failure.or(u8::try_from(signal).ok().map(End::Signal)))
             }
             _ => RunResult::Failed(failure),

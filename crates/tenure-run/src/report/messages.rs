@@ -1,4 +1,4 @@
-//! The text of each event for people.
+//! The human-readable message of each event.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tenure_command::{output::time, store};
 use super::Event;
 
 impl Event {
-    /// Whether the event is told with `--quiet`, too.
+    /// Whether the message is printed even with `--quiet`.
     pub(super) fn is_error(&self) -> bool {
         matches!(self, Self::Refused { .. } | Self::SafetyAlarm { .. } | Self::SlotPassed { .. })
             || matches!(self, Self::Lost { .. } | Self::AtRisk { .. } | Self::Exiting { .. })
@@ -17,26 +17,28 @@ impl Event {
             || matches!(self, Self::SlotTaken { own: true, .. } | Self::SlotUndone { .. })
     }
 
-    pub(super) fn human(&self) -> Option<String> {
-        let length = |millis: u64| time::span(Duration::from_millis(millis));
+    pub(super) fn message(&self) -> Option<String> {
+        let format_ms = |millis: u64| time::span(Duration::from_millis(millis));
         Some(match self {
-            Self::Unanswered { store, reason: None } => format!("waits for an answer of {store}"),
+            Self::Unanswered { store, reason: None } => {
+                format!("waits for a response from {store}")
+            }
             Self::Unanswered { store, reason: Some(reason) } => {
-                format!("waits for an answer of {store}: {reason}")
+                format!("waits for a response from {store}: {reason}")
             }
             Self::Standby { waits: false, .. } => return None,
             Self::Standby { queue: false, rival: true, .. } => {
                 String::from("waits, somebody else leads")
             }
-            Self::Standby { queue: false, rests, .. } => store::waits(*rests),
+            Self::Standby { queue: false, rests, .. } => store::waiting_message(*rests),
             Self::Standby { position, .. } => format!("waits, number {position} in the queue"),
-            // Two teams may have chosen one name.
+            // Name the leader: two teams may have chosen the same election name.
             Self::Changed { leader: Some(leader), is_awaited: true, .. } => {
                 format!("the leader is {leader}")
             }
             Self::Refused { reason } => format!("refused for now: {reason}"),
             Self::VoteMissing { reason } => {
-                format!("has no vote any more, and tries again: {reason}")
+                format!("lost its vote, and is retrying: {reason}")
             }
             Self::VoteBack => String::from("has its vote again"),
             Self::Elected { token } => format!("leads with token {token}"),
@@ -60,10 +62,10 @@ impl Event {
                 )
             }
             Self::SlotAgain { slot, slot_token, asked } => format!(
-                "runs slot {asked} all the same (--again): {slot} was taken before (token {slot_token})"
+                "runs slot {asked} anyway (--again): {slot} was taken before (token {slot_token})"
             ),
             Self::SlotPassed { slot, later, slot_token, is_stuck: true } => format!(
-                "slot {slot} would never come: {later} was taken last (token {slot_token}), by a clock that \
+                "slot {slot} is blocked: {later} was taken last (token {slot_token}), by a clock that \
                  was wrong, or for another kind of slot. Nothing ran; --again runs it, and the next ones \
                  then run by themselves"
             ),
@@ -78,31 +80,31 @@ impl Event {
                 "slot {slot} stays taken although its command was not started ({reason}); --again runs it"
             ),
             Self::LeftBehind { processes, .. } => format!(
-                "the command has ended and left behind {}: stops that, leadership ends with it",
+                "the command has ended and left behind {}: stopping them before releasing leadership",
                 processes.join(", ")
             ),
-            // The first ones, and then fewer and fewer.
+            // Report restarts at exponentially growing intervals.
             Self::Restarts { restarts, pause_ms, code, .. }
                 if restarts.is_power_of_two() || *pause_ms >= 10_000 =>
             {
                 format!(
                     "the command ended with code {code}: starts it again in {} (restart {restarts}), and \
                      goes on leading",
-                    length(*pause_ms)
+                    format_ms(*pause_ms)
                 )
             }
             Self::RenewFailed { remaining_ms, .. } => {
-                format!("a renewal is overdue, the lease lasts {} more", length(*remaining_ms))
+                format!("a renewal is overdue, the lease expires in {}", format_ms(*remaining_ms))
             }
             Self::ClockJump { suspended_ms, wall_ms } => format!(
-                "the machine was suspended for {}, the wall clock set by {}{}",
-                length(*suspended_ms),
+                "the machine was suspended for {}, and the wall clock changed by {}{}",
+                format_ms(*suspended_ms),
                 if *wall_ms < 0 { "-" } else { "" },
-                length(wall_ms.unsigned_abs())
+                format_ms(wall_ms.unsigned_abs())
             ),
             Self::AtRisk { remaining_ms, .. } => format!(
-                "no renewal is acknowledged, the lease lasts {} more: stops the command",
-                length(*remaining_ms)
+                "no renewal is acknowledged, the lease expires in {}: stops the command",
+                format_ms(*remaining_ms)
             ),
             Self::ChildKilled { is_drain: false, .. } => {
                 String::from("killed what did not stop in time")
@@ -125,7 +127,7 @@ impl Event {
                     ("time_limit", _) => String::from("the run exceeded --time-limit"),
                     _ => String::from("the run was lost"),
                 };
-                let pause = length(*pause_ms);
+                let pause = format_ms(*pause_ms);
                 format!("{cause}: lets another instance try, and contends again in {pause}")
             }
             Self::Retrying { attempt, max_attempts } => {

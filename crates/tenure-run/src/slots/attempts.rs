@@ -5,21 +5,23 @@
 use tenure::work::{Job, Run, RunResult};
 
 use super::{
-    Answer, Cadence, Work, calendar,
-    record::{Fate, Record},
+    Cadence, SlotDecision, SlotRequest, calendar,
+    record::{RunStatus, SlotRecord},
 };
 
-impl Work {
+impl SlotRequest {
     /// Whether the recorded slot is this instance's own, has not succeeded, and may be retried.
-    pub(super) fn may_retry(&self, answer: &Answer, recorded: Record<'_>) -> bool {
-        let has_failed = matches!(recorded.fate, Fate::Begun | Fate::Undone);
+    pub(super) fn may_retry(&self, decision: &SlotDecision, recorded: SlotRecord<'_>) -> bool {
+        let has_failed = matches!(recorded.status, RunStatus::Started | RunStatus::Failed);
         // `--at-most-every` counts a start as done, whatever its result.
-        self.max_attempts > 1 && has_failed && matches!(answer, Answer::Undone | Answer::Done)
+        self.max_attempts > 1
+            && has_failed
+            && matches!(decision, SlotDecision::Unfinished | SlotDecision::Done)
     }
 
     /// The number of the next attempt at the recorded slot, if one is left and needed.
-    pub(super) fn next_attempt(&self, recorded: Record<'_>, job: Option<&Job>) -> Option<u16> {
-        let slot = self.label(recorded.meaning);
+    pub(super) fn next_attempt(&self, recorded: SlotRecord<'_>, job: Option<&Job>) -> Option<u16> {
+        let slot = self.label(recorded.slot);
         let runs = || job.into_iter().flat_map(Job::runs).filter(|run| is_for(run, &slot));
         // The first attempt may have no record, for example if an older version ran it.
         let attempts = runs().map(|run| run.attempt).max().unwrap_or(1);
@@ -28,18 +30,20 @@ impl Work {
     }
 
     /// The name of a recorded slot in run records. For a period, that is its start.
-    pub(super) fn label(&self, meaning: &str) -> String {
-        match (&self.what, calendar::read(meaning)) {
-            (Cadence::Since { length, zone, .. }, Some(at)) => zone.show(zone.begin(*length, at)),
-            _ => meaning.to_owned(),
+    pub(super) fn label(&self, slot: &str) -> String {
+        match (&self.cadence, calendar::parse(slot)) {
+            (Cadence::Period { length, zone, .. }, Some(at)) => {
+                zone.to_rfc3339(zone.period_start(*length, at))
+            }
+            _ => slot.to_owned(),
         }
     }
 }
 
 /// Hosts in different time zones spell the same time differently.
 fn is_for(run: &Run, slot: &str) -> bool {
-    let time = calendar::read(slot);
-    run.is_for(slot) || (time.is_some() && time == calendar::read(run.slot.as_str()))
+    let time = calendar::parse(slot);
+    run.is_for(slot) || (time.is_some() && time == calendar::parse(run.slot.as_str()))
 }
 
 #[cfg(test)]
@@ -67,8 +71,8 @@ mod tests {
             record.apply(WorkReport::Run { run, expect_every: None }, Job::MAX_RUNS);
         }
         let hourly = OncePer::Period(Duration::from_secs(3600), berlin());
-        let work = Work::new(&hourly, at(STARTED), false).with_attempts(3);
-        work.next_attempt(Record::read(STARTED), record.job.as_ref())
+        let work = SlotRequest::new(&hourly, at(STARTED), false).with_attempts(3);
+        work.next_attempt(SlotRecord::parse(STARTED), record.job.as_ref())
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What a slot's name may be.
+//! Validates slot names.
 //!
 //! A name is words of letters, digits and a few separators, and does not begin with a duration.
 //! That rules out unexpanded templates, comments and schedules, which would run once and never again.
@@ -94,7 +94,10 @@ mod tests {
             ("daily UTC+2", "begins with a duration"),
         ] {
             let parsed = once_per(text);
-            assert!(parsed.as_ref().is_err_and(|why| why.contains(cause)), "{text}: {parsed:?}");
+            assert!(
+                parsed.as_ref().is_err_and(|error| error.contains(cause)),
+                "{text}: {parsed:?}"
+            );
         }
     }
 

@@ -24,8 +24,8 @@ enum Part<'a> {
 }
 
 /// Compares two names. Only equal texts are equal.
-pub(super) fn compare(one: &str, other: &str) -> Ordering {
-    parts(one).cmp(&parts(other)).then_with(|| one.cmp(other))
+pub(super) fn compare(left: &str, right: &str) -> Ordering {
+    parts(left).cmp(&parts(right)).then_with(|| left.cmp(right))
 }
 
 fn parts(name: &str) -> Vec<Part<'_>> {

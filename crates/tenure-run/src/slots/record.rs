@@ -1,159 +1,166 @@
-//! How the slot that was taken last is written down.
+//! The encoding of the last taken slot.
 //!
-//! A store keeps one text for each election and replaces it only by one that is higher, byte by
-//! byte. Where the order that people mean is another one, the text says so behind a mark:
+//! A store keeps one string per election, and replaces it only with one that is bytewise greater.
+//! Markers encode the slot and its status where the intended order differs from that:
 //!
-//! | recorded | means |
+//! | record | meaning |
 //! |---|---|
-//! | `2026-12-17` | this slot is taken; whether its work was done is not known |
-//! | `v1.9.0 !TOKEN=v1.10.0` | so is `v1.10.0`, which is lower as text than what was recorded before |
-//! | `v1.9.0 #TOKEN1 WHO !TOKEN=v1.10.0` | it was begun in that tenure, by WHO |
-//! | `v1.9.0 #TOKEN2 WHO !TOKEN>v1.10.0` | that tenure is over, and the work was not done |
-//! | `v1.9.0 #TOKEN3 WHO !TOKEN>v1.10.0` | it is done |
+//! | `2026-12-17` | this slot is taken; its result is unknown |
+//! | `v1.9.0 !TOKEN=v1.10.0` | the same for `v1.10.0`, which sorts below the previous record |
+//! | `v1.9.0 #TOKEN1 WHO !TOKEN=v1.10.0` | WHO started it in that tenure |
+//! | `v1.9.0 #TOKEN2 WHO !TOKEN>v1.10.0` | that tenure has ended, and the work did not succeed |
+//! | `v1.9.0 #TOKEN3 WHO !TOKEN>v1.10.0` | the work succeeded |
 //!
-//! The first two are what released versions write. They read the others as `v1.10.0` is taken, and keep what
-//! stands before the mark: the token between the two tells whose word it is. When a slot is given back, what
-//! was recorded before it counts again, in the same form.
+//! Released versions write the first two forms. They read the others as "`v1.10.0` is taken", and
+//! preserve the text before the `!` marker, so a status applies only if its token matches. Giving a
+//! slot back restores the previous slot, in the same form.
 //!
-//! **Invariant:** what stands before the marks is never lower than what versions without them would
-//! have recorded, so for them the slot is taken. The token keeps a leader that woke up too late
-//! from replacing what a later one has written.
+//! **Invariant:** the text before the markers is never lower than what versions without markers
+//! would have recorded, so they see the slot as taken. The token keeps a stale leader from
+//! overwriting a later leader's record.
 
 use std::ffi::OsStr;
 
 use nix::unistd::{Uid, User};
 use tenure_core::{CandidateId, Token, Value};
 
-/// All tokens are written with so many, so that their order is that of their bytes.
-const DIGITS: usize = 20;
-/// So much is said of who took a slot, in bytes.
-const LONGEST: usize = 200;
+/// Tokens are zero-padded to this width, so that they sort bytewise.
+const TOKEN_DIGITS: usize = 20;
+/// Maximum length of the owner field, in bytes.
+const MAX_OWNER_LEN: usize = 200;
 
-/// What became of the work of a slot.
+/// The status of a slot's run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
-    /// The version that has taken it does not say.
+pub(super) enum RunStatus {
+    /// Recorded by a version that stores no status.
     Unknown,
-    /// The work was begun, and its leader has not said how it ended.
-    Begun,
-    /// The leader that began the work is gone, or its command has failed.
-    Undone,
-    Done,
+    /// The work has started, and no result is recorded.
+    Started,
+    /// The command failed, or its leader is gone.
+    Failed,
+    Succeeded,
 }
 
-/// A text as it is recorded, taken apart.
+/// A parsed slot record.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Record<'a> {
-    /// What versions without the marks go by.
-    pub(super) front: &'a str,
-    /// The last slot that counts; empty for none.
-    pub(super) meaning: &'a str,
-    pub(super) fate: Fate,
-    /// Who took it; empty where nobody says.
-    pub(super) by: &'a str,
-    /// The text has no mark.
+pub(super) struct SlotRecord<'a> {
+    /// The prefix that versions without markers compare.
+    pub(super) legacy: &'a str,
+    /// The last taken slot; empty if there is none.
+    pub(super) slot: &'a str,
+    pub(super) status: RunStatus,
+    /// Who took the slot; empty if not recorded.
+    pub(super) owner: &'a str,
+    /// The record has no marker.
     pub(super) is_plain: bool,
 }
 
-impl<'a> Record<'a> {
-    pub(super) fn read(text: &'a str) -> Self {
-        let Some((before, token, rest)) = marked(text, " !") else {
-            let fate = Fate::Unknown;
-            return Self { front: text, meaning: text, fate, by: "", is_plain: true };
+impl<'a> SlotRecord<'a> {
+    pub(super) fn parse(text: &'a str) -> Self {
+        let Some((before, token, rest)) = split_at_marker(text, " !") else {
+            let status = RunStatus::Unknown;
+            return Self { legacy: text, slot: text, status, owner: "", is_plain: true };
         };
-        let meaning = rest.strip_prefix(['=', '>']).unwrap_or_default();
-        let said = marked(before, " #");
-        let front = said.map_or(before, |(front, ..)| front);
-        // Of another tenure, it was left there by a version that does not know of it.
-        let said = said.filter(|(_, by, _)| *by == token).map_or("", |(.., said)| said);
-        let (fate, by) = match said.split_once(' ') {
-            Some(("1", by)) => (Fate::Begun, by),
-            Some(("2", by)) => (Fate::Undone, by),
-            Some(("3", by)) => (Fate::Done, by),
-            _ => (Fate::Unknown, ""),
+        let slot = rest.strip_prefix(['=', '>']).unwrap_or_default();
+        let status_part = split_at_marker(before, " #");
+        let legacy = status_part.map_or(before, |(legacy, ..)| legacy);
+        // A status with another token is stale: an older version preserved it.
+        let status_part = status_part
+            .filter(|(_, status_token, _)| *status_token == token)
+            .map_or("", |(.., status_part)| status_part);
+        let (status, owner) = match status_part.split_once(' ') {
+            Some(("1", owner)) => (RunStatus::Started, owner),
+            Some(("2", owner)) => (RunStatus::Failed, owner),
+            Some(("3", owner)) => (RunStatus::Succeeded, owner),
+            _ => (RunStatus::Unknown, ""),
         };
-        Self { front, meaning, fate, by, is_plain: false }
+        Self { legacy, slot, status, owner, is_plain: false }
     }
 }
 
-/// What stands before a mark with a token, the token, and what follows it.
-fn marked<'a>(text: &'a str, mark: &str) -> Option<(&'a str, &'a str, &'a str)> {
-    text.match_indices(mark).find_map(|(at, mark)| {
-        let (token, rest) = text[at + mark.len()..].split_at_checked(DIGITS)?;
+/// Splits at a marker and its token. Returns the prefix, the token and the rest.
+fn split_at_marker<'a>(text: &'a str, marker: &str) -> Option<(&'a str, &'a str, &'a str)> {
+    text.match_indices(marker).find_map(|(at, marker)| {
+        let (token, rest) = text[at + marker.len()..].split_at_checked(TOKEN_DIGITS)?;
         let is_token = token.bytes().all(|digit| digit.is_ascii_digit());
-        let ends = mark == " #" || rest.starts_with(['=', '>']);
-        (is_token && ends).then_some((&text[..at], token, rest))
+        let has_suffix = marker == " #" || rest.starts_with(['=', '>']);
+        (is_token && has_suffix).then_some((&text[..at], token, rest))
     })
 }
 
-/// What one tenure writes down, from what was recorded before.
+/// The records that one tenure may write, derived from the previous record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Texts {
-    /// The tenure begins with the work.
-    pub(super) begun: String,
+pub(crate) struct EncodedRecords {
+    /// The work is starting.
+    pub(super) started: String,
     /// Nothing was started.
-    pub(super) back: String,
+    pub(super) given_back: String,
     /// The command has failed.
-    pub(super) undone: String,
-    pub(super) done: String,
+    pub(super) failed: String,
+    pub(super) succeeded: String,
 }
 
-impl Texts {
-    /// `begin` is what versions without the marks would record.
+impl EncodedRecords {
+    /// `legacy_name` is what versions without markers would record.
     pub(super) fn new(
         recorded: Option<&str>,
         token: Token,
-        (begin, meaning): (&str, &str),
-        by: &str,
+        (legacy_name, slot): (&str, &str),
+        owner: &str,
     ) -> Self {
-        let before = recorded.map(Record::read);
-        let front = match (recorded, before) {
-            (Some(text), Some(before)) if begin <= text => before.front,
-            _ => begin,
+        let previous = recorded.map(SlotRecord::parse);
+        let legacy = match (recorded, previous) {
+            (Some(text), Some(previous)) if legacy_name <= text => previous.legacy,
+            _ => legacy_name,
         };
-        let token = format!("{:0DIGITS$}", token.get());
-        // Of one tenure, whatever says more is the higher one.
-        let text = |fate, by: &str, meaning: &str| {
-            let (fate, sign) = match fate {
-                Fate::Begun => ('1', '='),
-                Fate::Undone => ('2', '>'),
-                Fate::Done => ('3', '>'),
-                Fate::Unknown => ('4', '>'),
+        let token = format!("{:0TOKEN_DIGITS$}", token.get());
+        // Within one tenure, a later status sorts higher.
+        let text = |status, owner: &str, slot: &str| {
+            let (status, sign) = match status {
+                RunStatus::Started => ('1', '='),
+                RunStatus::Failed => ('2', '>'),
+                RunStatus::Succeeded => ('3', '>'),
+                RunStatus::Unknown => ('4', '>'),
             };
-            format!("{front} #{token}{fate} {by} !{token}{sign}{meaning}")
+            format!("{legacy} #{token}{status} {owner} !{token}{sign}{slot}")
         };
-        let back = match before {
-            None => text(Fate::Unknown, "", ""),
-            Some(Record { fate: Fate::Begun, by, meaning, .. }) => text(Fate::Undone, by, meaning),
-            Some(Record { fate, by, meaning, .. }) => text(fate, by, meaning),
+        let given_back = match previous {
+            None => text(RunStatus::Unknown, "", ""),
+            Some(SlotRecord { status: RunStatus::Started, owner, slot, .. }) => {
+                text(RunStatus::Failed, owner, slot)
+            }
+            Some(SlotRecord { status, owner, slot, .. }) => text(status, owner, slot),
         };
-        // Without the marks a long name still has room.
-        let begun = text(Fate::Begun, by, meaning);
-        let begun = if begun.len() > Value::MAX_BYTES { begin.to_owned() } else { begun };
+        // Omit the markers if a long name would not fit with them.
+        let started = text(RunStatus::Started, owner, slot);
+        let started =
+            if started.len() > Value::MAX_BYTES { legacy_name.to_owned() } else { started };
         Self {
-            begun,
-            back,
-            undone: text(Fate::Undone, by, meaning),
-            done: text(Fate::Done, by, meaning),
+            started,
+            given_back,
+            failed: text(RunStatus::Failed, owner, slot),
+            succeeded: text(RunStatus::Succeeded, owner, slot),
         }
     }
 }
 
-/// Who takes a slot, for those that come later: the candidate, its user and the program. As much as a record has
-/// room for, and nothing that could be a mark.
-pub(crate) fn signature(candidate: &CandidateId, program: Option<&OsStr>) -> String {
+/// Describes who takes a slot: the candidate, its user and the program. Truncated to fit a record,
+/// and free of marker characters.
+pub(crate) fn owner_label(candidate: &CandidateId, program: Option<&OsStr>) -> String {
     let user = User::from_uid(Uid::effective()).ok().flatten();
     let user = user.map_or_else(|| Uid::effective().to_string(), |user| user.name);
     let program = program.map(OsStr::to_string_lossy).unwrap_or_default();
-    signed(&format!("{candidate}, user {user}, {program}"))
+    sanitize_owner(&format!("{candidate}, user {user}, {program}"))
 }
 
-fn signed(text: &str) -> String {
-    let plain = |it: char| if it.is_control() || it == '!' || it == '#' { '.' } else { it };
-    let mut length = 0;
-    let fits = |it: &char| {
-        length += it.len_utf8();
-        length <= LONGEST
+fn sanitize_owner(text: &str) -> String {
+    let sanitize = |character: char| {
+        if character.is_control() || character == '!' || character == '#' { '.' } else { character }
     };
-    text.chars().map(plain).take_while(fits).collect()
+    let mut length = 0;
+    let fits = |character: &char| {
+        length += character.len_utf8();
+        length <= MAX_OWNER_LEN
+    };
+    text.chars().map(sanitize).take_while(fits).collect()
 }

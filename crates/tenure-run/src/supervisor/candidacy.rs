@@ -1,5 +1,5 @@
-//! The supervisor's end of the thread that talks to the store: whether that is connected, what it
-//! is to do, and what people are told while this instance waits.
+//! The supervisor's handle to the store thread: its connection state, its commands, and the events
+//! to report while this instance waits.
 
 use std::sync::mpsc;
 
@@ -13,105 +13,111 @@ use tenure_serve::http::Leads;
 use tokio::sync::watch;
 
 use crate::{
-    contest::{self, Bell, Lease, News, Order, Orders, Shared, Voice},
     http::{self, SharedStatus},
     report::Event,
-    rivals::Rivals,
+    rivals::RivalTracker,
     settings::Settings,
-    slate::Slate,
-    store::Store,
+    shared_deadline::SharedDeadline,
+    store::StoreTarget,
+    store_thread::{
+        self, CommandSender, EventSender, Shared, SharedLease, StoreCommand, StoreEvent, Waker,
+    },
 };
 
-/// How this instance stands with its store.
+/// The state of this instance's campaign and store connection.
 pub(super) struct Candidacy {
-    store: Store,
-    bell: Bell,
-    news: mpsc::Receiver<News>,
-    orders: Orders,
-    pub(super) rivals: Rivals,
+    store: StoreTarget,
+    waker: Waker,
+    events: mpsc::Receiver<StoreEvent>,
+    commands: CommandSender,
+    pub(super) rivals: RivalTracker,
     pub(super) is_connected: bool,
-    /// False while the store does not say who leads.
+    /// False while the store cannot say who leads.
     pub(super) knows_leader: bool,
     leads: Leads,
     service: watch::Sender<Option<ServiceStatus>>,
-    contends_when_connected: bool,
-    /// Why the quorum lacks the vote of this process.
+    campaign_pending: bool,
+    /// Why the embedded node is not voting.
     pub(super) no_vote: Option<String>,
-    /// Why the store is not reached, or cannot be used.
+    /// Why the store is unreachable or unusable.
     pub(super) failure: Option<Failure>,
 }
 
 impl Candidacy {
-    /// Opens the ports for others, and starts the thread, which also answers there.
+    /// Binds the HTTP ports and starts the store thread, which also serves them.
     pub(super) fn start(
         settings: &Settings,
         id: &CandidateId,
-        lease: &Lease,
-        slate: Slate,
+        lease: &SharedLease,
+        shm: SharedDeadline,
         status: SharedStatus,
     ) -> Outcome<Self> {
-        let outside = &settings.options.outside;
-        let listener = outside.listen.as_ref().map(http::bind).transpose()?;
-        let web = outside.web.bind()?;
-        let bell = Bell::new().map_err(|error| Failure::lacking("cannot make an event", error))?;
-        let (tell, news) = mpsc::channel();
-        let (orders, ordered) = tokio::sync::mpsc::unbounded_channel();
-        let voice = Voice { news: tell, bell: bell.clone() };
+        let monitoring = &settings.options.outside;
+        let listener = monitoring.listen.as_ref().map(http::bind).transpose()?;
+        let web = monitoring.web.bind()?;
+        let waker = Waker::new()
+            .map_err(|error| Failure::out_of_resources("cannot make an event", error))?;
+        let (event_tx, events) = mpsc::channel();
+        let (commands, command_rx) = tokio::sync::mpsc::unbounded_channel();
+        let sender = EventSender { sender: event_tx, waker: waker.clone() };
         let (service, updates) = watch::channel(None);
         let leads = Leads::default();
         leads.set_work(None, false);
         let shared = Shared { lease: lease.clone(), leads: leads.clone(), updates };
-        let side = (settings.clone(), id.clone());
-        let talk = move || {
-            let (settings, id) = side;
+        let captured = (settings.clone(), id.clone());
+        let run = move || {
+            let (settings, id) = captured;
             let outcome = block_on(async {
-                // Also while it connects: until then the answer is that it is not ready.
+                // Serve while connecting, too; `/readyz` fails until then.
                 if let Some(listener) = listener {
                     http::start(listener, status);
                 }
-                voice.tell_when_late(News::Late { contends: false });
-                contest::serve(settings, id, shared, web, voice.clone(), slate, ordered).await;
+                sender.send_after_timeout(StoreEvent::Unresponsive { is_campaigning: false });
+                store_thread::serve(settings, id, shared, web, sender.clone(), shm, command_rx)
+                    .await;
                 Ok(())
             });
             if let Err(failure) = outcome {
-                voice.tell(News::Failed(failure));
+                sender.send(StoreEvent::Failed(failure));
             }
         };
         let thread = std::thread::Builder::new().name("contest".into());
-        thread.spawn(talk).map_err(|error| Failure::lacking("cannot start a thread", error))?;
+        thread
+            .spawn(run)
+            .map_err(|error| Failure::out_of_resources("cannot start a thread", error))?;
         Ok(Self {
             store: settings.store.clone(),
-            bell,
-            news,
-            orders,
-            rivals: Rivals::new(id.clone(), settings.options.who.slots > 1),
+            waker,
+            events,
+            commands,
+            rivals: RivalTracker::new(id.clone(), settings.options.who.slots > 1),
             is_connected: false,
             knows_leader: true,
             leads,
             service,
-            contends_when_connected: false,
+            campaign_pending: false,
             no_vote: None,
             failure: None,
         })
     }
 
-    /// What becomes readable when there is news.
+    /// Becomes readable when the store thread has sent an event.
     pub(super) fn source(&self) -> PollFd<'_> {
-        PollFd::new(&self.bell, PollFlags::IN)
+        PollFd::new(&self.waker, PollFlags::IN)
     }
 
-    /// Comes before a look at the lease and at the news: what happens later rings again.
-    pub(super) fn silence_bell(&self) {
-        self.bell.silence();
+    /// Call before polling the lease and the events, so that no later wakeup is lost.
+    pub(super) fn reset_waker(&self) {
+        self.waker.reset();
     }
 
-    pub(super) fn next_news(&self) -> Option<News> {
-        self.news.try_recv().ok()
+    pub(super) fn next_event(&self) -> Option<StoreEvent> {
+        self.events.try_recv().ok()
     }
 
-    /// Gives an order; says whether the thread is there to hear it.
-    pub(super) fn order(&self, order: Order) -> bool {
-        self.orders.send(order).is_ok()
+    /// Sends a command. Returns false if the store thread has exited.
+    pub(super) fn send(&self, send: StoreCommand) -> bool {
+        self.commands.send(send).is_ok()
     }
 
     /// Publishes the state of the work if `next` returns a new one, and returns the latest.
@@ -128,98 +134,100 @@ impl Candidacy {
         latest
     }
 
-    /// A campaign begins; says whether it can be ordered now.
-    pub(super) fn begin(&mut self) -> bool {
-        self.rivals.begin();
-        self.contends_when_connected |= !self.is_connected;
+    /// Starts a campaign. Returns whether its command can be sent now.
+    pub(super) fn begin_campaign(&mut self) -> bool {
+        self.rivals.on_campaign();
+        self.campaign_pending |= !self.is_connected;
         self.is_connected
     }
 
-    /// The store was reached; says whether a campaign has waited for that.
-    pub(super) fn connect(&mut self) -> bool {
+    /// Records the connection. Returns whether a campaign was waiting for it.
+    pub(super) fn on_connected(&mut self) -> bool {
         (self.is_connected, self.failure) = (true, None);
-        std::mem::take(&mut self.contends_when_connected)
+        std::mem::take(&mut self.campaign_pending)
     }
 
-    /// The store was not reached. People may have heard that this instance waits before anybody knew why.
-    pub(super) fn miss(&mut self, failure: Failure) -> Option<Event> {
+    /// Records a connection failure. If the outage was reported without a reason, reports it again.
+    pub(super) fn on_unreachable(&mut self, failure: Failure) -> Option<Event> {
         let is_first = self.failure.replace(failure).is_none();
-        (is_first && self.rivals.is_called_silent()).then(|| self.silence())
+        (is_first && self.rivals.is_outage_reported()).then(|| self.outage_event())
     }
 
-    /// A store that answers would have done so by now.
-    pub(super) fn be_late(&mut self) -> Option<Event> {
-        self.rivals.is_news_that_it_is_silent().then(|| self.silence())
+    /// The store is slow to respond.
+    pub(super) fn on_unresponsive(&mut self) -> Option<Event> {
+        self.rivals.should_report_outage().then(|| self.outage_event())
     }
 
-    /// The store says who leads, or why it does not know.
-    pub(super) fn see(&mut self, sighting: &Sighting) -> Option<Event> {
+    /// Records who leads, or why the store does not know.
+    pub(super) fn on_sighting(&mut self, sighting: &Sighting) -> Option<Event> {
         self.knows_leader = sighting.view != View::Unknown;
-        self.rivals.see(sighting);
-        self.rivals.can_explain().then(|| self.silence())
+        self.rivals.on_sighting(sighting);
+        self.rivals.has_unreported_reason().then(|| self.outage_event())
     }
 
-    /// This instance has a place in the queue.
+    /// This instance has joined the queue.
     pub(super) fn queue(&mut self, position: u32, queue: bool, waits: bool) -> Event {
-        self.rivals.queue();
-        let (rival, rests) = (self.rivals.is_seen(), self.store.rests());
-        Event::Standby { position, queue, waits, rival, rests }
+        self.rivals.on_queued();
+        let rival = self.rivals.saw_other_leader();
+        let idle_reason = self.store.idle_reason();
+        Event::Standby { position, queue, waits, rival, rests: idle_reason }
     }
 
-    /// Whether this instance waits, and somebody else was seen to lead.
+    /// Whether this instance waits, and another leader was observed.
     pub(super) fn awaits_rival(&self, settings: &Settings) -> bool {
-        !settings.options.time.no_wait && self.rivals.is_seen()
+        !settings.options.time.no_wait && self.rivals.saw_other_leader()
     }
 
-    /// This instance may not contend for now.
-    pub(super) fn refuse(&mut self, reason: String, has_twin: bool) -> Event {
-        self.rivals.refuse(&reason, has_twin);
+    /// The campaign is refused for now.
+    pub(super) fn on_refused(&mut self, reason: String, is_duplicate_id: bool) -> Event {
+        self.rivals.on_refused(&reason, is_duplicate_id);
         Event::Refused { reason }
     }
 
-    /// The quorum has the vote of this process again, or lacks it.
+    /// Records whether the embedded node is voting.
     pub(super) fn vote(&mut self, vote: Result<(), String>) -> Event {
         self.no_vote = vote.err();
         self.no_vote.clone().map_or(Event::VoteBack, |reason| Event::VoteMissing { reason })
     }
 
-    /// Takes the store's refusal for the failure of this instance, if there was one; says whether.
-    pub(super) fn fails_if_shut_out(&mut self) -> bool {
-        let failure = self.rivals.why_shut_out(&self.store.describe());
+    /// If the store denied this instance, makes that its failure and returns true.
+    pub(super) fn fail_if_denied(&mut self) -> bool {
+        let failure = self.rivals.denial_failure(&self.store.describe());
         failure.map(|failure| self.failure = Some(failure)).is_some()
     }
 
-    /// What is waited for, and why nothing comes.
-    pub(super) fn silence(&mut self) -> Event {
-        // What the instances of a quorum of their own need is said with it.
+    /// The event that says what this instance is waiting for, and why.
+    pub(super) fn outage_event(&mut self) -> Event {
+        // For an embedded node, the store's description already says what the quorum needs.
         let is_member = self.store.voters().is_some();
         let reason = match &self.failure {
             _ if is_member => None,
             Some(failure) if !self.is_connected => Some(failure.why.clone()),
-            _ => self.rivals.why_unknown(),
+            _ => self.rivals.unknown_reason(),
         };
-        self.rivals.is_explained(is_member || reason.is_some());
-        Event::Unanswered { store: self.store.awaited(), reason }
+        self.rivals.set_reason_reported(is_member || reason.is_some());
+        Event::Unanswered { store: self.store.describe_awaited(), reason }
     }
 
-    /// Why this instance was not elected although nobody else is known to lead.
-    pub(super) fn why_unelected(&self) -> Failure {
-        self.rivals.failure(&self.store.describe(), self.is_connected, self.store.rests())
+    /// The error for not being elected while no other leader is known.
+    pub(super) fn not_elected_failure(&self) -> Failure {
+        self.rivals.failure(&self.store.describe(), self.is_connected, self.store.idle_reason())
     }
 
-    /// Who does the work instead.
-    pub(super) fn who_leads(&self) -> String {
-        let among = self.store.among().map(|among| format!(" (among {among})")).unwrap_or_default();
-        format!("not elected, nothing ran: {} leads{among}", self.rivals.rival())
+    /// The message that names the other leader.
+    pub(super) fn other_leader_message(&self) -> String {
+        let among =
+            self.store.local_scope().map(|among| format!(" (among {among})")).unwrap_or_default();
+        format!("not elected, nothing ran: {} leads{among}", self.rivals.describe_rival())
     }
 
-    /// What the end of this process means for a quorum of which it is a member.
-    pub(super) fn parting_vote(&self) -> Option<String> {
+    /// The warning that this process's exit costs the quorum a vote.
+    pub(super) fn vote_loss_message(&self) -> Option<String> {
         // A process that was never connected had no node that could vote.
         let voters = self.store.voters().filter(|voters| self.is_connected && *voters > 1)?;
         let needed = voters / 2 + 1;
         Some(match &self.no_vote {
-            Some(why) => format!("this process had no vote any more ({why})"),
+            Some(reason) => format!("this process had no vote any more ({reason})"),
             None => format!(
                 "this process had one of {voters} votes, and the others need {needed} to elect a \
                  leader: \

@@ -1,4 +1,4 @@
-//! The front, as the supervisor sees it: what it handed over, what it says, and whether it lives.
+//! The supervisor's connection to the front process.
 
 use std::os::fd::{BorrowedFd, OwnedFd};
 
@@ -8,41 +8,41 @@ use rustix::{
 };
 use tenure_command::{
     error::{Exit, Failure, Outcome},
-    process::number_of,
+    process::from_pid,
 };
 
 use crate::{
-    backstop::Ward,
-    children::Inheritance,
+    backstop::BackstopPipe,
+    children::InheritedState,
     front,
-    link::{Link, Message, Receipt},
-    slate::Slate,
-    tree,
+    ipc::{IpcSocket, Message, RecvResult},
+    process_tree,
+    shared_deadline::SharedDeadline,
 };
 
-/// The process that the user started.
-pub(super) struct Front {
+/// The supervisor's handle to the front process.
+pub(super) struct FrontHandle {
     pub(super) pid: u32,
-    link: Link,
+    link: IpcSocket,
     is_alive: bool,
-    /// Becomes readable at the end of the front, where the kernel may say so.
+    /// Becomes readable when the front process exits. `None` if pidfds are unavailable.
     pidfd: Option<OwnedFd>,
 }
 
-impl Front {
-    /// Takes what the front has sent along: its surroundings for the command, the memory that both
-    /// share, and the way to the backstop.
-    pub(super) fn greet() -> Outcome<(Self, Inheritance, Slate, Ward)> {
-        let link = Link::from_stdin()
-            .map_err(|error| Failure::lacking("cannot reach the front", error))?;
+impl FrontHandle {
+    /// Receives the initial messages: the state that the command inherits, the shared memory, and
+    /// the backstop's pipe.
+    pub(super) fn handshake() -> Outcome<(Self, InheritedState, SharedDeadline, BackstopPipe)> {
+        let link = IpcSocket::from_stdin()
+            .map_err(|error| Failure::out_of_resources("cannot reach the front", error))?;
         let parent = front::parent();
-        // Some container engines forbid it. Then the end of the link alone tells of the front's.
+        // Some container engines forbid pidfds. Then only the socket's EOF signals the exit.
         let pidfd = parent.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
         let (
             Some(parent),
-            Receipt::Message(Message::Hello { terminal, blocked }, Some(stdin)),
-            Receipt::Message(Message::Slate, Some(slate)),
-        ) = (parent.filter(|_| front::parent().is_some()), link.hear(), link.hear())
+            RecvResult::Message(Message::Hello { terminal, blocked }, Some(stdin)),
+            RecvResult::Message(Message::SharedMemory, Some(shm)),
+        ) = (parent.filter(|_| front::parent().is_some()), link.try_recv(), link.try_recv())
         else {
             return Err(Failure::new(
                 Exit::Tool,
@@ -51,46 +51,55 @@ impl Front {
                 "start it again",
             ));
         };
-        let ward = Ward::new(match link.hear() {
-            Receipt::Message(Message::Backstop, pipe) => pipe,
+        let backstop = BackstopPipe::new(match link.try_recv() {
+            RecvResult::Message(Message::Backstop, pipe) => pipe,
             _ => None,
         });
-        let pid = number_of(parent);
-        // The front leads its group only if a shell with job control has started it.
-        let front_group = tree::group_of(pid).unwrap_or(pid);
-        let given = Inheritance { stdin, terminal, front: pid, front_group, blocked };
-        Ok((Self { pid, link, is_alive: true, pidfd }, given, Slate::from_file(slate), ward))
+        let pid = from_pid(parent);
+        // The front process is a group leader only if a shell with job control started it.
+        let front_group = process_tree::group_of(pid).unwrap_or(pid);
+        let inherited = InheritedState { stdin, terminal, front: pid, front_group, blocked };
+        Ok((
+            Self { pid, link, is_alive: true, pidfd },
+            inherited,
+            SharedDeadline::from_file(shm),
+            backstop,
+        ))
     }
 
-    /// What becomes readable when the front speaks or ends.
+    /// The descriptors that become readable when the front process sends a message or exits.
     pub(super) fn sources(&self) -> impl Iterator<Item = PollFd<'_>> {
         let link = self.is_alive.then(|| PollFd::new(&self.link, PollFlags::IN));
         link.into_iter().chain(self.pidfd.as_ref().map(|pidfd| PollFd::new(pidfd, PollFlags::IN)))
     }
 
-    /// The next message. The end of the front is heard once.
-    pub(super) fn hear(&mut self) -> Receipt {
-        match self.link.hear() {
-            Receipt::Closed => {
+    /// Receives the next message. Returns `Closed` only once.
+    pub(super) fn try_recv(&mut self) -> RecvResult {
+        match self.link.try_recv() {
+            RecvResult::Closed => {
                 self.pidfd = None;
-                if std::mem::take(&mut self.is_alive) { Receipt::Closed } else { Receipt::Nothing }
+                if std::mem::take(&mut self.is_alive) {
+                    RecvResult::Closed
+                } else {
+                    RecvResult::Empty
+                }
             }
-            heard => heard,
+            result => result,
         }
     }
 
-    /// A front that is gone needs no message.
-    pub(super) fn say(&self, message: &Message) {
-        self.hand(message, None);
+    /// Sends a message. Errors are ignored, because the front process may be gone.
+    pub(super) fn send(&self, message: &Message) {
+        self.send_with_fd(message, None);
     }
 
-    /// Sends a message with an open file; says whether it left.
-    pub(super) fn hand(&self, message: &Message, file: Option<BorrowedFd<'_>>) -> bool {
-        self.link.say(message, file).is_ok()
+    /// Sends a message with a descriptor, and returns whether that succeeded.
+    pub(super) fn send_with_fd(&self, message: &Message, file: Option<BorrowedFd<'_>>) -> bool {
+        self.link.send(message, file).is_ok()
     }
 
-    /// Has the front tell the service manager.
+    /// Notifies the service manager through the front process.
     pub(super) fn notify(&self, text: &str) {
-        self.say(&Message::Notify(text.to_owned()));
+        self.send(&Message::Notify(text.to_owned()));
     }
 }

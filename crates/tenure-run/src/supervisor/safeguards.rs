@@ -1,5 +1,5 @@
-//! The safeguards kill the command when the supervisor cannot: its deadman thread, the kernel's
-//! timer, the front and the backstop. All of them learn here what to kill, and by when.
+//! The safeguards kill the command when the supervisor cannot: the deadman thread, the kill timer,
+//! the front process and the backstop. This module tells them what to kill, and by when.
 
 use std::{
     os::fd::{AsFd, OwnedFd},
@@ -9,48 +9,50 @@ use std::{
 use tenure_command::error::{Failure, Outcome};
 use tenure_core::{Moment, Token};
 
-use super::front::Front;
+use super::front::FrontHandle;
 use crate::{
-    backstop::Ward,
+    backstop::BackstopPipe,
     budget::Budget,
-    cgroup::Group,
-    contest::Lease,
-    deadman::{Deadman, Fuse},
-    link::Message,
-    machine::Machine,
+    cgroup::Cgroup,
+    deadman::{Deadman, KillTimer},
+    ipc::Message,
+    machine::StateMachine,
     settings::Settings,
-    slate::Slate,
+    shared_deadline::SharedDeadline,
+    store_thread::SharedLease,
 };
 
-/// What each of them was told last.
+/// The safeguards and their current deadline.
 pub(super) struct Safeguards {
     budget: Budget,
     /// The deadline before which everything must be dead, while anything may run.
     armed: Option<Moment>,
     deadman: Deadman,
-    fuse: Fuse,
-    /// Memory that the front reads when the supervisor says nothing any more.
-    pub(super) slate: Slate,
+    kill_timer: KillTimer,
+    /// The front process reads this if the supervisor stops sending messages.
+    pub(super) shm: SharedDeadline,
     /// The front has its copy of the lock.
     lock_is_shared: bool,
-    pub(super) backstop: Ward,
-    group: Option<Group>,
+    pub(super) backstop: BackstopPipe,
+    group: Option<Cgroup>,
 }
 
 impl Safeguards {
     pub(super) fn start(
         settings: &Settings,
-        lease: &Lease,
-        slate: Slate,
-        backstop: Ward,
+        lease: &SharedLease,
+        shm: SharedDeadline,
+        backstop: BackstopPipe,
     ) -> Outcome<Self> {
         let budget = settings.budget;
-        let group = settings.options.child.cgroup.then(Group::create).transpose()?;
+        let group = settings.options.child.cgroup.then(Cgroup::create).transpose()?;
         let cgroup = group.as_ref().map(|group| group.path().to_owned());
         let deadman = Deadman::start(lease.clone(), budget, cgroup, settings.realtime)?;
-        let fuse = Fuse::new().map_err(|error| Failure::lacking("cannot make a timer", error))?;
-        let (armed, lock_is_shared) = (None, false);
-        Ok(Self { budget, armed, deadman, fuse, slate, lock_is_shared, backstop, group })
+        let kill_timer = KillTimer::new()
+            .map_err(|error| Failure::out_of_resources("cannot make a timer", error))?;
+        let armed = None;
+        let lock_is_shared = false;
+        Ok(Self { budget, armed, deadman, kill_timer, shm, lock_is_shared, backstop, group })
     }
 
     /// The control group in which everything runs, when there is one.
@@ -62,19 +64,19 @@ impl Safeguards {
         self.armed.is_some()
     }
 
-    /// Passes the deadline of the machine on, with the tenure's token and its lock.
+    /// Passes the state machine's deadline to the safeguards, with the tenure's token and lock.
     pub(super) fn arm(
         &mut self,
-        machine: &Machine,
-        front: &Front,
+        machine: &StateMachine,
+        front: &FrontHandle,
         token: Option<Token>,
         lock: Option<&OwnedFd>,
     ) {
-        let armed = machine.armed();
-        // A supervisor that kills is alive, and must live on to tell the rest. What comes after the
-        // kill is watched again, also without a renewal in between.
-        let burns = armed.filter(|_| !machine.kills());
-        self.fuse.set(burns.map(|deadline| self.budget.fuse_at(deadline)));
+        let armed = machine.armed_deadline();
+        // A supervisor that is killing is responsive, and must survive to report the outcome. The
+        // timer is rearmed after the kill, even if the deadline has not changed.
+        let timer_deadline = armed.filter(|_| !machine.is_killing());
+        self.kill_timer.set(timer_deadline.map(|deadline| self.budget.kill_timer_at(deadline)));
         if armed == self.armed {
             return;
         }
@@ -82,24 +84,24 @@ impl Safeguards {
             self.deadman.arm(armed.is_some());
         }
         self.armed = armed;
-        let until = armed.map(|deadline| self.budget.guard_at(deadline));
-        if let Err(error) = self.slate.write(until) {
+        let until = armed.map(|deadline| self.budget.front_kill_at(deadline));
+        if let Err(error) = self.shm.write(until) {
             // The front still has the messages.
             tracing::error!(%error, "cannot write to shared memory");
         }
         let Some(until) = until else {
             self.lock_is_shared = false;
-            self.backstop.names(None);
-            return front.say(&Message::Disarmed);
+            self.backstop.set_group(None);
+            return front.send(&Message::Disarmed);
         };
         let token = token.unwrap_or_default();
         let message = Message::Armed { until, token, cgroup: self.cgroup() };
         let lock = lock.filter(|_| !self.lock_is_shared);
-        self.lock_is_shared |= front.hand(&message, lock.map(AsFd::as_fd));
+        self.lock_is_shared |= front.send_with_fd(&message, lock.map(AsFd::as_fd));
     }
 
-    /// Puts the kernel's timer out: a supervisor that kills may be at it for long.
-    pub(super) fn spare_the_supervisor(&mut self) {
-        self.fuse.set(None);
+    /// Disarms the kill timer, because a hard kill can take a long time.
+    pub(super) fn disarm_kill_timer(&mut self) {
+        self.kill_timer.set(None);
     }
 }

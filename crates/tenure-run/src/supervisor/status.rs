@@ -5,15 +5,15 @@ use tenure_quorum::clock;
 
 use super::Supervisor;
 use crate::{
-    contest::Order,
-    machine::{Cause, Phase},
+    machine::{Phase, StopCause},
     settings::WorkKind,
+    store_thread::StoreCommand,
 };
 
 impl Supervisor {
     pub(super) fn publish(&self) {
         let phase = self.machine.phase();
-        let child = self.workplace.children.command();
+        let child = self.workload.children.command();
         let is_serving = match phase {
             Phase::Running | Phase::Holding => true,
             Phase::Stopping { .. } => child.is_some(),
@@ -25,7 +25,7 @@ impl Supervisor {
         status.child = child;
         status.is_serving = is_serving;
         status.service = service;
-        status.contends = phase == Phase::Contending;
+        status.is_campaigning = phase == Phase::Campaigning;
         status.connected = self.candidacy.is_connected && self.candidacy.knows_leader;
         status.no_vote.clone_from(&self.candidacy.no_vote);
     }
@@ -54,17 +54,18 @@ impl Supervisor {
     /// The command has exited by itself, and nothing of it is left. A job's result is recorded now,
     /// because a hook or `--on-exit hold` can delay the release.
     pub(super) fn finish_run(&mut self) {
-        let has_exited = self.machine.why() == Some(Cause::Exited) && self.machine.end().is_some();
+        let has_exited =
+            self.machine.cause() == Some(StopCause::Exited) && self.machine.exit_status().is_some();
         if !has_exited || std::mem::replace(&mut self.tenure.is_finished, true) {
             return;
         }
         let result = self.machine.run_result();
         if result == RunResult::Succeeded {
             // Before the release: this very instance may be elected next.
-            self.workplace.safeguards.slate.finish_slot();
+            self.workload.safeguards.shm.finish_slot();
         }
         if self.settings.work_kind() == WorkKind::Job {
-            self.order(Order::Finished(result));
+            self.send_command(StoreCommand::Finished(result));
         }
     }
 }

@@ -3,144 +3,155 @@
 use tenure_command::error::Exit;
 use tenure_core::{Sighting, View};
 
-use super::{Supervisor, words};
+use super::{Supervisor, messages};
 use crate::{
-    contest::{News, Order},
-    link::Message,
+    ipc::Message,
     machine::{Input, Phase},
     report::Event,
+    store_thread::{StoreCommand, StoreEvent},
 };
 
 impl Supervisor {
-    pub(super) fn on_news(&mut self, news: News) {
-        let (token, phase) = (self.tenure.token, self.machine.phase());
-        let (contends, waits) = (phase == Phase::Contending, !self.settings.options.time.no_wait);
+    pub(super) fn on_store_event(&mut self, event: StoreEvent) {
+        let token = self.tenure.token;
+        let phase = self.machine.phase();
+        let is_campaigning = phase == Phase::Campaigning;
+        let waits = !self.settings.options.time.no_wait;
         let Self { candidacy, report, settings, .. } = self;
-        match news {
-            News::Unreached(failure) => report.tell_each(candidacy.miss(failure)),
-            News::Connected => {
-                if candidacy.connect() && contends {
-                    self.order(Order::Contend);
+        match event {
+            StoreEvent::Unreachable(failure) => report.emit_all(candidacy.on_unreachable(failure)),
+            StoreEvent::Connected => {
+                if candidacy.on_connected() && is_campaigning {
+                    self.send_command(StoreCommand::Campaign);
                 }
             }
-            // An instance that is to end is told apart.
-            News::Late { contends } if token.is_none() && phase != Phase::Releasing => {
-                report.tell_each(candidacy.be_late());
-                // A leader of its name is not this process, which would know by now.
-                if contends {
-                    candidacy.rivals.wait_long();
-                    self.look_for_rival();
+            // A slow release has its own event.
+            StoreEvent::Unresponsive { is_campaigning }
+                if token.is_none() && phase != Phase::Releasing =>
+            {
+                report.emit_all(candidacy.on_unresponsive());
+                // By now this process would know of its own grant, so a leader with its id is a
+                // duplicate.
+                if is_campaigning {
+                    candidacy.rivals.on_grant_overdue();
+                    self.update_rival();
                 }
             }
-            // Whoever has asked for the end wonders why it does not come.
-            News::Unheard if phase == Phase::Releasing => report.tell(&candidacy.silence()),
-            // An instance that does not wait says at its end why it was not elected.
-            News::Paused if contends && waits => {
+            // Explain why the exit is slow.
+            StoreEvent::ReleaseUnacknowledged if phase == Phase::Releasing => {
+                report.emit(&candidacy.outage_event());
+            }
+            // A `--no-wait` instance reports the reason at exit instead.
+            StoreEvent::Paused if is_campaigning && waits => {
                 let election = &settings.election;
-                let reason = format!("the election is paused; tenure resume {election} ends that");
-                report.tell(&Event::Refused { reason });
+                let reason = format!("the election is paused; run tenure resume {election}");
+                report.emit(&Event::Refused { reason });
             }
-            News::Late { .. } | News::Unheard | News::Paused => {}
-            News::Waiting(position, queue) => {
-                report.tell(&candidacy.queue(position, queue, waits));
-                self.workplace.front.say(&Message::Standby);
-                self.workplace.children.queue_hook(self.occasion("standby", false));
-                self.look_for_rival();
+            StoreEvent::Unresponsive { .. }
+            | StoreEvent::ReleaseUnacknowledged
+            | StoreEvent::Paused => {}
+            StoreEvent::Waiting(position, queue) => {
+                report.emit(&candidacy.queue(position, queue, waits));
+                self.workload.front.send(&Message::Standby);
+                self.workload.children.queue_hook(self.hook_context("standby", false));
+                self.update_rival();
             }
-            News::Elected(election, token, lock) => {
-                candidacy.rivals.lead(token);
-                self.workplace.children.lock = lock;
+            StoreEvent::Elected(election, token, lock) => {
+                candidacy.rivals.on_elected(token);
+                self.workload.children.lock = lock;
                 report.election = election.clone();
                 self.tenure.begin(election, token, settings.work.is_some());
-                report.tell(&Event::Elected { token });
-                // Nothing left of the lease means that it is over already, and said so next.
-                self.input(Input::Elected(self.workplace.lease.deadline().unwrap_or_default()));
+                report.emit(&Event::Elected { token });
+                // Without a deadline the lease has already expired, and a loss event follows.
+                self.handle(Input::Elected(self.workload.lease.deadline().unwrap_or_default()));
             }
-            News::Attempt(attempt) => {
+            StoreEvent::Attempt(attempt) => {
                 self.tenure.attempt = Some(attempt);
                 let max = settings.options.job.attempts;
                 if attempt > 1 {
-                    report.tell(&Event::Retrying { attempt, max_attempts: max });
+                    report.emit(&Event::Retrying { attempt, max_attempts: max });
                 }
-                self.input(Input::AttemptsLeft(attempt < max));
+                self.handle(Input::AttemptsLeft(attempt < max));
             }
-            News::NotRecorded(reason) => report.tell(&Event::RunNotRecorded { reason }),
-            News::Slot(found, own) => {
-                if let Some((event, input)) = words::of_slot(settings, &found, own) {
-                    report.tell(&event);
-                    self.input(input);
+            StoreEvent::NotRecorded(reason) => report.emit(&Event::RunNotRecorded { reason }),
+            StoreEvent::Slot(state, is_own) => {
+                if let Some((event, input)) = messages::slot_outcome(settings, &state, is_own) {
+                    report.emit(&event);
+                    self.handle(input);
                 }
             }
-            News::GivenBack(outcome) => {
-                let (slot, reason) = (words::own_slot(settings), outcome.err());
-                report.tell(&Event::SlotGivenBack { slot, reason });
+            StoreEvent::GivenBack(outcome) => {
+                let slot = messages::own_slot(settings);
+                let reason = outcome.err();
+                report.emit(&Event::SlotGivenBack { slot, reason });
             }
-            News::TakenBefore(known) => {
-                let (slot, slot_token) = (known.slot.name.to_string(), known.slot.token);
-                report.tell(&Event::SlotAgain {
+            StoreEvent::TakenBefore(holder) => {
+                let slot = holder.slot.name.to_string();
+                let slot_token = holder.slot.token;
+                report.emit(&Event::SlotAgain {
                     slot,
                     slot_token,
-                    asked: words::own_slot(settings),
+                    asked: messages::own_slot(settings),
                 });
             }
-            News::Vote(vote) => {
-                report.tell(&candidacy.vote(vote));
+            StoreEvent::Vote(vote) => {
+                report.emit(&candidacy.vote(vote));
                 self.publish();
             }
-            News::Lost(reason) => {
+            StoreEvent::Lost(reason) => {
                 self.tenure.loss = Some(reason);
-                report.tell_each(token.map(|token| Event::Lost { token, reason }));
-                self.input(Input::Lost(self.workplace.lease.deadline()));
+                report.emit_all(token.map(|token| Event::Lost { token, reason }));
+                self.handle(Input::Lost(self.workload.lease.deadline()));
             }
-            News::HandoverAsked => {
-                report.tell_each(token.map(|token| Event::HandoverAsked { token }));
-                self.input(Input::HandoverAsked);
+            StoreEvent::HandoverRequested => {
+                report.emit_all(token.map(|token| Event::HandoverAsked { token }));
+                self.handle(Input::HandoverRequested);
             }
-            News::Refused(reason, has_twin) => {
-                report.tell(&candidacy.refuse(reason, has_twin));
-                self.look_for_rival();
+            StoreEvent::Refused(reason, is_duplicate_id) => {
+                report.emit(&candidacy.on_refused(reason, is_duplicate_id));
+                self.update_rival();
             }
-            News::ShutOut(reason) => {
-                if contends {
-                    candidacy.rivals.shut_out(&reason);
-                    if !waits && candidacy.fails_if_shut_out() {
-                        return self.input(Input::Failed);
+            StoreEvent::Denied(reason) => {
+                if is_campaigning {
+                    candidacy.rivals.on_denied(&reason);
+                    if !waits && candidacy.fail_if_denied() {
+                        return self.handle(Input::Failed);
                     }
                 }
-                report.tell(&Event::Refused { reason });
+                report.emit(&Event::Refused { reason });
             }
-            News::Failed(failure) => {
-                let silent = failure.exit == Exit::Unavailable;
+            StoreEvent::Failed(failure) => {
+                let is_unavailable = failure.exit == Exit::Unavailable;
                 candidacy.failure = Some(failure);
-                self.input(if silent { Input::NoAnswer } else { Input::Failed });
+                self.handle(if is_unavailable { Input::StoreUnavailable } else { Input::Failed });
             }
-            News::Released => self.input(Input::Released),
-            News::Seen(sighting) => self.on_sighting(&sighting),
+            StoreEvent::Released => self.handle(Input::Released),
+            StoreEvent::Seen(sighting) => self.on_sighting(&sighting),
         }
     }
 
     fn on_sighting(&mut self, sighting: &Sighting) {
-        self.report.tell_each(self.candidacy.see(sighting));
+        self.report.emit_all(self.candidacy.on_sighting(sighting));
         self.health.is_vacant = sighting.view == View::Vacant;
-        self.look_for_rival();
+        self.update_rival();
         let seen = sighting.view.leader().map(|leader| (leader.id.clone(), leader.token));
         let before = std::mem::replace(&mut self.status.lock().leader, seen.clone());
         let ((leader, leader_token), (_, before)) = (seen.unzip(), before.unzip());
         if sighting.view != View::Unknown && before != leader_token {
             let is_awaited = before.is_none() && self.candidacy.awaits_rival(&self.settings);
-            self.report.tell(&Event::Changed { leader: leader.clone(), leader_token, is_awaited });
-            self.tenure.see(leader);
-            self.workplace
+            self.report.emit(&Event::Changed { leader: leader.clone(), leader_token, is_awaited });
+            self.tenure.observe_leader(leader);
+            self.workload
                 .children
-                .queue_hook(self.occasion("change", self.tenure.token.is_some()));
+                .queue_hook(self.hook_context("change", self.tenure.token.is_some()));
         }
     }
 
-    /// An instance that does not want to wait gives up as soon as somebody else is known to lead.
-    fn look_for_rival(&mut self) {
-        self.input(Input::Rival(self.candidacy.rivals.has_rival()));
+    /// With `--no-wait`, gives up as soon as another candidate is known to lead.
+    fn update_rival(&mut self) {
+        self.handle(Input::Rival(self.candidacy.rivals.has_rival()));
         if self.settings.options.time.no_wait && self.candidacy.rivals.is_settled() {
-            self.input(Input::GiveUp);
+            self.handle(Input::GiveUp);
         }
     }
 }

@@ -1,16 +1,16 @@
-//! The present tenure of this instance, or its last one, and who else has led.
+//! The current or last tenure of this instance, and the recent leaders.
 
 use tenure_command::output::time;
 use tenure_core::{CandidateId, ElectionName, Token};
 
 use crate::{
-    environment::Occasion,
-    machine::{Cause, End, Machine},
+    environment::HookContext,
+    machine::{End, StateMachine, StopCause},
     report::Event,
 };
 
-/// What hooks, the command and people are told of the tenure.
-pub(super) struct Tenure {
+/// The tenure's state, for hooks, the command and events.
+pub(super) struct TenureState {
     id: CandidateId,
     /// With `--slots`, the one that was won.
     pub(super) election: ElectionName,
@@ -18,7 +18,7 @@ pub(super) struct Tenure {
     pub(super) token: Option<Token>,
     /// Why the tenure was lost.
     pub(super) loss: Option<&'static str>,
-    /// The tenure has taken a slot, and not begun with its work.
+    /// The tenure has taken a slot, and has not started its work.
     pub(super) is_idle: bool,
     /// The attempt at the slot.
     pub(super) attempt: Option<u16>,
@@ -26,17 +26,20 @@ pub(super) struct Tenure {
     pub(super) is_finished: bool,
     /// A refused signal has been reported.
     pub(super) is_refusal_reported: bool,
-    /// How often the command was started again, as far as people know.
+    /// The number of restarts that have been reported.
     restarts: u32,
-    /// Who was seen to lead last, and who before.
+    /// The last observed leader, and the one before it.
     leader: Option<CandidateId>,
     previous: Option<CandidateId>,
 }
 
-impl Tenure {
-    /// Before the first one.
-    pub(super) fn none(id: CandidateId, election: ElectionName) -> Self {
-        let (token, loss, leader, previous) = (None, None, None, None);
+impl TenureState {
+    /// The state before the first tenure.
+    pub(super) fn new(id: CandidateId, election: ElectionName) -> Self {
+        let token = None;
+        let loss = None;
+        let leader = None;
+        let previous = None;
         Self {
             id,
             election,
@@ -59,15 +62,15 @@ impl Tenure {
         self.is_refusal_reported = false;
     }
 
-    /// Ends the tenure; says whether nothing was started in it. An instance that gives up waiting
-    /// may have been elected just now, and not know it yet.
+    /// Ends the tenure, and returns whether nothing was started in it. An instance that gives up
+    /// waiting may have just been elected without knowing it.
     pub(super) fn end(&mut self) -> bool {
         let was_held = self.token.take().is_some();
         std::mem::take(&mut self.is_idle) || !was_held
     }
 
-    /// Notes who leads now, if anybody does.
-    pub(super) fn see(&mut self, leader: Option<CandidateId>) {
+    /// Records the current leader, if any.
+    pub(super) fn observe_leader(&mut self, leader: Option<CandidateId>) {
         if leader != self.leader {
             self.previous = self.leader.take().or(self.previous.take());
             self.leader = leader;
@@ -75,29 +78,30 @@ impl Tenure {
     }
 
     /// The event for a restart that was not reported yet.
-    pub(super) fn restart(&mut self, machine: &Machine) -> Option<Event> {
-        let (restarts, pause) = machine.rests();
-        let is_news = std::mem::replace(&mut self.restarts, restarts) != restarts && restarts > 0;
-        let (pause_ms, code) = (time::millis(pause), machine.end().map_or(0, End::code));
-        is_news.then_some(Event::Restarts { token: self.token, restarts, pause_ms, code })
+    pub(super) fn restart_event(&mut self, machine: &StateMachine) -> Option<Event> {
+        let (restarts, delay) = machine.restart_backoff();
+        let is_new = std::mem::replace(&mut self.restarts, restarts) != restarts && restarts > 0;
+        let pause_ms = time::millis(delay);
+        let code = machine.exit_status().map_or(0, End::code);
+        is_new.then_some(Event::Restarts { token: self.token, restarts, pause_ms, code })
     }
 
-    /// What something is told that is started now.
-    pub(super) fn occasion(
+    /// The context for a process that starts now.
+    pub(super) fn hook_context(
         &self,
         event: &'static str,
-        leads: bool,
-        why: Option<Cause>,
-    ) -> Occasion {
-        let last = self.leader.as_ref().filter(|id| leads && **id != self.id);
-        Occasion {
+        is_leader: bool,
+        cause: Option<StopCause>,
+    ) -> HookContext {
+        let last = self.leader.as_ref().filter(|id| is_leader && **id != self.id);
+        HookContext {
             event,
-            leads,
+            is_leader,
             election: self.election.clone(),
             token: self.token,
             leader: self.leader.clone(),
             previous: last.or(self.previous.as_ref()).cloned(),
-            reason: self.loss.or(why.map(Cause::as_str)),
+            reason: self.loss.or(cause.map(StopCause::as_str)),
             attempt: self.attempt,
             exit_code: None,
         }

@@ -1,8 +1,9 @@
-//! A call that is answered bit by bit.
+//! A server-streaming call.
 //!
-//! The connection drives it: the call has no task of its own, says nothing that nobody reads, and
-//! ends with its client. A thousand of them may hear of one change. So a call is asked only when
-//! something has happened to it, and what it says lies ready when the connection looks.
+//! The connection polls the call directly. The call has no task of its own, is subject to
+//! backpressure, and is dropped when its client disconnects. One change may fan out to a thousand
+//! calls, so a call's future is polled only after it was woken, and its frames are queued ready for
+//! the connection.
 
 use std::{
     collections::VecDeque,
@@ -16,52 +17,52 @@ use std::{
 use hyper::body::{Bytes, Frame};
 
 use super::{
-    speech::{Message, Speech, to_json, trailers},
+    encoding::{Encoding, Message, to_json, trailers},
     status::Status,
 };
 
-/// While so many bytes wait for a slow reader, the call says no more.
-const ENOUGH: usize = 64 << 10;
+/// The call is suspended while this many bytes are queued for a slow reader.
+const MAX_BUFFERED_BYTES: usize = 64 << 10;
 
-/// What a call and its connection share.
+/// State shared by a call and its connection.
 #[derive(Debug, Default)]
-struct Channel(Mutex<State>);
+struct Channel(Mutex<ChannelState>);
 
 #[derive(Debug, Default)]
-struct State {
-    /// What was said and is not sent yet.
-    said: VecDeque<Frame<Bytes>>,
-    /// Bytes in it.
+struct ChannelState {
+    /// Frames waiting to be sent.
+    frames: VecDeque<Frame<Bytes>>,
+    /// Bytes queued.
     bytes: usize,
-    /// The call has more to say.
+    /// The call is blocked on a full queue.
     is_full: bool,
-    /// Something has happened to the call since it was asked last.
+    /// The call was woken since it was last polled.
     is_woken: bool,
-    /// The connection, when it waits for the call.
-    waits: Option<Waker>,
+    /// Set while the connection waits for the call.
+    connection_waker: Option<Waker>,
 }
 
-impl State {
-    fn say(&mut self, frame: Frame<Bytes>) {
+impl ChannelState {
+    fn push(&mut self, frame: Frame<Bytes>) {
         self.bytes += frame.data_ref().map_or(0, Bytes::len);
-        self.said.push_back(frame);
+        self.frames.push_back(frame);
     }
 }
 
 impl Channel {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ChannelState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes this in as soon as there is room.
-    fn poll_say(&self, frame: &mut Option<Frame<Bytes>>) -> Poll<()> {
+    /// Queues the frame if there is capacity.
+    fn poll_send(&self, frame: &mut Option<Frame<Bytes>>) -> Poll<()> {
         let mut state = self.state();
-        if state.bytes >= ENOUGH {
+        if state.bytes >= MAX_BUFFERED_BYTES {
             state.is_full = true;
             return Poll::Pending;
         }
         if let Some(frame) = frame.take() {
-            state.say(frame);
+            state.push(frame);
         }
         Poll::Ready(())
     }
@@ -75,71 +76,71 @@ impl Wake for Channel {
     fn wake_by_ref(self: &Arc<Self>) {
         let mut state = self.state();
         state.is_woken = true;
-        let waits = state.waits.take();
+        let connection_waker = state.connection_waker.take();
         drop(state);
-        if let Some(connection) = waits {
+        if let Some(connection) = connection_waker {
             connection.wake();
         }
     }
 }
 
-/// What a client is told in one call. Only the call itself may tell and wait, none of the tasks that
-/// it begins: these would not be woken when there is room again.
+/// The sending half of a streaming call. Only the call's own future may await these methods: a task
+/// that it spawns would not be woken when capacity frees up.
 #[derive(Debug, Clone)]
-pub(super) struct Responses {
-    speech: Speech,
-    between: Arc<Channel>,
+pub(super) struct ResponseStream {
+    encoding: Encoding,
+    channel: Arc<Channel>,
 }
 
-impl Responses {
-    /// Tells one message, and waits for a slow reader. Cancel safe: it is told as a whole or not at
-    /// all.
-    pub(super) async fn tell<T: Message>(&self, message: &T) {
-        self.pass_on(self.speech.write(message)).await;
+impl ResponseStream {
+    /// Sends one message, waiting for capacity. Cancel safe: the message is queued completely or
+    /// not at all.
+    pub(super) async fn send<T: Message>(&self, message: &T) {
+        self.send_encoded(self.encoding.encode(message)).await;
     }
 
-    /// Tells what is written already.
-    pub(super) async fn pass_on(&self, written: Bytes) {
-        self.say(Frame::data(written)).await;
+    /// Sends an already encoded message.
+    pub(super) async fn send_encoded(&self, encoded: Bytes) {
+        self.send_frame(Frame::data(encoded)).await;
     }
 
-    /// Tells what is written already while the call rests, unless its reader is slow.
-    pub(super) fn post(&self, written: Bytes) -> bool {
-        let mut state = self.between.state();
-        if state.bytes >= ENOUGH {
+    /// Queues an encoded message without waking the call. Returns false if the queue is full.
+    pub(super) fn try_send(&self, encoded: Bytes) -> bool {
+        let mut state = self.channel.state();
+        if state.bytes >= MAX_BUFFERED_BYTES {
             return false;
         }
-        state.say(Frame::data(written));
-        let waits = state.waits.take();
+        state.push(Frame::data(encoded));
+        let connection_waker = state.connection_waker.take();
         drop(state);
-        if let Some(connection) = waits {
+        if let Some(connection) = connection_waker {
             connection.wake();
         }
         true
     }
 
-    async fn say(&self, frame: Frame<Bytes>) {
+    async fn send_frame(&self, frame: Frame<Bytes>) {
         let mut frame = Some(frame);
-        poll_fn(|_| self.between.poll_say(&mut frame)).await;
+        poll_fn(|_| self.channel.poll_send(&mut frame)).await;
     }
 
-    /// Waits for a slow reader.
-    pub(super) async fn has_room(&self) {
-        poll_fn(|_| self.between.poll_say(&mut None)).await;
+    /// Waits until the queue has capacity.
+    pub(super) async fn wait_for_capacity(&self) {
+        poll_fn(|_| self.channel.poll_send(&mut None)).await;
     }
 
-    pub(super) fn speech(&self) -> Speech {
-        self.speech
+    pub(super) fn encoding(&self) -> Encoding {
+        self.encoding
     }
 
     async fn end(self, result: Result<(), Status>) {
-        let last = match (self.speech, result) {
-            (Speech::Grpc, result) => Frame::trailers(trailers(result.err().as_ref())),
-            (Speech::Json, Ok(())) => return,
-            (Speech::Json, Err(status)) => {
+        let last = match (self.encoding, result) {
+            (Encoding::Grpc, result) => Frame::trailers(trailers(result.err().as_ref())),
+            (Encoding::Json, Ok(())) => return,
+            (Encoding::Json, Err(status)) => {
                 let Status { code, message } = status;
                 let http = code.as_http();
-                // Some clients join all four to a text.
+                // Some clients concatenate all four fields into one string.
                 let error = serde_json::json!({
                     "error": {
                         "grpc_code": code as i32,
@@ -151,57 +152,58 @@ impl Responses {
                 Frame::data(to_json(&error).into())
             }
         };
-        self.say(last).await;
+        self.send_frame(last).await;
     }
 }
 
-/// A call, as its connection sees it.
-pub(super) struct Call {
-    /// None once it has ended.
-    says: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
-    between: Arc<Channel>,
-    /// Wakes the call, and so the connection.
+/// The connection's handle to a streaming call.
+pub(super) struct StreamingCall {
+    /// `None` once the call has finished.
+    future: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    channel: Arc<Channel>,
+    /// Wakes the call, and through it the connection.
     waker: Waker,
 }
 
-impl Call {
+impl StreamingCall {
     pub(super) fn new<F: Future<Output = Result<(), Status>> + Send + 'static>(
-        speech: Speech,
-        call: impl FnOnce(Responses) -> F,
+        encoding: Encoding,
+        call: impl FnOnce(ResponseStream) -> F,
     ) -> Self {
-        let between = Arc::new(Channel::default());
+        let channel = Arc::new(Channel::default());
         // A new call was never polled, so it counts as woken.
-        between.state().is_woken = true;
-        let told = Responses { speech, between: between.clone() };
-        let call = call(told.clone());
+        channel.state().is_woken = true;
+        let responses = ResponseStream { encoding, channel: channel.clone() };
+        let call = call(responses.clone());
         Self {
-            says: Some(Box::pin(async move { told.end(call.await).await })),
-            waker: Waker::from(between.clone()),
-            between,
+            future: Some(Box::pin(async move { responses.end(call.await).await })),
+            waker: Waker::from(channel.clone()),
+            channel,
         }
     }
 
-    /// What the call says next; none when it has said everything.
+    /// The next frame, or `None` when the call has finished.
     pub(super) fn poll_next(&mut self, cx: &Context<'_>) -> Poll<Option<Frame<Bytes>>> {
-        let mut state = self.between.state();
-        if let Some(frame) = state.said.pop_front() {
+        let mut state = self.channel.state();
+        if let Some(frame) = state.frames.pop_front() {
             return Poll::Ready(Some(frame));
         }
-        let Some(says) = &mut self.says else { return Poll::Ready(None) };
-        if !state.waits.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
-            state.waits = Some(cx.waker().clone());
+        let Some(future) = &mut self.future else { return Poll::Ready(None) };
+        if !state.connection_waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            state.connection_waker = Some(cx.waker().clone());
         }
         state.bytes = 0;
-        let (is_full, is_woken) = (mem::take(&mut state.is_full), mem::take(&mut state.is_woken));
+        let is_full = mem::take(&mut state.is_full);
+        let is_woken = mem::take(&mut state.is_woken);
         drop(state);
         if !is_full && !is_woken {
             return Poll::Pending;
         }
-        if says.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready() {
-            self.says = None;
+        if future.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready() {
+            self.future = None;
         }
-        match self.between.state().said.pop_front() {
-            None if self.says.is_some() => Poll::Pending,
+        match self.channel.state().frames.pop_front() {
+            None if self.future.is_some() => Poll::Pending,
             next => Poll::Ready(next),
         }
     }
@@ -215,55 +217,55 @@ mod tests {
 
     use super::*;
 
-    fn next(call: &mut Call) -> Poll<Option<Frame<Bytes>>> {
+    fn next(call: &mut StreamingCall) -> Poll<Option<Frame<Bytes>>> {
         call.poll_next(&Context::from_waker(Waker::noop()))
     }
 
     #[test]
-    fn a_call_is_asked_only_when_something_has_happened_to_it() {
+    fn call_is_polled_only_after_a_wakeup() {
         let shared = Arc::new((AtomicUsize::new(0), Notify::new()));
         let inner = shared.clone();
-        let mut call = Call::new(Speech::Json, |told| async move {
-            let (asked, happened) = &*inner;
-            let mut says = Box::pin(async {
+        let mut call = StreamingCall::new(Encoding::Json, |responses| async move {
+            let (polls, notify) = &*inner;
+            let mut future = Box::pin(async {
                 for _ in 0..2 {
-                    happened.notified().await;
-                    told.pass_on(Bytes::from_static(b"news")).await;
+                    notify.notified().await;
+                    responses.send_encoded(Bytes::from_static(b"news")).await;
                 }
                 Ok(())
             });
             poll_fn(|cx| {
-                asked.fetch_add(1, Ordering::SeqCst);
-                says.as_mut().poll(cx)
+                polls.fetch_add(1, Ordering::SeqCst);
+                future.as_mut().poll(cx)
             })
             .await
         });
-        let (asked, happened) = &*shared;
-        for times in 1..=2 {
+        let (polls, notify) = &*shared;
+        for expected in 1..=2 {
             assert!(next(&mut call).is_pending() && next(&mut call).is_pending());
-            assert_eq!(asked.load(Ordering::SeqCst), times);
-            happened.notify_one();
+            assert_eq!(polls.load(Ordering::SeqCst), expected);
+            notify.notify_one();
             assert!(matches!(next(&mut call), Poll::Ready(Some(_))));
         }
         assert!(matches!(next(&mut call), Poll::Ready(None)));
-        assert_eq!(asked.load(Ordering::SeqCst), 3);
+        assert_eq!(polls.load(Ordering::SeqCst), 3);
     }
 
     #[test]
-    fn a_call_is_never_far_ahead_of_its_reader() {
+    fn slow_reader_applies_backpressure() {
         const LENGTH: usize = 1 << 10;
-        let said = Arc::new(AtomicUsize::new(0));
-        let inner = said.clone();
-        let mut call = Call::new(Speech::Json, |told| async move {
+        let sent = Arc::new(AtomicUsize::new(0));
+        let inner = sent.clone();
+        let mut call = StreamingCall::new(Encoding::Json, |responses| async move {
             while inner.fetch_add(1, Ordering::SeqCst) < 1000 {
-                told.pass_on(Bytes::from_static(&[0; LENGTH])).await;
+                responses.send_encoded(Bytes::from_static(&[0; LENGTH])).await;
             }
             Ok(())
         });
         let mut read = 0;
         while let Poll::Ready(Some(_)) = next(&mut call) {
             read += 1;
-            assert!(said.load(Ordering::SeqCst) <= read + ENOUGH / LENGTH + 1);
+            assert!(sent.load(Ordering::SeqCst) <= read + MAX_BUFFERED_BYTES / LENGTH + 1);
         }
         assert_eq!(read, 1000);
     }

@@ -1,4 +1,4 @@
-//! Who makes a call, as far as the kernel and the port can tell.
+//! The identity of a caller, as far as the kernel and the port can determine it.
 
 use std::{
     io,
@@ -9,50 +9,51 @@ use rustix::process::geteuid;
 use tenure_quorum::transport::SocketOwner;
 use tokio::net::TcpStream;
 
-/// At the other end of a connection.
+/// The peer of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Caller {
-    /// The caller's address, or the network of a caller that may have many.
-    from: IpAddr,
-    /// The user of this machine that the caller belongs to, as far as the kernel can tell.
+    /// The caller's IP address; for IPv6, its /64 network.
+    address: IpAddr,
+    /// The local uid that owns the caller's socket, if the kernel reports one.
     pub(super) user: Option<u32>,
-    /// The caller shows who it is, or nobody has to.
+    /// The caller must authenticate, or the port is configured to trust everyone.
     is_trusted: bool,
 }
 
 impl Caller {
-    /// Somebody who may do everything.
+    /// A caller with full rights.
     #[cfg(test)]
     pub(super) const TRUSTED: Self =
-        Self { from: IpAddr::V4(Ipv4Addr::LOCALHOST), user: None, is_trusted: true };
+        Self { address: IpAddr::V4(Ipv4Addr::LOCALHOST), user: None, is_trusted: true };
 
     #[cfg(test)]
-    pub(super) const ANOTHER: Self = Self { user: Some(7), ..Self::TRUSTED };
+    pub(super) const OTHER_USER: Self = Self { user: Some(7), ..Self::TRUSTED };
 
     pub(super) fn of(socket: &TcpStream, is_trusted: bool) -> io::Result<Self> {
-        let (theirs, ours) = (socket.peer_addr()?, socket.local_addr()?);
-        let ip = theirs.ip().to_canonical();
+        let peer = socket.peer_addr()?;
+        let local = socket.local_addr()?;
+        let ip = peer.ip().to_canonical();
         if !ip.is_loopback() {
-            let from = match ip {
-                // One machine may have all addresses of such a network.
+            let address = match ip {
+                // A single host may own a whole /64.
                 IpAddr::V6(ip) => (ip.to_bits() >> 64 << 64).to_be_bytes().into(),
                 ip => ip,
             };
-            return Ok(Self { from, user: None, is_trusted });
+            return Ok(Self { address, user: None, is_trusted });
         }
-        let owner = SocketOwner::of(theirs, ours);
-        // While this end is connected, the other one is no stranger's who took its port.
+        let owner = SocketOwner::of(peer, local);
+        // If this end is still connected, the peer's port was not reused by another user's socket.
         let user = owner.filter(|_| socket.peer_addr().is_ok()).map(|owner| owner.user);
-        Ok(Self { from: Ipv4Addr::LOCALHOST.into(), user, is_trusted })
+        Ok(Self { address: Ipv4Addr::LOCALHOST.into(), user, is_trusted })
     }
 
-    /// Whether this port has to find out by itself who the caller is.
-    pub(super) fn is_unknown(self) -> bool {
+    /// Whether the port must identify the caller by its uid.
+    pub(super) fn is_unauthenticated(self) -> bool {
         !self.is_trusted
     }
 
-    /// Whether every lease is as good as its own.
-    pub(super) fn may_all(self) -> bool {
+    /// Whether the caller may act on any user's lease.
+    pub(super) fn is_privileged(self) -> bool {
         let is_operator = |user| user == 0 || user == geteuid().as_raw();
         self.is_trusted || self.user.is_some_and(is_operator)
     }

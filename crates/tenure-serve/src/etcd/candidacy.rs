@@ -1,98 +1,100 @@
-//! What a caller who has gone leaves behind.
+//! Cleanup after a caller that disconnects during a campaign.
 
 use tenure_core::{
     ElectionName, Revision, SessionId, Token,
     ledger::{
         Command, Outcome, Refusal, SessionEnd,
-        records::{Blob, Condition, Keys, Operation, Property, Relation, Transaction},
+        records::{Blob, Condition, KeyRange, Operation, Property, Relation, Transaction},
     },
 };
 use tenure_quorum::client::Client;
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 use tokio::runtime::Handle;
 
-use super::{port::Port, turns::Turn};
+use super::{campaign_lock::CampaignGuard, port::Port};
 
-/// How somebody contends.
+/// What a campaign competes for: a native election or a key.
 #[derive(Debug, Clone)]
-pub(super) enum Target {
+pub(super) enum CampaignTarget {
     Name(ElectionName),
     Key(Blob),
 }
 
-/// A candidacy that is given up unless it is kept: the caller may leave at any moment.
-pub(super) struct Candidacy(Option<Contender>);
+/// Rolls the campaign back on drop unless disarmed, because the caller may disconnect at any time.
+pub(super) struct CandidacyGuard(Option<PendingCampaign>);
 
-struct Contender {
+struct PendingCampaign {
     client: Client,
     session: SessionId,
-    by: Target,
-    /// The lease was taken for this candidacy alone.
+    target: CampaignTarget,
+    /// The lease was granted only for this campaign.
     own_lease: bool,
-    /// The latest revision when the candidacy began. What the caller led before that, it goes on
-    /// leading: it was told so.
+    /// The latest revision when the campaign started. An older tenure is not rolled back: the
+    /// caller has already been told that it leads.
     since: Revision,
-    turn: Turn,
+    guard: CampaignGuard,
 }
 
 impl Port {
     pub(super) fn candidacy(
         &self,
         session: SessionId,
-        by: Target,
+        target: CampaignTarget,
         own_lease: bool,
-        turn: Turn,
-    ) -> Candidacy {
-        let (client, since) = (self.client.clone(), self.latest());
-        Candidacy(Some(Contender { client, session, by, own_lease, since, turn }))
+        guard: CampaignGuard,
+    ) -> CandidacyGuard {
+        let client = self.client.clone();
+        let since = self.latest();
+        CandidacyGuard(Some(PendingCampaign { client, session, target, own_lease, since, guard }))
     }
 }
 
-impl Candidacy {
-    /// The caller is told that it leads.
-    pub(super) fn keep(mut self) {
+impl CandidacyGuard {
+    /// Call this when the caller is about to be told that it leads.
+    pub(super) fn disarm(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Candidacy {
+impl Drop for CandidacyGuard {
     fn drop(&mut self) {
-        if let Some(left) = self.0.take()
+        if let Some(pending) = self.0.take()
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(left.give_up());
+            runtime.spawn(pending.roll_back());
         }
     }
 }
 
-impl Contender {
-    async fn give_up(self) {
-        let Self { client, session, by, own_lease, since, turn } = self;
-        // What cannot be done now ends with the lease.
-        let wish = async |command| client.wish(Wish::Command(command)).await;
-        match by {
+impl PendingCampaign {
+    async fn roll_back(self) {
+        let Self { client, session, target, own_lease, since, guard } = self;
+        // Best effort: whatever fails here is cleaned up when the lease ends.
+        let submit = async |command| client.wish(WriteRequest::Command(command)).await;
+        match target {
             _ if own_lease => {
                 let reason = SessionEnd::Closed;
-                let _ = wish(Command::CloseSession { session, reason }).await;
+                let _ = submit(Command::CloseSession { session, reason }).await;
             }
-            Target::Key(key) => {
-                let (keys, with, is) =
-                    (Keys::one(key), Property::Created(since), Relation::Greater);
+            CampaignTarget::Key(key) => {
+                let keys = KeyRange::one(key);
+                let with = Property::Created(since);
+                let is = Relation::Greater;
                 let conditions = vec![Condition::Record { keys: keys.clone(), with, is }];
                 let then = vec![Operation::Delete { keys, tell: false }];
                 let delete = Transaction { conditions, then, otherwise: Vec::new() };
-                let _ = wish(Command::Transact(delete)).await;
+                let _ = submit(Command::Transact(delete)).await;
             }
-            Target::Name(election) => {
-                // The candidate may lead by now, and nobody was told.
+            CampaignTarget::Name(election) => {
+                // The candidate may have been elected without the caller knowing.
                 let withdraw = Command::Withdraw { session, election: election.clone() };
-                if let Ok(Outcome::Refused(Refusal::Leads { token, .. })) = wish(withdraw).await
+                if let Ok(Outcome::Refused(Refusal::Leads { token, .. })) = submit(withdraw).await
                     && token > Token::from(since)
                 {
-                    let _ = wish(Command::Resign { session, election, token }).await;
+                    let _ = submit(Command::Resign { session, election, token }).await;
                 }
             }
         }
-        drop(turn);
+        drop(guard);
     }
 }

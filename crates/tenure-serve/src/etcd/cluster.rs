@@ -1,4 +1,4 @@
-//! The nodes, as clients of etcd know them: where they find another one when this is gone.
+//! The cluster and maintenance API. etcd clients use the member list to fail over to another node.
 
 use std::time::{Duration, Instant};
 
@@ -7,93 +7,94 @@ use tenure_core::{
     ledger::{
         Command,
         records::{
-            Blob, Bound, Condition, Keys, Operation, Property, Put, Query, Relation, StepDone,
-            Transaction,
+            Blob, Condition, KeyRange, Operation, OperationResult, Property, Put, Query, Relation,
+            SessionBinding, Transaction,
         },
     },
 };
 use tenure_quorum::{
     client::{Client, ClientError},
-    wire::{AboutRecords, ClusterView, Question, RecordsAnswer, RecordsReply, Reply},
+    wire::{ClientRequest, ClusterView, RecordsReply, RecordsRequest, RecordsResult, Reply},
 };
 use tokio::time::{sleep, timeout};
 
 use super::{
     hub,
-    keys::{OWN, signed},
-    messages::{Member, MemberListResponse, Only, StatusResponse},
+    keys::{RESERVED_PREFIX, signed},
+    messages::{HeaderOnlyResponse, Member, MemberListResponse, StatusResponse},
     port::Port,
     status::{Code, Status},
-    users::SECRET,
+    users::SECRET_LEN,
 };
 
-/// The version of etcd whose interface this is, as far as it goes.
+/// The etcd version whose API this port partly implements.
 pub(super) const VERSION: &str = "3.6.0";
-/// Pause before this node's address is written down again.
-const AGAIN: Duration = Duration::from_secs(1);
-/// Pause between two looks for the quorum, for callers that want to hear when it is gone, and how long it
-/// may take to answer. etcd tells them after four seconds, too.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Delay before retrying to publish or withdraw this node's address.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Interval and timeout of the quorum check for callers that require a leader. Like etcd, this
+/// reports a lost quorum after four seconds.
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Stands between the addresses of one port.
-const BETWEEN: &str = ",";
+/// Separates the client URLs of one port.
+const URL_SEPARATOR: &str = ",";
 
-/// Where the port of a node is written down.
+/// The key that holds a node's client URLs.
 fn address_key(node: &str) -> Vec<u8> {
-    [&[OWN][..], b"etcd/", node.as_bytes()].concat()
+    [&[RESERVED_PREFIX][..], b"etcd/", node.as_bytes()].concat()
 }
 
-/// Takes back what an earlier start of a node has written down: it has no such port any more, and clients
-/// that know it from another node would ask there in vain.
+/// Removes the client URLs that an earlier run of this node published. The node no longer has an
+/// etcd port, so clients that learn of it from another node's member list would fail to connect.
 pub async fn withdraw(client: &Client, node: &NodeName) {
-    let keys = Keys::one(address_key(node.as_str()));
-    let about = AboutRecords::Find { query: Query::of(keys.clone()), present: true };
+    let keys = KeyRange::one(address_key(node.as_str()));
+    let request = RecordsRequest::Find { query: Query::of(keys.clone()), present: true };
     let then = vec![Operation::Delete { keys, tell: false }];
     let delete = Command::Transact(Transaction { then, ..Transaction::default() });
     loop {
-        let done = match hub::ask(client, about.clone()).await {
-            Ok(RecordsReply { answer: RecordsAnswer::Found(found), .. }) if found.count == 0 => {
+        let result = match hub::request_records(client, request.clone()).await {
+            Ok(RecordsReply { answer: RecordsResult::Found(found), .. }) if found.count == 0 => {
                 return;
             }
             Ok(_) => client.command(delete.clone()).await.map(drop),
             Err(error) => Err(error),
         };
-        match done {
+        match result {
             Err(ClientError::Stopped) => return,
-            Err(error) => tracing::debug!("the address of an earlier port is still known: {error}"),
+            Err(error) => tracing::debug!("cannot remove the previous etcd address yet: {error}"),
             Ok(()) => {}
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
 impl Port {
-    /// Writes down where clients reach this port, for those that ask another node.
+    /// Publishes this port's client URLs, so that other nodes include it in their member list.
     pub(super) async fn announce(&self) {
         let put = Put {
             key: Blob::from(address_key(self.name.as_str())),
-            value: Some(Blob::from(&*self.urls.join(BETWEEN))),
-            session: Bound::Nothing,
+            value: Some(Blob::from(&*self.urls.join(URL_SEPARATOR))),
+            session: SessionBinding::Nothing,
             tell: false,
         };
         let announce = Transaction { then: vec![Operation::Put(put)], ..Transaction::default() };
         while let Err(status) = self.transact(announce.clone()).await {
-            tracing::debug!("the address of the port is not written down yet: {}", status.message);
-            sleep(AGAIN).await;
+            tracing::debug!("cannot publish the etcd address yet: {}", status.message);
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    /// What all ports of this cluster make tokens with. Whoever needs it first draws it.
+    /// The cluster-wide key for signing auth tokens. The first port that needs it generates it.
     pub(super) async fn secret(&self) -> Result<Blob, Status> {
-        let mut drawn = [0; SECRET];
-        getrandom::fill(&mut drawn)
+        let mut random = [0; SECRET_LEN];
+        getrandom::fill(&mut random)
             .map_err(|error| Status::new(Code::Unavailable, error.to_string()))?;
-        let key = Blob::from([&[OWN][..], b"etcd-secret"].concat());
-        let keys = Keys::one(key.clone());
-        let value = Some(Blob::from(&drawn[..]));
-        let put = Operation::Put(Put { key, value, session: Bound::Nothing, tell: false });
+        let key = Blob::from([&[RESERVED_PREFIX][..], b"etcd-secret"].concat());
+        let keys = KeyRange::one(key.clone());
+        let value = Some(Blob::from(&random[..]));
+        let put = Operation::Put(Put { key, value, session: SessionBinding::Nothing, tell: false });
         let read = Operation::Read(Query::of(keys.clone()));
-        let (with, is) = (Property::Created(Revision::default()), Relation::Equal);
+        let with = Property::Created(Revision::default());
+        let is = Relation::Equal;
         let transaction = Transaction {
             conditions: vec![Condition::Record { keys, with, is }],
             then: vec![put, read.clone()],
@@ -101,39 +102,39 @@ impl Port {
         };
         let (_, done) = self.transact(transaction).await?;
         let found = match done.steps.into_iter().next_back() {
-            Some(StepDone::Read(found)) => found.records.into_iter().next(),
+            Some(OperationResult::Read(found)) => found.records.into_iter().next(),
             _ => None,
         };
         let found = found.map(|entry| entry.record.value);
-        found.ok_or_else(|| Status::new(Code::Unknown, "tenure: an unexpected answer"))
+        found.ok_or_else(|| Status::new(Code::Unknown, "tenure: unexpected response"))
     }
 
     async fn cluster(&self) -> Result<Box<ClusterView>, Status> {
-        match self.client.ask(Question::Cluster).await? {
+        match self.client.ask(ClientRequest::Cluster).await? {
             Reply::Cluster(view) => Ok(view),
-            _ => Err(Status::new(Code::Unknown, "tenure: an unexpected answer")),
+            _ => Err(Status::new(Code::Unknown, "tenure: unexpected response")),
         }
     }
 
-    /// The nodes that have such a port.
+    /// Lists the nodes that have an etcd port.
     pub(super) async fn member_list(&self) -> Result<MemberListResponse, Status> {
-        let query = Query::of(Keys::beginning_with(&address_key("")));
-        let reply = self.ask(AboutRecords::Find { query, present: false }).await?;
-        let RecordsAnswer::Found(found) = reply.answer else {
-            return Err(Status::new(Code::Unknown, "tenure: an unexpected answer"));
+        let query = Query::of(KeyRange::beginning_with(&address_key("")));
+        let reply = self.request_records(RecordsRequest::Find { query, present: false }).await?;
+        let RecordsResult::Found(found) = reply.answer else {
+            return Err(Status::new(Code::Unknown, "tenure: unexpected response"));
         };
         let urls = |node: &NodeName| -> Option<Vec<String>> {
-            // This port's own URLs may not be written down yet.
+            // This port's own URLs may not be published yet.
             if *node == self.name {
                 return Some(self.urls.clone());
             }
             let key = address_key(node.as_str());
-            let at = found.records.binary_search_by(|entry| entry.key[..].cmp(&key)).ok()?;
-            let urls = String::from_utf8_lossy(&found.records[at].record.value);
-            Some(urls.split(BETWEEN).map(str::to_owned).collect())
+            let index = found.records.binary_search_by(|entry| entry.key[..].cmp(&key)).ok()?;
+            let urls = String::from_utf8_lossy(&found.records[index].record.value);
+            Some(urls.split(URL_SEPARATOR).map(str::to_owned).collect())
         };
         let view = self.cluster().await?;
-        // All nodes of a cluster have certificates, or none has.
+        // Either all nodes of a cluster use TLS, or none does.
         let scheme = if view.certificate.is_some() { "https" } else { "http" };
         let members = view.members.iter().filter_map(|member| {
             Some(Member {
@@ -141,51 +142,52 @@ impl Port {
                 name: member.name.to_string(),
                 peer_urls: vec![format!("{scheme}://{}", member.address)],
                 client_urls: urls(&member.name)?,
-                // Clients leave out those that are: etcd's answer next to nothing, and these everything.
+                // Clients skip learners, because etcd's serve almost nothing. Tenure's serve every
+                // call.
                 is_learner: false,
             })
         });
         let members: Vec<_> = members.collect();
-        // Go's clients ask nobody any more who have been told of nobody.
+        // After an empty member list, Go clients have no endpoints left and never recover.
         if members.is_empty() {
             return Err(Status::no_leader());
         }
         Ok(MemberListResponse { header: Some(self.header(reply.revision)), members })
     }
 
-    /// How many bytes are in all records, and how many there may be, as this node knows it: without a
-    /// quorum, people look at little else than the status.
-    async fn room(&self) -> Result<(u64, u64), Status> {
-        let reply = self.briefly(false).await?;
+    /// Bytes used by all records, and the quota. This is a local read, because status must keep
+    /// working without a quorum.
+    async fn storage_usage(&self) -> Result<(u64, u64), Status> {
+        let reply = self.read_own_address(false).await?;
         Ok((reply.bytes, reply.limits.together))
     }
 
-    /// Learns how far the quorum is, and returns when all changes of records until then have been told
-    /// here.
+    /// Reads the quorum's current revision, and waits until the hub has received all record changes
+    /// up to it.
     pub(super) async fn catch_up(&self) -> Result<(), Status> {
-        let reply = self.briefly(true).await?;
-        self.hub.reached(reply.next).await;
-        self.hub.heard(&reply);
+        let reply = self.read_own_address(true).await?;
+        self.hub.wait_for_change(reply.next).await;
+        self.hub.observe_reply(&reply);
         Ok(())
     }
 
-    /// A short answer: what every one says is enough.
-    async fn briefly(&self, present: bool) -> Result<RecordsReply, Status> {
-        let query = Query::of(Keys::one(address_key(self.name.as_str())));
-        self.ask(AboutRecords::Find { query, present }).await
+    /// A cheap read, used only for the metadata that every reply carries.
+    async fn read_own_address(&self, linearizable: bool) -> Result<RecordsReply, Status> {
+        let query = Query::of(KeyRange::one(address_key(self.name.as_str())));
+        self.request_records(RecordsRequest::Find { query, present: linearizable }).await
     }
 
-    /// Numbers for Prometheus.
-    pub(super) async fn numbers(&self) -> Result<String, Status> {
-        let (view, room) = tokio::try_join!(self.cluster(), self.room())?;
-        Ok(self.metrics.text(*view, room))
+    /// Renders the Prometheus metrics.
+    pub(super) async fn render_metrics(&self) -> Result<String, Status> {
+        let (view, usage) = tokio::try_join!(self.cluster(), self.storage_usage())?;
+        Ok(self.metrics.render(*view, usage))
     }
 
     pub(super) async fn status(&self) -> Result<StatusResponse, Status> {
         let view = self.cluster().await?;
         let status = &view.status;
         let leader = status.leader.map_or(0, tenure_core::NodeId::get);
-        let size = signed(self.room().await?.0);
+        let size = signed(self.storage_usage().await?.0);
         let errors = match leader {
             0 => vec![String::from("etcdserver: no leader")],
             _ => Vec::new(),
@@ -204,26 +206,28 @@ impl Port {
         })
     }
 
-    /// There are no alarms: what has no room is refused, and nothing else stops for it.
-    pub(super) fn alarms(&self) -> Only {
-        Only { header: Some(self.header_now()) }
+    /// There are never any alarms: a write over the quota is refused without affecting other
+    /// requests.
+    pub(super) fn alarms(&self) -> HeaderOnlyResponse {
+        HeaderOnlyResponse { header: Some(self.header_now()) }
     }
 
-    /// Whether a quorum answers.
+    /// Whether a quorum responds.
     pub(super) async fn is_healthy(&self) -> bool {
-        self.client.ask(Question::Confirm).await.is_ok()
+        self.client.ask(ClientRequest::Confirm).await.is_ok()
     }
 
-    /// Returns when no quorum answers any more. All callers that wait for that share one question.
-    pub(super) async fn without_quorum(&self) {
+    /// Waits until the quorum stops responding. All waiting callers share one check.
+    pub(super) async fn wait_for_quorum_loss(&self) {
         loop {
-            sleep(LOOK_EVERY).await;
-            let mut looked = self.looked.lock().await;
-            if looked.0.elapsed() >= LOOK_EVERY {
-                let answers = timeout(LOOK_EVERY, self.is_healthy()).await.unwrap_or(false);
-                *looked = (Instant::now(), answers);
+            sleep(QUORUM_CHECK_INTERVAL).await;
+            let mut last_check = self.last_quorum_check.lock().await;
+            if last_check.0.elapsed() >= QUORUM_CHECK_INTERVAL {
+                let is_healthy =
+                    timeout(QUORUM_CHECK_INTERVAL, self.is_healthy()).await.unwrap_or(false);
+                *last_check = (Instant::now(), is_healthy);
             }
-            if !looked.1 {
+            if !last_check.1 {
                 return;
             }
         }

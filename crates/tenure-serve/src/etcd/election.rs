@@ -1,4 +1,4 @@
-//! Elections and locks by name: the same elections that native candidates contend for.
+//! The election and lock API, mapped to the same elections that native candidates use.
 
 use std::time::{Duration, Instant};
 
@@ -6,32 +6,32 @@ use tenure_core::{
     CandidateId, ElectionName, Leader, SessionId, Token, Value, View,
     ledger::{
         Command, Outcome, Refusal, Standing,
-        records::{Entry, Keys, Query, leader_key},
+        records::{Entry, KeyRange, Query, leader_key},
     },
 };
 use tenure_quorum::{
-    client::{ClientError, Watch, Watched},
-    wire::{AboutRecords, Question, RecordsAnswer, Reply},
+    client::{ClientError, Watch, WatchEvent},
+    wire::{ClientRequest, RecordsRequest, RecordsResult, Reply},
 };
 use tokio::time::sleep;
 
 use super::{
-    by_key::LOOK_EVERY,
-    call::Responses,
+    by_key::LEASE_POLL_INTERVAL,
+    call::ResponseStream,
     caller::Caller,
-    candidacy::Target,
+    candidacy::CampaignTarget,
     keys::{key_value, lease_of, session_of, signed},
-    lease::{draw, session_length},
+    lease::{random_lease_id, session_ttl},
     messages::{
-        CampaignRequest, CampaignResponse, KeyValue, LeaderKey, LeaderRequest, LeaderResponse,
-        LockRequest, LockResponse, Only, ProclaimRequest, ResignRequest, UnlockRequest,
+        CampaignRequest, CampaignResponse, HeaderOnlyResponse, KeyValue, LeaderKey, LeaderRequest,
+        LeaderResponse, LockRequest, LockResponse, ProclaimRequest, ResignRequest, UnlockRequest,
     },
     port::Port,
     status::{Code, Status},
 };
 
-/// Length of a lease that this port takes for a caller who has none, as etcd does.
-const OWN_LEASE: Duration = Duration::from_secs(60);
+/// TTL of the lease that the port grants to a caller without one. Same as in etcd.
+const IMPLICIT_LEASE_TTL: Duration = Duration::from_secs(60);
 
 impl Port {
     pub(super) async fn campaign(
@@ -52,7 +52,7 @@ impl Port {
         Ok(LockResponse { header: Some(self.header_now()), key: leader.key })
     }
 
-    /// Waits until the lease leads, and gives up when the caller does.
+    /// Waits until the lease is elected. The campaign is rolled back if the caller disconnects.
     async fn contend(
         &self,
         caller: Caller,
@@ -61,16 +61,17 @@ impl Port {
         value: &[u8],
     ) -> Result<LeaderKey, Status> {
         let own_lease = lease == 0;
-        let lease = if own_lease { self.take_lease(caller).await? } else { lease };
+        let lease = if own_lease { self.grant_implicit_lease(caller).await? } else { lease };
         let session = session_of(lease);
-        self.check(caller, session).await?;
-        let turn = self.turns.take(session, name).await;
-        let (Ok(election), Ok(value)) = (election(name), text(value)) else {
-            return self.contend_by_key(name, lease, own_lease, value, turn).await;
+        self.check_owner(caller, session).await?;
+        let guard = self.campaign_locks.acquire(session, name).await;
+        let (Ok(election), Ok(value)) = (parse_election(name), parse_value(value)) else {
+            return self.contend_by_key(name, lease, own_lease, value, guard).await;
         };
-        let candidate = candidate(session)?;
+        let candidate = candidate_id(session)?;
         let mut watch = self.client.watch(vec![election.clone()], None).await?;
-        let candidacy = self.candidacy(session, Target::Name(election.clone()), own_lease, turn);
+        let candidacy =
+            self.candidacy(session, CampaignTarget::Name(election.clone()), own_lease, guard);
         let campaign = Command::Campaign {
             session,
             election: election.clone(),
@@ -78,14 +79,14 @@ impl Port {
             value: value.clone(),
             standing: Standing::default(),
         };
-        if !matches!(self.wish(campaign.clone()).await?, Outcome::Leading { .. }) {
+        if !matches!(self.submit(campaign.clone()).await?, Outcome::Leading { .. }) {
             tokio::select! {
-                elected = self.elected(&mut watch, session, &candidate, &campaign) => elected?,
-                lost = self.lost(session, own_lease) => return Err(lost),
+                elected = self.wait_until_elected(&mut watch, session, &candidate, &campaign) => elected?,
+                status = self.wait_for_lease_loss(session, own_lease) => return Err(status),
             }
         }
-        // While it waited, its lease may have run out with the election in its hands, or an earlier
-        // call may have given that up at another node.
+        // During the wait, the lease may have expired after being elected, or an earlier call may
+        // have resigned through another node.
         let key = leader_key(&election, session).to_vec();
         let (is_open, entry) =
             tokio::try_join!(self.lease_is_open(session), self.find_one(key.clone()))?;
@@ -98,34 +99,35 @@ impl Port {
         };
         let rev = signed(record.created.get());
         let leader = LeaderKey { name: name.to_vec(), key, rev, lease };
-        // A caller that led already may say something new.
+        // A caller that was already the leader may have passed a new value.
         let value = value.as_str().as_bytes();
         if *record.value != *value {
-            let (leader, value) = (Some(leader.clone()), value.to_vec());
+            let leader = Some(leader.clone());
+            let value = value.to_vec();
             self.proclaim(caller, ProclaimRequest { leader, value }).await?;
         }
-        candidacy.keep();
+        candidacy.disarm();
         Ok(leader)
     }
 
-    /// Waits until a lease leads.
-    async fn elected(
+    /// Waits until the lease is elected.
+    async fn wait_until_elected(
         &self,
         watch: &mut Watch,
         session: SessionId,
         candidate: &CandidateId,
         campaign: &Command,
     ) -> Result<(), Status> {
-        while let Some(news) = watch.next().await {
-            let Watched::Push(push) = news else { continue };
+        while let Some(update) = watch.next().await {
+            let WatchEvent::Push(push) = update else { continue };
             match &push.sighting.view {
                 View::Led(leader) if leader.id == *candidate && push.holder == Some(session) => {
                     return Ok(());
                 }
-                // Whoever waits would lead now. An earlier call of this lease may have broken off
-                // late, at another node, and have withdrawn it.
+                // If this lease were still queued, it would lead now. An earlier call with the same
+                // lease may have been cancelled late on another node, and have withdrawn it.
                 View::Vacant => {
-                    if matches!(self.contend_again(campaign).await?, Outcome::Leading { .. }) {
+                    if matches!(self.retry_campaign(campaign).await?, Outcome::Leading { .. }) {
                         return Ok(());
                     }
                 }
@@ -135,66 +137,69 @@ impl Port {
         Err(Status::stopped())
     }
 
-    /// Returns once it is known whether the lease contends.
-    async fn contend_again(&self, campaign: &Command) -> Result<Outcome, ClientError> {
+    /// Retries the campaign until its outcome is known.
+    async fn retry_campaign(&self, campaign: &Command) -> Result<Outcome, ClientError> {
         loop {
             match self.client.command(campaign.clone()).await {
                 Ok(outcome) => return Ok(outcome),
                 Err(error @ ClientError::Stopped) => return Err(error),
-                Err(_) => sleep(LOOK_EVERY).await,
+                Err(_) => sleep(LEASE_POLL_INTERVAL).await,
             }
         }
     }
 
-    async fn take_lease(&self, caller: Caller) -> Result<i64, Status> {
-        let lease = draw()?;
-        let ttl = session_length(OWN_LEASE)?;
-        let (session, sent) = (session_of(lease), Instant::now());
-        self.wish(Command::OpenSession { session, ttl, supersedes: None }).await?;
-        self.give(session, caller).await?;
+    async fn grant_implicit_lease(&self, caller: Caller) -> Result<i64, Status> {
+        let lease = random_lease_id()?;
+        let ttl = session_ttl(IMPLICIT_LEASE_TTL)?;
+        let session = session_of(lease);
+        let sent = Instant::now();
+        self.submit(Command::OpenSession { session, ttl, supersedes: None }).await?;
+        self.record_owner(session, caller).await?;
         self.note_renewed(session, ttl.get(), sent);
         Ok(lease)
     }
 
     pub(super) async fn lease_is_open(&self, session: SessionId) -> Result<bool, Status> {
-        let reply = self.ask(AboutRecords::Session { session, without_keys: true }).await?;
-        self.saw(reply.revision);
-        Ok(matches!(reply.answer, RecordsAnswer::Session { ttl: Some(_), .. }))
+        let reply =
+            self.request_records(RecordsRequest::Session { session, without_keys: true }).await?;
+        self.observe_revision(reply.revision);
+        Ok(matches!(reply.answer, RecordsResult::Session { ttl: Some(_), .. }))
     }
 
     pub(super) async fn proclaim(
         &self,
         caller: Caller,
         request: ProclaimRequest,
-    ) -> Result<Only, Status> {
-        let leader = present(request.leader)?;
+    ) -> Result<HeaderOnlyResponse, Status> {
+        let leader = require_leader(request.leader)?;
         self.check_leader(caller, &leader.key, session_of(leader.lease)).await?;
-        let by_name = election(&leader.name).ok().zip(text(&request.value).ok());
+        let by_name = parse_election(&leader.name).ok().zip(parse_value(&request.value).ok());
         if let Some((election, value)) = by_name {
-            let (session, token) = tenure(&leader);
+            let (session, token) = session_and_token(&leader);
             let proclaim = Command::Proclaim { session, election, token, value };
             match self.client.command(proclaim).await? {
                 Outcome::Refused(Refusal::NotLeader { .. }) => {}
                 Outcome::Refused(refusal) => return Err(refusal.into()),
-                _ => return Ok(Only { header: Some(self.header_now()) }),
+                _ => return Ok(HeaderOnlyResponse { header: Some(self.header_now()) }),
             }
         }
-        match self.proclaim_by_key(leader, request.value).await? {
-            true => Ok(Only { header: Some(self.header_now()) }),
-            false => Err(Status::new(Code::Unknown, "election: not leader")),
+        if self.proclaim_by_key(leader, request.value).await? {
+            Ok(HeaderOnlyResponse { header: Some(self.header_now()) })
+        } else {
+            Err(Status::new(Code::Unknown, "election: not leader"))
         }
     }
 
-    /// A caller that leads no more has nothing to give up, and is answered as if it had.
+    /// Succeeds without effect if the caller is no longer the leader.
     pub(super) async fn resign(
         &self,
         caller: Caller,
         request: ResignRequest,
-    ) -> Result<Only, Status> {
-        let leader = present(request.leader)?;
+    ) -> Result<HeaderOnlyResponse, Status> {
+        let leader = require_leader(request.leader)?;
         self.check_leader(caller, &leader.key, session_of(leader.lease)).await?;
-        let (session, token) = tenure(&leader);
-        let by_name = match election(&leader.name) {
+        let (session, token) = session_and_token(&leader);
+        let by_name = match parse_election(&leader.name) {
             Ok(election) => {
                 let resign = Command::Resign { session, election, token };
                 !matches!(self.client.command(resign).await?, Outcome::Refused(_))
@@ -204,17 +209,17 @@ impl Port {
         if !by_name {
             self.resign_by_key(leader).await?;
         }
-        Ok(Only { header: Some(self.header_now()) })
+        Ok(HeaderOnlyResponse { header: Some(self.header_now()) })
     }
 
     pub(super) async fn unlock(
         &self,
         caller: Caller,
         request: UnlockRequest,
-    ) -> Result<Only, Status> {
+    ) -> Result<HeaderOnlyResponse, Status> {
         let key = super::keys::key(request.key.clone())?;
         let Some(entry) = self.find_one(key.to_vec()).await? else {
-            return Ok(Only { header: Some(self.header_now()) });
+            return Ok(HeaderOnlyResponse { header: Some(self.header_now()) });
         };
         let end = request.key.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
         let leader = LeaderKey {
@@ -227,20 +232,21 @@ impl Port {
     }
 
     pub(super) async fn find_one(&self, key: Vec<u8>) -> Result<Option<Entry>, Status> {
-        let query = Query::of(Keys::one(key));
-        let reply = self.ask(AboutRecords::Find { query, present: true }).await?;
+        let query = Query::of(KeyRange::one(key));
+        let reply = self.request_records(RecordsRequest::Find { query, present: true }).await?;
         match reply.answer {
-            RecordsAnswer::Found(found) => Ok(found.records.into_iter().next()),
+            RecordsResult::Found(found) => Ok(found.records.into_iter().next()),
             _ => Ok(None),
         }
     }
 
     pub(super) async fn leader(&self, request: LeaderRequest) -> Result<LeaderResponse, Status> {
-        let Ok(election) = election(&request.name) else {
+        let Ok(election) = parse_election(&request.name) else {
             return self.leader_by_key(&request.name).await;
         };
-        self.client.ask(Question::Confirm).await?;
-        let view = match self.client.ask(Question::View { election: election.clone() }).await? {
+        self.client.ask(ClientRequest::Confirm).await?;
+        let view = match self.client.ask(ClientRequest::View { election: election.clone() }).await?
+        {
             Reply::View(sighting) => sighting.view,
             _ => View::Unknown,
         };
@@ -254,8 +260,8 @@ impl Port {
         }
     }
 
-    /// The leader as a key: that of its record when it holds a lease, and one like it for a
-    /// process.
+    /// The leader as a key-value pair: its record if it holds an etcd lease, or a synthesized one
+    /// for a native candidate.
     async fn leader_kv(
         &self,
         election: &ElectionName,
@@ -263,7 +269,7 @@ impl Port {
     ) -> Result<KeyValue, Status> {
         let key = format!("{election}/{}", leader.id).into_bytes();
         let found = self.find_one(key.clone()).await?;
-        let found = found.filter(|it| it.record.leads || it.record.session.is_some());
+        let found = found.filter(|entry| entry.record.leads || entry.record.session.is_some());
         let revision = signed(leader.token.get());
         Ok(found.map(key_value).unwrap_or_else(|| KeyValue {
             key,
@@ -275,53 +281,53 @@ impl Port {
         }))
     }
 
-    /// Tells who leads, and each change of that, until the caller leaves.
+    /// Streams the current leader and every change until the caller disconnects.
     pub(super) async fn observe(
         &self,
         request: LeaderRequest,
-        told: &Responses,
+        responses: &ResponseStream,
     ) -> Result<(), Status> {
-        let Ok(election) = election(&request.name) else {
-            return self.observe_by_key(&request.name, told).await;
+        let Ok(election) = parse_election(&request.name) else {
+            return self.observe_by_key(&request.name, responses).await;
         };
         let mut watch = self.client.watch(vec![election.clone()], None).await?;
         let mut last = None;
-        while let Some(news) = watch.next().await {
-            let Watched::Push(push) = news else { continue };
+        while let Some(update) = watch.next().await {
+            let WatchEvent::Push(push) = update else { continue };
             let View::Led(leader) = &push.sighting.view else { continue };
-            let new = Some((leader.token, leader.value.clone()));
-            if std::mem::replace(&mut last, new.clone()) == new {
+            let current = Some((leader.token, leader.value.clone()));
+            if std::mem::replace(&mut last, current.clone()) == current {
                 continue;
             }
             let kv = Some(self.leader_kv(&election, leader).await?);
             let response = LeaderResponse { header: Some(self.header_now()), kv };
-            told.tell(&response).await;
+            responses.send(&response).await;
         }
         Err(Status::stopped())
     }
 }
 
-fn election(name: &[u8]) -> Result<ElectionName, Status> {
+fn parse_election(name: &[u8]) -> Result<ElectionName, Status> {
     let name = String::from_utf8_lossy(name).into_owned();
     ElectionName::new(name).map_err(|error| Status::invalid(format!("tenure: {error}")))
 }
 
-fn text(value: &[u8]) -> Result<Value, Status> {
-    let invalid = |why: String| Status::invalid(format!("tenure: the leader's value: {why}"));
+fn parse_value(value: &[u8]) -> Result<Value, Status> {
+    let invalid = |reason: String| Status::invalid(format!("tenure: the leader's value: {reason}"));
     let text = str::from_utf8(value).map_err(|error| invalid(error.to_string()))?;
     Value::new(text).map_err(|error| invalid(error.to_string()))
 }
 
-/// A lease contends under its number, as in the key that etcd would give it.
-fn candidate(session: SessionId) -> Result<CandidateId, Status> {
+/// The candidate id of a lease is its id in hex, as in the key that etcd would create.
+fn candidate_id(session: SessionId) -> Result<CandidateId, Status> {
     let name = format!("{:x}", session.process.get());
     CandidateId::new(name).map_err(|error| Status::invalid(error.to_string()))
 }
 
-fn present(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
+fn require_leader(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
     leader.ok_or_else(|| Status::invalid("\"leader\" field must be provided"))
 }
 
-fn tenure(leader: &LeaderKey) -> (SessionId, Token) {
+fn session_and_token(leader: &LeaderKey) -> (SessionId, Token) {
     (session_of(leader.lease), Token::new(u64::try_from(leader.rev).unwrap_or(0)))
 }

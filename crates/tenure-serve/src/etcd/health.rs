@@ -1,34 +1,34 @@
-//! The service by which kubelets and load balancers ask whatever speaks gRPC for its health. As with
-//! `/livez`, they hear whether this process works: to start it again brings back no quorum.
+//! The gRPC health service, for kubelets and load balancers. Like `/livez`, it reports only process
+//! liveness: a restart would not restore a lost quorum.
 
 use std::time::Duration;
 
 use tokio::time::sleep;
 
 use super::{
-    call::Responses,
+    call::ResponseStream,
     messages::{HealthCheckRequest, HealthCheckResponse},
     port::Port,
     status::{Code, Status},
 };
-use crate::near;
+use crate::local_node;
 
 const SERVING: i32 = 1;
 const NOT_SERVING: i32 = 2;
 const SERVICE_UNKNOWN: i32 = 3;
-/// Pause between two looks for those who want to hear of changes.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// How often a health watch polls for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Port {
-    /// Whether this process works. One that starts its node again by itself has other work meanwhile.
-    pub(super) async fn works(&self) -> bool {
-        self.is_kept || near::is_alive(&self.client).await
+    /// Liveness. A process that restarts its own node has other work, so it always counts as alive.
+    pub(super) async fn is_alive(&self) -> bool {
+        self.restarts_node || local_node::is_alive(&self.client).await
     }
 
-    /// etcd has a health as a whole, and none of its services.
+    /// Like etcd, reports only overall health, not per-service health.
     async fn health_of(&self, service: &str) -> HealthCheckResponse {
         let status = match service {
-            "" if self.works().await => SERVING,
+            "" if self.is_alive().await => SERVING,
             "" => NOT_SERVING,
             _ => SERVICE_UNKNOWN,
         };
@@ -47,20 +47,20 @@ impl Port {
         }
     }
 
-    /// Tells each change until the client leaves.
+    /// Streams health changes until the client disconnects.
     pub(super) async fn watch_health(
         &self,
         request: HealthCheckRequest,
-        told: &Responses,
+        responses: &ResponseStream,
     ) -> Result<(), Status> {
         let mut last = None;
         loop {
             let health = self.health_of(&request.service).await;
             if last.as_ref() != Some(&health) {
-                told.tell(&health).await;
+                responses.send(&health).await;
                 last = Some(health);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

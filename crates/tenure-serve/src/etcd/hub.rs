@@ -1,14 +1,14 @@
-//! What changes in the records, asked from the node once for all watches.
+//! Follows record changes with a single request to the node, and fans them out to all watches.
 //!
-//! A change wakes those whose keys it touches, and now and then everybody, so that no quiet watch
-//! stays so far behind that it would have missed something. A thousand watches may wait for the same
-//! change: what comes alone is passed on to the clients of all that have heard everything before it,
-//! without waking a single one.
+//! A change wakes the watches on its key. Periodically all watches are woken, so that an idle watch
+//! never falls behind the backlog. A thousand watches may wait for the same change, so a change
+//! that arrives on its own is written directly to the clients of all up-to-date watches, without
+//! waking them.
 //!
-//! **Invariant:** a slow watch costs nobody else anything: it keeps its own place, and what it has
-//! missed here it asks the node for, which may say that it is too late.
+//! **Invariant:** a slow watch does not affect others. It keeps its own position, and fetches
+//! changes that have left the backlog from the node, which may report them as compacted.
 
-mod ears;
+mod subscriptions;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,220 +20,231 @@ use std::{
 use hyper::body::Bytes;
 use tenure_core::{
     Revision,
-    ledger::records::{Blob, Change, Changed, Forgotten, Keys, KeysEnd, Query, Record, Since},
+    ledger::records::{
+        Blob, Change, ChangeBatch, Compacted, KeyRange, Query, RangeEnd, Record, Since,
+    },
 };
 use tenure_quorum::{
     client::{Client, ClientError},
-    wire::{AboutRecords, Question, RecordsAnswer, RecordsReply, Reply},
+    wire::{ClientRequest, RecordsReply, RecordsRequest, RecordsResult, Reply},
 };
 use tokio::{sync::watch, time::sleep};
 
-pub(super) use ears::{Ear, Listener, Place, Reader};
-use ears::{Ears, Post};
+use subscriptions::{DirectDelivery, Subscriptions};
+pub(super) use subscriptions::{Subscription, WakeupQueue, WatchPosition, WatchSink};
 
-/// Writes what a reader is told of a change, in a Raft term, when everything up to a revision is
+/// Encodes a change for one watch, given the Raft term and the revision up to which everything is
 /// known.
 pub(super) type Encoder<'a> =
-    &'a (dyn Fn(&Reader, &Arc<Change>, u64, Revision) -> Bytes + Send + Sync);
+    &'a (dyn Fn(&WatchSink, &Arc<Change>, u64, Revision) -> Bytes + Send + Sync);
 
-/// Most changes that are kept here.
-const MOST: usize = 4096;
-/// Most bytes in them.
-const BYTES: usize = 8 << 20;
-/// Everybody is woken after so many changes, and after so many bytes.
-const ALL_AFTER: (usize, usize) = (MOST / 4, BYTES / 4);
-/// A watch is given about as many bytes at once: the libraries of most clients refuse a message of
-/// four megabytes, and would ask for the same one again.
-pub(super) const ENOUGH: usize = 1 << 20;
-/// Pause after a question that was not answered.
-const AGAIN: Duration = Duration::from_millis(50);
+/// Maximum number of changes in the backlog.
+const MAX_BACKLOG_CHANGES: usize = 4096;
+/// Maximum size of the backlog, in bytes.
+const MAX_BACKLOG_BYTES: usize = 8 << 20;
+/// All watches are woken after this many changes, or this many bytes.
+const WAKE_ALL_THRESHOLD: (usize, usize) = (MAX_BACKLOG_CHANGES / 4, MAX_BACKLOG_BYTES / 4);
+/// Approximate size limit of one batch. Most client libraries reject a 4 MB message, and would then
+/// request the same one again.
+pub(super) const MAX_BATCH_BYTES: usize = 1 << 20;
+/// Delay before retrying a failed request to the node.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// How far the ledger is, as far as this port was told.
+/// The ledger's position, as last reported to this port.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Progress {
-    /// The last change of all.
+    /// The latest revision.
     pub(super) revision: Revision,
     /// The Raft term.
     pub(super) term: u64,
-    /// The number of the next change of a record.
+    /// The sequence number of the next record change.
     pub(super) next: u64,
 }
 
 #[derive(Debug, Default)]
 struct Backlog {
-    /// The last changes, up to [`Progress::next`].
+    /// The most recent changes, up to [`Progress::next`].
     changes: VecDeque<Arc<Change>>,
     bytes: usize,
     progress: Progress,
-    /// Nothing is missing here from this revision on.
+    /// The backlog is complete from this revision on.
     complete_from: Revision,
-    ears: Ears,
-    /// Changes, and bytes in them, since everybody was woken.
-    unheard: (usize, usize),
-    /// How often everybody was woken.
+    subscriptions: Subscriptions,
+    /// Number and size of the changes since all watches were last woken.
+    since_wake_all: (usize, usize),
+    /// How many times all watches have been woken.
     round: u64,
 }
 
-/// The latest changes, and who waits for more.
+/// The backlog of recent changes, and the subscriptions that wait for more.
 #[derive(Debug)]
-pub(super) struct Hub {
-    known: Mutex<Backlog>,
-    news: watch::Sender<Progress>,
+pub(super) struct WatchHub {
+    backlog: Mutex<Backlog>,
+    progress_tx: watch::Sender<Progress>,
 }
 
-/// What a watch is given next.
+/// The next changes for one watch.
 #[derive(Debug)]
 pub(super) struct Batch {
     pub(super) changes: Vec<Arc<Change>>,
-    /// Everything up to this revision was given by now.
+    /// All changes up to this revision have now been returned.
     pub(super) until: Revision,
-    /// From where on to go on.
+    /// Where to continue.
     pub(super) next: Since,
-    /// Whether there may be others already.
+    /// More changes may already be available.
     pub(super) more: bool,
-    /// How often everybody was woken by then.
+    /// The wake-all round in which the batch was read.
     pub(super) round: u64,
 }
 
-impl Hub {
+impl WatchHub {
     pub(super) fn new() -> Self {
-        Self { known: Mutex::default(), news: watch::Sender::new(Progress::default()) }
+        Self { backlog: Mutex::default(), progress_tx: watch::Sender::new(Progress::default()) }
     }
 
-    fn known(&self) -> MutexGuard<'_, Backlog> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn progress(&self) -> Progress {
-        *self.news.borrow()
+        *self.progress_tx.borrow()
     }
 
-    /// Returns when the node has said for the first time how far it is.
-    pub(super) async fn begun(&self) {
-        // The sender lives as long as this.
-        let _ = self.news.subscribe().wait_for(|progress| progress.revision.get() > 0).await;
+    /// Waits for the node's first progress report.
+    pub(super) async fn wait_until_ready(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.progress_tx.subscribe().wait_for(|progress| progress.revision.get() > 0).await;
     }
 
-    /// Returns when all changes before this number have been told here.
-    pub(super) async fn reached(&self, next: u64) {
-        let _ = self.news.subscribe().wait_for(|progress| progress.next >= next).await;
+    /// Waits until all changes before this sequence number have been received.
+    pub(super) async fn wait_for_change(&self, next: u64) {
+        let _ = self.progress_tx.subscribe().wait_for(|progress| progress.next >= next).await;
     }
 
-    /// Goes on for good, or until the node has stopped.
-    pub(super) async fn follow(&self, client: &Client, write: Encoder<'_>) {
+    /// Follows the node's changes until the node stops.
+    pub(super) async fn follow(&self, client: &Client, encode: Encoder<'_>) {
         let mut since = None;
         loop {
-            let about = match since {
-                Some(since) => AboutRecords::Follow { since, keys: None },
-                // From now on.
-                None => AboutRecords::Leases,
+            let request = match since {
+                Some(since) => RecordsRequest::Follow { since, keys: None },
+                // The first request only finds the current position.
+                None => RecordsRequest::Leases,
             };
-            match ask(client, about).await {
-                Ok(reply) => since = Some(self.take_in(reply, write)),
+            match request_records(client, request).await {
+                Ok(reply) => since = Some(self.apply_reply(reply, encode)),
                 Err(ClientError::Stopped) => return,
-                Err(_) => sleep(AGAIN).await,
+                Err(_) => sleep(RETRY_DELAY).await,
             }
         }
     }
 
-    fn take_in(&self, reply: RecordsReply, write: Encoder<'_>) -> Since {
+    fn apply_reply(&self, reply: RecordsReply, encode: Encoder<'_>) -> Since {
         let RecordsReply { revision, next, term, answer, .. } = reply;
-        let (mut known, mut touched) = (self.known(), Vec::new());
-        let (next, whole) = match answer {
-            RecordsAnswer::Changed(Changed { changes, next: now }) => {
+        let mut backlog = self.backlog();
+        let mut touched = Vec::new();
+        let (next, is_complete) = match answer {
+            RecordsResult::Changed(ChangeBatch { changes, next: batch_end }) => {
                 for change in changes {
                     let bytes = change.bytes();
-                    known.bytes += bytes;
-                    known.unheard = (known.unheard.0 + 1, known.unheard.1 + bytes);
+                    backlog.bytes += bytes;
+                    backlog.since_wake_all =
+                        (backlog.since_wake_all.0 + 1, backlog.since_wake_all.1 + bytes);
                     touched.push(change.key.clone());
-                    known.changes.push_back(Arc::new(change));
+                    backlog.changes.push_back(Arc::new(change));
                 }
-                (now, now == next)
+                (batch_end, batch_end == next)
             }
-            // The first time, or when this port has missed something.
+            // The first reply, or this port has missed changes.
             _ => {
-                known.changes.clear();
-                (known.bytes, known.unheard) = (0, ALL_AFTER);
-                known.complete_from = Revision::new(revision.get() + 1);
+                backlog.changes.clear();
+                (backlog.bytes, backlog.since_wake_all) = (0, WAKE_ALL_THRESHOLD);
+                backlog.complete_from = Revision::new(revision.get() + 1);
                 (next, true)
             }
         };
-        // With changes left to ask for, this much is known.
-        let last = known.changes.back().map(|change| change.revision);
-        // What came since everybody was woken stays: quiet watches have not looked at it, and would end
-        // if the node had forgotten it, too.
-        while known.changes.len() > known.unheard.0
-            && (known.changes.len() > MOST || known.bytes > BYTES)
+        // If more changes remain to be fetched, only revisions up to this one are known.
+        let last = backlog.changes.back().map(|change| change.revision);
+        // Keep the changes since the last wake-all: idle watches have not read them yet, and would
+        // be cancelled if the node had compacted them too.
+        while backlog.changes.len() > backlog.since_wake_all.0
+            && (backlog.changes.len() > MAX_BACKLOG_CHANGES || backlog.bytes > MAX_BACKLOG_BYTES)
         {
-            // The changes of the last revision stay, however many: everybody is about to look at
-            // them, and would ask the node for them instead.
+            // Keep all changes of the last revision, however many: every watch is about to read
+            // them, and would otherwise fetch them from the node.
             let is_older = |change: &mut Arc<Change>| Some(change.revision) != last;
-            let Some(change) = known.changes.pop_front_if(is_older) else { break };
-            known.bytes -= change.bytes();
-            known.complete_from = Revision::new(change.revision.get() + 1);
+            let Some(change) = backlog.changes.pop_front_if(is_older) else { break };
+            backlog.bytes -= change.bytes();
+            backlog.complete_from = Revision::new(change.revision.get() + 1);
         }
-        let revision = if whole { revision } else { last.unwrap_or_default() };
+        let revision = if is_complete { revision } else { last.unwrap_or_default() };
         let progress = Progress {
-            revision: revision.max(known.progress.revision),
-            term: term.max(known.progress.term),
+            revision: revision.max(backlog.progress.revision),
+            term: term.max(backlog.progress.term),
             next,
         };
-        known.progress = progress;
-        if known.unheard.0 >= ALL_AFTER.0 || known.unheard.1 >= ALL_AFTER.1 {
-            known.unheard = (0, 0);
-            known.round += 1;
-            known.ears.wake_all();
+        backlog.progress = progress;
+        if backlog.since_wake_all.0 >= WAKE_ALL_THRESHOLD.0
+            || backlog.since_wake_all.1 >= WAKE_ALL_THRESHOLD.1
+        {
+            backlog.since_wake_all = (0, 0);
+            backlog.round += 1;
+            backlog.subscriptions.wake_all();
         } else {
-            // With others beside it, or of the same revision, it is told together with them.
-            let alone = known.changes.back().filter(|_| whole && touched.len() == 1);
-            let write = alone.map(|change| {
-                move |reader: &Reader| write(reader, change, progress.term, progress.revision)
+            // Deliver directly only a single change. Several changes, or those of one revision, go
+            // out as a batch.
+            let single_change =
+                backlog.changes.back().filter(|_| is_complete && touched.len() == 1);
+            let encode = single_change.map(|change| {
+                move |sink: &WatchSink| encode(sink, change, progress.term, progress.revision)
             });
-            let place = Place { next, until: progress.revision, round: known.round };
-            let post = write.as_ref().map(|write| Post { write, place });
-            touched.iter().for_each(|key| known.ears.wake(key, post.as_ref()));
+            let position = WatchPosition { next, until: progress.revision, round: backlog.round };
+            let delivery = encode.as_ref().map(|encode| DirectDelivery { encode, position });
+            touched.iter().for_each(|key| backlog.subscriptions.wake(key, delivery.as_ref()));
         }
-        self.news.send_replace(progress);
+        self.progress_tx.send_replace(progress);
         Since::Number(next)
     }
 
-    /// Takes in how far the node is, as any of its answers says: elections and leases make revisions
-    /// without a change of a record.
-    pub(super) fn heard(&self, reply: &RecordsReply) {
-        let mut known = self.known();
-        if reply.next == known.progress.next && reply.revision > known.progress.revision {
-            known.progress.revision = reply.revision;
-            self.news.send_replace(known.progress);
+    /// Advances the revision from any reply of the node: elections and leases create revisions
+    /// without changing a record.
+    pub(super) fn observe_reply(&self, reply: &RecordsReply) {
+        let mut backlog = self.backlog();
+        if reply.next == backlog.progress.next && reply.revision > backlog.progress.revision {
+            backlog.progress.revision = reply.revision;
+            self.progress_tx.send_replace(backlog.progress);
         }
     }
 
-    /// Tells something of how far the ledger is, if none of these has a change left to look at. They are
-    /// told of later changes behind it.
-    pub(super) fn tell_progress<'a>(
+    /// Reports progress, unless one of these subscriptions has unread changes. The lock ensures
+    /// that later changes are sent after the report.
+    pub(super) fn report_progress<'a>(
         &self,
-        mut ears: impl Iterator<Item = &'a Arc<Ear>>,
-        tell: impl FnOnce(Progress) -> bool,
+        mut subscriptions: impl Iterator<Item = &'a Arc<Subscription>>,
+        report: impl FnOnce(Progress) -> bool,
     ) -> Option<bool> {
-        let known = self.known();
-        (!ears.any(|ear| ear.is_woken())).then(|| tell(known.progress))
+        let backlog = self.backlog();
+        (!subscriptions.any(|subscription| subscription.is_woken()))
+            .then(|| report(backlog.progress))
     }
 
-    /// Gives these keys the records that they had at a revision: these are the ones before the change with
-    /// that number. False when not all that happened since is known here.
-    pub(super) fn undo(
+    /// Rewinds `records`, which were read just before change number `next`, to their state at
+    /// revision `past`. Returns false if the backlog does not reach back that far.
+    pub(super) fn rewind(
         &self,
-        keys: &Keys,
+        keys: &KeyRange,
         past: Revision,
         next: u64,
         records: &mut BTreeMap<Blob, Record>,
     ) -> bool {
-        let known = self.known();
-        let later = known.progress.next.saturating_sub(next);
-        let count = usize::try_from(later).ok().and_then(|it| known.changes.len().checked_sub(it));
-        let Some(count) = count.filter(|_| past.get() + 1 >= known.complete_from.get()) else {
+        let backlog = self.backlog();
+        let later = backlog.progress.next.saturating_sub(next);
+        let count =
+            usize::try_from(later).ok().and_then(|later| backlog.changes.len().checked_sub(later));
+        let Some(count) = count.filter(|_| past.get() + 1 >= backlog.complete_from.get()) else {
             return false;
         };
-        let since = known.changes.range(..count).rev().take_while(|change| change.revision > past);
+        let since =
+            backlog.changes.range(..count).rev().take_while(|change| change.revision > past);
         for change in since.filter(|change| keys.contain(&change.key)) {
             match &change.before {
                 Some(record) => records.insert(change.key.clone(), record.clone()),
@@ -243,103 +254,119 @@ impl Hub {
         true
     }
 
-    /// How often everybody was woken.
+    /// How many times all watches have been woken.
     pub(super) fn round(&self) -> u64 {
-        self.known().round
+        self.backlog().round
     }
 
-    /// What is woken when something of these keys changes, by its number. It must be there before
-    /// anything is looked for.
-    pub(super) fn ear(&self, keys: &Keys, listener: &Arc<Listener>, number: i64) -> Arc<Ear> {
-        self.known().ears.add(keys, listener, number)
+    /// Subscribes to changes of these keys under the given id. Subscribe before the first read, or
+    /// a wakeup may be lost.
+    pub(super) fn subscribe(
+        &self,
+        keys: &KeyRange,
+        wakeups: &Arc<WakeupQueue>,
+        number: i64,
+    ) -> Arc<Subscription> {
+        self.backlog().subscriptions.add(keys, wakeups, number)
     }
 
-    /// Lets a watch rest that has heard of everything before this, if nothing has come since.
-    pub(super) fn rest(&self, ear: &Ear, since: Since, reader: Reader) {
-        let known = self.known();
-        let Progress { revision, next, .. } = known.progress;
+    /// Parks a watch for direct delivery, if it has read everything in the backlog.
+    pub(super) fn park(&self, subscription: &Subscription, since: Since, sink: WatchSink) {
+        let backlog = self.backlog();
+        let Progress { revision, next, .. } = backlog.progress;
         let is_at_end = match since {
-            // The node may have told it more than is known here.
+            // A watch that fetched from the node may be ahead of the backlog.
             Since::Number(number) => number == next,
             Since::Revision(first) => first.get() == revision.get() + 1,
         };
         if is_at_end {
-            ear.rest(reader);
+            subscription.park(sink);
         }
     }
 
-    /// Returns with the next changes of these keys that `is_it` takes for what was waited for, or
-    /// when it is not known whether there were any.
+    /// Waits for a change of these keys that matches `predicate`. Also returns if changes may have
+    /// been missed.
     pub(super) async fn wait(
         &self,
         client: &Client,
         mut since: Since,
-        keys: &Keys,
-        is_it: impl Fn(&Change) -> bool,
+        keys: &KeyRange,
+        predicate: impl Fn(&Change) -> bool,
     ) {
-        let (listener, mut woken) = (Arc::default(), Vec::new());
-        let ear = self.ear(keys, &listener, 0);
+        let wakeups = Arc::default();
+        let mut woken = Vec::new();
+        let subscription = self.subscribe(keys, &wakeups, 0);
         loop {
-            ear.listen();
-            let batch = match self.look(since, keys) {
+            subscription.rearm();
+            let batch = match self.read_backlog(since, keys) {
                 Some(batch) => batch,
                 None => match self.fetch(client, since, keys, Revision::default()).await {
                     Ok(Ok(batch)) => batch,
                     _ => return,
                 },
             };
-            if batch.changes.iter().any(|change| is_it(change)) {
+            if batch.changes.iter().any(|change| predicate(change)) {
                 return;
             }
             since = batch.next;
             if !batch.more {
-                poll_fn(|cx| listener.poll_woken(cx, &mut woken)).await;
+                poll_fn(|cx| wakeups.poll_woken(cx, &mut woken)).await;
             }
         }
     }
 
-    /// The next changes of these keys, from the node: they are no longer known here. Without any, it
-    /// says after a while how far it is. Those up to a revision may be known to the caller. An error
-    /// is [`ClientError::Stopped`]: after any other one, the node is asked again.
+    /// Fetches changes that have left the backlog from the node. If there are none, the node
+    /// eventually replies with its position. `known_until` is the revision up to which the caller
+    /// has seen changes. The only error is [`ClientError::Stopped`]; all others are retried.
     pub(super) async fn fetch(
         &self,
         client: &Client,
         since: Since,
-        keys: &Keys,
-        known: Revision,
-    ) -> Result<Result<Batch, Forgotten>, ClientError> {
+        keys: &KeyRange,
+        known_until: Revision,
+    ) -> Result<Result<Batch, Compacted>, ClientError> {
         loop {
-            let about = AboutRecords::Follow { since, keys: Some(keys.clone()) };
-            match ask(client, about).await {
-                Ok(RecordsReply { answer: RecordsAnswer::Changed(changed), .. }) => {
+            let request = RecordsRequest::Follow { since, keys: Some(keys.clone()) };
+            match request_records(client, request).await {
+                Ok(RecordsReply { answer: RecordsResult::Changed(changed), .. }) => {
                     let last = changed.changes.last().map(|change| change.revision);
                     let changes = changed.changes.into_iter().map(Arc::new).collect();
-                    let (until, next) = (last.unwrap_or_default(), Since::Number(changed.next));
+                    let until = last.unwrap_or_default();
+                    let next = Since::Number(changed.next);
                     let round = self.round();
                     return Ok(Ok(Batch { changes, until, next, more: true, round }));
                 }
-                Ok(RecordsReply { answer: RecordsAnswer::Forgotten(forgotten), .. }) => {
-                    return Ok(self.nothing_new(client, keys, known).await.ok_or(forgotten));
+                Ok(RecordsReply { answer: RecordsResult::Forgotten(forgotten), .. }) => {
+                    return Ok(self
+                        .batch_if_unchanged(client, keys, known_until)
+                        .await
+                        .ok_or(forgotten));
                 }
                 Err(error @ ClientError::Stopped) => return Err(error),
-                Ok(_) | Err(_) => sleep(AGAIN).await,
+                Ok(_) | Err(_) => sleep(RETRY_DELAY).await,
             }
         }
     }
 
-    /// Although changes are forgotten, a single key that is there and was not written since has not
-    /// changed. So whoever waits for the end of a record, as candidates do for days, need not begin
-    /// anew when a connection breaks.
-    async fn nothing_new(&self, client: &Client, keys: &Keys, known: Revision) -> Option<Batch> {
-        if keys.end != KeysEnd::Alone {
+    /// Even after compaction, a single key that exists with an old enough mod revision is known to
+    /// be unchanged. So a client that waits for a key's deletion, as candidates do for days, can
+    /// resume its watch after a reconnect.
+    async fn batch_if_unchanged(
+        &self,
+        client: &Client,
+        keys: &KeyRange,
+        known_until: Revision,
+    ) -> Option<Batch> {
+        if keys.end != RangeEnd::Alone {
             return None;
         }
-        let about = AboutRecords::Find { query: Query::of(keys.clone()), present: false };
-        let reply = ask(client, about).await.ok()?;
-        let RecordsAnswer::Found(found) = reply.answer else { return None };
-        let is_same = found.records.first().is_some_and(|entry| entry.record.changed <= known);
-        // A node that was started again may not have come so far yet.
-        (is_same && reply.revision >= known).then(|| Batch {
+        let request = RecordsRequest::Find { query: Query::of(keys.clone()), present: false };
+        let reply = request_records(client, request).await.ok()?;
+        let RecordsResult::Found(found) = reply.answer else { return None };
+        let is_unchanged =
+            found.records.first().is_some_and(|entry| entry.record.changed <= known_until);
+        // A restarted node may not have caught up yet.
+        (is_unchanged && reply.revision >= known_until).then(|| Batch {
             changes: Vec::new(),
             until: reply.revision,
             next: Since::Number(reply.next),
@@ -348,34 +375,37 @@ impl Hub {
         })
     }
 
-    /// What is known here, or the first part of it; none when some of it is not.
-    pub(super) fn look(&self, since: Since, keys: &Keys) -> Option<Batch> {
-        let known = self.known();
-        let Progress { revision: until, next: end, .. } = known.progress;
-        let first = end.checked_sub(known.changes.len() as u64)?;
-        let at = match since {
-            Since::Revision(revision) if revision < known.complete_from => return None,
+    /// Reads the next batch from the backlog. `None` if the backlog does not reach back that far.
+    pub(super) fn read_backlog(&self, since: Since, keys: &KeyRange) -> Option<Batch> {
+        let backlog = self.backlog();
+        let Progress { revision: until, next: end, .. } = backlog.progress;
+        let first = end.checked_sub(backlog.changes.len() as u64)?;
+        let start = match since {
+            Since::Revision(revision) if revision < backlog.complete_from => return None,
             Since::Revision(revision) => {
-                known.changes.partition_point(|change| change.revision < revision)
+                backlog.changes.partition_point(|change| change.revision < revision)
             }
             Since::Number(number) => {
-                usize::try_from(number.checked_sub(first)?).ok()?.min(known.changes.len())
+                usize::try_from(number.checked_sub(first)?).ok()?.min(backlog.changes.len())
             }
         };
         let next = match since {
             Since::Number(number) => Since::Number(number.max(end)),
-            // The revision that was asked for is still to come.
+            // The requested revision is in the future.
             Since::Revision(revision) if revision > until => since,
             Since::Revision(_) => Since::Number(end),
         };
-        let round = known.round;
+        let round = backlog.round;
         let mut batch = Batch { changes: Vec::new(), until, next, more: false, round };
-        let (mut bytes, numbers) = (0, first + at as u64..);
-        let wanted = known.changes.range(at..).zip(numbers);
+        let mut bytes = 0;
+        let numbers = first + start as u64..;
+        let wanted = backlog.changes.range(start..).zip(numbers);
         for (change, number) in wanted.filter(|(change, _)| keys.contain(&change.key)) {
-            // The changes of one revision are told together.
+            // Never split the changes of one revision across batches.
             let last = batch.changes.last().map(|change| change.revision);
-            if let Some(last) = last.filter(|last| bytes >= ENOUGH && *last != change.revision) {
+            if let Some(last) =
+                last.filter(|last| bytes >= MAX_BATCH_BYTES && *last != change.revision)
+            {
                 return Some(Batch {
                     until: last,
                     next: Since::Number(number),
@@ -390,9 +420,12 @@ impl Hub {
     }
 }
 
-/// Asks the node about records.
-pub(super) async fn ask(client: &Client, about: AboutRecords) -> Result<RecordsReply, ClientError> {
-    match client.ask(Question::Records(about)).await? {
+/// Sends a records request to the node.
+pub(super) async fn request_records(
+    client: &Client,
+    request: RecordsRequest,
+) -> Result<RecordsReply, ClientError> {
+    match client.ask(ClientRequest::Records(request)).await? {
         Reply::Records(reply) => Ok(*reply),
         reply => Err(ClientError::unexpected(&reply)),
     }

@@ -1,42 +1,42 @@
-//! How etcd writes its messages as JSON: 64-bit numbers and bytes as text, defaults left out, and
-//! names of fields in either spelling when they come in.
+//! etcd's JSON mapping: 64-bit integers and bytes are strings, defaults are omitted, and input
+//! field names may be camelCase or snake_case.
 
 use serde::{Deserialize, Deserializer, Serializer, de::DeserializeOwned};
 use serde_json::{Map, Value};
 
-/// What is left out.
+/// Fields with their default value are omitted.
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Reads a message: `requestPut` is `request_put`, and null is as good as nothing.
+/// Parses a message. `requestPut` is accepted for `request_put`, and null means absent.
 pub(super) fn read<T: DeserializeOwned + Default>(text: &[u8]) -> Result<T, serde_json::Error> {
     if text.trim_ascii().is_empty() {
         return Ok(T::default());
     }
-    serde_json::from_value(plain(serde_json::from_slice(text)?))
+    serde_json::from_value(normalize(serde_json::from_slice(text)?))
 }
 
 /// Like [`read`], for a message that was parsed already.
-pub(super) fn understand<T: DeserializeOwned>(message: Value) -> Result<T, serde_json::Error> {
-    serde_json::from_value(plain(message))
+pub(super) fn from_value<T: DeserializeOwned>(message: Value) -> Result<T, serde_json::Error> {
+    serde_json::from_value(normalize(message))
 }
 
-fn plain(value: Value) -> Value {
+fn normalize(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
             let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
             let fields: Map<_, _> =
-                fields.map(|(name, value)| (snake(&name), plain(value))).collect();
+                fields.map(|(name, value)| (to_snake_case(&name), normalize(value))).collect();
             Value::Object(fields)
         }
-        Value::Array(all) => Value::Array(all.into_iter().map(plain).collect()),
+        Value::Array(items) => Value::Array(items.into_iter().map(normalize).collect()),
         value => value,
     }
 }
 
-/// `requestPut` as `request_put`; `ID` and `TTL` stay.
-fn snake(name: &str) -> String {
+/// Converts `requestPut` to `request_put`; `ID` and `TTL` are unchanged.
+fn to_snake_case(name: &str) -> String {
     if name.starts_with(|first: char| first.is_ascii_uppercase()) {
         return name.to_owned();
     }
@@ -50,7 +50,7 @@ fn snake(name: &str) -> String {
     snake
 }
 
-/// 64-bit numbers: text when they go out, either when they come in.
+/// 64-bit integers: written as strings, read from strings or numbers.
 pub(super) mod number {
     use core::{fmt::Display, str::FromStr};
 
@@ -96,49 +96,50 @@ pub(super) mod bytes {
     }
 }
 
-/// Several of them.
+/// A list of base64 byte strings.
 pub(super) mod many_bytes {
     use super::{Deserialize, Deserializer, Serializer, base64};
 
     pub(in crate::etcd) fn serialize<S: Serializer>(
-        all: &[Vec<u8>],
+        items: &[Vec<u8>],
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(all.iter().map(|bytes| base64::encode(bytes)))
+        serializer.collect_seq(items.iter().map(|bytes| base64::encode(bytes)))
     }
 
     pub(in crate::etcd) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Vec<Vec<u8>>, D::Error> {
-        let all = Vec::<String>::deserialize(deserializer)?;
-        all.iter().map(|text| base64::decode(text)).collect()
+        let items = Vec::<String>::deserialize(deserializer)?;
+        items.iter().map(|text| base64::decode(text)).collect()
     }
 }
 
 pub(super) mod base64 {
     use serde::de::Error;
 
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
     pub(in crate::etcd) fn encode(bytes: &[u8]) -> String {
         let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-        for three in bytes.chunks(3) {
-            let at = |index: usize| u32::from(three.get(index).copied().unwrap_or(0));
-            let bits = at(0) << 16 | at(1) << 8 | at(2);
+        for chunk in bytes.chunks(3) {
+            let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or(0));
+            let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
             for letter in 0..4 {
                 let index = (bits >> (18 - 6 * letter)) & 63;
-                let is_there = letter <= three.len();
-                text.push(if is_there { char::from(LETTERS[index as usize]) } else { '=' });
+                let has_data = letter <= chunk.len();
+                text.push(if has_data { char::from(ALPHABET[index as usize]) } else { '=' });
             }
         }
         text
     }
 
-    /// Both alphabets, with or without the padding.
+    /// Accepts the standard and the URL-safe alphabet, with or without padding.
     pub(in crate::etcd) fn decode<E: Error>(text: &str) -> Result<Vec<u8>, E> {
         let letters = text.trim_end_matches('=').as_bytes();
         let mut bytes = Vec::with_capacity(letters.len() * 3 / 4);
-        let (mut bits, mut count) = (0_u32, 0);
+        let mut bits = 0_u32;
+        let mut count = 0;
         for letter in letters {
             let value = match letter {
                 b'A'..=b'Z' => letter - b'A',
@@ -162,21 +163,22 @@ pub(super) mod base64 {
     }
 }
 
-/// Choices: their names when they go out, names or numbers when they come in.
-fn choice<E: serde::de::Error>(value: &Value, names: &[&str]) -> Result<i32, E> {
+/// Enums: written as names, read from names or numbers.
+fn parse_enum<E: serde::de::Error>(value: &Value, names: &[&str]) -> Result<i32, E> {
     let found = match value {
-        Value::String(name) => names.iter().position(|it| it == name),
+        Value::String(name) => names.iter().position(|known| known == name),
         Value::Number(number) => number.as_u64().and_then(|number| usize::try_from(number).ok()),
         _ => None,
     };
-    let found = found.filter(|index| *index < names.len()).and_then(|it| i32::try_from(it).ok());
+    let found =
+        found.filter(|index| *index < names.len()).and_then(|index| i32::try_from(index).ok());
     found.ok_or_else(|| E::custom(format!("{value} is none of {}", names.join(", "))))
 }
 
 macro_rules! choices {
     ($($name:ident: $($choice:literal)*;)*) => {$(
         pub(super) mod $name {
-            use super::{Deserialize, Deserializer, Serializer, Value, choice};
+            use super::{Deserialize, Deserializer, Serializer, Value, parse_enum};
 
             const NAMES: &[&str] = &[$($choice),*];
 
@@ -194,7 +196,7 @@ macro_rules! choices {
             pub(in crate::etcd) fn deserialize<'de, D: Deserializer<'de>>(
                 deserializer: D,
             ) -> Result<i32, D::Error> {
-                choice(&Value::deserialize(deserializer)?, NAMES)
+                parse_enum(&Value::deserialize(deserializer)?, NAMES)
             }
         }
     )*};
@@ -208,24 +210,24 @@ choices! {
     event_type: "PUT" "DELETE";
 }
 
-/// What a watch leaves out.
+/// Watch filters.
 pub(super) mod filters {
-    use super::{Deserialize, Deserializer, Serializer, Value, choice};
+    use super::{Deserialize, Deserializer, Serializer, Value, parse_enum};
 
     const NAMES: &[&str] = &["NOPUT", "NODELETE"];
 
     pub(in crate::etcd) fn serialize<S: Serializer>(
-        all: &[i32],
+        items: &[i32],
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(all)
+        serializer.collect_seq(items)
     }
 
     pub(in crate::etcd) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Vec<i32>, D::Error> {
-        let all = Vec::<Value>::deserialize(deserializer)?;
-        all.iter().map(|value| choice(value, NAMES)).collect()
+        let items = Vec::<Value>::deserialize(deserializer)?;
+        items.iter().map(|value| parse_enum(value, NAMES)).collect()
     }
 }
 
@@ -235,7 +237,7 @@ mod tests {
 
     /// `etcdctl` shows the id of a lease in hexadecimal.
     #[test]
-    fn the_id_of_a_lease_in_hexadecimal_is_told_from_nonsense() {
+    fn hex_lease_id_error_asks_for_decimal() {
         let error = super::read::<LeaseRequest>(br#"{"ID":"7727defec83bb555"}"#).unwrap_err();
         assert!(error.to_string().contains("64 bits in decimal"), "{error}");
         assert_eq!(super::read::<LeaseRequest>(br#"{"ID":"77"}"#).unwrap().id, 77);

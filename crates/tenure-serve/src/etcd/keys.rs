@@ -1,59 +1,64 @@
-//! Keys, leases and numbers as clients of etcd write them, and as the ledger has them.
+//! Conversions of keys, leases and integers between etcd's types and the ledger's.
 
 use tenure_core::{
     SessionId,
-    ledger::records::{Blob, Entry, Keys, KeysEnd},
+    ledger::records::{Blob, Entry, KeyRange, RangeEnd},
 };
 
 use super::{messages::KeyValue, status::Status};
 
-/// Numbers of a ledger stay far below the half of what fits.
+/// Ledger counters stay far below `i64::MAX`.
 pub(super) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// The session that a lease is.
+/// The session behind a lease id.
 pub(super) fn session_of(lease: i64) -> SessionId {
     SessionId::lease(lease.cast_unsigned())
 }
 
-/// The lease that a session is; none when it belongs to a process.
+/// The lease id of a session, or 0 for a native session.
 pub(super) fn lease_of(session: Option<SessionId>) -> i64 {
-    session.filter(|it| it.is_lease()).map_or(0, |session| session.process.get().cast_signed())
+    session
+        .filter(|session| session.is_lease())
+        .map_or(0, |session| session.process.get().cast_signed())
 }
 
-/// Keys that begin so are this port's own: clients neither see nor write them.
-pub(super) const OWN: u8 = 0;
+/// Keys with this first byte are internal: clients can neither read nor write them.
+pub(super) const RESERVED_PREFIX: u8 = 0;
 
-/// The keys that a client means.
-pub(super) fn keys(key: &[u8], end: &[u8]) -> Result<Keys, Status> {
+/// Converts a client's `key` and `range_end` to a key range.
+pub(super) fn parse_range(key: &[u8], end: &[u8]) -> Result<KeyRange, Status> {
     if key.is_empty() {
         return Err(Status::invalid("etcdserver: key is not provided"));
     }
-    let is_own = key[0] == OWN;
+    let is_reserved = key[0] == RESERVED_PREFIX;
     let end = match end {
-        [] if is_own => return Err(reserved()),
-        [] => KeysEnd::Alone,
-        [OWN] => KeysEnd::Open,
-        end => KeysEnd::Below(Blob::from(end)),
+        [] if is_reserved => return Err(reserved_key_error()),
+        [] => RangeEnd::Alone,
+        [RESERVED_PREFIX] => RangeEnd::Open,
+        end => RangeEnd::Below(Blob::from(end)),
     };
-    Ok(Keys { first: Blob::from(if is_own { &[OWN + 1][..] } else { key }), end })
+    Ok(KeyRange {
+        first: Blob::from(if is_reserved { &[RESERVED_PREFIX + 1][..] } else { key }),
+        end,
+    })
 }
 
-/// The key that a client writes.
+/// Validates a key that a client wants to write.
 pub(super) fn key(key: Vec<u8>) -> Result<Blob, Status> {
     match key.first() {
         None => Err(Status::invalid("etcdserver: key is not provided")),
-        Some(&OWN) => Err(reserved()),
+        Some(&RESERVED_PREFIX) => Err(reserved_key_error()),
         Some(_) => Ok(Blob::from(key)),
     }
 }
 
-fn reserved() -> Status {
+fn reserved_key_error() -> Status {
     Status::invalid("tenure: keys that begin with a zero byte are reserved")
 }
 
-/// A record as clients of etcd know it.
+/// Converts a record to etcd's key-value message.
 pub(super) fn key_value(entry: Entry) -> KeyValue {
     let Entry { key, record } = entry;
     KeyValue {

@@ -1,21 +1,22 @@
-//! Reading and writing keys.
+//! The KV API: range, put, delete, transactions and compaction.
 
 use tenure_core::{
     Revision,
     ledger::records::{
-        Bound, Condition, Done, Entry, Found, Keys, MAX_STEPS, Operation, Property, Put, Query,
-        RecordRefusal, Relation, Since, SortBy, StepDone, Transaction,
+        Condition, Entry, KeyRange, MAX_STEPS, Operation, OperationResult, Property, Put, Query,
+        QueryResult, RecordRefusal, Relation, SessionBinding, Since, SortBy, Transaction,
+        TransactionResult,
     },
 };
-use tenure_quorum::wire::{AboutRecords, RecordsAnswer};
+use tenure_quorum::wire::{RecordsRequest, RecordsResult};
 
 use super::{
     caller::Caller,
-    keys::{key, key_value, keys, session_of, signed},
+    keys::{key, key_value, parse_range, session_of, signed},
     messages::{
-        CompactionRequest, Compare, DeleteRangeRequest, DeleteRangeResponse, Header, Only,
-        PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseOp, TxnRequest,
-        TxnResponse,
+        CompactionRequest, Compare, DeleteRangeRequest, DeleteRangeResponse, Header,
+        HeaderOnlyResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
+        ResponseOp, TxnRequest, TxnResponse,
     },
     port::Port,
     status::{Code, Status},
@@ -23,52 +24,59 @@ use super::{
 
 impl Port {
     pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
-        let (past, query) = (request.revision, query(&request)?);
-        let find = |present| AboutRecords::Find { query: query.clone(), present };
-        let mut reply = self.ask(find(!request.serializable)).await?;
+        let past = request.revision;
+        let query = query(&request)?;
+        let find =
+            |linearizable| RecordsRequest::Find { query: query.clone(), present: linearizable };
+        let mut reply = self.request_records(find(!request.serializable)).await?;
         if past > signed(reply.revision.get()) && request.serializable {
-            // Another node may have told of a revision that this one has not come to.
-            reply = self.ask(find(true)).await?;
+            // The client may have seen a revision on another node that this one has not applied
+            // yet.
+            reply = self.request_records(find(true)).await?;
         }
         if past > signed(reply.revision.get()) {
             return Err(future_revision());
         }
         let header = self.header(reply.revision);
-        // Only the present is kept; an older revision will do if nothing has changed since.
+        // Only the current state is stored. It also serves an older revision if nothing has changed
+        // since.
         let is_past = past > 0 && past < signed(reply.changed.get());
         let found = match reply.answer {
             _ if is_past
-                && !self.are_same_since(&query.keys, revision_of(past), reply.next).await =>
+                && !self.unchanged_since(&query.keys, revision_of(past), reply.next).await =>
             {
-                self.as_it_was(&query, revision_of(past)).await?
+                self.find_at_revision(&query, revision_of(past)).await?
             }
-            RecordsAnswer::Found(found) => found,
-            _ => return Err(Status::new(Code::Unknown, "tenure: an unexpected answer")),
+            RecordsResult::Found(found) => found,
+            _ => return Err(Status::new(Code::Unknown, "tenure: unexpected response")),
         };
         Ok(found_response(found, header))
     }
 
-    /// Whether these keys are known to have been the same from a revision up to a change.
-    async fn are_same_since(&self, keys: &Keys, past: Revision, next: u64) -> bool {
-        self.hub.reached(next).await;
+    /// Whether these keys are known to be unchanged from revision `past` up to change number
+    /// `next`.
+    async fn unchanged_since(&self, keys: &KeyRange, past: Revision, next: u64) -> bool {
+        self.hub.wait_for_change(next).await;
         let since = Since::Revision(Revision::new(past.get() + 1));
-        self.hub.look(since, keys).is_some_and(|batch| batch.changes.is_empty())
+        self.hub.read_backlog(since, keys).is_some_and(|batch| batch.changes.is_empty())
     }
 
-    /// The answer to a query at an earlier revision: this port knows what was there before each of the last
-    /// changes.
-    async fn as_it_was(&self, query: &Query, past: Revision) -> Result<Found, Status> {
-        let all = Query::of(query.keys.clone());
-        let reply = self.ask(AboutRecords::Find { query: all, present: true }).await?;
-        self.hub.reached(reply.next).await;
-        let RecordsAnswer::Found(found) = reply.answer else {
-            return Err(Status::new(Code::Unknown, "tenure: an unexpected answer"));
+    /// Runs a query at an earlier revision, by undoing the changes in the hub's backlog.
+    async fn find_at_revision(&self, query: &Query, past: Revision) -> Result<QueryResult, Status> {
+        let whole_range = Query::of(query.keys.clone());
+        let reply = self
+            .request_records(RecordsRequest::Find { query: whole_range, present: true })
+            .await?;
+        self.hub.wait_for_change(reply.next).await;
+        let RecordsResult::Found(found) = reply.answer else {
+            return Err(Status::new(Code::Unknown, "tenure: unexpected response"));
         };
         let records = found.records.into_iter().map(|Entry { key, record }| (key, record));
         let mut records = records.collect();
-        match self.hub.undo(&query.keys, past, reply.next, &mut records) {
-            true => Ok(query.answer(&records)),
-            false => Err(Status::compacted()),
+        if self.hub.rewind(&query.keys, past, reply.next, &mut records) {
+            Ok(query.answer(&records))
+        } else {
+            Err(Status::compacted())
         }
     }
 
@@ -77,13 +85,13 @@ impl Port {
         caller: Caller,
         request: PutRequest,
     ) -> Result<PutResponse, Status> {
-        let (revision, step) = self.one(caller, put(request)?).await?;
+        let (revision, step) = self.apply_one(caller, put(request)?).await?;
         match step {
-            StepDone::Put { before } => Ok(PutResponse {
+            OperationResult::Put { before } => Ok(PutResponse {
                 header: Some(self.header(revision)),
                 prev_kv: before.map(key_value),
             }),
-            _ => Err(Status::new(Code::Unknown, "tenure: an unexpected answer")),
+            _ => Err(Status::new(Code::Unknown, "tenure: unexpected response")),
         }
     }
 
@@ -92,27 +100,27 @@ impl Port {
         caller: Caller,
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, Status> {
-        let (revision, step) = self.one(caller, delete(&request)?).await?;
+        let (revision, step) = self.apply_one(caller, delete(&request)?).await?;
         match step {
-            StepDone::Deleted { count, before } => Ok(DeleteRangeResponse {
+            OperationResult::Deleted { count, before } => Ok(DeleteRangeResponse {
                 header: Some(self.header(revision)),
                 deleted: signed(count),
                 prev_kvs: before.into_iter().map(key_value).collect(),
             }),
-            _ => Err(Status::new(Code::Unknown, "tenure: an unexpected answer")),
+            _ => Err(Status::new(Code::Unknown, "tenure: unexpected response")),
         }
     }
 
-    async fn one(
+    async fn apply_one(
         &self,
         caller: Caller,
         operation: Operation,
-    ) -> Result<(Revision, StepDone), Status> {
+    ) -> Result<(Revision, OperationResult), Status> {
         let transaction = Transaction { then: vec![operation], ..Transaction::default() };
         let (revision, done) = self.transact_for(caller, transaction).await?;
         let step = done.steps.into_iter().next();
         step.map(|step| (revision, step))
-            .ok_or_else(|| Status::new(Code::Unknown, "tenure: an unexpected answer"))
+            .ok_or_else(|| Status::new(Code::Unknown, "tenure: unexpected response"))
     }
 
     pub(super) async fn txn(
@@ -120,11 +128,13 @@ impl Port {
         caller: Caller,
         request: TxnRequest,
     ) -> Result<TxnResponse, Status> {
-        if only_reads(&request) {
-            return self.read(request.success).await;
+        if is_stale_read(&request) {
+            return self.read_ranges(request.success).await;
         }
-        let newest = newest_read(&request);
-        if newest > 0 && newest > signed(self.ask(AboutRecords::Leases).await?.revision.get()) {
+        let newest = max_read_revision(&request);
+        if newest > 0
+            && newest > signed(self.request_records(RecordsRequest::Leases).await?.revision.get())
+        {
             return Err(future_revision());
         }
         let transaction = transaction(request, MAX_STEPS)?;
@@ -132,31 +142,35 @@ impl Port {
         Ok(done_response(done, &self.header(revision), true))
     }
 
-    /// Reads without a transaction: Go's software transactions read all but their first key at the
-    /// revision of that one, and what need not be the present is known without a quorum.
-    async fn read(&self, steps: Vec<RequestOp>) -> Result<TxnResponse, Status> {
-        let (mut responses, mut present) = (Vec::new(), 0);
+    /// Serves a read-only transaction without going through the log. Go's STM reads every key after
+    /// the first at that key's revision, and serializable reads need no quorum.
+    async fn read_ranges(&self, steps: Vec<RequestOp>) -> Result<TxnResponse, Status> {
+        let mut responses = Vec::new();
+        let mut current_revision = 0;
         for mut range in steps.into_iter().filter_map(|step| step.request_range) {
-            // All that are to be new are of one revision.
-            range.revision = if range.revision > 0 { range.revision } else { present };
-            let is_new = range.revision == 0;
-            let mut read = self.range(range).await?;
-            read.header = read.header.as_ref().map(Header::within);
-            if let Some(header) = read.header.as_ref().filter(|_| is_new) {
-                present = header.revision;
+            // All reads of the latest state must see the same revision.
+            range.revision = if range.revision > 0 { range.revision } else { current_revision };
+            let reads_latest = range.revision == 0;
+            let mut response = self.range(range).await?;
+            response.header = response.header.as_ref().map(Header::nested);
+            if let Some(header) = response.header.as_ref().filter(|_| reads_latest) {
+                current_revision = header.revision;
             }
-            responses.push(ResponseOp { response_range: Some(read), ..ResponseOp::default() });
+            responses.push(ResponseOp { response_range: Some(response), ..ResponseOp::default() });
         }
         Ok(TxnResponse { header: Some(self.header_now()), succeeded: true, responses })
     }
 
-    /// There is nothing to compact: no old revisions are kept.
-    pub(super) async fn compact(&self, request: CompactionRequest) -> Result<Only, Status> {
-        let reply = self.ask(AboutRecords::Leases).await?;
+    /// A no-op, because old revisions are not stored.
+    pub(super) async fn compact(
+        &self,
+        request: CompactionRequest,
+    ) -> Result<HeaderOnlyResponse, Status> {
+        let reply = self.request_records(RecordsRequest::Leases).await?;
         if request.revision > signed(reply.revision.get()) {
             return Err(future_revision());
         }
-        Ok(Only { header: Some(self.header(reply.revision)) })
+        Ok(HeaderOnlyResponse { header: Some(self.header(reply.revision)) })
     }
 }
 
@@ -164,23 +178,25 @@ fn future_revision() -> Status {
     Status::new(Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision")
 }
 
-/// The highest revision at which a transaction reads; 0 when it reads the present only.
-fn newest_read(request: &TxnRequest) -> i64 {
-    let of = |step: &RequestOp| match step {
+/// The highest revision at which a transaction reads; 0 if it reads only the latest state.
+fn max_read_revision(request: &TxnRequest) -> i64 {
+    let read_revision = |step: &RequestOp| match step {
         RequestOp { request_range: Some(range), .. } => range.revision,
-        RequestOp { request_txn: Some(within), .. } => newest_read(within),
+        RequestOp { request_txn: Some(nested), .. } => max_read_revision(nested),
         _ => 0,
     };
-    request.success.iter().chain(&request.failure).map(of).max().unwrap_or(0)
+    request.success.iter().chain(&request.failure).map(read_revision).max().unwrap_or(0)
 }
 
-/// Whether a transaction does nothing but read what is older, or may be.
-fn only_reads(request: &TxnRequest) -> bool {
-    let may_be_old = |step: &RequestOp| {
-        step.request_range.as_ref().is_some_and(|it| it.revision > 0 || it.serializable)
+/// Whether a transaction consists only of historical or serializable reads.
+fn is_stale_read(request: &TxnRequest) -> bool {
+    let may_be_stale = |step: &RequestOp| {
+        step.request_range.as_ref().is_some_and(|range| range.revision > 0 || range.serializable)
     };
     let TxnRequest { compare, success, .. } = request;
-    compare.is_empty() && (1..=MAX_STEPS).contains(&success.len()) && success.iter().all(may_be_old)
+    compare.is_empty()
+        && (1..=MAX_STEPS).contains(&success.len())
+        && success.iter().all(may_be_stale)
 }
 
 fn query(request: &RangeRequest) -> Result<Query, Status> {
@@ -197,7 +213,7 @@ fn query(request: &RangeRequest) -> Result<Query, Status> {
     }
     let bound = |revision: i64| (revision > 0).then(|| revision_of(revision));
     Ok(Query {
-        keys: keys(&request.key, &request.range_end)?,
+        keys: parse_range(&request.key, &request.range_end)?,
         by,
         descending: request.sort_order == 2,
         limit: u64::try_from(request.limit).ok().filter(|limit| *limit > 0),
@@ -217,34 +233,37 @@ fn put(request: PutRequest) -> Result<Operation, Status> {
         return Err(Status::invalid("etcdserver: lease is provided"));
     }
     let session = match lease {
-        _ if ignore_lease => Bound::AsBefore,
-        0 => Bound::Nothing,
-        lease => Bound::To(session_of(lease)),
+        _ if ignore_lease => SessionBinding::AsBefore,
+        0 => SessionBinding::Nothing,
+        lease => SessionBinding::To(session_of(lease)),
     };
     let value = (!ignore_value).then(|| value.into());
     Ok(Operation::Put(Put { key: key(name)?, value, session, tell: prev_kv }))
 }
 
 fn delete(request: &DeleteRangeRequest) -> Result<Operation, Status> {
-    Ok(Operation::Delete { keys: keys(&request.key, &request.range_end)?, tell: request.prev_kv })
+    Ok(Operation::Delete {
+        keys: parse_range(&request.key, &request.range_end)?,
+        tell: request.prev_kv,
+    })
 }
 
-/// Each of its lists may be as long as there is `room`, and those within it have what is left: all
-/// nodes compare and look for records before they do anything else.
-fn transaction(request: TxnRequest, room: usize) -> Result<Transaction, Status> {
+/// Each list may have up to `budget` entries, and nested transactions get the remainder. The limit
+/// matters because every node evaluates the transaction before it does anything else.
+fn transaction(request: TxnRequest, budget: usize) -> Result<Transaction, Status> {
     let TxnRequest { compare, success, failure } = request;
-    let longest = compare.len().max(success.len()).max(failure.len());
-    let Some(room) = room.checked_sub(longest) else {
+    let max_len = compare.len().max(success.len()).max(failure.len());
+    let Some(budget) = budget.checked_sub(max_len) else {
         return Err(RecordRefusal::TooManySteps { max: MAX_STEPS as u64 }.into());
     };
-    let all = |steps: Vec<RequestOp>| {
-        steps.into_iter().map(|step| operation(step, room)).collect::<Result<Vec<_>, _>>()
+    let convert = |steps: Vec<RequestOp>| {
+        steps.into_iter().map(|step| operation(step, budget)).collect::<Result<Vec<_>, _>>()
     };
     let conditions = compare.into_iter().map(condition).collect::<Result<Vec<_>, _>>()?;
-    Ok(Transaction { conditions, then: all(success)?, otherwise: all(failure)? })
+    Ok(Transaction { conditions, then: convert(success)?, otherwise: convert(failure)? })
 }
 
-fn operation(step: RequestOp, room: usize) -> Result<Operation, Status> {
+fn operation(step: RequestOp, budget: usize) -> Result<Operation, Status> {
     match step {
         RequestOp { request_range: Some(range), .. } => {
             if range.revision > 0 {
@@ -255,7 +274,7 @@ fn operation(step: RequestOp, room: usize) -> Result<Operation, Status> {
         RequestOp { request_put: Some(request), .. } => put(request),
         RequestOp { request_delete_range: Some(request), .. } => delete(&request),
         RequestOp { request_txn: Some(request), .. } => {
-            transaction(request, room).map(Operation::Within)
+            transaction(request, budget).map(Operation::Within)
         }
         _ => Err(Status::invalid("etcdserver: key not found")),
     }
@@ -277,14 +296,14 @@ fn condition(compare: Compare) -> Result<Condition, Status> {
         3 => Relation::Different,
         _ => return Err(Status::invalid("etcdserver: invalid compare result")),
     };
-    Ok(Condition::Record { keys: keys(&compare.key, &compare.range_end)?, with, is })
+    Ok(Condition::Record { keys: parse_range(&compare.key, &compare.range_end)?, with, is })
 }
 
 fn revision_of(revision: i64) -> Revision {
     Revision::new(u64::try_from(revision).unwrap_or(0))
 }
 
-fn found_response(found: Found, header: Header) -> RangeResponse {
+fn found_response(found: QueryResult, header: Header) -> RangeResponse {
     RangeResponse {
         header: Some(header),
         kvs: found.records.into_iter().map(key_value).collect(),
@@ -294,39 +313,39 @@ fn found_response(found: Found, header: Header) -> RangeResponse {
 }
 
 impl Header {
-    /// The head of an answer within another says only the revision, as etcd has it.
-    fn within(&self) -> Self {
+    /// As in etcd, the header of a nested response has only the revision.
+    fn nested(&self) -> Self {
         Self { revision: self.revision, ..Self::default() }
     }
 }
 
-fn done_response(done: Done, header: &Header, is_whole: bool) -> TxnResponse {
-    let within = header.within();
+fn done_response(done: TransactionResult, header: &Header, is_top_level: bool) -> TxnResponse {
+    let nested = header.nested();
     let response = |step| match step {
-        StepDone::Read(found) => ResponseOp {
-            response_range: Some(found_response(found, within.clone())),
+        OperationResult::Read(found) => ResponseOp {
+            response_range: Some(found_response(found, nested.clone())),
             ..ResponseOp::default()
         },
-        StepDone::Put { before } => {
+        OperationResult::Put { before } => {
             let prev_kv = before.map(key_value);
-            let response = PutResponse { header: Some(within.clone()), prev_kv };
+            let response = PutResponse { header: Some(nested.clone()), prev_kv };
             ResponseOp { response_put: Some(response), ..ResponseOp::default() }
         }
-        StepDone::Deleted { count, before } => {
+        OperationResult::Deleted { count, before } => {
             let response = DeleteRangeResponse {
-                header: Some(within.clone()),
+                header: Some(nested.clone()),
                 deleted: signed(count),
                 prev_kvs: before.into_iter().map(key_value).collect(),
             };
             ResponseOp { response_delete_range: Some(response), ..ResponseOp::default() }
         }
-        StepDone::Within(done) => {
-            let response = done_response(done, &within, false);
+        OperationResult::Within(done) => {
+            let response = done_response(done, &nested, false);
             ResponseOp { response_txn: Some(response), ..ResponseOp::default() }
         }
     };
     TxnResponse {
-        header: Some(if is_whole { header.clone() } else { within.clone() }),
+        header: Some(if is_top_level { header.clone() } else { nested.clone() }),
         succeeded: done.held,
         responses: done.steps.into_iter().map(response).collect(),
     }

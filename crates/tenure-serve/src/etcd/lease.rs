@@ -1,5 +1,5 @@
-//! Leases: sessions whose process nobody knows, so that nothing but time, or their holder, ends
-//! them.
+//! The lease API. A lease is a session without a known process, so it ends only by expiry or
+//! revocation.
 
 use std::{
     sync::Arc,
@@ -13,34 +13,34 @@ use tenure_core::{
 };
 use tenure_quorum::{
     client::Renewal,
-    wire::{AboutRecords, RecordsAnswer},
+    wire::{RecordsRequest, RecordsResult},
 };
 use tokio::task::JoinSet;
 
 use super::{
-    call::Responses,
+    call::ResponseStream,
     caller::Caller,
-    keys::{OWN, lease_of, session_of, signed},
+    keys::{RESERVED_PREFIX, lease_of, session_of, signed},
     messages::{
-        LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
-        LeaseRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, Only,
+        HeaderOnlyResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
+        LeaseLeasesResponse, LeaseRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
     },
     port::Port,
     status::{Code, Status},
-    stream::Requests,
+    stream::RequestStream,
 };
 
-/// No lease is shorter: a quorum whose leader dies needs that long to go on renewing. etcd has the
-/// same bound.
-const SHORTEST: Duration = Duration::from_secs(2);
-/// So much longer than its client is told does a session last. The quorum counts from the receipt of
-/// a renewal, clients from the arrival of the answer, and those of Go and Java look only once a
-/// second whether a lease is over. The other second is for the way of the answer.
-const MARGIN: Duration = Duration::from_secs(2);
-/// Renewals of one call that wait for the quorum together.
-const AT_ONCE: usize = 1024;
-/// The longest that etcd takes, in seconds.
-const TOO_LONG: i64 = 9_000_000_000;
+/// Minimum TTL, as in etcd: a quorum needs this long to resume renewals after its leader dies.
+const MIN_TTL: Duration = Duration::from_secs(2);
+/// A session lasts this much longer than the TTL reported to its client. The quorum counts from
+/// when it receives a renewal, but clients count from when they receive the response. One second
+/// covers the Go and Java clients, which check for expiry only once a second; the other covers the
+/// response's latency.
+const TTL_MARGIN: Duration = Duration::from_secs(2);
+/// Maximum number of in-flight renewals per stream.
+const MAX_CONCURRENT_RENEWALS: usize = 1024;
+/// The maximum TTL that etcd accepts.
+const MAX_TTL_SECS: i64 = 9_000_000_000;
 
 impl Port {
     pub(super) async fn grant(
@@ -48,109 +48,116 @@ impl Port {
         caller: Caller,
         request: LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Status> {
-        if request.ttl > TOO_LONG {
+        if request.ttl > MAX_TTL_SECS {
             return Err(Status::new(Code::OutOfRange, "etcdserver: too large lease TTL"));
         }
-        let asked = Duration::from_secs(u64::try_from(request.ttl).unwrap_or(0));
-        let ttl = session_length(asked)?;
+        let requested = Duration::from_secs(u64::try_from(request.ttl).unwrap_or(0));
+        let ttl = session_ttl(requested)?;
         let id = match request.id {
-            0 => draw()?,
+            0 => random_lease_id()?,
             id => id,
         };
-        let (session, sent) = (session_of(id), Instant::now());
+        let session = session_of(id);
+        let sent = Instant::now();
         let open = Command::OpenSession { session, ttl, supersedes: None };
-        self.wish(open).await.map_err(|status| match status.code {
+        self.submit(open).await.map_err(|status| match status.code {
             Code::FailedPrecondition => {
                 Status::new(Code::FailedPrecondition, "etcdserver: lease already exists")
             }
             _ => status,
         })?;
-        self.give(session, caller).await?;
+        self.record_owner(session, caller).await?;
         self.note_renewed(session, ttl.get(), sent);
         let header = Some(self.header_now());
-        Ok(LeaseGrantResponse { header, id, ttl: seconds(ttl.get()) })
+        Ok(LeaseGrantResponse { header, id, ttl: reported_ttl(ttl.get()) })
     }
 
     pub(super) async fn revoke(
         &self,
         caller: Caller,
         request: LeaseRequest,
-    ) -> Result<Only, Status> {
+    ) -> Result<HeaderOnlyResponse, Status> {
         let session = session_of(request.id);
-        self.check(caller, session).await?;
-        let about = || self.ask(AboutRecords::Session { session, without_keys: true });
-        let before = about().await?;
-        if !matches!(before.answer, RecordsAnswer::Session { ttl: Some(_), .. }) {
+        self.check_owner(caller, session).await?;
+        let read_session =
+            || self.request_records(RecordsRequest::Session { session, without_keys: true });
+        let before = read_session().await?;
+        if !matches!(before.answer, RecordsResult::Session { ttl: Some(_), .. }) {
             self.forget_lease(session);
             return Err(Status::no_lease());
         }
-        self.end(session).await?;
-        // The revision at which its keys were deleted: the end of the session has a later one.
-        let revision = about().await?.changed.max(before.revision);
-        Ok(Only { header: Some(self.header(revision)) })
+        self.close_lease(session).await?;
+        // Report the revision at which the lease's keys were deleted; the session ends at a later
+        // one.
+        let revision = read_session().await?.changed.max(before.revision);
+        Ok(HeaderOnlyResponse { header: Some(self.header(revision)) })
     }
 
-    /// Ends a lease by its holder's word.
-    pub(super) async fn end(&self, session: SessionId) -> Result<(), Status> {
-        self.wish(Command::CloseSession { session, reason: SessionEnd::Closed }).await?;
+    /// Ends a lease at its holder's request.
+    pub(super) async fn close_lease(&self, session: SessionId) -> Result<(), Status> {
+        self.submit(Command::CloseSession { session, reason: SessionEnd::Closed }).await?;
         self.forget_lease(session);
         Ok(())
     }
 
-    /// Answers each request of a call. A renewal waits for the quorum, and the clients of Go renew
-    /// all their leases in one call: so many of them wait together.
+    /// Serves a keep-alive stream. Renewals run concurrently, because each waits for the quorum and
+    /// Go clients renew all their leases on one stream.
     pub(super) async fn keep_alives(
         self: Arc<Self>,
         caller: Caller,
-        mut said: Requests,
-        told: &Responses,
+        mut requests: RequestStream,
+        responses: &ResponseStream,
     ) -> Result<(), Status> {
-        let (mut renewals, mut listens) = (JoinSet::new(), true);
+        let mut renewals = JoinSet::new();
+        let mut is_open = true;
         loop {
             tokio::select! {
-                request = said.next(), if listens && renewals.len() < AT_ONCE => match request? {
+                request = requests.next(), if is_open && renewals.len() < MAX_CONCURRENT_RENEWALS => match request? {
                     Some(request) => {
                         let port = Arc::clone(&self);
                         renewals.spawn(async move { port.keep_alive(caller, request).await });
                     }
-                    None => listens = false,
+                    None => is_open = false,
                 },
                 Some(renewed) = renewals.join_next() => {
                     let panicked = |error| Status::new(Code::Unknown, format!("tenure: {error}"));
-                    told.tell(&renewed.map_err(panicked)??).await;
+                    responses.send(&renewed.map_err(panicked)??).await;
                 }
                 else => return Ok(()),
             }
         }
     }
 
-    /// The answer to the first request of a call, if there is one.
+    /// Handles the first request of a keep-alive stream, if there is one.
     pub(super) async fn first_keep_alive(
         &self,
         caller: Caller,
-        said: &mut Requests,
+        requests: &mut RequestStream,
     ) -> Result<Option<LeaseKeepAliveResponse>, Status> {
-        match said.next().await? {
+        match requests.next().await? {
             Some(request) => self.keep_alive(caller, request).await.map(Some),
             None => Ok(None),
         }
     }
 
-    /// Answers without a length when there is no such lease.
+    /// Responds with a TTL of 0 if the lease does not exist.
     async fn keep_alive(
         &self,
         caller: Caller,
         request: LeaseRequest,
     ) -> Result<LeaseKeepAliveResponse, Status> {
         let session = session_of(request.id);
-        self.check(caller, session).await?;
-        // Of a later revision it is not known that the lease lived.
-        let (header, sent) = (Some(self.header_now()), Instant::now());
-        // A lease that may have run out may have been granted again elsewhere, with another length.
-        let known = self.known_lease(session);
-        let length = match known.filter(|lease| lease.renewed.elapsed() < lease.length) {
-            Some(lease) => Some(lease.length),
-            None => self.lease(session, false).await?.map(|(lease, _)| lease.length),
+        self.check_owner(caller, session).await?;
+        // Take the header first: the renewal does not prove that the lease was alive at a later
+        // revision.
+        let header = Some(self.header_now());
+        let sent = Instant::now();
+        // If the lease may have expired, it may have been granted again elsewhere with a different
+        // TTL.
+        let known = self.cached_lease(session);
+        let length = match known.filter(|lease| lease.renewed.elapsed() < lease.ttl) {
+            Some(lease) => Some(lease.ttl),
+            None => self.lease(session, false).await?.map(|(lease, _)| lease.ttl),
         };
         let renewed = match length {
             Some(length) => match self.client.renew(session).await? {
@@ -165,7 +172,7 @@ impl Port {
             },
             None => None,
         };
-        let ttl = renewed.map_or(0, seconds);
+        let ttl = renewed.map_or(0, reported_ttl);
         Ok(LeaseKeepAliveResponse { header, id: request.id, ttl })
     }
 
@@ -173,52 +180,55 @@ impl Port {
         &self,
         request: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse, Status> {
-        let (id, session) = (request.id, session_of(request.id));
+        let id = request.id;
+        let session = session_of(request.id);
         let known = self.lease(session, request.keys).await?;
         let header = Some(self.header_now());
         let Some((lease, keys)) = known else {
             return Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() });
         };
-        // The lease lives, so if it should be over by now, it was renewed through another node.
-        let left = lease.length.checked_sub(lease.renewed.elapsed()).unwrap_or(lease.length);
-        let keys = keys.iter().filter(|key| request.keys && key.first() != Some(&OWN));
+        // The lease exists, so if it looks expired here, it was renewed through another node.
+        let remaining = lease.ttl.checked_sub(lease.renewed.elapsed()).unwrap_or(lease.ttl);
+        let keys = keys.iter().filter(|key| request.keys && key.first() != Some(&RESERVED_PREFIX));
         let keys = keys.map(|key| key.to_vec()).collect();
-        let (ttl, granted_ttl) = (seconds(left), seconds(lease.length));
+        let ttl = reported_ttl(remaining);
+        let granted_ttl = reported_ttl(lease.ttl);
         Ok(LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys })
     }
 
     pub(super) async fn all_leases(&self) -> Result<LeaseLeasesResponse, Status> {
-        let reply = self.ask(AboutRecords::Leases).await?;
+        let reply = self.request_records(RecordsRequest::Leases).await?;
         let header = Some(self.header(reply.revision));
-        let RecordsAnswer::Leases(mut sessions) = reply.answer else {
-            return Err(Status::new(Code::Unknown, "tenure: an unexpected answer"));
+        let RecordsResult::Leases(mut sessions) = reply.answer else {
+            return Err(Status::new(Code::Unknown, "tenure: unexpected response"));
         };
-        // As at etcd, the lease that ends first comes first. Those of other ports come last.
+        // Sort by expiry, as etcd does. Leases renewed through other ports come last.
         sessions.sort_by_cached_key(|session| {
-            let ends = self.known_lease(*session).map(|lease| lease.renewed + lease.length);
+            let ends = self.cached_lease(*session).map(|lease| lease.renewed + lease.ttl);
             (ends.is_none(), ends)
         });
-        let leases = sessions.into_iter().map(|it| LeaseRequest { id: lease_of(Some(it)) });
+        let leases =
+            sessions.into_iter().map(|session| LeaseRequest { id: lease_of(Some(session)) });
         Ok(LeaseLeasesResponse { header, leases: leases.collect() })
     }
 }
 
-/// A number for a lease that nobody else has.
-pub(super) fn draw() -> Result<i64, Status> {
+/// Generates a random positive lease id.
+pub(super) fn random_lease_id() -> Result<i64, Status> {
     let number = getrandom::u64();
     let number = number.map_err(|error| Status::new(Code::Unavailable, error.to_string()))?;
     Ok((number >> 1).max(1).cast_signed())
 }
 
-/// How long a session lasts whose client is to be told this, or the nearest length that there is.
-pub(super) fn session_length(told: Duration) -> Result<Ttl, Status> {
-    let length = (told.max(SHORTEST) + MARGIN).min(Ttl::MAX.get());
+/// The session TTL for a requested lease TTL: clamped to the allowed range, with the margin added.
+pub(super) fn session_ttl(requested: Duration) -> Result<Ttl, Status> {
+    let length = (requested.max(MIN_TTL) + TTL_MARGIN).min(Ttl::MAX.get());
     Ttl::new(length).map_err(|error| Status::invalid(error.to_string()))
 }
 
-/// What a client is told of the length of a session, or of what is left of it.
-fn seconds(length: Duration) -> i64 {
-    signed(length.saturating_sub(MARGIN).as_secs())
+/// Converts a session's total or remaining TTL to the seconds reported to the client.
+fn reported_ttl(length: Duration) -> i64 {
+    signed(length.saturating_sub(TTL_MARGIN).as_secs())
 }
 
 #[cfg(test)]
@@ -226,14 +236,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_outlasts_what_its_client_believes() {
-        // From the arrival of the answer, until it looks the next time.
-        let believes = |told: i64| Duration::from_secs(told.cast_unsigned() + 1);
-        let told = [0, 2, 10, 86_400, TOO_LONG.cast_unsigned()].map(|asked| {
-            let length = session_length(Duration::from_secs(asked)).unwrap().get();
-            assert!(length > believes(seconds(length)), "{asked}");
-            seconds(length)
+    fn session_outlasts_the_clients_view_of_its_lease() {
+        // Counted from the response's arrival to the client's next expiry check.
+        let client_validity = |reported: i64| Duration::from_secs(reported.cast_unsigned() + 1);
+        let reported = [0, 2, 10, 86_400, MAX_TTL_SECS.cast_unsigned()].map(|requested| {
+            let length = session_ttl(Duration::from_secs(requested)).unwrap().get();
+            assert!(length > client_validity(reported_ttl(length)), "{requested}");
+            reported_ttl(length)
         });
-        assert_eq!(told, [2, 2, 10, 86_398, 86_398]);
+        assert_eq!(reported, [2, 2, 10, 86_398, 86_398]);
     }
 }

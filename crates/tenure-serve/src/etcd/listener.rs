@@ -1,5 +1,5 @@
-//! Connections: a client that says nothing, too much, or something else costs this port little and
-//! the quorum nothing.
+//! Accepts connections. A client that is idle, floods the port or speaks another protocol costs the
+//! port little and the quorum nothing.
 
 #[cfg(test)]
 mod tests;
@@ -20,81 +20,86 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 use super::{caller::Caller, port::Port, route::route, tls::Certificates, users::Users, watch};
-use crate::near;
+use crate::local_node;
 
-/// Connections at once, unless this process may open few files; more are closed as they come.
-const MOST: usize = 10_000;
-/// Calls at once on one of them: every campaign and every lock that waits is one, and a renewal
-/// that came after too many would wait behind them. As many may be given up together: clients have
-/// one connection for everything, and the library for HTTP/2 closes it after twenty.
-const CALLS: u16 = 10_000;
-/// Messages that reach a call after its end, over the life of a connection: a client that was refused
-/// has often sent them already. The library for HTTP/2 closes the connection after a thousand.
-const LATE: usize = 1 << 16;
-/// What a client may send before it is read, in bytes. The library for HTTP/2 closes the connection
-/// when short messages come to half of that, each counted as 256 bytes: those who renew ten thousand
-/// leases at once send as many.
-const UNREAD: u32 = 8 << 20;
-/// A client that has said nothing by then is let go.
-const FIRST_WORD: Duration = Duration::from_secs(10);
-/// A client that is there answers within this.
-const SILENCE: Duration = Duration::from_secs(30);
-/// A connection that is not used for so long is closed.
-const IDLE: Duration = Duration::from_secs(120);
-/// Longest head of a request, in bytes.
-const HEAD: usize = 16 << 10;
-/// Pause when the machine has no room for another connection.
-const NO_ROOM: Duration = Duration::from_millis(100);
-/// How a connection of HTTP/2 begins.
-const HTTP2: &[u8] = b"PRI ";
+/// Maximum number of connections, unless the file limit is lower. Further ones are closed on
+/// accept.
+const MAX_CONNECTIONS: usize = 10_000;
+/// Maximum number of streams per connection. Every waiting campaign or lock uses one, and a renewal
+/// beyond the limit would queue behind them. Also the limit on streams reset at once: clients use a
+/// single connection for everything, and by default h2 closes it after 20 resets.
+const MAX_CONCURRENT_STREAMS: u16 = 10_000;
+/// Maximum number of frames for already closed streams, over the life of a connection. A client
+/// whose call is refused has often sent them already. By default h2 closes the connection after
+/// about 1000.
+const MAX_LOCAL_RESETS: usize = 1 << 16;
+/// The connection's flow-control window, in bytes. h2 closes the connection when small frames,
+/// counted as 256 bytes each, fill half of it. A client that renews 10 000 leases at once sends
+/// that many.
+const CONNECTION_WINDOW_SIZE: u32 = 8 << 20;
+/// Time limit for the first bytes or the TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval and timeout of HTTP/2 pings.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// An HTTP/1 connection is closed after this much idle time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum size of the request headers, in bytes.
+const MAX_HEADER_SIZE: usize = 16 << 10;
+/// Delay after `accept` fails, for example for lack of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The start of the HTTP/2 connection preface.
+const HTTP2_PREFACE: &[u8] = b"PRI ";
 
-/// What a port is to be.
+/// The configuration of an etcd port.
 #[derive(Debug)]
-pub struct Settings {
-    /// Where it listens, `host:port`.
+pub struct EtcdConfig {
+    /// The listen address, `host:port`.
     pub address: String,
-    /// Where clients reach it, if that is another address: `https://host:port`.
+    /// The client URLs to advertise, if they differ from the listen address: `https://host:port`.
     pub advertised: Vec<String>,
-    /// Who may use it.
+    /// The users who may log in.
     pub users: Users,
-    /// With them, every connection is encrypted.
+    /// If set, all connections use TLS.
     pub certificates: Option<Certificates>,
-    /// Clients show who they are, or nobody has to. Otherwise each lease belongs to a user of this machine.
+    /// Clients must authenticate, or everyone is trusted. If false, each lease is owned by the
+    /// local user who created it.
     pub is_trusted: bool,
-    /// This process starts its node again when that has stopped, and has other work meanwhile: no
-    /// probe is to end it for that.
+    /// This process restarts its node when that stops, and has other work meanwhile, so liveness
+    /// probes must not fail because of the node.
     pub is_kept: bool,
 }
 
-/// Opens a port for a node, and serves it on a thread of its own until the process ends. Gives the
-/// address where it listens.
+/// Opens an etcd port for a node, and serves it on its own thread until the process exits. Returns
+/// its URL.
 ///
 /// # Errors
-/// When the address cannot be used.
-pub fn open(settings: Settings, node: &Node, name: &NodeName) -> io::Result<String> {
-    let Settings { address, advertised, users, certificates, is_trusted, is_kept } = settings;
+/// If the address cannot be bound.
+pub fn open(settings: EtcdConfig, node: &Node, name: &NodeName) -> io::Result<String> {
+    let EtcdConfig { address, advertised, users, certificates, is_trusted, is_kept } = settings;
     let socket = std::net::TcpListener::bind(&address)?;
     socket.set_nonblocking(true)?;
     let local = socket.local_addr()?;
     let host = match local.ip().is_unspecified() {
-        // Where other nodes reach this one, clients do.
+        // Advertise the host at which other nodes reach this one.
         true => node.address().rsplit_once(':').map_or(node.address(), |(host, _)| host).to_owned(),
         false if local.is_ipv6() => format!("[{}]", local.ip()),
         false => local.ip().to_string(),
     };
     let scheme = if certificates.is_some() { "https" } else { "http" };
     let url = format!("{scheme}://{host}:{}", local.port());
-    let (end, cluster, me) = (node.local_end(), node.cluster(), (node.id(), name.clone()));
-    let file = node.socket().map(PathBuf::from);
+    let local_client = node.local_end();
+    let cluster = node.cluster();
+    let identity = (node.id(), name.clone());
+    let socket_path = node.socket().map(PathBuf::from);
     let urls = if advertised.is_empty() { vec![url.clone()] } else { advertised };
     let serve = async move {
         match TcpListener::from_std(socket) {
             Ok(socket) => {
-                let client = near::client(end, file, cluster);
-                let port = Arc::new(Port::new(client, cluster, me, urls, users, is_kept));
+                let client = local_node::client(local_client, socket_path, cluster);
+                let port = Arc::new(Port::new(client, cluster, identity, urls, users, is_kept));
                 serve(socket, port, certificates, is_trusted).await;
             }
-            Err(error) => tracing::error!("the port for clients of etcd is closed: {error}"),
+            Err(error) => tracing::error!("cannot serve the etcd port: {error}"),
         }
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -113,59 +118,60 @@ async fn serve(
     tokio::spawn(async move { watch::follow(&follower).await });
     let announcer = port.clone();
     tokio::spawn(async move { announcer.announce().await });
-    let room = Arc::new(Semaphore::new(most()));
+    let permits = Arc::new(Semaphore::new(max_connections()));
     loop {
         let socket = match socket.accept().await {
             Ok((socket, _)) => socket,
             Err(error) => {
-                tracing::debug!("no connection: {error}");
-                sleep(NO_ROOM).await;
+                tracing::debug!("cannot accept a connection: {error}");
+                sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        let Ok(place) = room.clone().try_acquire_owned() else { continue };
-        let (port, tls) = (port.clone(), certificates.as_ref().map(Certificates::fresh));
+        let Ok(permit) = permits.clone().try_acquire_owned() else { continue };
+        let port = port.clone();
+        let tls = certificates.as_ref().map(Certificates::current);
         tokio::spawn(async move {
-            if let Err(error) = welcome(socket, port, tls, is_trusted).await {
+            if let Err(error) = handle_connection(socket, port, tls, is_trusted).await {
                 tracing::debug!("a connection ended: {error}");
             }
-            drop(place);
+            drop(permit);
         });
     }
 }
 
-/// The node and its clients need files, too.
-fn most() -> usize {
+/// Leaves half of the file descriptors to the node and its clients.
+fn max_connections() -> usize {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    usize::try_from(files / 2).map_or(MOST, |files| files.min(MOST))
+    usize::try_from(files / 2).map_or(MAX_CONNECTIONS, |files| files.min(MAX_CONNECTIONS))
 }
 
-type AnyError = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-async fn welcome(
+async fn handle_connection(
     socket: TcpStream,
     port: Arc<Port>,
     tls: Option<Arc<rustls::ServerConfig>>,
     is_trusted: bool,
-) -> Result<(), AnyError> {
+) -> Result<(), BoxError> {
     socket.set_nodelay(true)?;
     let caller = Caller::of(&socket, is_trusted)?;
     let Some(tls) = tls else {
-        let is_http2 = timeout(FIRST_WORD, begins_as_http2(&socket)).await??;
-        return speak(socket, is_http2, port, caller).await;
+        let is_http2 = timeout(HANDSHAKE_TIMEOUT, has_http2_preface(&socket)).await??;
+        return serve_connection(socket, is_http2, port, caller).await;
     };
-    let socket = timeout(FIRST_WORD, TlsAcceptor::from(tls).accept(socket)).await??;
+    let socket = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(socket)).await??;
     let is_http2 = socket.get_ref().1.alpn_protocol() == Some(b"h2");
-    speak(socket, is_http2, port, caller).await
+    serve_connection(socket, is_http2, port, caller).await
 }
 
 /// Serves one connection until it ends.
-pub(super) async fn speak<S>(
+pub(super) async fn serve_connection<S>(
     socket: S,
     is_http2: bool,
     port: Arc<Port>,
     caller: Caller,
-) -> Result<(), AnyError>
+) -> Result<(), BoxError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -177,21 +183,21 @@ where
     if is_http2 {
         conn::http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
-            .max_concurrent_streams(u32::from(CALLS))
-            .max_pending_accept_reset_streams(usize::from(CALLS))
-            .max_local_error_reset_streams(LATE)
-            .initial_connection_window_size(UNREAD)
-            .keep_alive_interval(SILENCE)
-            .keep_alive_timeout(SILENCE)
-            .max_header_list_size(u32::try_from(HEAD).unwrap_or(u32::MAX))
+            .max_concurrent_streams(u32::from(MAX_CONCURRENT_STREAMS))
+            .max_pending_accept_reset_streams(usize::from(MAX_CONCURRENT_STREAMS))
+            .max_local_error_reset_streams(MAX_LOCAL_RESETS)
+            .initial_connection_window_size(CONNECTION_WINDOW_SIZE)
+            .keep_alive_interval(KEEPALIVE_TIMEOUT)
+            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+            .max_header_list_size(u32::try_from(MAX_HEADER_SIZE).unwrap_or(u32::MAX))
             .serve_connection(io, service)
             .await?;
     } else {
         conn::http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(IDLE)
-            .max_buf_size(HEAD)
-            // Some clients look for these names as etcd writes them.
+            .header_read_timeout(IDLE_TIMEOUT)
+            .max_buf_size(MAX_HEADER_SIZE)
+            // Some clients match header names case-sensitively.
             .title_case_headers(true)
             .serve_connection(io, service)
             .await?;
@@ -199,18 +205,18 @@ where
     Ok(())
 }
 
-/// Looks at the first bytes without taking them.
-async fn begins_as_http2(socket: &TcpStream) -> io::Result<bool> {
-    let mut first = [0; HTTP2.len()];
+/// Peeks at the first bytes without consuming them.
+async fn has_http2_preface(socket: &TcpStream) -> io::Result<bool> {
+    let mut first = [0; HTTP2_PREFACE.len()];
     loop {
         let length = socket.peek(&mut first).await?;
         if length == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if length == first.len() || !HTTP2.starts_with(&first[..length]) {
-            return Ok(first == HTTP2);
+        if length == first.len() || !HTTP2_PREFACE.starts_with(&first[..length]) {
+            return Ok(first == HTTP2_PREFACE);
         }
-        // The rest is on its way: there is no event for more of what can be read already.
+        // Poll for the rest: the socket is already readable, so there is no event to wait for.
         sleep(Duration::from_millis(5)).await;
     }
 }

@@ -1,8 +1,7 @@
-//! The messages of etcd's v3 interface, as protobuf and as JSON.
+//! The messages of the etcd v3 API, as protobuf and as JSON.
 //!
-//! Written by hand, so that nobody needs `protoc`. A field that is not listed is skipped when it is
-//! read. Of a choice (`oneof`) each alternative is an optional field, which is the same on the
-//! wire.
+//! Written by hand, so that the build does not need `protoc`. Unlisted fields are skipped when
+//! decoding. Each alternative of a `oneof` is an optional field, which is identical on the wire.
 
 use super::json;
 
@@ -117,8 +116,8 @@ messages! {
         revision: i64 = (int64, tag = "1") as "json::number";
         physical: bool = (bool, tag = "2");
     }
-    /// An answer that says no more than that it was done.
-    Only {
+    /// A response with only a header.
+    HeaderOnlyResponse {
         header: Option<Header> = (message, optional, tag = "1");
     }
 
@@ -166,7 +165,7 @@ messages! {
         id: i64 = (int64, tag = "2") as "json::number" named "ID";
         ttl: i64 = (int64, tag = "3") as "json::number" named "TTL";
     }
-    /// Names a lease: to revoke it, and to keep it alive.
+    /// The request of both `LeaseRevoke` and `LeaseKeepAlive`.
     LeaseRequest {
         id: i64 = (int64, tag = "1") as "json::number" named "ID";
     }

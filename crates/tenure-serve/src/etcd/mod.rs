@@ -1,18 +1,20 @@
-//! The part of etcd's protocol that elections, locks and small settings need: gRPC and JSON on one
-//! port.
+//! The subset of the etcd v3 API needed for elections, locks and small settings: gRPC and JSON on
+//! one port.
 //!
-//! What clients of etcd write are records of the ledger, their leases are sessions, and what they
-//! elect by name are elections like any other. Every call asks the node as any client does.
+//! etcd keys map to ledger records, etcd leases to sessions, and named etcd elections to ordinary
+//! elections. Every call reaches the node through the normal client.
 //!
-//! **Invariant:** nothing here decides about leadership, and nothing of it is kept here that
-//! another node's port would miss: clients go from one to the other as they like.
+//! **Invariant:** this module makes no leadership decisions and keeps no leadership state that
+//! another node's port would need, so clients can switch nodes freely.
 
 mod by_key;
 mod call;
 mod caller;
+mod campaign_lock;
 mod candidacy;
 mod cluster;
 mod election;
+mod encoding;
 mod health;
 mod hub;
 mod json;
@@ -20,23 +22,24 @@ mod keys;
 mod kv;
 mod lease;
 mod listener;
-mod look;
 mod messages;
-mod news;
+mod monitoring;
 mod owners;
 mod port;
 mod reader;
 mod route;
-mod speech;
 mod status;
 mod stream;
 mod tls;
-mod turns;
 mod users;
 mod watch;
+mod watch_update;
 
 pub use cluster::withdraw;
-pub use listener::{Settings, open};
-pub use reader::{Kept, Source, read_all};
+pub use listener::{EtcdConfig, open};
+pub use reader::{EtcdEntry, EtcdSource, read_all};
 pub use tls::Certificates;
 pub use users::Users;
+
+#[doc(hidden)]
+pub use crate::compat::etcd::*;

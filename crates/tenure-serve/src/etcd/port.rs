@@ -1,4 +1,4 @@
-//! What all calls share: the way to the node, and what is said at the head of every answer.
+//! State shared by all calls: the client to the node, and the data for response headers.
 
 use std::{
     collections::BTreeMap,
@@ -13,62 +13,62 @@ use tenure_core::{
     ClusterId, NodeId, NodeName, Revision, SessionId,
     ledger::{
         Command, Outcome,
-        records::{Blob, Done, Transaction},
+        records::{Blob, Transaction, TransactionResult},
     },
 };
 use tenure_quorum::{
     client::Client,
     transport::this_host,
-    wire::{AboutRecords, RecordsAnswer, RecordsReply},
+    wire::{RecordsReply, RecordsRequest, RecordsResult},
 };
 use tokio::sync::Semaphore;
 
 use super::{
-    hub::{self, Hub},
+    campaign_lock::CampaignLocks,
+    hub::{self, WatchHub},
     keys::signed,
     messages::Header,
-    news::LastNews,
     status::{Code, Status},
-    turns::Turns,
     users::Users,
+    watch_update::EncodedUpdateCache,
 };
-use crate::metrics::AsEtcd;
+use crate::metrics::EtcdMetrics;
 
-/// Transactions that are under way at once; others wait. The ledger remembers the answers of four
-/// times as many, so that one that is sent again is known.
-const UNDER_WAY: usize = 1024;
-/// Leases whose length is remembered.
-const LEASES: usize = 100_000;
+/// Maximum number of in-flight transactions; others wait. The ledger remembers four times as many
+/// outcomes, so a retry is recognized.
+const MAX_IN_FLIGHT: usize = 1024;
+/// Maximum number of leases whose TTL is cached.
+const MAX_CACHED_LEASES: usize = 100_000;
 
-/// One port, with the node behind it.
+/// An etcd port and its connection to the node.
 pub(super) struct Port {
     pub(super) client: Client,
-    pub(super) hub: Hub,
-    pub(super) last_news: LastNews,
+    pub(super) hub: WatchHub,
+    pub(super) update_cache: EncodedUpdateCache,
     pub(super) users: Users,
-    pub(super) turns: Arc<Turns>,
+    pub(super) campaign_locks: Arc<CampaignLocks>,
     pub(super) node: NodeId,
     pub(super) name: NodeName,
-    /// Where clients reach this port.
+    /// The advertised client URLs.
     pub(super) urls: Vec<String>,
-    /// This process starts its node again when that has stopped.
-    pub(super) is_kept: bool,
-    pub(super) metrics: AsEtcd,
+    /// This process restarts its node when that stops.
+    pub(super) restarts_node: bool,
+    pub(super) metrics: EtcdMetrics,
     cluster: ClusterId,
-    /// This boot of the machine.
-    pub(super) boot: String,
-    /// The last change that somebody was told of here.
-    told: AtomicU64,
-    leases: Mutex<BTreeMap<SessionId, Lease>>,
-    under_way: Semaphore,
-    /// When the quorum was last asked for callers that wait for its loss, and whether it answered.
-    pub(super) looked: tokio::sync::Mutex<(Instant, bool)>,
+    /// The host's boot id.
+    pub(super) boot_id: String,
+    /// The highest revision that this port has reported to any client.
+    latest_reported: AtomicU64,
+    leases: Mutex<BTreeMap<SessionId, CachedLease>>,
+    in_flight: Semaphore,
+    /// Time and result of the last quorum check for callers that wait for quorum loss.
+    pub(super) last_quorum_check: tokio::sync::Mutex<(Instant, bool)>,
 }
 
-/// A lease as far as this port knows.
+/// What this port has cached about a lease.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Lease {
-    pub(super) length: Duration,
+pub(super) struct CachedLease {
+    pub(super) ttl: Duration,
     /// When this port sent the last grant or renewal of the lease that succeeded.
     pub(super) renewed: Instant,
 }
@@ -80,35 +80,35 @@ impl Port {
         (node, name): (NodeId, NodeName),
         urls: Vec<String>,
         users: Users,
-        is_kept: bool,
+        restarts_node: bool,
     ) -> Self {
         Self {
             client,
-            hub: Hub::new(),
-            last_news: LastNews::default(),
+            hub: WatchHub::new(),
+            update_cache: EncodedUpdateCache::default(),
             users,
-            turns: Arc::default(),
+            campaign_locks: Arc::default(),
             node,
             name,
             urls,
-            is_kept,
-            metrics: AsEtcd::new(),
+            restarts_node,
+            metrics: EtcdMetrics::new(),
             cluster,
-            boot: this_host().boot,
-            told: AtomicU64::new(0),
+            boot_id: this_host().boot,
+            latest_reported: AtomicU64::new(0),
             leases: Mutex::default(),
-            under_way: Semaphore::new(UNDER_WAY),
-            looked: tokio::sync::Mutex::new((Instant::now(), true)),
+            in_flight: Semaphore::new(MAX_IN_FLIGHT),
+            last_quorum_check: tokio::sync::Mutex::new((Instant::now(), true)),
         }
     }
 
-    /// The head of an answer that takes in everything up to this revision.
+    /// The header of a response that reflects everything up to this revision.
     pub(super) fn header(&self, revision: Revision) -> Header {
-        self.header_in(self.hub.progress().term, revision)
+        self.header_with_term(self.hub.progress().term, revision)
     }
 
-    pub(super) fn header_in(&self, raft_term: u64, revision: Revision) -> Header {
-        self.saw(revision);
+    pub(super) fn header_with_term(&self, raft_term: u64, revision: Revision) -> Header {
+        self.observe_revision(revision);
         Header {
             cluster_id: self.cluster.get(),
             member_id: self.node.get(),
@@ -117,22 +117,22 @@ impl Port {
         }
     }
 
-    /// Somebody was told of this change.
-    pub(super) fn saw(&self, revision: Revision) {
-        self.told.fetch_max(revision.get(), Ordering::Relaxed);
+    /// Records that a client has seen this revision.
+    pub(super) fn observe_revision(&self, revision: Revision) {
+        self.latest_reported.fetch_max(revision.get(), Ordering::Relaxed);
     }
 
-    /// The last change that somebody was told of here: a watch that begins now begins behind it.
+    /// The highest revision that a client of this port may have seen. A new watch starts after it.
     pub(super) fn latest(&self) -> Revision {
-        let told = Revision::new(self.told.load(Ordering::Relaxed));
-        told.max(self.hub.progress().revision)
+        let latest_reported = Revision::new(self.latest_reported.load(Ordering::Relaxed));
+        latest_reported.max(self.hub.progress().revision)
     }
 
     pub(super) fn header_now(&self) -> Header {
         self.header(self.latest())
     }
 
-    pub(super) async fn wish(&self, command: Command) -> Result<Outcome, Status> {
+    pub(super) async fn submit(&self, command: Command) -> Result<Outcome, Status> {
         match self.client.command(command).await? {
             Outcome::Refused(refusal) => Err(refusal.into()),
             outcome => Ok(outcome),
@@ -142,64 +142,66 @@ impl Port {
     pub(super) async fn transact(
         &self,
         transaction: Transaction,
-    ) -> Result<(Revision, Done), Status> {
-        let _turn = self.under_way.acquire().await;
-        match self.wish(Command::Transact(transaction)).await? {
-            Outcome::Transacted(it) => {
+    ) -> Result<(Revision, TransactionResult), Status> {
+        let _permit = self.in_flight.acquire().await;
+        match self.submit(Command::Transact(transaction)).await? {
+            Outcome::Transacted(transacted) => {
                 let lost =
                     "tenure: the transaction was carried out and its answer was lost: read again";
-                let done = it.done.ok_or_else(|| Status::new(Code::Unavailable, lost))?;
-                Ok((it.revision, done))
+                let done = transacted.done.ok_or_else(|| Status::new(Code::Unavailable, lost))?;
+                Ok((transacted.revision, done))
             }
             Outcome::NotTransacted(refusal) => Err(refusal.into()),
             other => {
-                Err(Status::new(Code::Unknown, format!("tenure: unexpected answer {other:?}")))
+                Err(Status::new(Code::Unknown, format!("tenure: unexpected response {other:?}")))
             }
         }
     }
 
-    pub(super) async fn ask(&self, about: AboutRecords) -> Result<RecordsReply, Status> {
-        let reply = hub::ask(&self.client, about).await?;
-        self.hub.heard(&reply);
+    pub(super) async fn request_records(
+        &self,
+        request: RecordsRequest,
+    ) -> Result<RecordsReply, Status> {
+        let reply = hub::request_records(&self.client, request).await?;
+        self.hub.observe_reply(&reply);
         Ok(reply)
     }
 
-    /// What is known about a lease, with its keys if they are wanted; none when there is no such
-    /// lease.
+    /// Looks up a lease, optionally with its keys. `None` if it does not exist.
     pub(super) async fn lease(
         &self,
         session: SessionId,
         with_keys: bool,
-    ) -> Result<Option<(Lease, Vec<Blob>)>, Status> {
-        let about = AboutRecords::Session { session, without_keys: !with_keys };
-        let reply = self.ask(about).await?;
-        let RecordsAnswer::Session { ttl: Some(ttl), keys } = reply.answer else {
+    ) -> Result<Option<(CachedLease, Vec<Blob>)>, Status> {
+        let request = RecordsRequest::Session { session, without_keys: !with_keys };
+        let reply = self.request_records(request).await?;
+        let RecordsResult::Session { ttl: Some(ttl), keys } = reply.answer else {
             self.forget_lease(session);
             return Ok(None);
         };
-        let new = Lease { length: ttl.get(), renewed: Instant::now() };
+        let fresh = CachedLease { ttl: ttl.get(), renewed: Instant::now() };
         let lease =
-            self.known_lease(session).filter(|known| known.length == ttl.get()).unwrap_or(new);
+            self.cached_lease(session).filter(|cached| cached.ttl == ttl.get()).unwrap_or(fresh);
         Ok(Some((lease, keys)))
     }
 
-    pub(super) fn known_lease(&self, session: SessionId) -> Option<Lease> {
+    pub(super) fn cached_lease(&self, session: SessionId) -> Option<CachedLease> {
         self.leases().get(&session).copied()
     }
 
-    pub(super) fn note_renewed(&self, session: SessionId, length: Duration, renewed: Instant) {
+    pub(super) fn note_renewed(&self, session: SessionId, ttl: Duration, renewed: Instant) {
         let mut leases = self.leases();
-        if leases.len() >= LEASES && !leases.contains_key(&session) {
+        if leases.len() >= MAX_CACHED_LEASES && !leases.contains_key(&session) {
             leases.pop_first();
         }
-        leases.insert(session, Lease { length, renewed });
+        leases.insert(session, CachedLease { ttl, renewed });
     }
 
     pub(super) fn forget_lease(&self, session: SessionId) {
         self.leases().remove(&session);
     }
 
-    fn leases(&self) -> std::sync::MutexGuard<'_, BTreeMap<SessionId, Lease>> {
+    fn leases(&self) -> std::sync::MutexGuard<'_, BTreeMap<SessionId, CachedLease>> {
         self.leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

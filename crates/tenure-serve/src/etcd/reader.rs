@@ -1,5 +1,5 @@
-//! Reading a running etcd, for users that move from there. Every version has gRPC; older ones have JSON
-//! elsewhere, or not at all.
+//! Reads the keys of a running etcd, for migration. It uses gRPC, which every version has; older
+//! versions serve JSON under other paths or not at all.
 
 use std::{error::Error, path::PathBuf, time::Duration};
 
@@ -20,152 +20,165 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use super::{
+    encoding::{Message, framed},
     messages::{AuthenticateRequest, AuthenticateResponse, RangeRequest, RangeResponse},
-    speech::{Message, framed},
     stream::GRPC,
     tls,
 };
 
-/// Keys that are asked for at once.
-const PAGE: i64 = 500;
-/// Longest wait for one answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Keys per range request.
+const PAGE_SIZE: i64 = 500;
+/// Timeout of one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where an etcd is, and how one gets in.
+/// The address and credentials of an etcd.
 #[derive(Clone, Default)]
-pub struct Source {
+pub struct EtcdSource {
     /// `host:port`
     pub address: String,
-    /// For an encrypted one: where `ca.crt` is, and `tls.crt` and `tls.key` if it wants to see a
-    /// certificate.
+    /// For TLS: the directory with `ca.crt`, plus `tls.crt` and `tls.key` if the server requires a
+    /// client certificate.
     pub certificates: Option<PathBuf>,
     /// Name and password.
     pub user: Option<(String, String)>,
 }
 
-/// A key of another etcd.
+/// A key read from etcd.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct EtcdEntry {
     /// The key.
     pub key: Vec<u8>,
     /// The key's value.
     pub value: Vec<u8>,
-    /// Whether the key ends with a lease.
+    /// Whether the key is attached to a lease.
     pub lease: bool,
 }
 
-/// All keys that begin with a prefix, in their order.
+/// Reads all keys with a prefix, in key order.
 ///
 /// # Errors
-/// In words, when there is no etcd, or when it refuses.
-pub async fn read_all(source: &Source, prefix: &[u8]) -> Result<Vec<Kept>, String> {
-    let mut reader = in_time(Reader::connect(source)).await?;
+/// A message, if etcd cannot be reached or refuses the request.
+pub async fn read_all(source: &EtcdSource, prefix: &[u8]) -> Result<Vec<EtcdEntry>, String> {
+    let mut client = with_timeout(EtcdClient::connect(source)).await?;
     if let Some((name, password)) = &source.user {
         let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
-        let answer: AuthenticateResponse = reader.ask("Auth/Authenticate", &request).await?;
-        reader.token = Some(answer.token);
+        let response: AuthenticateResponse = client.request("Auth/Authenticate", &request).await?;
+        client.token = Some(response.token);
     }
-    let mut all = Vec::new();
-    let mut from = if prefix.is_empty() { vec![0] } else { prefix.to_vec() };
-    // Everything from the first key on is asked for, and what does not begin alike ends it.
+    let mut entries = Vec::new();
+    let mut start_key = if prefix.is_empty() { vec![0] } else { prefix.to_vec() };
+    // Request an open-ended range, and stop at the first key without the prefix.
     loop {
-        let request =
-            RangeRequest { key: from, range_end: vec![0], limit: PAGE, ..RangeRequest::default() };
-        let page: RangeResponse = reader.ask("KV/Range", &request).await?;
-        let Some(last) = page.kvs.last().map(|kv| kv.key.clone()) else { return Ok(all) };
-        let before = all.len();
+        let request = RangeRequest {
+            key: start_key,
+            range_end: vec![0],
+            limit: PAGE_SIZE,
+            ..RangeRequest::default()
+        };
+        let page: RangeResponse = client.request("KV/Range", &request).await?;
+        let Some(last) = page.kvs.last().map(|kv| kv.key.clone()) else { return Ok(entries) };
+        let before = entries.len();
         let found = page.kvs.into_iter().take_while(|kv| kv.key.starts_with(prefix));
-        all.extend(found.map(|kv| Kept { key: kv.key, value: kv.value, lease: kv.lease != 0 }));
-        if !page.more || all.len() == before || !last.starts_with(prefix) {
-            return Ok(all);
+        entries.extend(found.map(|kv| EtcdEntry {
+            key: kv.key,
+            value: kv.value,
+            lease: kv.lease != 0,
+        }));
+        if !page.more || entries.len() == before || !last.starts_with(prefix) {
+            return Ok(entries);
         }
-        // The next key there can be.
-        from = [&last[..], &[0]].concat();
+        // The smallest key after `last`.
+        start_key = [&last[..], &[0]].concat();
     }
 }
 
-type AnyError = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
-struct Reader {
+struct EtcdClient {
     /// Scheme, host and port.
     url: String,
-    etcd: SendRequest<Full<Bytes>>,
+    sender: SendRequest<Full<Bytes>>,
     token: Option<String>,
 }
 
-impl Reader {
-    async fn connect(source: &Source) -> Result<Self, AnyError> {
+impl EtcdClient {
+    async fn connect(source: &EtcdSource) -> Result<Self, BoxError> {
         let address = &source.address;
-        let (scheme, etcd) = match &source.certificates {
-            None => ("http", begin(TcpStream::connect(address).await?).await?),
+        let (scheme, sender) = match &source.certificates {
+            None => ("http", handshake(TcpStream::connect(address).await?).await?),
             Some(dir) => {
                 let tls = TlsConnector::from(tls::client(dir)?);
                 let host = address.rsplit_once(':').map_or(&**address, |(host, _)| host);
                 let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
                 let name = name.map_err(|error| format!("{host}: {error}"))?;
                 let socket = TcpStream::connect(address).await?;
-                ("https", begin(tls.connect(name, socket).await?).await?)
+                ("https", handshake(tls.connect(name, socket).await?).await?)
             }
         };
-        Ok(Self { url: format!("{scheme}://{address}"), etcd, token: None })
+        Ok(Self { url: format!("{scheme}://{address}"), sender, token: None })
     }
 
-    async fn ask<T: Message>(&mut self, call: &str, request: &impl Message) -> Result<T, String> {
-        in_time(self.exchange(call, request)).await
+    async fn request<T: Message>(
+        &mut self,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<T, String> {
+        with_timeout(self.exchange(method, request)).await
     }
 
     async fn exchange<T: Message>(
         &mut self,
-        call: &str,
+        method: &str,
         request: &impl Message,
-    ) -> Result<T, AnyError> {
-        let mut asked = Request::post(format!("{}/etcdserverpb.{call}", self.url))
+    ) -> Result<T, BoxError> {
+        let mut http_request = Request::post(format!("{}/etcdserverpb.{method}", self.url))
             .header(CONTENT_TYPE, GRPC)
             .header(TE, "trailers");
         if let Some(token) = &self.token {
-            asked = asked.header("token", token);
+            http_request = http_request.header("token", token);
         }
-        let asked = asked.body(Full::new(framed(request)))?;
-        let (head, body) = self.etcd.send_request(asked).await?.into_parts();
+        let http_request = http_request.body(Full::new(framed(request)))?;
+        let (head, body) = self.sender.send_request(http_request).await?.into_parts();
         if head.status != StatusCode::OK {
             return Err(format!("that is no etcd: it says {}", head.status).into());
         }
         let body = body.collect().await?;
-        let said = |headers: &HeaderMap, name| {
+        let header = |headers: &HeaderMap, name| {
             let text = headers.get(name)?.to_str().ok()?;
             Some(percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned())
         };
-        // A call that fails at once says so in its head.
-        let said = |name| said(&head.headers, name).or_else(|| said(body.trailers()?, name));
-        if said("grpc-status").as_deref() != Some("0") {
-            let why = said("grpc-message").filter(|why| !why.is_empty());
-            return Err(why.unwrap_or_else(|| String::from("that is no etcd")).into());
+        // A call that fails immediately has its status in the headers instead of the trailers.
+        let header = |name| header(&head.headers, name).or_else(|| header(body.trailers()?, name));
+        if header("grpc-status").as_deref() != Some("0") {
+            let message = header("grpc-message").filter(|message| !message.is_empty());
+            return Err(message.unwrap_or_else(|| String::from("that is no etcd")).into());
         }
-        // A flag and the message's length stand before the message.
+        // Skip the gRPC prefix: compression flag and length.
         let message = body.to_bytes();
         Ok(T::decode(message.get(5..).unwrap_or_default())?)
     }
 }
 
-async fn begin(
+async fn handshake(
     socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> Result<SendRequest<Full<Bytes>>, AnyError> {
-    let (etcd, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(socket)).await?;
-    // The connection ends with the reader, and what goes wrong there is told to whoever asks.
+) -> Result<SendRequest<Full<Bytes>>, BoxError> {
+    let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(socket)).await?;
+    // The task ends when the sender is dropped, and its errors surface in requests.
     tokio::spawn(connection);
-    Ok(etcd)
+    Ok(sender)
 }
 
-async fn in_time<T>(asked: impl Future<Output = Result<T, AnyError>>) -> Result<T, String> {
-    match timeout(PATIENCE, asked).await {
-        Ok(answer) => answer.map_err(|error| in_full(&*error)),
-        Err(_) => Err(format!("no answer within {PATIENCE:?}")),
+async fn with_timeout<T>(future: impl Future<Output = Result<T, BoxError>>) -> Result<T, String> {
+    match timeout(REQUEST_TIMEOUT, future).await {
+        Ok(result) => result.map_err(|error| error_chain(&*error)),
+        Err(_) => Err(format!("no answer within {REQUEST_TIMEOUT:?}")),
     }
 }
 
-/// What went wrong, with what lies behind it.
-fn in_full(error: &(dyn Error + 'static)) -> String {
-    let (mut text, mut cause) = (error.to_string(), error.source());
+/// Formats an error with its chain of sources.
+fn error_chain(error: &(dyn Error + 'static)) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
     while let Some(error) = cause {
         text = format!("{text}: {error}");
         cause = error.source();

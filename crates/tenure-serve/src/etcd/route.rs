@@ -1,4 +1,4 @@
-//! Which call a request is, and who carries it out.
+//! Maps requests to RPCs and dispatches them.
 
 use std::sync::Arc;
 
@@ -11,18 +11,18 @@ use hyper::{
 
 use super::{
     caller::Caller,
-    look::{PLAIN, Page},
+    encoding::Encoding,
     messages::{AuthenticateRequest, AuthenticateResponse, Empty, LeaderRequest},
+    monitoring::{MonitoringPage, TEXT_PLAIN},
     port::Port,
-    speech::Speech,
     status::{Code, Status},
-    stream::{Answer, GRPC, Requests, once, respond, streamed},
+    stream::{GRPC, RequestStream, ResponseBody, respond, streamed, unary},
     watch,
 };
 
-/// A call.
+/// A supported RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Call {
+enum Rpc {
     Range,
     Put,
     DeleteRange,
@@ -49,45 +49,45 @@ enum Call {
     WatchHealth,
 }
 
-/// Each call with its name in gRPC, and below `/v3` in JSON.
-const CALLS: &[(Call, &str, &[&str])] = &[
-    (Call::Range, "/etcdserverpb.KV/Range", &["kv/range"]),
-    (Call::Put, "/etcdserverpb.KV/Put", &["kv/put"]),
-    (Call::DeleteRange, "/etcdserverpb.KV/DeleteRange", &["kv/deleterange"]),
-    (Call::Txn, "/etcdserverpb.KV/Txn", &["kv/txn"]),
-    (Call::Compact, "/etcdserverpb.KV/Compact", &["kv/compaction"]),
-    (Call::Watch, "/etcdserverpb.Watch/Watch", &["watch"]),
-    (Call::Grant, "/etcdserverpb.Lease/LeaseGrant", &["lease/grant"]),
-    (Call::Revoke, "/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"]),
-    (Call::KeepAlive, "/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"]),
+/// Each RPC with its gRPC path, and its JSON paths under `/v3`.
+const RPCS: &[(Rpc, &str, &[&str])] = &[
+    (Rpc::Range, "/etcdserverpb.KV/Range", &["kv/range"]),
+    (Rpc::Put, "/etcdserverpb.KV/Put", &["kv/put"]),
+    (Rpc::DeleteRange, "/etcdserverpb.KV/DeleteRange", &["kv/deleterange"]),
+    (Rpc::Txn, "/etcdserverpb.KV/Txn", &["kv/txn"]),
+    (Rpc::Compact, "/etcdserverpb.KV/Compact", &["kv/compaction"]),
+    (Rpc::Watch, "/etcdserverpb.Watch/Watch", &["watch"]),
+    (Rpc::Grant, "/etcdserverpb.Lease/LeaseGrant", &["lease/grant"]),
+    (Rpc::Revoke, "/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"]),
+    (Rpc::KeepAlive, "/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"]),
     (
-        Call::TimeToLive,
+        Rpc::TimeToLive,
         "/etcdserverpb.Lease/LeaseTimeToLive",
         &["lease/timetolive", "kv/lease/timetolive"],
     ),
-    (Call::Leases, "/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"]),
-    (Call::MemberList, "/etcdserverpb.Cluster/MemberList", &["cluster/member/list"]),
-    (Call::Status, "/etcdserverpb.Maintenance/Status", &["maintenance/status"]),
-    (Call::Alarm, "/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"]),
-    (Call::Authenticate, "/etcdserverpb.Auth/Authenticate", &["auth/authenticate"]),
-    (Call::Campaign, "/v3electionpb.Election/Campaign", &["election/campaign"]),
-    (Call::Proclaim, "/v3electionpb.Election/Proclaim", &["election/proclaim"]),
-    (Call::Leader, "/v3electionpb.Election/Leader", &["election/leader"]),
-    (Call::Observe, "/v3electionpb.Election/Observe", &["election/observe"]),
-    (Call::Resign, "/v3electionpb.Election/Resign", &["election/resign"]),
-    (Call::Lock, "/v3lockpb.Lock/Lock", &["lock/lock"]),
-    (Call::Unlock, "/v3lockpb.Lock/Unlock", &["lock/unlock"]),
-    (Call::CheckHealth, "/grpc.health.v1.Health/Check", &[]),
-    (Call::WatchHealth, "/grpc.health.v1.Health/Watch", &[]),
+    (Rpc::Leases, "/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"]),
+    (Rpc::MemberList, "/etcdserverpb.Cluster/MemberList", &["cluster/member/list"]),
+    (Rpc::Status, "/etcdserverpb.Maintenance/Status", &["maintenance/status"]),
+    (Rpc::Alarm, "/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"]),
+    (Rpc::Authenticate, "/etcdserverpb.Auth/Authenticate", &["auth/authenticate"]),
+    (Rpc::Campaign, "/v3electionpb.Election/Campaign", &["election/campaign"]),
+    (Rpc::Proclaim, "/v3electionpb.Election/Proclaim", &["election/proclaim"]),
+    (Rpc::Leader, "/v3electionpb.Election/Leader", &["election/leader"]),
+    (Rpc::Observe, "/v3electionpb.Election/Observe", &["election/observe"]),
+    (Rpc::Resign, "/v3electionpb.Election/Resign", &["election/resign"]),
+    (Rpc::Lock, "/v3lockpb.Lock/Lock", &["lock/lock"]),
+    (Rpc::Unlock, "/v3lockpb.Lock/Unlock", &["lock/unlock"]),
+    (Rpc::CheckHealth, "/grpc.health.v1.Health/Check", &[]),
+    (Rpc::WatchHealth, "/grpc.health.v1.Health/Watch", &[]),
 ];
 
-/// With what calls are made.
-const CALLED: &str = "POST";
-/// With what everything else is looked at.
-const LOOKED_AT: &str = "GET, HEAD";
+/// The HTTP methods allowed for RPCs.
+const RPC_METHODS: &str = "POST";
+/// The HTTP methods allowed for monitoring pages.
+const PAGE_METHODS: &str = "GET, HEAD";
 
-/// Parts of the names of calls that are not offered, and what there is in their place.
-const INSTEAD: &[(&str, &str)] = &[
+/// Path fragments of unsupported RPCs, and what to use instead.
+const ALTERNATIVES: &[(&str, &str)] = &[
     ("snapshot", "tenure cluster backup saves everything"),
     ("moveleader", "tenure cluster transfer hands the quorum over"),
     ("transfer-leadership", "tenure cluster transfer hands the quorum over"),
@@ -95,184 +95,200 @@ const INSTEAD: &[(&str, &str)] = &[
     ("auth/", "--etcd-users says who may come in"),
 ];
 
-fn instead_of(path: &str) -> &'static str {
+fn alternative_for(path: &str) -> &'static str {
     let path = path.to_ascii_lowercase();
-    let found = INSTEAD.iter().find(|(part, _)| path.contains(part));
-    found.map_or("elections, locks, leases and small settings are", |&(_, instead)| instead)
+    let found = ALTERNATIVES.iter().find(|(part, _)| path.contains(part));
+    found.map_or("elections, locks, leases and small settings are", |&(_, alternative)| alternative)
 }
 
-impl Call {
-    fn find(speech: Speech, path: &str) -> Option<Self> {
-        let below =
+impl Rpc {
+    fn find(encoding: Encoding, path: &str) -> Option<Self> {
+        let json_path =
             ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|root| path.strip_prefix(root));
-        let is_it = |(_, grpc, json): &&(Self, &str, &[&str])| match speech {
-            Speech::Grpc => *grpc == path,
-            Speech::Json => below.is_some_and(|below| json.contains(&below)),
+        let is_match = |(_, grpc, json): &&(Self, &str, &[&str])| match encoding {
+            Encoding::Grpc => *grpc == path,
+            Encoding::Json => json_path.is_some_and(|json_path| json.contains(&json_path)),
         };
-        CALLS.iter().find(is_it).map(|(call, ..)| *call)
+        RPCS.iter().find(is_match).map(|(rpc, ..)| *rpc)
     }
 }
 
-/// Answers one request.
+/// Handles one request.
 pub(super) async fn route(
     port: Arc<Port>,
     caller: Caller,
     request: Request<Incoming>,
-) -> Response<Answer> {
+) -> Response<ResponseBody> {
     let encoding = request.headers().get("grpc-encoding");
     let compresses = encoding.is_some_and(|encoding| encoding != "identity");
-    let mut response = answer(port, caller, request).await;
+    let mut response = handle(port, caller, request).await;
     if compresses {
-        // A client whose message is refused goes on without that.
+        // Tells the client to stop compressing after its message is refused.
         response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
     }
     response
 }
 
-async fn answer(port: Arc<Port>, caller: Caller, request: Request<Incoming>) -> Response<Answer> {
-    let (head, body) = request.into_parts();
-    let path = head.uri.path();
-    let kind = head.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    let speech = match kind.is_some_and(|kind| kind.starts_with(GRPC)) {
-        true => Speech::Grpc,
-        false => Speech::Json,
-    };
-    match head.method {
-        // HAProxy asks with OPTIONS unless it is told otherwise.
-        Method::GET | Method::OPTIONS => return look(&port, caller, &head).await,
-        // Over HTTP/2, the text would be sent.
-        Method::HEAD => return look(&port, caller, &head).await.map(|_| Answer::default()),
-        _ => {}
-    }
-    let mut said = Requests::new(speech, &head.headers, body);
-    // A page of any web site can make a browser on this machine ask here. Only browsers say so.
-    if head.headers.contains_key(ORIGIN) {
-        let message = "tenure: web pages may not use this port";
-        return said.refuse(&Status::new(Code::PermissionDenied, message)).await;
-    }
-    let Some(call) = Call::find(speech, path) else {
-        if Page::find(path).is_some() {
-            said.hear_out().await;
-            return not_allowed(LOOKED_AT);
-        }
-        let message = format!("tenure: {path} is not offered here: {}", instead_of(path));
-        return said.refuse(&Status::new(Code::Unimplemented, message)).await;
-    };
-    if head.method != Method::POST {
-        said.hear_out().await;
-        return not_allowed(CALLED);
-    }
-    if !matches!(call, Call::Authenticate | Call::CheckHealth | Call::WatchHealth) {
-        let name = if speech == Speech::Grpc { "token" } else { AUTHORIZATION.as_str() };
-        let token = head.headers.get(name).and_then(|token| token.to_str().ok());
-        if let Err(status) = port.users.check(token, port.secret()).await {
-            return said.refuse(&status).await;
-        }
-    }
-    let wants_leader = head.headers.get("hasleader").is_some_and(|it| it.as_bytes() == b"true");
-    if wants_leader && !port.is_healthy().await {
-        return said.refuse(&Status::no_leader()).await;
-    }
-    carry_out(port, caller, call, said, wants_leader).await
-}
-
-async fn carry_out(
+async fn handle(
     port: Arc<Port>,
     caller: Caller,
-    call: Call,
-    mut said: Requests,
-    wants_leader: bool,
-) -> Response<Answer> {
+    request: Request<Incoming>,
+) -> Response<ResponseBody> {
+    let (head, body) = request.into_parts();
+    let path = head.uri.path();
+    let content_type =
+        head.headers.get(CONTENT_TYPE).and_then(|content_type| content_type.to_str().ok());
+    let encoding = if content_type.is_some_and(|content_type| content_type.starts_with(GRPC)) {
+        Encoding::Grpc
+    } else {
+        Encoding::Json
+    };
+    match head.method {
+        // HAProxy's health checks use OPTIONS by default.
+        Method::GET | Method::OPTIONS => return serve_page(&port, caller, &head).await,
+        // Drop the body explicitly: over HTTP/2 it would be sent.
+        Method::HEAD => {
+            return serve_page(&port, caller, &head).await.map(|_| ResponseBody::default());
+        }
+        _ => {}
+    }
+    let mut requests = RequestStream::new(encoding, &head.headers, body);
+    // Any web page can make a local browser send requests here. Only browsers set `Origin`.
+    if head.headers.contains_key(ORIGIN) {
+        let message = "tenure: web pages may not use this port";
+        return requests.refuse(&Status::new(Code::PermissionDenied, message)).await;
+    }
+    let Some(rpc) = Rpc::find(encoding, path) else {
+        if MonitoringPage::find(path).is_some() {
+            requests.drain().await;
+            return not_allowed(PAGE_METHODS);
+        }
+        let message = format!("tenure: {path} is not offered here: {}", alternative_for(path));
+        return requests.refuse(&Status::new(Code::Unimplemented, message)).await;
+    };
+    if head.method != Method::POST {
+        requests.drain().await;
+        return not_allowed(RPC_METHODS);
+    }
+    if !matches!(rpc, Rpc::Authenticate | Rpc::CheckHealth | Rpc::WatchHealth) {
+        let name = if encoding == Encoding::Grpc { "token" } else { AUTHORIZATION.as_str() };
+        let token = head.headers.get(name).and_then(|token| token.to_str().ok());
+        if let Err(status) = port.users.check(token, port.secret()).await {
+            return requests.refuse(&status).await;
+        }
+    }
+    let requires_leader =
+        head.headers.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");
+    if requires_leader && !port.is_healthy().await {
+        return requests.refuse(&Status::no_leader()).await;
+    }
+    dispatch(port, caller, rpc, requests, requires_leader).await
+}
+
+async fn dispatch(
+    port: Arc<Port>,
+    caller: Caller,
+    rpc: Rpc,
+    mut requests: RequestStream,
+    requires_leader: bool,
+) -> Response<ResponseBody> {
     let port = &port;
-    match call {
-        Call::Range => once(said, |it| port.range(it)).await,
-        Call::Put => once(said, |it| port.put(caller, it)).await,
-        Call::DeleteRange => once(said, |it| port.delete_range(caller, it)).await,
-        Call::Txn => once(said, |it| port.txn(caller, it)).await,
-        Call::Compact => once(said, |it| port.compact(it)).await,
-        Call::Grant => once(said, |it| port.grant(caller, it)).await,
-        Call::Revoke => once(said, |it| port.revoke(caller, it)).await,
-        Call::TimeToLive => once(said, |it| port.time_to_live(it)).await,
-        Call::Leases => once(said, |_: Empty| port.all_leases()).await,
-        Call::MemberList => once(said, |_: Empty| port.member_list()).await,
-        Call::Status => once(said, |_: Empty| port.status()).await,
-        Call::Alarm => once(said, |_: Empty| async { Ok(port.alarms()) }).await,
-        Call::Authenticate => once(said, |it| authenticate(port, caller, it)).await,
-        Call::Campaign => once(said, |it| as_client(port.campaign(caller, it))).await,
-        Call::Proclaim => once(said, |it| as_client(port.proclaim(caller, it))).await,
-        Call::Leader => once(said, |it| as_client(port.leader(it))).await,
-        Call::Resign => once(said, |it| as_client(port.resign(caller, it))).await,
-        Call::Lock => once(said, |it| as_client(port.lock(caller, it))).await,
-        Call::Unlock => once(said, |it| as_client(port.unlock(caller, it))).await,
-        Call::Watch => {
+    match rpc {
+        Rpc::Range => unary(requests, |request| port.range(request)).await,
+        Rpc::Put => unary(requests, |request| port.put(caller, request)).await,
+        Rpc::DeleteRange => unary(requests, |request| port.delete_range(caller, request)).await,
+        Rpc::Txn => unary(requests, |request| port.txn(caller, request)).await,
+        Rpc::Compact => unary(requests, |request| port.compact(request)).await,
+        Rpc::Grant => unary(requests, |request| port.grant(caller, request)).await,
+        Rpc::Revoke => unary(requests, |request| port.revoke(caller, request)).await,
+        Rpc::TimeToLive => unary(requests, |request| port.time_to_live(request)).await,
+        Rpc::Leases => unary(requests, |_: Empty| port.all_leases()).await,
+        Rpc::MemberList => unary(requests, |_: Empty| port.member_list()).await,
+        Rpc::Status => unary(requests, |_: Empty| port.status()).await,
+        Rpc::Alarm => unary(requests, |_: Empty| async { Ok(port.alarms()) }).await,
+        Rpc::Authenticate => unary(requests, |request| authenticate(port, caller, request)).await,
+        Rpc::Campaign => {
+            unary(requests, |request| wrap_error(port.campaign(caller, request))).await
+        }
+        Rpc::Proclaim => {
+            unary(requests, |request| wrap_error(port.proclaim(caller, request))).await
+        }
+        Rpc::Leader => unary(requests, |request| wrap_error(port.leader(request))).await,
+        Rpc::Resign => unary(requests, |request| wrap_error(port.resign(caller, request))).await,
+        Rpc::Lock => unary(requests, |request| wrap_error(port.lock(caller, request))).await,
+        Rpc::Unlock => unary(requests, |request| wrap_error(port.unlock(caller, request))).await,
+        Rpc::Watch => {
             let port = port.clone();
-            streamed(said, |said, told| async move {
+            streamed(requests, |requests, responses| async move {
                 tokio::select! {
-                    served = watch::serve(&port, said, &told) => served,
-                    // The client goes on watching at another node, where changes arrive.
-                    () = port.without_quorum(), if wants_leader => Err(Status::no_leader()),
+                    served = watch::serve(&port, requests, &responses) => served,
+                    // The client resumes its watch on another node, which still receives changes.
+                    () = port.wait_for_quorum_loss(), if requires_leader => Err(Status::no_leader()),
                 }
             })
         }
-        Call::KeepAlive => {
-            // In JSON, clients take a success without a length for the end of the lease. What is
-            // not known must not begin like that.
-            let first = match said.speech {
-                Speech::Grpc => Ok(None),
-                Speech::Json => port.first_keep_alive(caller, &mut said).await,
+        Rpc::KeepAlive => {
+            // JSON clients treat a 200 response without a TTL as an expired lease. So handle the
+            // first renewal before sending the status line, and an unknown outcome becomes an HTTP
+            // error.
+            let first = match requests.encoding {
+                Encoding::Grpc => Ok(None),
+                Encoding::Json => port.first_keep_alive(caller, &mut requests).await,
             };
             let first = match first {
                 Ok(first) => first,
-                Err(status) => return said.refuse(&status).await,
+                Err(status) => return requests.refuse(&status).await,
             };
             let port = port.clone();
-            streamed(said, |said, told| async move {
+            streamed(requests, |requests, responses| async move {
                 if let Some(first) = first {
-                    told.tell(&first).await;
+                    responses.send(&first).await;
                 }
-                port.keep_alives(caller, said, &told).await
+                port.keep_alives(caller, requests, &responses).await
             })
         }
-        Call::Observe => {
+        Rpc::Observe => {
             let port = port.clone();
-            streamed(said, |mut said, told| async move {
-                let request: LeaderRequest = said.only().await?;
-                port.observe(request, &told).await
+            streamed(requests, |mut requests, responses| async move {
+                let request: LeaderRequest = requests.read_single().await?;
+                port.observe(request, &responses).await
             })
         }
-        Call::CheckHealth => once(said, |it| port.check_health(it)).await,
-        Call::WatchHealth => {
+        Rpc::CheckHealth => unary(requests, |request| port.check_health(request)).await,
+        Rpc::WatchHealth => {
             let port = port.clone();
-            streamed(said, |mut said, told| async move {
-                let request = said.only().await?;
-                port.watch_health(request, &told).await
+            streamed(requests, |mut requests, responses| async move {
+                let request = requests.read_single().await?;
+                port.watch_health(request, &responses).await
             })
         }
     }
 }
 
-/// In etcd, elections and locks are clients of its keys themselves, and pass on only the words of
-/// an error.
-async fn as_client<A>(answer: impl Future<Output = Result<A, Status>>) -> Result<A, Status> {
-    answer.await.map_err(|Status { code, message }| match code {
+/// etcd's election and lock services are themselves KV clients, and pass on only the message of an
+/// error, not its code.
+async fn wrap_error<A>(future: impl Future<Output = Result<A, Status>>) -> Result<A, Status> {
+    future.await.map_err(|Status { code, message }| match code {
         Code::InvalidArgument | Code::NotFound => Status::new(Code::Unknown, message),
         code => Status::new(code, message),
     })
 }
 
-async fn look(port: &Port, caller: Caller, asked: &Parts) -> Response<Answer> {
-    let path = asked.uri.path();
-    match Page::find(path) {
-        Some(page) => page.show(port, caller, asked).await,
-        None if Call::find(Speech::Json, path).is_some() => not_allowed(CALLED),
-        None => respond(StatusCode::NOT_FOUND, PLAIN, Answer::text("404 page not found\n")),
+async fn serve_page(port: &Port, caller: Caller, request: &Parts) -> Response<ResponseBody> {
+    let path = request.uri.path();
+    match MonitoringPage::find(path) {
+        Some(page) => page.serve(port, caller, request).await,
+        None if Rpc::find(Encoding::Json, path).is_some() => not_allowed(RPC_METHODS),
+        None => {
+            respond(StatusCode::NOT_FOUND, TEXT_PLAIN, ResponseBody::text("404 page not found\n"))
+        }
     }
 }
 
-/// The answer for a path that exists, but takes only these methods.
-fn not_allowed(methods: &'static str) -> Response<Answer> {
-    let body = Answer::text("Method Not Allowed\n");
-    let mut response = respond(StatusCode::METHOD_NOT_ALLOWED, PLAIN, body);
+/// The response for a path that exists, but allows only these methods.
+fn not_allowed(methods: &'static str) -> Response<ResponseBody> {
+    let body = ResponseBody::text("Method Not Allowed\n");
+    let mut response = respond(StatusCode::METHOD_NOT_ALLOWED, TEXT_PLAIN, body);
     response.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
     response
 }

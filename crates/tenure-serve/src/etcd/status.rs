@@ -1,4 +1,4 @@
-//! Why a call failed, with the words and numbers that clients of etcd compare.
+//! gRPC errors, with the exact messages and codes that etcd clients match on.
 
 use core::fmt::Display;
 
@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use tenure_core::ledger::{Refusal, records::RecordRefusal};
 use tenure_quorum::client::ClientError;
 
-/// A code of gRPC.
+/// A gRPC status code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Code {
     Unknown = 2,
@@ -23,7 +23,7 @@ pub(super) enum Code {
 }
 
 impl Code {
-    /// What etcd's JSON gateway makes of it.
+    /// The HTTP status that etcd's JSON gateway uses for this code.
     pub(super) fn as_http(self) -> StatusCode {
         match self {
             Self::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
@@ -57,10 +57,9 @@ impl Status {
         Self::new(Code::InvalidArgument, message)
     }
 
-    /// Programs compare the words that etcd has for an error as a whole, so the reason is told to the
-    /// log alone.
-    fn because(self, why: &dyn Display) -> Self {
-        tracing::debug!("{}: {why}", self.message);
+    /// Clients compare etcd's error messages exactly, so the cause is only logged.
+    fn log_cause(self, cause: &dyn Display) -> Self {
+        tracing::debug!("{}: {cause}", self.message);
         self
     }
 
@@ -76,8 +75,8 @@ impl Status {
         Self::new(Code::Unavailable, "etcdserver: request timed out")
     }
 
-    /// The caller has given up by now, as it said that it would.
-    pub(super) fn too_late() -> Self {
+    /// The caller's deadline has passed.
+    pub(super) fn deadline_exceeded() -> Self {
         Self::new(Code::DeadlineExceeded, "context deadline exceeded")
     }
 
@@ -89,7 +88,7 @@ impl Status {
         Self::new(Code::Unavailable, "etcdserver: no leader")
     }
 
-    /// What was under way may have been carried out.
+    /// A request that was in flight may have been applied.
     pub(super) fn stopped() -> Self {
         Self::new(Code::Unavailable, "etcdserver: server stopped")
     }
@@ -120,7 +119,7 @@ impl From<RecordRefusal> for Status {
             }
             RecordRefusal::Overtaken => Self::timed_out(),
         };
-        status.because(&refusal)
+        status.log_cause(&refusal)
     }
 }
 
@@ -129,7 +128,7 @@ impl From<Refusal> for Status {
         match refusal {
             Refusal::NoSession { .. } => Self::no_lease(),
             Refusal::NotLeader { .. } => Self::new(Code::Unknown, "election: not leader"),
-            Refusal::Limit { .. } => Self::too_many().because(&refusal),
+            Refusal::Limit { .. } => Self::too_many().log_cause(&refusal),
             Refusal::Later { .. } => Self::new(Code::Unavailable, format!("tenure: {refusal}")),
             refusal => Self::new(Code::FailedPrecondition, format!("tenure: {refusal}")),
         }
@@ -139,15 +138,15 @@ impl From<Refusal> for Status {
 impl From<ClientError> for Status {
     fn from(error: ClientError) -> Self {
         match error {
-            // The request may or may not have been carried out: clients look before they repeat it.
-            ClientError::Unknown { .. } => Self::timed_out().because(&error),
-            // What was asked for is too long for one answer, say: etcd has no words for that.
+            // The request may or may not have been applied: clients check before they retry.
+            ClientError::Unknown { .. } => Self::timed_out().log_cause(&error),
+            // For example, the result is too large for one reply. etcd has no equivalent error.
             ClientError::Refused { why } => {
                 Self::new(Code::ResourceExhausted, format!("tenure: {why}"))
             }
             ClientError::Stopped => Self::stopped(),
             ClientError::Busy => Self::too_many(),
-            error => Self::no_leader().because(&error),
+            error => Self::no_leader().log_cause(&error),
         }
     }
 }
@@ -160,8 +159,8 @@ mod tests {
 
     use super::*;
 
-    /// What Go's library makes a value of, when nothing stands before or behind it.
-    const KNOWN: &[(&str, Code)] = &[
+    /// Errors that the Go client converts to typed values, but only on an exact match.
+    const ETCD_ERRORS: &[(&str, Code)] = &[
         ("etcdserver: key not found", Code::InvalidArgument),
         ("etcdserver: duplicate key given in txn request", Code::InvalidArgument),
         ("etcdserver: too many operations in txn request", Code::InvalidArgument),
@@ -175,8 +174,10 @@ mod tests {
     ];
 
     #[test]
-    fn what_programs_compare_has_the_words_and_the_code_of_etcd_and_no_reason() {
-        let (key, what, why) = (Blob::from("k"), String::from("it"), String::from("so"));
+    fn errors_match_etcd_messages_and_codes_exactly() {
+        let key = Blob::from("k");
+        let what = String::from("it");
+        let why = String::from("so");
         let session = SessionId::lease(7);
         let of_records = [
             RecordRefusal::TooLong { what: what.clone(), length: 2, max: 1 },
@@ -199,7 +200,7 @@ mod tests {
         let all = of_records.map(Status::from).into_iter();
         let all = all.chain(of_ledger.map(Status::from)).chain(of_client.map(Status::from));
         for Status { code, message } in all {
-            assert!(KNOWN.contains(&(message.as_str(), code)), "{code:?} {message:?}");
+            assert!(ETCD_ERRORS.contains(&(message.as_str(), code)), "{code:?} {message:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Certificates of this port: those that clients of etcd know, which name an address.
+//! TLS for this port, with conventional certificates that name an address, as etcd clients expect.
 
 use std::{
     fs, io,
@@ -14,60 +14,60 @@ use rustls::{
     server::WebPkiClientVerifier,
     version::TLS13,
 };
-use tenure_core::backend::{Pem, pem};
+use tenure_core::backend::{PemKind, normalize_pem};
 use tenure_quorum::{secrets, tls::fit_into_handshake};
 
-/// How a key names the curve P-521: as the object 1.3.132.0.35.
-const P521: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x23];
+/// The DER encoding of OID 1.3.132.0.35, the curve P-521.
+const P521_OID: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x23];
 
-/// `tls.crt`, `tls.key` and, for the certificates of clients, `ca.crt` of a directory. They are
-/// looked at again for new connections, so that they are replaced without a restart.
+/// `tls.crt`, `tls.key` and, for client certificates, `ca.crt` in one directory. New connections
+/// check the files for changes, so they can be rotated without a restart.
 #[derive(Debug)]
 pub struct Certificates {
     dir: PathBuf,
-    /// Whether clients may do without a certificate, because they have a password.
+    /// Client certificates are optional, because clients can use a password instead.
     optional: bool,
-    present: Mutex<(Option<SystemTime>, Arc<ServerConfig>)>,
+    cached: Mutex<(Option<SystemTime>, Arc<ServerConfig>)>,
 }
 
 impl Certificates {
-    /// Reads the files. Clients must show a certificate of `ca.crt`, unless it is not there or
-    /// `optional` says otherwise.
+    /// Loads the files. Clients must present a certificate signed by `ca.crt`, unless that file is
+    /// absent or `optional` is set.
     ///
     /// # Errors
-    /// When the files cannot be read or do not fit together.
+    /// If the files cannot be read or do not match.
     pub fn read(dir: PathBuf, optional: bool) -> io::Result<Self> {
-        let present = (changed(&dir), read(&dir, optional)?);
+        let cached = (last_modified(&dir), read(&dir, optional)?);
         secrets::warn_if_exposed(&dir.join("tls.key"));
-        Ok(Self { dir, optional, present: Mutex::new(present) })
+        Ok(Self { dir, optional, cached: Mutex::new(cached) })
     }
 
-    /// Whether clients are asked for a certificate and must show one.
+    /// Whether clients must present a certificate.
     #[must_use]
-    pub fn are_asked(&self) -> bool {
+    pub fn requires_client_cert(&self) -> bool {
         !self.optional && self.dir.join("ca.crt").exists()
     }
 
-    /// What is in force now.
-    pub(crate) fn fresh(&self) -> Arc<ServerConfig> {
-        let mut present = self.present.lock().unwrap_or_else(PoisonError::into_inner);
-        let seen = changed(&self.dir);
-        if seen != present.0 {
-            present.0 = seen;
+    /// The current configuration, reloaded if the files have changed.
+    pub(crate) fn current(&self) -> Arc<ServerConfig> {
+        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let modified = last_modified(&self.dir);
+        if modified != cached.0 {
+            cached.0 = modified;
             match read(&self.dir, self.optional) {
-                Ok(config) => present.1 = config,
+                Ok(config) => cached.1 = config,
                 Err(error) => {
                     let dir = self.dir.display();
                     tracing::error!(%dir, "the new certificates cannot be used, the old ones stay: {error}");
                 }
             }
         }
-        present.1.clone()
+        cached.1.clone()
     }
 }
 
-/// When any of the files was changed last.
-fn changed(dir: &Path) -> Option<SystemTime> {
+/// The latest modification time of the files.
+fn last_modified(dir: &Path) -> Option<SystemTime> {
     let files = ["ca.crt", "tls.crt", "tls.key"].iter();
     files.filter_map(|name| fs::metadata(dir.join(name)).ok()?.modified().ok()).max()
 }
@@ -76,75 +76,76 @@ fn read(dir: &Path, optional: bool) -> io::Result<Arc<ServerConfig>> {
     let provider = Arc::new(default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|error| broken(dir, "tls.crt", &error))?;
+        .map_err(|error| invalid_file(dir, "tls.crt", &error))?;
     let builder = if dir.join("ca.crt").exists() {
-        let roots = authorities(dir)?;
+        let roots = root_store(dir)?;
         let names = roots.roots.iter().map(|root| root.subject.len());
-        fit_into_handshake(names).map_err(|why| broken(dir, "ca.crt", &why))?;
+        fit_into_handshake(names).map_err(|reason| invalid_file(dir, "ca.crt", &reason))?;
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
         let verifier = if optional { verifier.allow_unauthenticated() } else { verifier };
-        let verifier = verifier.build().map_err(|error| broken(dir, "ca.crt", &error))?;
+        let verifier = verifier.build().map_err(|error| invalid_file(dir, "ca.crt", &error))?;
         builder.with_client_cert_verifier(verifier)
     } else {
         builder.with_no_client_auth()
     };
     let mut config = builder
         .with_single_cert(certificates(dir, "tls.crt")?, key(dir)?)
-        .map_err(|error| broken(dir, "tls.crt", &error))?;
+        .map_err(|error| invalid_file(dir, "tls.crt", &error))?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(config))
 }
 
-/// How to speak with an etcd whose authority is in `ca.crt`.
+/// The client configuration for an etcd whose CA is in `ca.crt`.
 pub(super) fn client(dir: &Path) -> io::Result<Arc<ClientConfig>> {
     let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()
-        .map_err(|error| broken(dir, "ca.crt", &error))?
-        .with_root_certificates(authorities(dir)?);
-    let mut config = match dir.join("tls.crt").exists() {
-        true => builder
+        .map_err(|error| invalid_file(dir, "ca.crt", &error))?
+        .with_root_certificates(root_store(dir)?);
+    let mut config = if dir.join("tls.crt").exists() {
+        builder
             .with_client_auth_cert(certificates(dir, "tls.crt")?, key(dir)?)
-            .map_err(|error| broken(dir, "tls.crt", &error))?,
-        false => builder.with_no_client_auth(),
+            .map_err(|error| invalid_file(dir, "tls.crt", &error))?
+    } else {
+        builder.with_no_client_auth()
     };
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }
 
-fn authorities(dir: &Path) -> io::Result<RootCertStore> {
+fn root_store(dir: &Path) -> io::Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(dir, "ca.crt")? {
-        roots.add(certificate).map_err(|error| broken(dir, "ca.crt", &error))?;
+        roots.add(certificate).map_err(|error| invalid_file(dir, "ca.crt", &error))?;
     }
     Ok(roots)
 }
 
 fn certificates(dir: &Path, name: &str) -> io::Result<Vec<CertificateDer<'static>>> {
-    let plain = plain(dir, name, Pem::Certificates)?;
-    let all = CertificateDer::pem_slice_iter(&plain).collect::<Result<Vec<_>, _>>();
-    all.map_err(|error| broken(dir, name, &error))
+    let bytes = read_pem(dir, name, PemKind::Certificates)?;
+    let all = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
+    all.map_err(|error| invalid_file(dir, name, &error))
 }
 
 fn key(dir: &Path) -> io::Result<PrivateKeyDer<'static>> {
-    let plain = plain(dir, "tls.key", Pem::Key)?;
-    let key = PrivateKeyDer::from_pem_slice(&plain);
-    let key = key.map_err(|error| broken(dir, "tls.key", &error))?;
-    let is_p521 = key.secret_der().windows(P521.len()).any(|bytes| bytes == P521);
+    let bytes = read_pem(dir, "tls.key", PemKind::Key)?;
+    let key = PrivateKeyDer::from_pem_slice(&bytes);
+    let key = key.map_err(|error| invalid_file(dir, "tls.key", &error))?;
+    let is_p521 = key.secret_der().windows(P521_OID.len()).any(|bytes| bytes == P521_OID);
     if is_p521 && any_supported_type(&key).is_err() {
-        let why = "this key lies on the curve P-521, as those do that etcd --auto-tls makes, and cannot be \
+        let reason = "this key lies on the curve P-521, as those do that etcd --auto-tls makes, and cannot be \
                    used: make one on P-256, with a certificate for it";
-        return Err(broken(dir, "tls.key", &why));
+        return Err(invalid_file(dir, "tls.key", &reason));
     }
     Ok(key)
 }
 
-/// A file as PEM, however it was saved.
-fn plain(dir: &Path, name: &str, what: Pem) -> io::Result<Vec<u8>> {
-    let bytes = fs::read(dir.join(name)).map_err(|error| broken(dir, name, &error))?;
-    pem(&bytes, what).map_err(|why| broken(dir, name, &why))
+/// Reads a file and normalizes it to PEM.
+fn read_pem(dir: &Path, name: &str, kind: PemKind) -> io::Result<Vec<u8>> {
+    let bytes = fs::read(dir.join(name)).map_err(|error| invalid_file(dir, name, &error))?;
+    normalize_pem(&bytes, kind).map_err(|reason| invalid_file(dir, name, &reason))
 }
 
-fn broken(dir: &Path, name: &str, error: &dyn std::fmt::Display) -> io::Error {
+fn invalid_file(dir: &Path, name: &str, error: &dyn std::fmt::Display) -> io::Error {
     let path = dir.join(name);
     io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", path.display()))
 }
@@ -157,15 +158,15 @@ mod tests {
 
     /// Regression: the error said that no key could be read.
     #[test]
-    fn a_key_that_cannot_be_used_is_called_by_its_curve() {
+    fn unsupported_key_error_names_the_curve() {
         let dir = std::env::temp_dir().join(format!("tenure-p521-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-521 -nodes -subj /CN=x \
                     -keyout tls.key -out tls.crt";
-        let made = Command::new("sh").args(["-c", make]).current_dir(&dir).output().unwrap();
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        let refused = read(&dir, false).unwrap_err().to_string();
+        let output = Command::new("sh").args(["-c", make]).current_dir(&dir).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let error = read(&dir, false).unwrap_err().to_string();
         fs::remove_dir_all(&dir).unwrap();
-        assert!(refused.contains("tls.key") && refused.contains("P-521"), "{refused}");
+        assert!(error.contains("tls.key") && error.contains("P-521"), "{error}");
     }
 }

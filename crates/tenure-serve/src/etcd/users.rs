@@ -1,7 +1,7 @@
-//! Users and passwords, for clients that have no certificate.
+//! Password authentication, for clients without a certificate.
 //!
-//! **Invariant:** the token that a client is given at one node is good at all that know its user
-//! and password: clients log in once, and ask one node after the other.
+//! **Invariant:** a token issued by one node is valid on every node with the same user and
+//! password, because clients log in once and then switch between nodes.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use std::{
 };
 
 use rustls::crypto::{ring::cipher_suite::TLS13_AES_256_GCM_SHA384, tls13::OkmBlock};
-use tenure_core::{backend::saved_text, ledger::records::Blob};
+use tenure_core::{backend::decode_text, ledger::records::Blob};
 use tenure_quorum::secrets;
 use tokio::{sync::Mutex, time::sleep};
 
@@ -22,48 +22,47 @@ use super::{
     status::{Code, Status},
 };
 
-/// Bytes in the secret that tokens are made with.
-pub(super) const SECRET: usize = 32;
-/// After a wrong password no other is looked at for so long: nobody finds one by trying them all.
-const AFTER_WRONG: Duration = Duration::from_millis(100);
+/// Length of the token signing key, in bytes.
+pub(super) const SECRET_LEN: usize = 32;
+/// Delay before a caller's next attempt after a wrong password, against brute force.
+const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(100);
 
-/// With so many callers that show passwords, those that do so no more are forgotten.
-const CALLERS: usize = 1000;
+/// Unused login locks are pruned when this many callers have one.
+const MAX_TRACKED_CALLERS: usize = 1000;
 
-/// Who may use a port.
+/// The users who may log in to a port.
 #[derive(Debug, Default)]
 pub struct Users {
-    /// None: everybody who reaches it.
+    /// `None` disables authentication.
     passwords: Option<BTreeMap<String, String>>,
-    /// The token that each user shows once it has logged in.
+    /// Each user's auth token.
     tokens: OnceLock<BTreeMap<String, String>>,
-    /// Each is taken while a password of that caller is looked at, so that one who guesses delays nobody
-    /// else.
-    logins: std::sync::Mutex<BTreeMap<Caller, Arc<Mutex<()>>>>,
+    /// One lock per caller, held during a password check, so that guessing delays only that caller.
+    login_locks: std::sync::Mutex<BTreeMap<Caller, Arc<Mutex<()>>>>,
 }
 
 impl Users {
-    /// Reads `user:password` from the lines of a file.
+    /// Reads a file with one `user:password` per line.
     ///
     /// # Errors
-    /// When the file cannot be read, or when a line is something else.
+    /// If the file cannot be read, or a line is malformed.
     pub fn read(path: &Path) -> io::Result<Self> {
         let mut passwords = BTreeMap::new();
-        let text = saved_text(&fs::read(path)?).unwrap_or_default();
+        let text = decode_text(&fs::read(path)?).unwrap_or_default();
         secrets::warn_if_exposed(path);
         for (index, line) in text.lines().enumerate() {
-            // Files that were joined have marks within.
-            let line = line.trim_matches(|it: char| it.is_whitespace() || it == '\u{feff}');
+            // Concatenated files may have byte order marks in the middle.
+            let line = line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
             if line.contains(['\0', char::REPLACEMENT_CHARACTER]) {
-                let why =
+                let reason =
                     format!("line {} is in another encoding: save the file as UTF-8", index + 1);
-                return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
-            let invalid = |why: &str| {
-                io::Error::new(io::ErrorKind::InvalidData, format!("line {} {why}", index + 1))
+            let invalid = |reason: &str| {
+                io::Error::new(io::ErrorKind::InvalidData, format!("line {} {reason}", index + 1))
             };
             let (user, password) = parse_line(line).map_err(invalid)?;
             let earlier = passwords.insert(user.to_owned(), password.to_owned());
@@ -77,13 +76,13 @@ impl Users {
         Ok(Self { passwords: Some(passwords), ..Self::default() })
     }
 
-    /// Whether users have to say who they are.
+    /// Whether clients must log in.
     #[must_use]
-    pub fn are_asked(&self) -> bool {
+    pub fn requires_login(&self) -> bool {
         self.passwords.is_some()
     }
 
-    /// Gives the token of a user. All nodes of a cluster have the same secret.
+    /// Verifies the password and returns the user's token. The secret is the same on all nodes.
     pub(super) async fn authenticate(
         &self,
         caller: Caller,
@@ -95,7 +94,7 @@ impl Users {
             let message = "etcdserver: authentication is not enabled";
             return Err(Status::new(Code::FailedPrecondition, message));
         };
-        if !self.is_right(caller, passwords, name, password).await {
+        if !self.verify_password(caller, passwords, name, password).await {
             let message = "etcdserver: authentication failed, invalid user ID or password";
             return Err(Status::invalid(message));
         }
@@ -103,46 +102,53 @@ impl Users {
         token.ok_or_else(|| Status::new(Code::Unknown, "tenure: there is no token"))
     }
 
-    /// Whether a request may go on that shows this as its authorization, in the way of HTTP: a monitor
-    /// does not log in first, and is answered without a quorum, too.
-    pub(super) async fn know(&self, caller: Caller, shown: Option<&str>) -> bool {
+    /// Checks HTTP basic authentication. Monitoring does not log in first, and must work without a
+    /// quorum.
+    pub(super) async fn check_basic_auth(
+        &self,
+        caller: Caller,
+        authorization: Option<&str>,
+    ) -> bool {
         let Some(passwords) = &self.passwords else { return true };
-        match shown.and_then(basic) {
-            Some((name, password)) => self.is_right(caller, passwords, &name, &password).await,
+        match authorization.and_then(parse_basic_auth) {
+            Some((name, password)) => {
+                self.verify_password(caller, passwords, &name, &password).await
+            }
             None => false,
         }
     }
 
-    /// Whether this is the password of a user. Those of one caller are looked at one after the other.
-    async fn is_right(
+    /// Verifies a password. The attempts of one caller are serialized.
+    async fn verify_password(
         &self,
         caller: Caller,
         passwords: &BTreeMap<String, String>,
         name: &str,
         password: &str,
     ) -> bool {
-        let login = self.login_of(caller).lock_owned().await;
-        let is_right = passwords.get(name).is_some_and(|known| is_same(known, password));
-        if !is_right {
-            // Whether or not the client waits for its answer.
+        let login = self.login_lock(caller).lock_owned().await;
+        let is_valid = passwords.get(name).is_some_and(|known| constant_time_eq(known, password));
+        if !is_valid {
+            // Hold the lock in a separate task, so that the delay applies even if the client
+            // disconnects.
             tokio::spawn(async move {
-                sleep(AFTER_WRONG).await;
+                sleep(FAILED_LOGIN_DELAY).await;
                 drop(login);
             });
         }
-        is_right
+        is_valid
     }
 
-    fn login_of(&self, caller: Caller) -> Arc<Mutex<()>> {
-        let mut logins = self.logins.lock().unwrap_or_else(PoisonError::into_inner);
-        if logins.len() >= CALLERS {
-            // Locks that nobody waits for are as good as new.
-            logins.retain(|_, login| Arc::strong_count(login) > 1);
+    fn login_lock(&self, caller: Caller) -> Arc<Mutex<()>> {
+        let mut login_locks = self.login_locks.lock().unwrap_or_else(PoisonError::into_inner);
+        if login_locks.len() >= MAX_TRACKED_CALLERS {
+            // A lock that nobody holds or waits for carries no state.
+            login_locks.retain(|_, login| Arc::strong_count(login) > 1);
         }
-        logins.entry(caller).or_default().clone()
+        login_locks.entry(caller).or_default().clone()
     }
 
-    /// Whether a call with this token may go on.
+    /// Validates a call's auth token.
     pub(super) async fn check(
         &self,
         token: Option<&str>,
@@ -153,10 +159,10 @@ impl Users {
             return Err(Status::invalid("etcdserver: user name is empty"));
         };
         let tokens = self.tokens(passwords, secret).await?;
-        if tokens.values().any(|known| is_same(known, token)) {
+        if tokens.values().any(|known| constant_time_eq(known, token)) {
             return Ok(());
         }
-        // The client logs in again.
+        // This error makes the client log in again.
         Err(Status::new(Code::Unauthenticated, "etcdserver: invalid auth token"))
     }
 
@@ -168,12 +174,12 @@ impl Users {
         if let Some(tokens) = self.tokens.get() {
             return Ok(tokens);
         }
-        // Others may ask for it at the same time: they learn the same.
+        // Concurrent callers may also fetch the secret; they get the same value.
         let secret = secret.await?;
-        let made = passwords.iter().filter_map(|(user, password)| {
-            token(&secret, user, password).map(|token| (user.clone(), token))
+        let tokens = passwords.iter().filter_map(|(user, password)| {
+            sign_token(&secret, user, password).map(|token| (user.clone(), token))
         });
-        Ok(self.tokens.get_or_init(|| made.collect()))
+        Ok(self.tokens.get_or_init(|| tokens.collect()))
     }
 }
 
@@ -200,33 +206,32 @@ fn parse_line(line: &str) -> Result<(&str, &str), &'static str> {
     }
 }
 
-/// What a user shows. It ends with the password, and tells nobody what that is.
-fn token(secret: &[u8], user: &str, password: &str) -> Option<String> {
-    let key = OkmBlock::new(secret.get(..SECRET)?);
+/// A user's token. It changes with the password, and does not reveal it.
+fn sign_token(secret: &[u8], user: &str, password: &str) -> Option<String> {
+    let key = OkmBlock::new(secret.get(..SECRET_LEN)?);
     let message = [user.as_bytes(), b"\0", password.as_bytes()].concat();
-    // This port signs nothing else, and the library for TLS can do it.
+    // Reuse the HMAC of rustls, since this port signs nothing else.
     let signer = TLS13_AES_256_GCM_SHA384.tls13()?.hkdf_provider;
     let signature = signer.hmac_sign(&key, &message);
     let bytes: &[u8] = signature.as_ref();
     Some(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// The user and the password in `Basic dXNlcjpwYXNzd29yZA==`.
-fn basic(shown: &str) -> Option<(String, String)> {
-    let (way, both) = shown.split_once(' ')?;
-    if !way.eq_ignore_ascii_case("basic") {
+/// Parses the user and password from `Basic dXNlcjpwYXNzd29yZA==`.
+fn parse_basic_auth(authorization: &str) -> Option<(String, String)> {
+    let (scheme, credentials) = authorization.split_once(' ')?;
+    if !scheme.eq_ignore_ascii_case("basic") {
         return None;
     }
-    let both = base64::decode::<serde_json::Error>(both.trim()).ok()?;
-    let (name, password) = str::from_utf8(&both).ok()?.split_once(':')?;
+    let credentials = base64::decode::<serde_json::Error>(credentials.trim()).ok()?;
+    let (name, password) = str::from_utf8(&credentials).ok()?.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// Takes as long whatever is different.
-fn is_same(one: &str, other: &str) -> bool {
-    let differences =
-        one.bytes().zip(other.bytes()).fold(0, |all, (one, other)| all | (one ^ other));
-    one.len() == other.len() && differences == 0
+/// The run time does not depend on where the strings differ.
+fn constant_time_eq(a: &str, b: &str) -> bool {
+    let differences = a.bytes().zip(b.bytes()).fold(0, |diff, (a, b)| diff | (a ^ b));
+    a.len() == b.len() && differences == 0
 }
 
 #[cfg(test)]
@@ -235,7 +240,7 @@ mod tests {
 
     use super::*;
 
-    /// What another node reads in its file.
+    /// Parses `text` as a users file.
     fn users(name: &str, text: &str) -> io::Result<Users> {
         let path = std::env::temp_dir().join(format!("tenure-{name}-{}", std::process::id()));
         fs::write(&path, text)?;
@@ -250,21 +255,21 @@ mod tests {
                 Caller::TRUSTED,
                 name,
                 password,
-                ready(Ok(Blob::from(&[7_u8; SECRET][..]))),
+                ready(Ok(Blob::from(&[7_u8; SECRET_LEN][..]))),
             )
             .await
     }
 
-    fn basic_of(both: &str) -> String {
-        format!("Basic {}", base64::encode(both.as_bytes()))
+    fn basic_auth(credentials: &str) -> String {
+        format!("Basic {}", base64::encode(credentials.as_bytes()))
     }
 
     async fn is_admitted(users: &Users, token: Option<&str>) -> bool {
-        users.check(token, ready(Ok(Blob::from(&[7_u8; SECRET][..])))).await.is_ok()
+        users.check(token, ready(Ok(Blob::from(&[7_u8; SECRET_LEN][..])))).await.is_ok()
     }
 
     #[tokio::test]
-    async fn a_file_of_users_may_come_from_any_editor() {
+    async fn users_file_accepts_bom_crlf_and_comments() {
         let text = "\u{feff}root:secret \r\n\r\n# a note\r\n  app:a:b\r\n";
         let users = users("editor", text).unwrap();
         let token = login(&users, "app", "a:b").await.unwrap();
@@ -290,8 +295,8 @@ mod tests {
             ("root:$2y$05$hunter2", "hash"),
             ("root:hunter2\nroot:hunter3", "line 2 gives the user root a second"),
         ] {
-            let why = users("misread", text).unwrap_err().to_string();
-            assert!(why.contains(cause) && !why.contains("hunter"), "{text}: {why}");
+            let reason = users("misread", text).unwrap_err().to_string();
+            assert!(reason.contains(cause) && !reason.contains("hunter"), "{text}: {reason}");
         }
         let odd = users("odd", "a:x#y\na:x#y\nb:two words\nc:it's\nd:$ecret\ne:#1").unwrap();
         let passwords: Vec<_> = odd.passwords.unwrap().into_values().collect();
@@ -299,7 +304,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_is_good_at_every_node_until_the_password_changes() {
+    async fn token_is_valid_on_every_node_until_the_password_changes() {
         let [one, other] = ["one", "other"].map(|name| users(name, "root:secret\n").unwrap());
         let changed = users("changed", "root:another\n").unwrap();
         let token = login(&one, "root", "secret").await.unwrap();
@@ -308,46 +313,54 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_monitor_shows_its_password_with_each_request() {
+    async fn basic_auth_checks_user_and_password() {
         let users = users("monitor", "root:a:b\n").unwrap();
-        assert!(users.know(Caller::TRUSTED, Some(&basic_of("root:a:b"))).await);
-        for both in ["root:a", "other:a:b", "root", ""] {
-            assert!(!users.know(Caller::TRUSTED, Some(&basic_of(both))).await, "{both:?}");
+        assert!(users.check_basic_auth(Caller::TRUSTED, Some(&basic_auth("root:a:b"))).await);
+        for credentials in ["root:a", "other:a:b", "root", ""] {
+            assert!(
+                !users.check_basic_auth(Caller::TRUSTED, Some(&basic_auth(credentials))).await,
+                "{credentials:?}"
+            );
         }
         assert!(
-            !users.know(Caller::TRUSTED, Some("root:a:b")).await
-                && !users.know(Caller::TRUSTED, None).await
+            !users.check_basic_auth(Caller::TRUSTED, Some("root:a:b")).await
+                && !users.check_basic_auth(Caller::TRUSTED, None).await
         );
-        assert!(Users::default().know(Caller::TRUSTED, None).await);
+        assert!(Users::default().check_basic_auth(Caller::TRUSTED, None).await);
     }
 
     #[tokio::test]
-    async fn whoever_tries_passwords_waits_after_each() {
-        let (users, begun) = (users("tries", "root:secret\n").unwrap(), Instant::now());
+    async fn failed_logins_are_rate_limited() {
+        let users = users("tries", "root:secret\n").unwrap();
+        let started = Instant::now();
         for guess in ["a", "b", "c"] {
             assert!(login(&users, "root", guess).await.is_err());
-            assert!(!users.know(Caller::TRUSTED, Some(&basic_of(&format!("root:{guess}")))).await);
+            assert!(
+                !users
+                    .check_basic_auth(Caller::TRUSTED, Some(&basic_auth(&format!("root:{guess}"))))
+                    .await
+            );
         }
         assert!(login(&users, "root", "secret").await.is_ok());
-        assert!(begun.elapsed() >= 6 * AFTER_WRONG);
+        assert!(started.elapsed() >= 6 * FAILED_LOGIN_DELAY);
     }
 
     #[tokio::test]
-    async fn regression_whoever_tries_passwords_delays_nobody_else() {
+    async fn regression_failed_logins_do_not_delay_other_callers() {
         let users = Arc::new(users("others", "root:secret\n").unwrap());
         let guesses = (0..5).map(|_| {
             let users = users.clone();
             tokio::spawn(async move { login(&users, "root", "wrong").await })
         });
         let guesses: Vec<_> = guesses.collect();
-        // The first of them is looked at by now.
+        // Let the first guess take the lock.
         tokio::task::yield_now().await;
-        assert!(users.know(Caller::ANOTHER, Some(&basic_of("root:secret"))).await);
+        assert!(users.check_basic_auth(Caller::OTHER_USER, Some(&basic_auth("root:secret"))).await);
         assert!(guesses.iter().any(|guess| !guess.is_finished()));
     }
 
     #[test]
-    fn a_file_is_read_as_powershell_saves_it_and_other_encodings_are_named() {
+    fn users_file_accepts_utf16_with_bom_and_rejects_other_encodings() {
         let path = std::env::temp_dir().join(format!("tenure-wide-users-{}", std::process::id()));
         let read = |bytes: &[u8]| {
             fs::write(&path, bytes).unwrap();

@@ -1,7 +1,7 @@
-//! Watches: any number of them in one call, each at its own place.
+//! The watch API. One stream carries any number of watches, each with its own position.
 //!
-//! A thousand calls hear of one change, so a call does little for it: the connection itself drives
-//! the call, and what all of them are told is written once.
+//! One change may fan out to a thousand streams, so the work per stream is minimal: the connection
+//! polls the call directly, and identical responses are encoded once.
 
 #[cfg(test)]
 mod tests;
@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, future::poll_fn, sync::Arc, time::Duration};
 
 use tenure_core::{
     Revision,
-    ledger::records::{Change, Forgotten, Keys, KeysEnd, Since},
+    ledger::records::{Change, Compacted, KeyRange, RangeEnd, Since},
 };
 use tenure_quorum::client::ClientError;
 use tokio::{
@@ -19,139 +19,142 @@ use tokio::{
 };
 
 use super::{
-    call::Responses,
-    hub::{Batch, ENOUGH, Ear, Listener, Place, Reader},
-    keys::{keys, signed},
+    call::ResponseStream,
+    hub::{Batch, MAX_BATCH_BYTES, Subscription, WakeupQueue, WatchPosition, WatchSink},
+    keys::{parse_range, signed},
     messages::{WatchCreateRequest, WatchRequest, WatchResponse},
-    news::News,
     port::Port,
     status::Status,
-    stream::Requests,
+    stream::RequestStream,
+    watch_update::WatchUpdate,
 };
 
-/// Watches of one call.
-const MOST: usize = 10_000;
-/// What stands for all watches of a call, and for one that was refused.
-const ALL: i64 = -1;
+/// Maximum number of watches per stream.
+const MAX_WATCHES_PER_STREAM: usize = 10_000;
+/// The watch id in stream-wide progress reports, and in the response to a refused watch.
+const NO_WATCH_ID: i64 = -1;
 
-/// A watch without news says so often how far it is, if its client wants to hear that. etcd has the same
-/// pause.
-const REPORT_EVERY: Duration = Duration::from_secs(600);
+/// Interval of the progress reports for watches with `progress_notify`. Same as in etcd.
+const PROGRESS_NOTIFY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// One watch.
 struct Watch {
-    ear: Arc<Ear>,
-    keys: Keys,
-    /// Nothing before this is told.
+    subscription: Arc<Subscription>,
+    keys: KeyRange,
+    /// Changes before this revision are not sent.
     start: Revision,
     since: Since,
     puts: bool,
     deletions: bool,
-    previous: bool,
-    /// The client reads a revision in several messages if it is too long for one.
+    prev_kv: bool,
+    /// The client accepts a large revision split into several responses.
     fragment: bool,
-    /// The client wants to hear now and then how far this has come.
-    reports: bool,
-    /// How often everybody had been woken when it last heard something.
+    /// The client wants periodic progress reports.
+    progress_notify: bool,
+    /// The hub's wake-all round when this watch last sent a response.
     round: u64,
-    /// Everything up to here was told.
+    /// All changes up to this revision have been sent.
     until: Revision,
-    /// While the node is asked for what is not known at this port any more.
-    asks: Option<AbortHandle>,
+    /// Set while changes that have left the backlog are being fetched from the node.
+    pending_fetch: Option<AbortHandle>,
 }
 
-/// What the node has said to a watch.
-type Fetch = (i64, Arc<Ear>, Result<Result<Batch, Forgotten>, ClientError>);
+/// The result of fetching changes from the node for one watch.
+type FetchResult = (i64, Arc<Subscription>, Result<Result<Batch, Compacted>, ClientError>);
 
-/// All watches of one call.
-struct Watches<'a> {
+/// All watches of one stream.
+struct WatchStream<'a> {
     port: &'a Arc<Port>,
-    told: &'a Responses,
-    listener: Arc<Listener>,
-    all: BTreeMap<i64, Watch>,
-    asked: JoinSet<Fetch>,
-    /// Each finds out how far the quorum is, and ends when this port has heard of it.
+    responses: &'a ResponseStream,
+    wakeups: Arc<WakeupQueue>,
+    watches: BTreeMap<i64, Watch>,
+    fetches: JoinSet<FetchResult>,
+    /// One task per progress request. Each ends when this port has caught up with the quorum.
     catching_up: JoinSet<()>,
-    /// The client wants to hear how far all have come.
-    is_wanted: bool,
-    next: i64,
+    /// A progress request is waiting for its response.
+    progress_requested: bool,
+    next_id: i64,
 }
 
-/// Tells a port what changes, for good or until the node has stopped.
+/// Feeds the port's hub with changes until the node stops.
 pub(super) async fn follow(port: &Port) {
-    let write = |reader: &Reader, change: &Arc<Change>, term, until| {
-        port.last_news.written(News {
-            speech: reader.told.speech(),
-            id: reader.id,
-            header: port.header_in(term, until),
-            previous: reader.previous,
+    let encode = |sink: &WatchSink, change: &Arc<Change>, term, until| {
+        port.update_cache.get_or_encode(WatchUpdate {
+            encoding: sink.responses.encoding(),
+            id: sink.id,
+            header: port.header_with_term(term, until),
+            prev_kv: sink.prev_kv,
             fragment: false,
             changes: vec![change.clone()],
         })
     };
-    port.hub.follow(&port.client, &write).await;
+    port.hub.follow(&port.client, &encode).await;
 }
 
-/// Serves a call until the client leaves, also one that asks for nothing more.
+/// Serves a watch stream until the client disconnects, even after it has closed its sending half.
 pub(super) async fn serve(
     port: &Arc<Port>,
-    mut said: Requests,
-    told: &Responses,
+    mut requests: RequestStream,
+    responses: &ResponseStream,
 ) -> Result<(), Status> {
-    let listener = Arc::<Listener>::default();
-    let (all, asked) = (BTreeMap::new(), JoinSet::new());
-    let (catching_up, is_wanted) = (JoinSet::new(), false);
-    let mut watches = Watches {
+    let wakeups = Arc::<WakeupQueue>::default();
+    let watches = BTreeMap::new();
+    let fetches = JoinSet::new();
+    let catching_up = JoinSet::new();
+    let progress_requested = false;
+    let mut stream = WatchStream {
         port,
-        told,
-        listener: listener.clone(),
-        all,
-        asked,
+        responses,
+        wakeups: wakeups.clone(),
+        watches,
+        fetches,
         catching_up,
-        is_wanted,
-        next: 0,
+        progress_requested,
+        next_id: 0,
     };
-    let (mut woken, mut listens) = (Vec::new(), true);
-    let mut reports = interval_at(Instant::now() + REPORT_EVERY, REPORT_EVERY);
+    let mut woken = Vec::new();
+    let mut is_open = true;
+    let mut reports =
+        interval_at(Instant::now() + PROGRESS_NOTIFY_INTERVAL, PROGRESS_NOTIFY_INTERVAL);
     loop {
         tokio::select! {
-            () = poll_fn(|cx| listener.poll_woken(cx, &mut woken)) => watches.go_on(&woken).await,
-            Some(found) = watches.asked.join_next() => watches.found(found).await?,
-            Some(_) = watches.catching_up.join_next() => {
-                watches.is_wanted = true;
-                watches.progress().await;
+            () = poll_fn(|cx| wakeups.poll_woken(cx, &mut woken)) => stream.deliver(&woken).await,
+            Some(fetched) = stream.fetches.join_next() => stream.fetched(fetched).await?,
+            Some(_) = stream.catching_up.join_next() => {
+                stream.progress_requested = true;
+                stream.send_requested_progress().await;
             }
-            _ = reports.tick() => watches.report().await,
-            request = said.next::<WatchRequest>(), if listens => match request? {
-                Some(request) => watches.take(request).await,
-                None => listens = false,
+            _ = reports.tick() => stream.send_periodic_progress().await,
+            request = requests.next::<WatchRequest>(), if is_open => match request? {
+                Some(request) => stream.handle_request(request).await,
+                None => is_open = false,
             },
         }
     }
 }
 
-impl Watches<'_> {
-    async fn take(&mut self, request: WatchRequest) {
+impl WatchStream<'_> {
+    async fn handle_request(&mut self, request: WatchRequest) {
         if let Some(create) = request.create_request {
             return self.create(create).await;
         }
         if let Some(cancel) = request.cancel_request {
             let watch_id = cancel.watch_id;
-            // Nothing is left of it that could still be told of a change.
-            let Some(Watch { asks, .. }) = self.all.remove(&watch_id) else { return };
-            if let Some(asks) = asks {
-                asks.abort();
+            // Dropping the subscription ensures that no further change is delivered to this watch.
+            let Some(Watch { pending_fetch, .. }) = self.watches.remove(&watch_id) else { return };
+            if let Some(pending_fetch) = pending_fetch {
+                pending_fetch.abort();
             }
             let header = Some(self.port.header_now());
             let cancelled =
                 WatchResponse { header, watch_id, canceled: true, ..Default::default() };
-            self.told.tell(&cancelled).await;
-            // The cancelled watch may have been the only one that had not come so far.
-            return self.progress().await;
+            self.responses.send(&cancelled).await;
+            // The cancelled watch may have been the only one that was behind.
+            return self.send_requested_progress().await;
         }
-        if request.progress_request.is_some() && !self.all.is_empty() {
+        if request.progress_request.is_some() && !self.watches.is_empty() {
             let port = self.port.clone();
-            // Without a quorum, the client hears how far this port is.
+            // Without a quorum, report this port's own progress.
             self.catching_up.spawn(async move { port.catch_up().await.unwrap_or_default() });
         }
     }
@@ -161,116 +164,121 @@ impl Watches<'_> {
         if create.start_revision < 0 {
             return self.refuse(&Status::compacted().message).await;
         }
-        // An empty key means the first that there can be. Nobody writes that one by itself.
+        // An empty key means the smallest possible key, which no client can write.
         let keys = match (&create.key[..], &create.range_end[..]) {
-            ([], []) => Ok(Keys::one(&[0][..])),
-            ([], end) => keys(&[0], end),
-            (key, end) => keys(key, end),
+            ([], []) => Ok(KeyRange::one(&[0][..])),
+            ([], end) => parse_range(&[0], end),
+            (key, end) => parse_range(key, end),
         };
         let keys = match keys {
             Ok(keys) => keys,
             Err(status) => return self.refuse(&status.message).await,
         };
-        if matches!(&keys.end, KeysEnd::Below(end) if *end <= keys.first) {
+        if matches!(&keys.end, RangeEnd::Below(end) if *end <= keys.first) {
             return self.refuse("mvcc: watcher range is empty").await;
         }
-        if self.all.len() >= MOST {
+        if self.watches.len() >= MAX_WATCHES_PER_STREAM {
             return self.refuse("tenure: too many watches in one call").await;
         }
         let id = match create.watch_id {
             0 => {
-                while self.all.contains_key(&self.next) {
-                    self.next += 1;
+                while self.watches.contains_key(&self.next_id) {
+                    self.next_id += 1;
                 }
-                self.next += 1;
-                self.next - 1
+                self.next_id += 1;
+                self.next_id - 1
             }
-            id if self.all.contains_key(&id) => {
-                let why = "mvcc: duplicate watch ID provided on the WatchStream";
-                return self.refuse(why).await;
+            id if self.watches.contains_key(&id) => {
+                let reason = "mvcc: duplicate watch ID provided on the WatchStream";
+                return self.refuse(reason).await;
             }
             id => id,
         };
-        port.hub.begun().await;
+        port.hub.wait_until_ready().await;
         let latest = port.latest();
         let start = match u64::try_from(create.start_revision) {
             Ok(revision) if revision > 0 => Revision::new(revision),
             _ => Revision::new(latest.get() + 1),
         };
         let watch = Watch {
-            ear: port.hub.ear(&keys, &self.listener, id),
+            subscription: port.hub.subscribe(&keys, &self.wakeups, id),
             keys,
             start,
             since: Since::Revision(start),
             puts: !create.filters.contains(&0),
             deletions: !create.filters.contains(&1),
-            previous: create.prev_kv,
+            prev_kv: create.prev_kv,
             fragment: create.fragment,
-            reports: create.progress_notify,
+            progress_notify: create.progress_notify,
             round: port.hub.round(),
             until: Revision::new(start.get() - 1),
-            asks: None,
+            pending_fetch: None,
         };
-        self.all.insert(id, watch);
-        // The client hears that there is a watch before it hears from it.
+        self.watches.insert(id, watch);
+        // The `created` response must precede the watch's first event.
         let header = Some(port.header(latest));
         let created = WatchResponse { header, watch_id: id, created: true, ..Default::default() };
-        self.told.tell(&created).await;
-        self.go_on(&[id]).await;
+        self.responses.send(&created).await;
+        self.deliver(&[id]).await;
     }
 
-    /// A watch that was refused has no number: from one that has, clients wait for news.
-    async fn refuse(&self, why: &str) {
-        let (header, cancel_reason) = (Some(self.port.header_now()), why.to_owned());
-        let refused = WatchResponse { header, watch_id: ALL, cancel_reason, ..Default::default() };
-        self.told.tell(&WatchResponse { created: true, canceled: true, ..refused }).await;
+    /// A refused watch gets no id, because clients would wait for events on it.
+    async fn refuse(&self, reason: &str) {
+        let header = Some(self.port.header_now());
+        let cancel_reason = reason.to_owned();
+        let refused =
+            WatchResponse { header, watch_id: NO_WATCH_ID, cancel_reason, ..Default::default() };
+        self.responses.send(&WatchResponse { created: true, canceled: true, ..refused }).await;
     }
 
-    /// Tells what has changed for these watches.
-    async fn go_on(&mut self, watches: &[i64]) {
-        for &id in watches {
+    /// Sends the pending changes of these watches.
+    async fn deliver(&mut self, ids: &[i64]) {
+        for &id in ids {
             // The watch may have been cancelled meanwhile.
-            let Some(watch) = self.all.get_mut(&id) else { continue };
-            if let Some(Place { next, until, round }) = watch.ear.listen() {
+            let Some(watch) = self.watches.get_mut(&id) else { continue };
+            if let Some(WatchPosition { next, until, round }) = watch.subscription.rearm() {
                 (watch.since, watch.until, watch.round) = (Since::Number(next), until, round);
             }
-            let mut more = watch.asks.is_none();
+            let mut more = watch.pending_fetch.is_none();
             while more {
-                let Some(batch) = self.port.hub.look(watch.since, &watch.keys) else {
-                    let (port, ear, keys) =
-                        (self.port.clone(), watch.ear.clone(), watch.keys.clone());
-                    let (since, until) = (watch.since, watch.until);
-                    watch.asks = Some(self.asked.spawn(async move {
-                        let found = port.hub.fetch(&port.client, since, &keys, until).await;
-                        (id, ear, found)
+                let Some(batch) = self.port.hub.read_backlog(watch.since, &watch.keys) else {
+                    let port = self.port.clone();
+                    let subscription = watch.subscription.clone();
+                    let keys = watch.keys.clone();
+                    let since = watch.since;
+                    let until = watch.until;
+                    watch.pending_fetch = Some(self.fetches.spawn(async move {
+                        let fetched = port.hub.fetch(&port.client, since, &keys, until).await;
+                        (id, subscription, fetched)
                     }));
                     break;
                 };
                 more = batch.more;
-                watch.pass_on(id, batch, self.port, self.told).await;
+                watch.send_batch(id, batch, self.port, self.responses).await;
             }
-            if watch.asks.is_none() && watch.puts && watch.deletions {
-                let reader = Reader { told: self.told.clone(), id, previous: watch.previous };
-                self.port.hub.rest(&watch.ear, watch.since, reader);
+            if watch.pending_fetch.is_none() && watch.puts && watch.deletions {
+                let sink =
+                    WatchSink { responses: self.responses.clone(), id, prev_kv: watch.prev_kv };
+                self.port.hub.park(&watch.subscription, watch.since, sink);
             }
         }
-        self.progress().await;
+        self.send_requested_progress().await;
     }
 
-    /// Takes what the node has said to a watch.
-    async fn found(&mut self, found: Result<Fetch, JoinError>) -> Result<(), Status> {
-        // Of a cancelled one, nothing.
-        let Ok((id, ear, found)) = found else { return Ok(()) };
-        let Some(watch) = self.all.get_mut(&id) else { return Ok(()) };
-        // Another one may have its number by now.
-        if !Arc::ptr_eq(&watch.ear, &ear) {
+    /// Handles the result of a fetch from the node.
+    async fn fetched(&mut self, fetched: Result<FetchResult, JoinError>) -> Result<(), Status> {
+        // The fetch was aborted, because its watch was cancelled.
+        let Ok((id, subscription, fetched)) = fetched else { return Ok(()) };
+        let Some(watch) = self.watches.get_mut(&id) else { return Ok(()) };
+        // The id may have been reused by a new watch.
+        if !Arc::ptr_eq(&watch.subscription, &subscription) {
             return Ok(());
         }
-        watch.asks = None;
-        match found? {
-            Ok(batch) => watch.pass_on(id, batch, self.port, self.told).await,
+        watch.pending_fetch = None;
+        match fetched? {
+            Ok(batch) => watch.send_batch(id, batch, self.port, self.responses).await,
             Err(forgotten) => {
-                self.all.remove(&id);
+                self.watches.remove(&id);
                 let ended = WatchResponse {
                     header: Some(self.port.header_now()),
                     watch_id: id,
@@ -279,43 +287,47 @@ impl Watches<'_> {
                     cancel_reason: Status::compacted().message,
                     ..Default::default()
                 };
-                self.told.tell(&ended).await;
+                self.responses.send(&ended).await;
             }
         }
-        self.go_on(&[id]).await;
+        self.deliver(&[id]).await;
         Ok(())
     }
 
-    /// Says how far all watches have come, if the client wants to hear that, once none has anything left to
-    /// look at.
-    async fn progress(&mut self) {
-        if self.is_wanted && self.say_progress(ALL, self.all.values()).await {
-            self.is_wanted = false;
+    /// Responds to a pending progress request, once no watch has unread changes.
+    async fn send_requested_progress(&mut self) {
+        if self.progress_requested
+            && self.try_send_progress(NO_WATCH_ID, self.watches.values()).await
+        {
+            self.progress_requested = false;
         }
     }
 
-    /// Says how far each watch has come whose client wants to hear that now and then.
-    async fn report(&self) {
-        for (id, watch) in self.all.iter().filter(|(_, watch)| watch.reports) {
-            self.say_progress(*id, [watch].into_iter()).await;
+    /// Sends a progress report for each watch with `progress_notify`.
+    async fn send_periodic_progress(&self) {
+        for (id, watch) in self.watches.iter().filter(|(_, watch)| watch.progress_notify) {
+            self.try_send_progress(*id, [watch].into_iter()).await;
         }
     }
 
-    /// Says how far these have come, if none of them has anything left to look at.
-    async fn say_progress<'a>(
+    /// Sends a progress report, unless one of these watches has unread changes.
+    async fn try_send_progress<'a>(
         &self,
         watch_id: i64,
-        all: impl Iterator<Item = &'a Watch> + Clone,
+        watches: impl Iterator<Item = &'a Watch> + Clone,
     ) -> bool {
-        while all.clone().all(|watch| watch.asks.is_none()) {
-            let said = self.port.hub.tell_progress(all.clone().map(|it| &it.ear), |progress| {
-                let header = Some(self.port.header_in(progress.term, progress.revision));
-                let report = WatchResponse { header, watch_id, ..Default::default() };
-                self.told.post(self.told.speech().write(&report))
-            });
-            match said {
+        while watches.clone().all(|watch| watch.pending_fetch.is_none()) {
+            let sent = self.port.hub.report_progress(
+                watches.clone().map(|watch| &watch.subscription),
+                |progress| {
+                    let header = Some(self.port.header_with_term(progress.term, progress.revision));
+                    let report = WatchResponse { header, watch_id, ..Default::default() };
+                    self.responses.try_send(self.responses.encoding().encode(&report))
+                },
+            );
+            match sent {
                 Some(true) => return true,
-                Some(false) => self.told.has_room().await,
+                Some(false) => self.responses.wait_for_capacity().await,
                 None => return false,
             }
         }
@@ -324,7 +336,7 @@ impl Watches<'_> {
 }
 
 impl Watch {
-    async fn pass_on(&mut self, id: i64, batch: Batch, port: &Port, told: &Responses) {
+    async fn send_batch(&mut self, id: i64, batch: Batch, port: &Port, responses: &ResponseStream) {
         let Batch { mut changes, until, next, more, round } = batch;
         self.since = next;
         let last = changes.last().map(|change| change.revision);
@@ -335,43 +347,41 @@ impl Watch {
             wanted && change.revision >= self.start
         });
         if changes.is_empty() {
-            // A client that connects again after a long silence would otherwise ask for what is
-            // forgotten by then.
-            let is_time = self.reports && round != self.round && !more;
-            if is_time && matches!(next, Since::Number(_)) {
+            // Report progress, or a client that reconnects after a long idle time would request a
+            // compacted revision.
+            let is_report_due = self.progress_notify && round != self.round && !more;
+            if is_report_due && matches!(next, Since::Number(_)) {
                 self.round = round;
                 let header = Some(port.header(until));
                 let report = WatchResponse { header, watch_id: id, ..Default::default() };
-                return told.tell(&report).await;
+                return responses.send(&report).await;
             }
             return;
         }
         self.round = round;
         while !changes.is_empty() {
-            let rest = match self.fragment {
-                true => changes.split_off(fitting(&changes)),
-                false => Vec::new(),
-            };
-            let news = News {
-                speech: told.speech(),
+            let rest =
+                if self.fragment { changes.split_off(fragment_len(&changes)) } else { Vec::new() };
+            let update = WatchUpdate {
+                encoding: responses.encoding(),
                 id,
                 header: port.header(until),
-                previous: self.previous,
+                prev_kv: self.prev_kv,
                 fragment: !rest.is_empty(),
                 changes,
             };
-            told.pass_on(port.last_news.written(news)).await;
+            responses.send_encoded(port.update_cache.get_or_encode(update)).await;
             changes = rest;
         }
     }
 }
 
-/// How many of these changes fit into one message; one does in any case.
-fn fitting(changes: &[Arc<Change>]) -> usize {
+/// How many of these changes fit into one response; at least one.
+fn fragment_len(changes: &[Arc<Change>]) -> usize {
     let mut bytes = 0;
     let fits = |change: &&Arc<Change>| {
         bytes += change.bytes();
-        bytes <= ENOUGH
+        bytes <= MAX_BATCH_BYTES
     };
     changes.iter().take_while(fits).count().max(1)
 }

@@ -1,4 +1,4 @@
-//! What is sent back: all at once, or bit by bit for as long as somebody reads.
+//! Response bodies: complete or streamed.
 
 use std::{
     convert::Infallible,
@@ -14,16 +14,16 @@ use hyper::{
 };
 use tokio::sync::mpsc;
 
-/// Longest time for a handshake, until the first request, and for the body of one.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+/// Time limit for the TLS handshake, for the first request, and for a request body.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The body of every answer.
+/// The body of every response.
 #[derive(Debug)]
 pub(super) enum Body {
-    /// All there is.
-    Whole(Option<Bytes>),
-    /// One piece waits at most: the writer waits for the reader.
-    Pieces(mpsc::Receiver<Bytes>),
+    /// A complete body.
+    Full(Option<Bytes>),
+    /// A stream that buffers at most one chunk, so the reader applies backpressure.
+    Stream(mpsc::Receiver<Bytes>),
 }
 
 impl HttpBody for Body {
@@ -35,53 +35,53 @@ impl HttpBody for Body {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         match self.get_mut() {
-            Self::Whole(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text)))),
-            Self::Pieces(pieces) => {
-                pieces.poll_recv(context).map(|piece| piece.map(|piece| Ok(Frame::data(piece))))
+            Self::Full(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text)))),
+            Self::Stream(chunks) => {
+                chunks.poll_recv(context).map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
             }
         }
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(self, Self::Whole(None))
+        matches!(self, Self::Full(None))
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Self::Whole(text) => {
+            Self::Full(text) => {
                 SizeHint::with_exact(text.as_ref().map_or(0, |text| text.len() as u64))
             }
-            Self::Pieces(_) => SizeHint::default(),
+            Self::Stream(_) => SizeHint::default(),
         }
     }
 }
 
-/// An answer that is complete.
-pub(super) fn whole(
+/// A complete response.
+pub(super) fn full(
     status: StatusCode,
-    kind: &'static str,
+    content_type: &'static str,
     text: impl Into<Bytes>,
 ) -> Response<Body> {
-    response(status, kind, Body::Whole(Some(text.into())))
+    response(status, content_type, Body::Full(Some(text.into())))
 }
 
-/// An answer that goes on, and where its pieces come from. The sender is closed when nobody
-/// reads any more.
-pub(super) fn streamed(kind: &'static str) -> (mpsc::Sender<Bytes>, Response<Body>) {
-    let (sender, pieces) = mpsc::channel(1);
-    let mut response = response(StatusCode::OK, kind, Body::Pieces(pieces));
-    // nginx would keep the pieces until there are enough of them.
+/// A streaming response and the sender of its chunks. The channel closes when the client
+/// disconnects.
+pub(super) fn streamed(content_type: &'static str) -> (mpsc::Sender<Bytes>, Response<Body>) {
+    let (sender, chunks) = mpsc::channel(1);
+    let mut response = response(StatusCode::OK, content_type, Body::Stream(chunks));
+    // Disable nginx's response buffering.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     (sender, response)
 }
 
-fn response(status: StatusCode, kind: &'static str, body: Body) -> Response<Body> {
+fn response(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    // Whatever a name holds, no browser takes an answer for a page of another kind.
+    // Names may contain anything, so browsers must not sniff the content type.
     headers.insert("x-content-type-options", HeaderValue::from_static("nosniff"));
     response
 }

@@ -23,16 +23,16 @@ use tenure_quorum::{clock, transport::this_host};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
-    application::{Application, by_deadline},
-    beginning::{begin, failed, not_elected},
     body::Body,
+    candidate_request::{CandidateRequest, by_deadline},
+    candidate_start::{begin, failed, not_elected},
     candidates::{POLL_INTERVAL, PORT_ID, Registration, WITHDRAW_TIMEOUT},
-    lines::Lines,
+    lines::JsonLinesWriter,
     problem::Problem,
     runs::Recorder,
-    state::State,
+    state::ServerState,
 };
-use crate::{json::millis, near::PROBE};
+use crate::{json::millis, local_node::PROBE_TIMEOUT};
 
 /// Maximum time between two lines: clients and proxies close idle connections.
 const KEEPALIVE: Duration = Duration::from_secs(15);
@@ -48,8 +48,8 @@ fn uptime(at: Moment) -> f64 {
 
 /// Starts a candidate. The response starts once the store has replied.
 pub(super) async fn contend(
-    state: Arc<State>,
-    request: Application,
+    state: Arc<ServerState>,
+    request: CandidateRequest,
     permit: OwnedSemaphorePermit,
 ) -> Result<Response<Body>, Problem> {
     // A single attempt under the holder's id, for example from a second thread, is simply not elected.
@@ -90,7 +90,7 @@ pub(super) async fn contend(
         status.is_taking_slot = false;
         status.lead = first.as_ref().map(Leadership::lead);
     }
-    let (lines, response) = Lines::begin();
+    let (lines, response) = JsonLinesWriter::begin();
     let task = CandidateTask { request, registration, lines, id_guard, _permit: permit };
     tokio::spawn(task.run(elector, campaign, first));
     Ok(response)
@@ -98,7 +98,7 @@ pub(super) async fn contend(
 
 /// Frees the id of a candidate.
 struct IdGuard {
-    state: Arc<State>,
+    state: Arc<ServerState>,
     key: (ElectionName, CandidateId),
 }
 
@@ -110,9 +110,9 @@ impl Drop for IdGuard {
 
 /// One candidate, from its first line to its last.
 struct CandidateTask {
-    request: Application,
+    request: CandidateRequest,
     registration: Arc<Registration>,
-    lines: Lines,
+    lines: JsonLinesWriter,
     id_guard: IdGuard,
     _permit: OwnedSemaphorePermit,
 }
@@ -121,7 +121,7 @@ struct CandidateTask {
 enum Wakeup {
     Elected(Result<Leadership, Error>),
     Lost(&'static str),
-    HandOverRequested,
+    HandoverRequested,
     Renewal,
     /// The client said that its work has stopped, or died and its work ends with it.
     Stopped,
@@ -145,7 +145,7 @@ enum NextStep {
 
 impl CandidateTask {
     async fn run(mut self, elector: Elector, mut campaign: Campaign, first: Option<Leadership>) {
-        let Application { election, id, ttl, hang, process, .. } = &self.request;
+        let CandidateRequest { election, id, ttl, hang_timeout: hang, process, .. } = &self.request;
         let ends = if process.is_some() { "process" } else { "lease" };
         let mut first_line = json!({ "event": "contends", "election": election, "id": id,
             "ttl_ms": millis(ttl.get()), "hang_ms": hang.map(millis), "ends": ends,
@@ -208,29 +208,29 @@ impl CandidateTask {
         let mut renewals = tokio::time::interval(self.request.ttl.renew_interval().min(KEEPALIVE));
         renewals.tick().await;
         self.send_lease_event("elected", token);
-        let mut hand_over_sent = false;
+        let mut handover_sent = false;
         let ending = loop {
             let event = {
                 let Self { request, registration, lines, .. } = self;
                 tokio::select! {
                     lost = leadership.lost() => Wakeup::Lost(lost.loss.as_str()),
-                    () = leadership.handover_asked(), if !hand_over_sent => Wakeup::HandOverRequested,
+                    () = leadership.handover_asked(), if !handover_sent => Wakeup::HandoverRequested,
                     wakeup = client_ended(request, registration, lines) => wakeup,
                     _ = renewals.tick() => Wakeup::Renewal,
                 }
             };
             match event {
                 Wakeup::Renewal | Wakeup::Elected(_) => self.send_lease_event("renewed", token),
-                Wakeup::HandOverRequested => {
-                    hand_over_sent = true;
+                Wakeup::HandoverRequested => {
+                    handover_sent = true;
                     let next = format!("stop the work, then DELETE this path with ?token={token}");
                     self.lines.send(&json!({ "event": "hand_over", "token": token, "next": next }));
                 }
                 ending => break ending,
             }
         };
-        if let Wakeup::Lost(why) = ending {
-            self.lines.send(&json!({ "event": "lost", "token": token, "reason": why }));
+        if let Wakeup::Lost(reason) = ending {
+            self.lines.send(&json!({ "event": "lost", "token": token, "reason": reason }));
         }
         let next_step = self.await_stop(&ending).await;
         if !matches!(next_step, NextStep::Abandon) {
@@ -256,14 +256,14 @@ impl CandidateTask {
             Wakeup::Disconnected if has_ticket && self.request.process.is_none() => {
                 promised_until.min(clock::moment() + RELEASE_GRACE)
             }
-            // An evicted leader, too, may believe in its lease to its end.
+            // Even an evicted leader may treat its lease as valid until it expires.
             _ => promised_until,
         };
         let has_stopped = matches!(ending, Wakeup::Stopped) || self.wait_for_stop(until).await;
         let mut status = self.registration.lock();
         if has_ticket && !has_stopped && !status.stopped {
-            let Application { election, id, .. } = &self.request;
-            tracing::info!(%election, %id, "a leader has left this port: it goes on at another, or its lease ends");
+            let CandidateRequest { election, id, .. } = &self.request;
+            tracing::info!(%election, %id, "leader left this port: it will resume on another one, or its lease will expire");
             return NextStep::Abandon;
         }
         status.lead = None;
@@ -275,10 +275,11 @@ impl CandidateTask {
     /// A client that sends checks gets deadlines only from those, so one that stops checking gets no
     /// more time.
     fn send_lease_event(&mut self, event: &str, token: Token) {
-        if self.request.hang.is_some() {
+        if self.request.hang_timeout.is_some() {
             self.lines.send(&json!({ "event": event, "token": token }));
         } else if let Some(promise) = self.registration.promise() {
-            let (token, until) = (promise.token, uptime(promise.until));
+            let token = promise.token;
+            let until = uptime(promise.until);
             self.lines.send(&json!({ "event": event, "token": token, "until_uptime": until }));
         }
     }
@@ -287,12 +288,12 @@ impl CandidateTask {
     async fn wait_for_stop(&self, until: Moment) -> bool {
         let expired = async {
             loop {
-                let left = until.since(clock::moment());
-                if left.is_zero() {
+                let remaining = until.since(clock::moment());
+                if remaining.is_zero() {
                     return;
                 }
                 // Loop, because the runtime's clock stops during a suspend and the deadline's does not.
-                tokio::time::sleep(left).await;
+                tokio::time::sleep(remaining).await;
             }
         };
         tokio::select! {
@@ -305,11 +306,12 @@ impl CandidateTask {
 }
 
 /// Returns when this port has had no view of the election at two polls, a lease apart.
-async fn quorum_lost(state: &State, request: &Application) {
+async fn quorum_lost(state: &ServerState, request: &CandidateRequest) {
     let mut failures = 0;
     while failures < 2 {
         tokio::time::sleep(request.ttl.get()).await;
-        let sighting = tokio::time::timeout(PROBE, state.way.view(&request.election)).await;
+        let sighting =
+            tokio::time::timeout(PROBE_TIMEOUT, state.source.view(&request.election)).await;
         let has_view = matches!(sighting, Ok(Ok(sighting)) if sighting.view != View::Unknown);
         failures = if has_view { 0 } else { failures + 1 };
     }
@@ -317,12 +319,12 @@ async fn quorum_lost(state: &State, request: &Application) {
 
 /// Returns when the client has released, died, disconnected, reconnected or stopped checking.
 async fn client_ended(
-    request: &Application,
+    request: &CandidateRequest,
     registration: &Registration,
-    lines: &mut Lines,
+    lines: &mut JsonLinesWriter,
 ) -> Wakeup {
-    let silent = async {
-        let Some(hang) = request.hang else { return std::future::pending().await };
+    let checks_stopped = async {
+        let Some(hang) = request.hang_timeout else { return std::future::pending().await };
         // With a ticket, the lease still has to expire after this. A client that is only slow
         // resumes and loses nothing.
         let limit_with_ticket = hang.saturating_sub(request.ttl.get()).max(request.ttl.get() / 2);
@@ -333,8 +335,8 @@ async fn client_ended(
             };
             let idle = clock::moment().since(last_check);
             let limit = if ticket.is_some() { limit_with_ticket } else { hang };
-            let Some(left) = limit.checked_sub(idle) else { return };
-            tokio::time::sleep(left.min(limit_with_ticket).max(POLL_INTERVAL)).await;
+            let Some(remaining) = limit.checked_sub(idle) else { return };
+            tokio::time::sleep(remaining.min(limit_with_ticket).max(POLL_INTERVAL)).await;
         }
     };
     tokio::select! {
@@ -342,7 +344,7 @@ async fn client_ended(
         () = registration.stopped(request.process.as_ref()) => Wakeup::Stopped,
         () = registration.replace.notified() => Wakeup::Replaced,
         () = lines.disconnected() => Wakeup::Disconnected,
-        () = silent => Wakeup::ChecksStopped,
+        () = checks_stopped => Wakeup::ChecksStopped,
     }
 }
 

@@ -24,7 +24,9 @@ use tenure_core::{
 use tenure_quorum::clock;
 use tokio::sync::Notify;
 
-use super::{asked::Target, body::Body, leads::OwnTenure, problem::Problem, process::Process};
+use super::{
+    body::Body, leads::OwnTenure, problem::Problem, process::Process, target::RequestTarget,
+};
 use crate::json::millis;
 
 /// How often to poll for the store's first response, or for a free id.
@@ -43,7 +45,7 @@ pub(super) static PORT_ID: LazyLock<String> =
 
 /// The 421 response if the request is meant for another port. The client retries, and closing the
 /// connection makes a load balancer that routes by connection choose again.
-pub(super) fn misdirected(target: &Target) -> Option<Response<Body>> {
+pub(super) fn misdirected(target: &RequestTarget) -> Option<Response<Body>> {
     target.text("port").filter(|port| *port != *PORT_ID)?;
     let problem = Problem::new(
         StatusCode::MISDIRECTED_REQUEST,
@@ -129,7 +131,7 @@ impl Registration {
     pub(super) async fn stopped(&self, process: Option<&Process>) {
         match process {
             Some(process) => tokio::select! {
-                () = process.death() => {}
+                () = process.exited() => {}
                 () = self.stop.notified() => {}
             },
             None => self.stop.notified().await,
@@ -151,7 +153,9 @@ impl Registration {
         }
         let lead = status.lead.as_ref()?;
         let now = clock::moment();
-        let (token, remaining, ttl) = (lead.check().ok()?, lead.remaining()?, lead.ttl());
+        let token = lead.check().ok()?;
+        let remaining = lead.remaining()?;
+        let ttl = lead.ttl();
         if status.wants_ticket {
             status.ticket = Some(lead.ticket()?);
         }
@@ -235,9 +239,10 @@ impl Candidates {
 
     /// The error sends a client to another port.
     pub(super) fn is_open(&self) -> Result<(), Problem> {
-        match self.is_closed.load(Ordering::SeqCst) {
-            true => Err(Problem::no_quorum("this port is stopping")),
-            false => Ok(()),
+        if self.is_closed.load(Ordering::SeqCst) {
+            Err(Problem::no_quorum("this port is stopping"))
+        } else {
+            Ok(())
         }
     }
 
@@ -257,12 +262,12 @@ impl Candidates {
         }
     }
 
-    /// The id is free again.
+    /// Frees the id.
     pub(super) fn leave(&self, key: &(ElectionName, CandidateId)) {
         self.lock().remove(key);
     }
 
-    /// Who contends.
+    /// All registered candidates.
     pub(super) fn all(&self) -> Vec<(ElectionName, String)> {
         self.lock().keys().map(|(election, id)| (election.clone(), id.to_string())).collect()
     }
@@ -306,7 +311,8 @@ impl Candidates {
         let registration = self.find(election, id)?;
         let mut status = registration.lock();
         // A tenure that is being resumed has no handle yet.
-        let held = status.lead.as_ref().map(Lead::token).or(status.ticket.map(|it| it.token));
+        let held =
+            status.lead.as_ref().map(Lead::token).or(status.ticket.map(|ticket| ticket.token));
         if held != token {
             let held = held.map_or_else(|| String::from("none"), |held| held.to_string());
             return Err(Problem::new(

@@ -1,4 +1,4 @@
-//! One connection: encrypted or not, patient with slow readers, and not forever.
+//! Serves one connection, with optional TLS and with timeouts for idle and slow clients.
 
 use std::{
     convert::Infallible,
@@ -21,55 +21,66 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 use super::{
-    body::PATIENCE,
-    guard::Caller,
-    pages::{self, Door},
+    auth::Caller,
+    body::READ_TIMEOUT,
+    connection_limit::{ConnectionPermit, TrackedBody},
     problem::Problem,
-    seats::{Answer, Seat},
+    routes::{self, ListenerState},
 };
 
-/// Longest time between two requests. A load balancer keeps its connections for a minute, and would
-/// send a request into one that is being closed here.
-const IDLE: Duration = Duration::from_secs(120);
-/// Longest time to tell a client that there is no place for it: others wait to hear that, too.
-const HURRY: Duration = Duration::from_secs(1);
-/// A reader who takes nothing for so long is let go of.
-const UNREAD: Duration = Duration::from_secs(30);
-/// What the kernel keeps for a reader who does not read, in bytes: there may be many of them.
-const WAITING: usize = 64 << 10;
-/// A machine that vanishes closes nothing: after so much silence it is asked whether it is there.
-const SILENCE: Duration = Duration::from_secs(10);
-/// An encrypted connection begins with this byte.
-const HANDSHAKE: u8 = 22;
+/// Maximum time between requests. Load balancers keep idle connections for a minute, so a shorter
+/// timeout would race with their next request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time limit for sending an overload response. It is short, because other clients are waiting for
+/// one too.
+const REJECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A connection is closed when writes make no progress for this long.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The kernel's send buffer, in bytes. It is small, because there may be many stalled readers.
+const SEND_BUFFER_SIZE: usize = 64 << 10;
+/// Idle time before TCP keepalive probes start. A host that crashes does not close its connections.
+const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE_RECORD: u8 = 22;
 
-/// Answers everything that comes over a connection, for as long as it has its place.
-pub(super) async fn serve(stream: TcpStream, other: SocketAddr, door: Arc<Door>, seat: Seat) {
-    let silent = async {
-        tokio::time::sleep(PATIENCE).await;
-        if seat.has_asked() {
+/// Serves a connection until it ends or is evicted.
+pub(super) async fn serve(
+    stream: TcpStream,
+    peer: SocketAddr,
+    listener_state: Arc<ListenerState>,
+    permit: ConnectionPermit,
+) {
+    let first_request_timeout = async {
+        tokio::time::sleep(READ_TIMEOUT).await;
+        if permit.has_requested() {
             std::future::pending::<()>().await;
         }
     };
     tokio::select! {
-        () = answer(stream, other, door, &seat) => {}
-        () = silent => {}
-        () = seat.lost() => {}
+        () = handle(stream, peer, listener_state, &permit) => {}
+        () = first_request_timeout => {}
+        () = permit.evicted() => {}
     }
 }
 
-async fn answer(stream: TcpStream, other: SocketAddr, door: Arc<Door>, seat: &Seat) {
-    let Ok(own) = stream.local_addr() else { return };
+async fn handle(
+    stream: TcpStream,
+    peer: SocketAddr,
+    listener_state: Arc<ListenerState>,
+    permit: &ConnectionPermit,
+) {
+    let Ok(local) = stream.local_addr() else { return };
     let _ = stream.set_nodelay(true);
-    let _ = watch(&stream);
-    let caller = Caller { other, own, is_certified: false };
-    let Some(certificates) = &door.certificates else {
-        return speak(Patient::new(stream), caller, door, seat).await;
+    let _ = set_socket_options(&stream);
+    let caller = Caller { peer, local, has_client_cert: false };
+    let Some(certificates) = &listener_state.certificates else {
+        return serve_http(WriteTimeoutStream::new(stream), caller, listener_state, permit).await;
     };
     let mut first = [0];
-    match timeout(PATIENCE, stream.peek(&mut first)).await {
-        Ok(Ok(1)) if first == [HANDSHAKE] => {}
+    match timeout(READ_TIMEOUT, stream.peek(&mut first)).await {
+        Ok(Ok(1)) if first == [TLS_HANDSHAKE_RECORD] => {}
         Ok(Ok(1)) => {
-            // A client that does not encrypt is told that it must.
+            // Tell a plaintext client to use TLS.
             let problem = Problem::bad(
                 "this port takes encrypted connections only",
                 "it was started with --http-certs",
@@ -79,40 +90,47 @@ async fn answer(stream: TcpStream, other: SocketAddr, door: Arc<Door>, seat: &Se
         }
         _ => return,
     }
-    let mut config = (*certificates.fresh()).clone();
+    let mut config = (*certificates.current()).clone();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let accepting = TlsAcceptor::from(Arc::new(config)).accept(Patient::new(stream));
-    if let Ok(Ok(stream)) = timeout(PATIENCE, accepting).await {
-        // Only a trusted certificate comes this far.
+    let accepting = TlsAcceptor::from(Arc::new(config)).accept(WriteTimeoutStream::new(stream));
+    if let Ok(Ok(stream)) = timeout(READ_TIMEOUT, accepting).await {
+        // The handshake has already rejected untrusted certificates.
         let is_certified = stream.get_ref().1.peer_certificates().is_some();
-        speak(stream, Caller { is_certified, ..caller }, door, seat).await;
+        serve_http(
+            stream,
+            Caller { has_client_cert: is_certified, ..caller },
+            listener_state,
+            permit,
+        )
+        .await;
     }
 }
 
-async fn speak(
+async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     caller: Caller,
-    door: Arc<Door>,
-    seat: &Seat,
+    listener_state: Arc<ListenerState>,
+    permit: &ConnectionPermit,
 ) {
     let service = service_fn(|request: Request<Incoming>| {
-        let (door, asking) = (Arc::clone(&door), seat.ask());
+        let listener_state = Arc::clone(&listener_state);
+        let active = permit.begin_request();
         async move {
-            let response = pages::at(&door, caller, request).await;
-            Ok::<_, Infallible>(response.map(|body| Answer::new(body, asking)))
+            let response = routes::handle(&listener_state, caller, request).await;
+            Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, active)))
         }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(IDLE)
+        .header_read_timeout(IDLE_TIMEOUT)
         .max_buf_size(64 << 10)
         .serve_connection(TokioIo::new(stream), service);
-    // The client has gone, or has not said in time what it wants.
+    // An error only means that the client disconnected or timed out.
     let _ = connection.await;
 }
 
-/// Says that there is no place for one more.
-pub(super) async fn turn_away(stream: TcpStream) {
+/// Responds with 503 when the connection limit is reached.
+pub(super) async fn reject_overloaded(stream: TcpStream) {
     let problem = Problem::new(
         StatusCode::SERVICE_UNAVAILABLE,
         "full",
@@ -120,60 +138,63 @@ pub(super) async fn turn_away(stream: TcpStream) {
         "each takes memory and a file of this process",
         "ask again in a moment, or ask another node",
     );
-    let _ = timeout(HURRY, refuse(stream, &problem)).await;
+    let _ = timeout(REJECT_TIMEOUT, refuse(stream, &problem)).await;
 }
 
-/// Answers a request with this, whatever it is.
+/// Responds to any request with this problem.
 async fn refuse(stream: TcpStream, problem: &Problem) {
     let service = service_fn(|_: Request<Incoming>| {
         let response = problem.response();
         async move { Ok::<_, Infallible>(response) }
     });
     let mut builder = http1::Builder::new();
-    let builder = builder.timer(TokioTimer::new()).header_read_timeout(PATIENCE).keep_alive(false);
-    let _ = builder.serve_connection(TokioIo::new(Patient::new(stream)), service).await;
+    let builder =
+        builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT).keep_alive(false);
+    let _ = builder.serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), service).await;
 }
 
-/// Lets the kernel end a connection whose other end has vanished, and keep little for one that is
-/// slow.
-fn watch(stream: &TcpStream) -> rustix::io::Result<()> {
-    sockopt::set_socket_send_buffer_size(stream, WAITING)?;
+/// Makes the kernel detect dead peers, and limits its buffer for slow ones.
+fn set_socket_options(stream: &TcpStream) -> rustix::io::Result<()> {
+    sockopt::set_socket_send_buffer_size(stream, SEND_BUFFER_SIZE)?;
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, SILENCE)?;
-    sockopt::set_tcp_keepintvl(stream, SILENCE / 2)?;
-    sockopt::set_tcp_user_timeout(stream, u32::try_from(UNREAD.as_millis()).unwrap_or(u32::MAX))
+    sockopt::set_tcp_keepidle(stream, TCP_KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(stream, TCP_KEEPALIVE_IDLE / 2)?;
+    sockopt::set_tcp_user_timeout(
+        stream,
+        u32::try_from(WRITE_TIMEOUT.as_millis()).unwrap_or(u32::MAX),
+    )
 }
 
-/// A connection that fails when the other end takes nothing for too long.
-struct Patient {
+/// A stream whose writes fail when the peer stops reading for too long.
+struct WriteTimeoutStream {
     stream: TcpStream,
-    /// Runs while something waits to be taken.
-    limit: Option<Pin<Box<Sleep>>>,
+    /// Runs while a write is blocked.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl Patient {
+impl WriteTimeoutStream {
     fn new(stream: TcpStream) -> Self {
-        Self { stream, limit: None }
+        Self { stream, timer: None }
     }
 
-    fn judge<T>(
+    fn apply_timeout<T>(
         &mut self,
         context: &mut Context<'_>,
         written: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         if written.is_ready() {
-            self.limit = None;
+            self.timer = None;
             return written;
         }
-        let begin = || Box::pin(tokio::time::sleep_until(Instant::now() + UNREAD));
-        match self.limit.get_or_insert_with(begin).as_mut().poll(context) {
+        let start_timer = || Box::pin(tokio::time::sleep_until(Instant::now() + WRITE_TIMEOUT));
+        match self.timer.get_or_insert_with(start_timer).as_mut().poll(context) {
             Poll::Ready(()) => Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
             Poll::Pending => Poll::Pending,
         }
     }
 }
 
-impl AsyncRead for Patient {
+impl AsyncRead for WriteTimeoutStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -183,14 +204,14 @@ impl AsyncRead for Patient {
     }
 }
 
-impl AsyncWrite for Patient {
+impl AsyncWrite for WriteTimeoutStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.judge(context, written)
+        self.apply_timeout(context, written)
     }
 
     fn poll_write_vectored(
@@ -199,7 +220,7 @@ impl AsyncWrite for Patient {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.judge(context, written)
+        self.apply_timeout(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -1,12 +1,12 @@
-//! Files in this program: the page for people, which loads nothing from anywhere else, what
-//! describes this port, and what monitoring takes.
+//! Embedded files: the self-contained dashboard, the OpenAPI description, and the monitoring
+//! configuration.
 
 use hyper::{Response, StatusCode, header::HeaderValue};
 
-use super::body::{Body, whole};
+use super::body::{Body, full};
 use crate::metrics::{ALERTS, GRAFANA};
 
-/// Files by name, with their types.
+/// Name, content type and content of each file.
 const FILES: [(&str, &str, &str); 11] = [
     ("index.html", "text/html; charset=utf-8", include_str!("dashboard/index.html")),
     ("dashboard.css", "text/css; charset=utf-8", include_str!("dashboard/dashboard.css")),
@@ -21,23 +21,23 @@ const FILES: [(&str, &str, &str); 11] = [
     ("grafana.json", "application/json", GRAFANA),
 ];
 
-/// Whatever a name holds: nothing is run or loaded but these files, no page shows this one inside
-/// itself, and no other site learns that it was open.
-const RULES: [(&str, &str); 3] = [
+/// Names may contain anything, so allow only these files to load or run, forbid framing, and send
+/// no referrer.
+const SECURITY_HEADERS: [(&str, &str); 3] = [
     ("content-security-policy", "default-src 'self'; frame-ancestors 'none'; form-action 'self'"),
     ("referrer-policy", "no-referrer"),
     ("x-frame-options", "DENY"),
 ];
 
 pub(super) fn file(name: &str) -> Option<Response<Body>> {
-    let (_, kind, text) = FILES.iter().find(|(known, ..)| *known == name)?;
-    Some(page(kind, text))
+    let (_, content_type, text) = FILES.iter().find(|(known, ..)| *known == name)?;
+    Some(page(content_type, text))
 }
 
-/// A file of this program, under the rules for all pages.
-pub(super) fn page(kind: &'static str, text: &'static str) -> Response<Body> {
-    let mut response = whole(StatusCode::OK, kind, text);
-    for (name, value) in RULES {
+/// Serves an embedded file with the security headers.
+pub(super) fn page(content_type: &'static str, text: &'static str) -> Response<Body> {
+    let mut response = full(StatusCode::OK, content_type, text);
+    for (name, value) in SECURITY_HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
@@ -48,11 +48,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_small_and_loads_nothing_from_elsewhere() {
+    fn dashboard_is_small_and_self_contained() {
         let page = &FILES[..8];
         assert!(page.iter().map(|(.., text)| text.len()).sum::<usize>() < 100 << 10);
         for (name, _, text) in page {
-            // Neither is loaded: one names a namespace, the other stands in commands to copy.
+            // Neither URL is fetched: one is an XML namespace, the other appears in example
+            // commands.
             let text = text.replace("http://www.w3.org/", "").replace("tenure://", "");
             assert!(!text.contains("://") && !text.contains("innerHTML"), "{name}");
         }

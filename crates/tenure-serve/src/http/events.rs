@@ -1,12 +1,12 @@
-//! Everything that happens to elections, as server-sent events that can be resumed.
+//! Election events as a resumable stream of server-sent events.
 //!
-//! One task records; it begins when somebody wants to know. The latest events are kept. Each becomes a
-//! text when the first reader gets it, and the others get the same; they go through them at their own
-//! pace: a slow one costs its own connection and nothing else. A reader that comes back with the number of its last event goes
-//! on behind it. When that event is not kept any more, or was another process's, the reader is told
-//! so (`resync`), and how all elections stand.
+//! One task, started on first use, records the latest events in a log. Each event is serialized
+//! once, when it is first read. Readers advance at their own pace, so a slow one affects only its
+//! own connection. A reader that reconnects with its last event id resumes after it. If that event
+//! is no longer in the log, or came from another process, the reader gets `resync` and the current
+//! state of all elections.
 
-mod turns;
+mod throttle;
 
 use std::{
     collections::VecDeque,
@@ -23,9 +23,9 @@ use tenure_core::{
     ByName, ElectionName, Revision, Sighting, Token, View, WallTime, ledger::EventKind,
 };
 use tenure_quorum::{
-    client::{Client, ClientError, Watch, Watched},
+    client::{Client, ClientError, Watch, WatchEvent},
     clock,
-    wire::{ElectionLine, Push},
+    wire::{ElectionSummary, Push},
 };
 use tokio::{
     sync::{OnceCell, OwnedSemaphorePermit, mpsc, watch},
@@ -33,51 +33,51 @@ use tokio::{
 };
 
 use super::{
-    shape,
-    source::{self, SharedSource, Source},
+    render,
+    source::{self, ElectionSource, SharedSource},
 };
-use crate::{json, metrics::Numbers};
-use turns::Turns;
+use crate::{json, metrics::Metrics};
+use throttle::ListThrottle;
 
-/// Events that are kept; a value has up to 4 KB.
-const KEPT: usize = 1024;
-/// Events that one piece holds.
-const TOGETHER: usize = 64;
-/// Changes that are taken in before others have their turn on this thread.
-const IN_A_ROW: usize = 64;
-/// A comment is sent after so much silence, so that both ends see a connection that is dead.
-const HEARTBEAT: Duration = Duration::from_secs(15);
-const SIGN: &[u8] = b":\n\n";
-/// Pause before recording again when the client has no runtime for it, and before asking again who
-/// did not answer.
-const AGAIN: Duration = Duration::from_secs(1);
-/// What operators did is kept for longer than the rest.
-const OPERATORS: usize = 256;
-/// A store that tells nothing by itself is asked so often which elections it has.
-const LOOK: Duration = Duration::from_secs(2);
+/// Capacity of the event log. An event's value can be up to 4 KB.
+const MAX_LOGGED_EVENTS: usize = 1024;
+/// Maximum number of events in one chunk of the response.
+const MAX_EVENTS_PER_CHUNK: usize = 64;
+/// The recorder yields to other tasks after this many updates.
+const YIELD_EVERY: usize = 64;
+/// An SSE comment is sent after this much idle time, so that both ends detect a dead connection.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
+const HEARTBEAT_COMMENT: &[u8] = b":\n\n";
+/// Delay before resubscribing after the client's watch has ended, and before retrying a failed
+/// request.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Operator actions have their own log, so that they are kept longer than other events.
+const MAX_OPERATOR_EVENTS: usize = 256;
+/// How often to list the elections of a store that sends no events.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What was told.
+/// One event in the log.
 #[derive(Debug)]
-struct Entry {
+struct LogEntry {
     push: Arc<Push>,
-    what: EntryKind,
-    /// The entry's data, once somebody reads it: a hundred thousand may come that nobody reads.
+    kind: EntryKind,
+    /// Serialized lazily: there may be a hundred thousand events that nobody reads.
     text: OnceLock<String>,
 }
 
 #[derive(Debug)]
 enum EntryKind {
-    /// One of the events of the push.
-    Happened(usize),
-    /// How the election stands, under this name, and when that was told.
-    Stands(&'static str, WallTime),
+    /// The event with this index in the push.
+    Event(usize),
+    /// The election's state, with an event name and a timestamp.
+    Snapshot(&'static str, WallTime),
 }
 
-impl Entry {
+impl LogEntry {
     fn data(&self) -> Value {
-        match self.what {
-            EntryKind::Happened(nth) => shape::happened(&self.push, nth),
-            EntryKind::Stands(word, at) => shape::stands(&self.push, word, at),
+        match self.kind {
+            EntryKind::Event(nth) => render::event_json(&self.push, nth),
+            EntryKind::Snapshot(event_name, at) => render::snapshot(&self.push, event_name, at),
         }
     }
 
@@ -87,23 +87,23 @@ impl Entry {
 }
 
 #[derive(Debug, Default)]
-struct Past {
-    /// Number of the first event that is kept.
+struct EventLog {
+    /// The id of the oldest event in the log.
     first: u64,
-    told: VecDeque<Entry>,
-    /// How each election stood last.
+    entries: VecDeque<LogEntry>,
+    /// The last known state of each election.
     known: ByName<LastView>,
-    /// What operators did, the latest last, and since when that is known.
-    operators: VecDeque<Value>,
+    /// Operator actions, oldest first. `since` is when recording started.
+    operator_events: VecDeque<Value>,
     since: Option<WallTime>,
 }
 
-/// How an election stood last: its view in one word, and whose tenure it was.
+/// The last known state of an election: the name of its view, and the leader's token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct LastView {
     view: &'static str,
     token: Option<Token>,
-    /// The newest tenure that was seen so far.
+    /// The highest token seen so far.
     newest: Option<Token>,
     revision: Revision,
 }
@@ -120,63 +120,66 @@ impl LastView {
     }
 }
 
-impl Past {
+impl EventLog {
     fn next(&self) -> u64 {
-        self.first + self.told.len() as u64
+        self.first + self.entries.len() as u64
     }
 
-    fn add(&mut self, push: &Arc<Push>, what: EntryKind) {
-        if self.told.len() >= KEPT {
-            self.told.pop_front();
+    fn add(&mut self, push: &Arc<Push>, kind: EntryKind) {
+        if self.entries.len() >= MAX_LOGGED_EVENTS {
+            self.entries.pop_front();
             self.first += 1;
         }
-        let told = Entry { push: Arc::clone(push), what, text: OnceLock::new() };
-        if let EntryKind::Happened(nth) = told.what
-            && is_operators(&push.events[nth].kind)
+        let entry = LogEntry { push: Arc::clone(push), kind, text: OnceLock::new() };
+        if let EntryKind::Event(nth) = entry.kind
+            && is_operator_action(&push.events[nth].kind)
         {
-            if self.operators.len() >= OPERATORS {
-                self.operators.pop_front();
+            if self.operator_events.len() >= MAX_OPERATOR_EVENTS {
+                self.operator_events.pop_front();
             }
-            self.operators.push_back(told.data());
+            self.operator_events.push_back(entry.data());
         }
-        self.told.push_back(told);
+        self.entries.push_back(entry);
     }
 
-    /// The newest tenure of an election that was seen so far.
+    /// The highest token seen so far for an election.
     fn newest(&self, election: &ElectionName) -> Option<Token> {
         self.known.get(election)?.newest
     }
 
-    /// What a push says that was not known before.
-    fn take_in(&mut self, push: &Arc<Push>) {
+    /// Logs whatever is new in a push.
+    fn apply(&mut self, push: &Arc<Push>) {
         let before = self.known.get(&push.election).copied();
         let known = LastView::of(&push.sighting, self.newest(&push.election));
         self.known.insert(push.election.clone(), known);
-        (0..push.events.len()).for_each(|nth| self.add(push, EntryKind::Happened(nth)));
-        let word = match (before.map(|before| before.view), known.view) {
-            // A store that only holds leases has no events: that there is another one is news.
-            (None, _) if shape::told(push.candidates).is_none() => "now",
+        (0..push.events.len()).for_each(|nth| self.add(push, EntryKind::Event(nth)));
+        let event_name = match (before.map(|before| before.view), known.view) {
+            // A lease-only store has no events, so report a newly discovered election.
+            (None, _) if render::known_count(push.candidates).is_none() => "now",
             (None, _) => return,
             (Some(view), "unknown") if view != "unknown" => "quorum_lost",
             (Some("unknown"), view) if view != "unknown" => "quorum_restored",
-            // The election changed while no node was heard, or the store tells no more: what
-            // happened meanwhile is in its history, if there is one.
+            // The election changed while no node was reachable, or the store gives no details. What
+            // happened in between is in the election's history, if it has one.
             _ if push.events.is_empty() && before != Some(known) => "now",
             _ => return,
         };
-        self.add(push, EntryKind::Stands(word, clock::wall()));
+        self.add(push, EntryKind::Snapshot(event_name, clock::wall()));
     }
 
-    /// A reader is told how an election stands at such a store: that is no news any more.
-    fn showed(&mut self, line: &ElectionLine) {
-        if shape::told(line.candidates).is_none() && !self.known.contains(&line.election) {
-            self.known.insert(line.election.clone(), LastView::of(&line.sighting, None));
+    /// Records that a reader got this election from a lease-only store, so that it is not reported
+    /// as new.
+    fn mark_sent(&mut self, summary: &ElectionSummary) {
+        if render::known_count(summary.candidates).is_none()
+            && !self.known.contains(&summary.election)
+        {
+            self.known.insert(summary.election.clone(), LastView::of(&summary.sighting, None));
         }
     }
 }
 
-/// Whether an operator did that.
-fn is_operators(event: &EventKind) -> bool {
+/// Whether the event is an operator action.
+fn is_operator_action(event: &EventKind) -> bool {
     matches!(
         event,
         EventKind::HandoverAsked { .. }
@@ -188,83 +191,82 @@ fn is_operators(event: &EventKind) -> bool {
     )
 }
 
-/// The events of a cluster.
+/// Records the events of a cluster and serves them to readers.
 #[derive(Debug)]
-pub(crate) struct Hub {
-    way: SharedSource,
-    numbers: Arc<Numbers>,
-    /// Tells the numbers of this process from those of others.
+pub(crate) struct EventHub {
+    source: SharedSource,
+    metrics: Arc<Metrics>,
+    /// Distinguishes this process's event ids from those of other processes.
     tag: String,
-    begun: OnceCell<()>,
-    past: Mutex<Past>,
-    /// The number of the next event.
-    news: watch::Sender<u64>,
-    lists: Turns,
+    started: OnceCell<()>,
+    log: Mutex<EventLog>,
+    /// The id of the next event.
+    next_id: watch::Sender<u64>,
+    list_throttle: ListThrottle,
     heartbeat: Duration,
 }
 
-/// What a reader wants to hear.
+/// Which events a reader wants.
 #[derive(Debug, Default)]
-pub(super) struct Filter {
-    /// One election only.
+pub(super) struct EventFilter {
+    /// Only the events of this election.
     pub(super) only: Option<ElectionName>,
-    /// The reader has heard everything up to this event.
-    pub(super) last: Option<String>,
-    /// Also what is kept from before.
-    pub(super) past: bool,
+    /// Resume after this event id.
+    pub(super) last_event_id: Option<String>,
+    /// Also replay the events that are already in the log.
+    pub(super) replay: bool,
 }
 
-/// What a reader gets next.
+/// The result of reading the log.
 enum Delivery {
-    /// These pieces, and where it is then.
+    /// Formatted events, and the reader's new position.
     Text(String, u64),
-    /// Nothing yet.
+    /// No matching events yet, and the reader's new position.
     Nothing(u64),
-    /// What comes next is not kept any more.
+    /// The next event is no longer in the log.
     Forgotten,
 }
 
-impl Hub {
-    pub(super) fn new(way: SharedSource, numbers: Arc<Numbers>) -> Arc<Self> {
+impl EventHub {
+    pub(super) fn new(source: SharedSource, metrics: Arc<Metrics>) -> Arc<Self> {
         let tag =
             tenure_quorum::transport::random_u64().unwrap_or_else(|_| clock::monotonic_nanos());
         Arc::new(Self {
-            way,
-            numbers,
+            source,
+            metrics,
             tag: format!("{:08x}", tag >> 32),
-            begun: OnceCell::new(),
-            past: Mutex::default(),
-            news: watch::Sender::new(0),
-            lists: Turns::default(),
-            heartbeat: HEARTBEAT,
+            started: OnceCell::new(),
+            log: Mutex::default(),
+            next_id: watch::Sender::new(0),
+            list_throttle: ListThrottle::default(),
+            heartbeat: HEARTBEAT_INTERVAL,
         })
     }
 
-    fn past(&self) -> MutexGuard<'_, Past> {
-        self.past.lock().unwrap_or_else(PoisonError::into_inner)
+    fn log(&self) -> MutexGuard<'_, EventLog> {
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records from now on, if the elections have been reached. Whatever is asked of the same
-    /// client afterwards is answered after the subscription began, so nothing falls between the
-    /// answer and the events.
-    pub(crate) async fn begin(self: &Arc<Self>) {
-        let Ok(source) = self.way.source() else { return };
-        let begin = async {
-            self.past().since = Some(clock::wall());
+    /// Starts recording, if the source is connected. Later requests on the same client are handled
+    /// after the subscription, so no event is lost between their response and the stream.
+    pub(crate) async fn start(self: &Arc<Self>) {
+        let Ok(source) = self.source.source() else { return };
+        let init = async {
+            self.log().since = Some(clock::wall());
             match source {
-                Source::Quorum(client) => {
+                ElectionSource::Quorum(client) => {
                     let first = client.record(Vec::new(), Some(String::new())).await;
                     tokio::spawn(Arc::clone(self).record(client.clone(), first));
                 }
-                Source::Leases(elector, own) => {
+                ElectionSource::Leases(elector, own) => {
                     for election in own {
                         tokio::spawn(Arc::clone(self).observe(elector.clone(), election.clone()));
                     }
-                    tokio::spawn(Arc::clone(self).look());
+                    tokio::spawn(Arc::clone(self).poll_store());
                 }
             }
         };
-        self.begun.get_or_init(|| begin).await;
+        self.started.get_or_init(|| init).await;
     }
 
     async fn record(self: Arc<Self>, client: Client, mut recording: Result<Watch, ClientError>) {
@@ -272,146 +274,150 @@ impl Hub {
         loop {
             if let Ok(watch) = &mut recording {
                 while let Some(watched) = watch.next().await {
-                    if let Watched::Push(push) = watched {
-                        self.on(&push);
+                    if let WatchEvent::Push(push) = watched {
+                        self.on_push(&push);
                     }
                     count += 1;
-                    // There may always be another one: then nobody else would be answered.
-                    if count % IN_A_ROW == 0 {
+                    // The watch may always be ready, which would starve the other tasks on this
+                    // thread.
+                    if count % YIELD_EVERY == 0 {
                         tokio::task::yield_now().await;
                     }
                 }
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             recording = client.record(Vec::new(), Some(String::new())).await;
         }
     }
 
-    /// Follows an election of this process at a store that holds leases.
+    /// Follows one of this process's elections on a lease-only store.
     async fn observe(self: Arc<Self>, elector: Elector, election: ElectionName) {
         let Ok(mut observer) = elector.observe(election.as_str()).await else { return };
         while let Some(sighting) = observer.changed().await {
-            self.on(&push(source::line(election.clone(), sighting)).into());
+            self.on_push(&push(source::lease_only_summary(election.clone(), sighting)).into());
         }
     }
 
-    /// Looks again and again what else such a store has, while somebody wants to know: it may have
-    /// to go through everything that it keeps.
-    async fn look(self: Arc<Self>) {
+    /// Polls a lease-only store for its other elections, but only while there are readers: listing
+    /// may scan the whole store.
+    async fn poll_store(self: Arc<Self>) {
         loop {
-            let all = match self.news.receiver_count() {
+            let all = match self.next_id.receiver_count() {
                 0 => Vec::new(),
-                _ => self.way.page("", None).await.unwrap_or_default().0,
+                _ => self.source.page("", None).await.unwrap_or_default().0,
             };
-            for line in all {
-                let known = self.past().known.get(&line.election).copied();
-                // An answer may be older than what was observed meanwhile.
-                if known.is_none_or(|known| known.revision <= line.sighting.revision) {
-                    self.on(&push(line).into());
+            for summary in all {
+                let known = self.log().known.get(&summary.election).copied();
+                // The listing may be older than what was observed meanwhile.
+                if known.is_none_or(|known| known.revision <= summary.sighting.revision) {
+                    self.on_push(&push(summary).into());
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn on(&self, push: &Arc<Push>) {
-        self.numbers.count(&push.events);
-        let (next, follows) = {
-            let mut past = self.past();
-            let before = past.newest(&push.election);
-            past.take_in(push);
-            (past.next(), before.is_some() && past.newest(&push.election) > before)
+    fn on_push(&self, push: &Arc<Push>) {
+        self.metrics.count(&push.events);
+        let (next, leader_changed) = {
+            let mut log = self.log();
+            let before = log.newest(&push.election);
+            log.apply(push);
+            (log.next(), before.is_some() && log.newest(&push.election) > before)
         };
-        // A store that only holds leases has no events: that somebody else leads is all it tells.
-        if follows && shape::told(push.candidates).is_none() {
-            self.numbers.followed(&push.election);
+        // A lease-only store has no events, so infer a leader change from the token.
+        if leader_changed && render::known_count(push.candidates).is_none() {
+            self.metrics.count_leader_change(&push.election);
         }
-        self.news.send_if_modified(|known| std::mem::replace(known, next) != next);
+        self.next_id.send_if_modified(|known| std::mem::replace(known, next) != next);
     }
 
-    /// What operators did, and since when that is known here.
+    /// The operator actions, and when recording started.
     pub(super) fn operators(&self) -> Value {
-        let past = self.past();
-        json!({ "since": past.since.map(json::rfc3339), "done": past.operators })
+        let log = self.log();
+        json!({ "since": log.since.map(json::rfc3339), "done": log.operator_events })
     }
 
-    /// Where a reader goes on after this event; none when that is not known any more.
+    /// The position after this event id, or `None` if it is not in the log.
     fn resume(&self, last: &str) -> Option<u64> {
         let number = last.strip_prefix(&self.tag)?.strip_prefix('-')?.parse::<u64>().ok()?;
-        let past = self.past();
-        (past.first..=past.next()).contains(&number).then_some(number)
+        let log = self.log();
+        (log.first..=log.next()).contains(&number).then_some(number)
     }
 
     /// How many elections are led, vacant and unknown.
     pub(super) fn views(&self) -> [usize; 3] {
-        let past = self.past();
-        let count = |view| past.known.iter().filter(|(_, known)| known.view == view).count();
+        let log = self.log();
+        let count = |view| log.known.iter().filter(|(_, known)| known.view == view).count();
         ["led", "vacant", "unknown"].map(count)
     }
 
-    fn after(&self, at: u64, only: Option<&ElectionName>) -> Delivery {
-        let past = self.past();
-        let Some(from) = at.checked_sub(past.first) else { return Delivery::Forgotten };
-        let (mut text, mut at, mut count) = (String::new(), at, 0);
-        for told in past.told.iter().skip(usize::try_from(from).unwrap_or(usize::MAX)) {
-            at += 1;
-            if only.is_none_or(|only| *only == told.push.election) {
-                // JSON has no line breaks, whatever the names in it hold.
-                let _ = write!(text, "id: {}-{at}\ndata: {}\n\n", self.tag, told.text());
+    fn read_after(&self, position: u64, only: Option<&ElectionName>) -> Delivery {
+        let log = self.log();
+        let Some(from) = position.checked_sub(log.first) else { return Delivery::Forgotten };
+        let mut text = String::new();
+        let mut position = position;
+        let mut count = 0;
+        for entry in log.entries.iter().skip(usize::try_from(from).unwrap_or(usize::MAX)) {
+            position += 1;
+            if only.is_none_or(|only| *only == entry.push.election) {
+                // Serialized JSON never contains line breaks, whatever the names contain.
+                let _ = write!(text, "id: {}-{position}\ndata: {}\n\n", self.tag, entry.text());
                 count += 1;
             }
-            if count == TOGETHER {
+            if count == MAX_EVENTS_PER_CHUNK {
                 break;
             }
         }
-        if text.is_empty() { Delivery::Nothing(at) } else { Delivery::Text(text, at) }
+        if text.is_empty() { Delivery::Nothing(position) } else { Delivery::Text(text, position) }
     }
 
-    /// Sends events until nobody reads them any more.
+    /// Streams events until the reader disconnects.
     pub(super) async fn follow(
         self: Arc<Self>,
-        Filter { only, last, past }: Filter,
-        to: mpsc::Sender<Bytes>,
-        _place: OwnedSemaphorePermit,
+        EventFilter { only, last_event_id, replay }: EventFilter,
+        sender: mpsc::Sender<Bytes>,
+        _permit: OwnedSemaphorePermit,
     ) {
-        self.begin().await;
-        let mut news = self.news.subscribe();
-        let mut at = last.as_deref().and_then(|last| self.resume(last));
-        let mut is_new = last.is_none();
-        // Others may change all the time while the reader of one election hears nothing.
-        let mut silence = pin!(tokio::time::sleep(self.heartbeat));
+        self.start().await;
+        let mut updates = self.next_id.subscribe();
+        let mut position = last_event_id.as_deref().and_then(|last| self.resume(last));
+        let mut is_new = last_event_id.is_none();
+        // Keep one timer across wakeups: other elections may change constantly while this reader
+        // gets nothing.
+        let mut idle_timer = pin!(tokio::time::sleep(self.heartbeat));
         loop {
-            let Some(here) = at else {
-                let here = match self.past() {
-                    kept if is_new && past => kept.first,
-                    kept => kept.next(),
+            let Some(cursor) = position else {
+                let cursor = match self.log() {
+                    log if is_new && replay => log.first,
+                    log => log.next(),
                 };
-                if self.tell_all(only.as_ref(), here, is_new, &to).await.is_none() {
+                if self.send_snapshot(only.as_ref(), cursor, is_new, &sender).await.is_none() {
                     return;
                 }
-                (at, is_new) = (Some(here), false);
+                (position, is_new) = (Some(cursor), false);
                 continue;
             };
-            news.mark_unchanged();
-            match self.after(here, only.as_ref()) {
-                Delivery::Forgotten => at = None,
+            updates.mark_unchanged();
+            match self.read_after(cursor, only.as_ref()) {
+                Delivery::Forgotten => position = None,
                 Delivery::Text(text, next) => {
-                    at = Some(next);
-                    if to.send(text.into()).await.is_err() {
+                    position = Some(next);
+                    if sender.send(text.into()).await.is_err() {
                         return;
                     }
-                    silence.as_mut().reset(Instant::now() + self.heartbeat);
+                    idle_timer.as_mut().reset(Instant::now() + self.heartbeat);
                 }
                 Delivery::Nothing(next) => {
-                    at = Some(next);
+                    position = Some(next);
                     tokio::select! {
-                        _ = news.changed() => {}
-                        () = to.closed() => return,
-                        () = silence.as_mut() => {
-                            if to.send(Bytes::from_static(SIGN)).await.is_err() {
+                        _ = updates.changed() => {}
+                        () = sender.closed() => return,
+                        () = idle_timer.as_mut() => {
+                            if sender.send(Bytes::from_static(HEARTBEAT_COMMENT)).await.is_err() {
                                 return;
                             }
-                            silence.as_mut().reset(Instant::now() + self.heartbeat);
+                            idle_timer.as_mut().reset(Instant::now() + self.heartbeat);
                         }
                     }
                 }
@@ -419,101 +425,103 @@ impl Hub {
         }
     }
 
-    /// How all elections stand now. None when nobody reads it. The number comes last: a reader whose
-    /// connection breaks before hears all of it again.
-    async fn tell_all(
+    /// Sends the current state of all elections. Returns `None` if the reader has disconnected. The
+    /// event id comes last, so a reader that is cut off midway gets the whole snapshot again.
+    async fn send_snapshot(
         &self,
         only: Option<&ElectionName>,
-        at: u64,
+        position: u64,
         is_new: bool,
-        to: &mpsc::Sender<Bytes>,
+        sender: &mpsc::Sender<Bytes>,
     ) -> Option<()> {
         let mut text = String::new();
         if !is_new {
-            let why = "this node no longer has the events after your last one; the current state of everything follows";
-            let _ = write!(text, "data: {}\n\n", json!({ "v": 1, "event": "resync", "why": why }));
+            let reason = "this node no longer has the events after your last one; the current state of everything follows";
+            let _ =
+                write!(text, "data: {}\n\n", json!({ "v": 1, "event": "resync", "why": reason }));
         }
         let mut after = None;
         loop {
-            let (lines, more) = match only {
-                Some(only) => (vec![self.one(only).await], false),
-                None => self.page(after, to).await?,
+            let (summaries, more) = match only {
+                Some(only) => (vec![self.summary_of(only).await], false),
+                None => self.page(after, sender).await?,
             };
-            after = lines.last().map(|line| line.election.clone());
-            for line in lines {
-                // Whoever asks for one may name any, and names are kept.
+            after = summaries.last().map(|summary| summary.election.clone());
+            for summary in summaries {
+                // Do not track an election requested by name: a reader can name anything, and
+                // entries are never removed.
                 if only.is_none() {
-                    self.past().showed(&line);
+                    self.log().mark_sent(&summary);
                 }
-                let _ = write!(text, "data: {}\n\n", now(line));
-                // Not more than a piece at a time, however many there are.
+                let _ = write!(text, "data: {}\n\n", snapshot_event(summary));
+                // Bound the buffer, however many elections there are.
                 if text.len() > 64 << 10 {
-                    to.send(std::mem::take(&mut text).into()).await.ok()?;
+                    sender.send(std::mem::take(&mut text).into()).await.ok()?;
                 }
             }
             if !more {
                 break;
             }
         }
-        let _ = write!(text, "id: {}-{at}\n\n", self.tag);
-        to.send(text.into()).await.ok()
+        let _ = write!(text, "id: {}-{position}\n\n", self.tag);
+        sender.send(text.into()).await.ok()
     }
 
-    /// Elections behind this one. Asks until somebody answers: what is left out now may not change
-    /// for days.
+    /// The next page of elections. Retries until it succeeds, because an election that is skipped
+    /// now may not change again for days.
     async fn page(
         &self,
         after: Option<ElectionName>,
-        to: &mpsc::Sender<Bytes>,
-    ) -> Option<(Vec<ElectionLine>, bool)> {
+        sender: &mpsc::Sender<Bytes>,
+    ) -> Option<(Vec<ElectionSummary>, bool)> {
         loop {
-            let asked = self.way.page("", after.clone());
-            let asked = self.lists.take(asked, |page| matches!(page, Ok((_, true))));
+            let request = self.source.page("", after.clone());
+            let request = self.list_throttle.run(request, |page| matches!(page, Ok((_, true))));
             tokio::select! {
-                page = asked => if let Ok(page) = page {
+                page = request => if let Ok(page) = page {
                     return Some(page);
                 },
-                () = to.closed() => return None,
+                () = sender.closed() => return None,
             }
-            to.send(Bytes::from_static(SIGN)).await.ok()?;
-            tokio::time::sleep(AGAIN).await;
+            sender.send(Bytes::from_static(HEARTBEAT_COMMENT)).await.ok()?;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn one(&self, election: &ElectionName) -> ElectionLine {
-        if let Ok(client) = self.way.quorum()
+    async fn summary_of(&self, election: &ElectionName) -> ElectionSummary {
+        if let Ok(client) = self.source.quorum()
             && let Ok(Some(detail)) = client.brief(election).await
         {
             return detail.line;
         }
-        let sighting = self.way.view(election).await.unwrap_or_else(|problem| Sighting {
+        let sighting = self.source.view(election).await.unwrap_or_else(|problem| Sighting {
             view: View::Unknown,
             revision: Revision::default(),
             age: Duration::MAX,
-            reason: Some(problem.why),
+            reason: Some(problem.detail),
         });
-        source::line(election.clone(), sighting)
+        source::lease_only_summary(election.clone(), sighting)
     }
 }
 
-/// How an election stands, as if it were told.
-fn push(line: ElectionLine) -> Push {
+/// Converts a summary to a push without events.
+fn push(summary: ElectionSummary) -> Push {
     Push {
-        election: line.election,
-        sighting: line.sighting,
+        election: summary.election,
+        sighting: summary.sighting,
         holder: None,
         next: None,
         handover: false,
         revoked: false,
-        candidates: line.candidates,
+        candidates: summary.candidates,
         events: Vec::new(),
         mono_ns: 0,
     }
 }
 
-fn now(line: ElectionLine) -> Value {
-    let paused = shape::told(line.candidates).map(|_| line.paused);
-    let mut data = shape::stands(&push(line), "now", clock::wall());
+fn snapshot_event(summary: ElectionSummary) -> Value {
+    let paused = render::known_count(summary.candidates).map(|_| summary.paused);
+    let mut data = render::snapshot(&push(summary), "now", clock::wall());
     if let Some(data) = data.as_object_mut() {
         data.insert("paused".into(), json!(paused));
     }

@@ -5,14 +5,14 @@ use serde_json::{Value, json};
 use tenure_core::{ElectionName, View, work::Job};
 use tenure_quorum::{
     clock,
-    wire::{ElectionLine, JobQuery},
+    wire::{ElectionSummary, JobQuery},
 };
 
 use super::{
-    asked::Target,
     problem::Problem,
-    shape,
-    source::{Source, within},
+    render,
+    source::{ElectionSource, with_timeout},
+    target::RequestTarget,
 };
 use crate::work::{self, JobEntry, WorkView};
 
@@ -21,14 +21,17 @@ const MAX_SERVICES: u32 = 1000;
 
 /// Lists jobs, problems first. With `limit`, problems are also chosen first; without it, the
 /// pages follow the order of names.
-pub(super) async fn list(source: &Source, target: &Target) -> Result<Value, Problem> {
-    target.knows(&["prefix", "after", "limit", "runs"])?;
+pub(super) async fn list(
+    source: &ElectionSource,
+    target: &RequestTarget,
+) -> Result<Value, Problem> {
+    target.allow_only(&["prefix", "after", "limit", "runs"])?;
     let query = JobQuery {
         prefix: target.text("prefix").unwrap_or_default().to_owned(),
-        after: target.value_if_any("after")?,
-        limit: target.value_if_any("limit")?,
+        after: target.non_empty_value("after")?,
+        limit: target.non_empty_value("limit")?,
         now: clock::wall(),
-        with_runs: target.value_if_any("runs")?.unwrap_or(false),
+        with_runs: target.non_empty_value("runs")?.unwrap_or(false),
     };
     let (jobs, more) = find(source, &query).await?;
     let after = jobs.iter().map(|(name, _)| name).max().filter(|_| more && query.limit.is_none());
@@ -40,23 +43,24 @@ pub(super) async fn list(source: &Source, target: &Target) -> Result<Value, Prob
 
 /// The jobs that match, problems first, and whether any were left out.
 pub(super) async fn find(
-    source: &Source,
+    source: &ElectionSource,
     query: &JobQuery,
 ) -> Result<(Vec<JobEntry>, bool), Problem> {
     let mut jobs = Vec::new();
     let mut more = false;
     match source {
-        Source::Quorum(client) => {
-            let (lines, left_out) = client.jobs(query.clone()).await?;
+        ElectionSource::Quorum(client) => {
+            let (summaries, left_out) = client.jobs(query.clone()).await?;
             more = left_out;
-            for line in lines {
-                ensure_current(&line)?;
-                let job = WorkView::of(&line, query.now).and_then(WorkView::job).cloned();
-                jobs.extend(job.map(|job| (line.election, Ok(job))));
+            for summary in summaries {
+                ensure_current(&summary)?;
+                let job = WorkView::of(&summary, query.now).and_then(WorkView::job).cloned();
+                jobs.extend(job.map(|job| (summary.election, Ok(job))));
             }
         }
-        Source::Leases(elector, _) => {
-            let all = within(elector.jobs(&query.prefix)).await?.map_err(Problem::no_quorum)?;
+        ElectionSource::Leases(elector, _) => {
+            let all =
+                with_timeout(elector.jobs(&query.prefix)).await?.map_err(Problem::no_quorum)?;
             let all = all.into_iter().filter(|(name, _)| Some(name) > query.after.as_ref());
             jobs.extend(all.map(|(name, job)| (name, job.map_err(|error| error.to_string()))));
         }
@@ -69,7 +73,7 @@ pub(super) async fn find(
 }
 
 /// One job with all its runs.
-pub(super) async fn one(source: &Source, name: &ElectionName) -> Result<Value, Problem> {
+pub(super) async fn get(source: &ElectionSource, name: &ElectionName) -> Result<Value, Problem> {
     let job = read(source, name).await?.ok_or_else(|| {
         Problem::new(
             StatusCode::NOT_FOUND,
@@ -84,16 +88,17 @@ pub(super) async fn one(source: &Source, name: &ElectionName) -> Result<Value, P
 
 /// The record of one job, or why it is unreadable. None if the election is not a job.
 pub(super) async fn read(
-    source: &Source,
+    source: &ElectionSource,
     name: &ElectionName,
 ) -> Result<Option<Result<Job, String>>, Problem> {
     match source {
-        Source::Quorum(client) => {
+        ElectionSource::Quorum(client) => {
             let Some(detail) = client.brief(name).await? else { return Ok(None) };
             ensure_current(&detail.line)?;
             Ok(WorkView::of(&detail.line, clock::wall()).and_then(WorkView::job).cloned().map(Ok))
         }
-        Source::Leases(elector, _) => match within(elector.job(name.as_str())).await? {
+        ElectionSource::Leases(elector, _) => match with_timeout(elector.job(name.as_str())).await?
+        {
             Ok(job) => Ok(job.map(Ok)),
             Err(tenure::Error::Work(error @ tenure_core::backend::StoreError::Refused { .. })) => {
                 Ok(Some(Err(error.to_string())))
@@ -104,23 +109,24 @@ pub(super) async fn read(
 }
 
 /// The elections whose leaders report a service. External stores keep no such reports.
-pub(super) async fn services(source: &Source) -> Result<Value, Problem> {
-    let Source::Quorum(client) = source else {
+pub(super) async fn services(source: &ElectionSource) -> Result<Value, Problem> {
+    let ElectionSource::Quorum(client) = source else {
         return Err(Problem::only_leases("it does not keep the state of services"));
     };
-    let (lines, more) = client.watched(MAX_SERVICES).await?;
-    lines.iter().try_for_each(ensure_current)?;
+    let (summaries, more) = client.watched(MAX_SERVICES).await?;
+    summaries.iter().try_for_each(ensure_current)?;
     let now = clock::wall();
-    let is_service =
-        |line: &&ElectionLine| WorkView::of(line, now).is_some_and(|work| !work.is_intermittent());
-    let services: Vec<_> = lines.iter().filter(is_service).map(shape::line).collect();
+    let is_service = |summary: &&ElectionSummary| {
+        WorkView::of(summary, now).is_some_and(|work| !work.is_intermittent())
+    };
+    let services: Vec<_> = summaries.iter().filter(is_service).map(render::summary).collect();
     Ok(json!({ "services": services, "more": more }))
 }
 
 /// A node without a quorum may have missed reports, so its records must not be shown.
-fn ensure_current(line: &ElectionLine) -> Result<(), Problem> {
-    if line.sighting.view == View::Unknown {
-        return Err(Problem::no_quorum(line.sighting.reason.as_deref().unwrap_or("no quorum")));
+fn ensure_current(summary: &ElectionSummary) -> Result<(), Problem> {
+    if summary.sighting.view == View::Unknown {
+        return Err(Problem::no_quorum(summary.sighting.reason.as_deref().unwrap_or("no quorum")));
     }
     Ok(())
 }

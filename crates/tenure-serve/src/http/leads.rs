@@ -1,4 +1,4 @@
-//! What candidates of this process lead.
+//! Tracks the tenures held by this process's candidates.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -7,7 +7,7 @@ use std::{
 
 use tenure::{Elector, Lead};
 use tenure_core::{ElectionName, Token, work::ServiceStatus};
-use tenure_quorum::wire::Times;
+use tenure_quorum::wire::LatencyHistogram;
 
 /// One election that this process leads now.
 #[derive(Debug, Clone)]
@@ -15,7 +15,7 @@ pub(crate) struct OwnTenure {
     pub(crate) election: ElectionName,
     pub(crate) candidate: String,
     pub(crate) token: Token,
-    /// How long its lease lasts from now if it is never renewed again.
+    /// The time left on the lease if it is not renewed again.
     pub(crate) remaining: Duration,
     pub(crate) ttl: Duration,
 }
@@ -32,12 +32,12 @@ impl OwnTenure {
     }
 }
 
-/// The tenures of this process, each asked at the moment at which somebody wants to know: nothing
-/// that is remembered here can be stale. Clones share them.
+/// The tenures of this process. Each lease is checked on every read, so the result is never stale.
+/// Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub struct Leads {
     held: Arc<Mutex<Vec<(String, Lead)>>>,
-    renewals: Arc<Mutex<Times>>,
+    renewals: Arc<Mutex<LatencyHistogram>>,
     work: Arc<Mutex<OwnWork>>,
 }
 
@@ -49,11 +49,11 @@ struct OwnWork {
 }
 
 impl Leads {
-    /// This candidate leads from now on, for as long as that lasts.
+    /// Registers a tenure. It is reported for as long as its lease is valid.
     pub fn add(&self, candidate: &str, lead: Lead) {
-        let mut all = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|(_, lead)| lead.check().is_ok());
-        all.push((candidate.to_owned(), lead));
+        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        held.retain(|(_, lead)| lead.check().is_ok());
+        held.push((candidate.to_owned(), lead));
     }
 
     /// Sets the state of this process's command. Unless it is serving, `/leader` answers 503.
@@ -74,24 +74,25 @@ impl Leads {
         is_down && self.held().iter().any(|held| held.token == token)
     }
 
-    /// Counts from now on how long the renewals of this elector take. Needs a runtime.
+    /// Starts recording this elector's renewal latencies. Needs a tokio runtime.
     pub fn count_renewals(&self, elector: &Elector) {
-        let (mut renewals, times) = (elector.renewals(), Arc::clone(&self.renewals));
+        let mut renewals = elector.renewals();
+        let times = Arc::clone(&self.renewals);
         tokio::spawn(async move {
-            while let Some(took) = renewals.next().await {
-                times.lock().unwrap_or_else(PoisonError::into_inner).add(took);
+            while let Some(latency) = renewals.next().await {
+                times.lock().unwrap_or_else(PoisonError::into_inner).add(latency);
             }
         });
     }
 
-    /// How long they took so far.
-    pub(crate) fn renewals(&self) -> Times {
+    /// The renewal latencies so far.
+    pub(crate) fn renewals(&self) -> LatencyHistogram {
         self.renewals.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// All that is led now.
+    /// The tenures that are currently valid.
     pub(crate) fn held(&self) -> Vec<OwnTenure> {
-        let all = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        all.iter().filter_map(|(candidate, lead)| OwnTenure::of(candidate, lead)).collect()
+        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        held.iter().filter_map(|(candidate, lead)| OwnTenure::of(candidate, lead)).collect()
     }
 }

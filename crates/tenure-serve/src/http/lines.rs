@@ -11,13 +11,13 @@ const CONTENT_TYPE: &str = "application/x-ndjson";
 const MAX_UNREAD_LINES: usize = 64;
 
 /// Buffers lines for a client that may be slow or disconnected.
-pub(super) struct Lines {
+pub(super) struct JsonLinesWriter {
     sender: mpsc::Sender<Bytes>,
     buffer: Vec<u8>,
     overrun: bool,
 }
 
-impl Lines {
+impl JsonLinesWriter {
     /// Returns the writer and the response that it feeds.
     pub(super) fn begin() -> (Self, Response<Body>) {
         let (sender, response) = streamed(CONTENT_TYPE);

@@ -1,39 +1,42 @@
 //! Elections over HTTP: state, events, candidates, probes and the dashboard.
 //!
-//! One server for every command that has a port (`tenure node`, `dev`, `run`). It asks its node as
-//! any client does, on a thread of its own; the node's loop knows nothing of it.
+//! All commands with a port (`tenure node`, `dev`, `run`) use this server. It runs on its own
+//! thread as an ordinary client of its node; the node's event loop is unaware of it.
 
-mod application;
-mod asked;
-mod at_leader;
-mod beginning;
+mod auth;
 mod body;
 mod candidate;
+mod candidate_request;
+mod candidate_start;
 mod candidates;
 mod connection;
+mod connection_limit;
 mod dashboard;
 mod events;
-mod guard;
 mod jobs;
+mod leader_reader;
 mod leads;
 mod lines;
-mod lone;
 mod operate;
-mod pages;
 mod problem;
 mod process;
+mod render;
+mod routes;
 mod runs;
 mod scrape;
-mod seats;
 mod server;
-mod shape;
 mod source;
+mod standalone;
 mod state;
+mod target;
 mod user;
 
 pub use leads::Leads;
 pub(crate) use leads::OwnTenure;
-pub use lone::LonePage;
-pub use server::{BindError, Bound, Farewell, Places};
-pub(crate) use shape::NOT_TOLD;
-pub use state::{Reach, Setup};
+pub(crate) use render::UNKNOWN_CANDIDATES;
+pub use server::{BindError, BoundServer, ListenConfig, ShutdownHandle};
+pub use standalone::StandalonePage;
+pub use state::{ServerSetup, StoreAccess};
+
+#[doc(hidden)]
+pub use crate::compat::http::*;

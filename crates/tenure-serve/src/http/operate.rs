@@ -1,4 +1,4 @@
-//! Operators' words.
+//! Operator actions: transfer, evict, pause and others.
 
 use std::time::Duration;
 
@@ -10,18 +10,18 @@ use tenure_core::{
     CandidateId, ElectionName, NodeName, Token,
     ledger::{Command, Outcome},
 };
-use tenure_quorum::wire::{Question, Reply};
+use tenure_quorum::wire::{ClientRequest, Reply};
 
-use super::{body::PATIENCE, problem::Problem, state::State};
+use super::{body::READ_TIMEOUT, problem::Problem, state::ServerState};
 
-/// Longest request, in bytes.
-const LONGEST: usize = 16 << 10;
+/// Maximum size of a request body, in bytes.
+const MAX_BODY_SIZE: usize = 16 << 10;
 
-/// What operators may say about an election.
-pub(super) const WORDS: [&str; 7] =
+/// The actions that an operator can apply to an election.
+pub(super) const ACTIONS: [&str; 7] =
     ["transfer", "keep", "evict", "pause", "resume", "forget", "unban"];
 
-/// What may come with an operator's word; each word takes its own.
+/// The arguments of all actions. Each action accepts a subset.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Arguments {
@@ -31,49 +31,51 @@ pub(super) struct Arguments {
     candidate: Option<CandidateId>,
 }
 
-/// Which node is to lead the quorum.
+/// The node that should lead the quorum.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Node {
+pub(super) struct TransferRequest {
     to: Option<NodeName>,
 }
 
-const ONE_OBJECT: &str = "send one JSON object, {} at least";
+const BODY_HINT: &str = "send one JSON object, {} at least";
 
-/// Reads the body of a request. One that is left unread costs its connection.
+/// Reads a request body. An unread body would close the connection.
 pub(super) async fn body(body: Incoming) -> Result<Bytes, Problem> {
-    match tokio::time::timeout(PATIENCE, Limited::new(body, LONGEST).collect()).await {
-        Ok(Ok(all)) => Ok(all.to_bytes()),
-        Ok(Err(error)) => Err(Problem::bad("the request cannot be read", error, ONE_OBJECT)),
-        Err(_) => Err(Problem::bad("the request is not complete", "it took too long", ONE_OBJECT)),
+    match tokio::time::timeout(READ_TIMEOUT, Limited::new(body, MAX_BODY_SIZE).collect()).await {
+        Ok(Ok(collected)) => Ok(collected.to_bytes()),
+        Ok(Err(error)) => Err(Problem::bad("the request cannot be read", error, BODY_HINT)),
+        Err(_) => Err(Problem::bad("the request is not complete", "it took too long", BODY_HINT)),
     }
 }
 
-/// Understands the body of a request.
-pub(super) fn read<T: Default + for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, Problem> {
-    let next = ONE_OBJECT;
+/// Parses a JSON request body.
+pub(super) fn parse_body<T: Default + for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, Problem> {
+    let next = BODY_HINT;
     if bytes.trim_ascii().is_empty() {
         return Ok(T::default());
     }
-    // The library would take a list for the fields in their order.
+    // serde would also accept an array with the fields in order.
     if !bytes.trim_ascii().starts_with(b"{") {
         return Err(Problem::bad("the request cannot be understood", "it is no JSON object", next));
     }
-    let read = serde_json::from_slice(bytes);
-    read.map_err(|error| Problem::bad("the request cannot be understood", error, next))
+    let parsed = serde_json::from_slice(bytes);
+    parsed.map_err(|error| Problem::bad("the request cannot be understood", error, next))
 }
 
-/// What the word asks of the ledger.
-fn command(word: &str, election: ElectionName, told: Arguments) -> Result<Command, Problem> {
-    let Arguments { to, if_token, ban_ms, candidate } = told;
+/// The ledger command for an action.
+fn command(action: &str, election: ElectionName, args: Arguments) -> Result<Command, Problem> {
+    let Arguments { to, if_token, ban_ms, candidate } = args;
     let given = [
         ("to", to.is_some(), ["transfer", "", ""]),
         ("if_token", if_token.is_some(), ["transfer", "evict", ""]),
         ("ban_ms", ban_ms.is_some(), ["evict", "", ""]),
         ("candidate", candidate.is_some(), ["unban", "", ""]),
     ];
-    if let Some((field, ..)) = given.iter().find(|(_, is, of)| *is && !of.contains(&word)) {
-        let what = format!("{word} takes no {field}");
+    if let Some((field, ..)) =
+        given.iter().find(|(_, is_set, actions)| *is_set && !actions.contains(&action))
+    {
+        let what = format!("{action} takes no {field}");
         return Err(Problem::bad(
             what,
             "nothing was changed",
@@ -81,7 +83,7 @@ fn command(word: &str, election: ElectionName, told: Arguments) -> Result<Comman
         ));
     }
     let if_token = if_token.map(Token::new);
-    Ok(match word {
+    Ok(match action {
         "transfer" => Command::Reserve { election, to, if_token },
         "keep" => Command::CancelReserve { election },
         "evict" => Command::Evict { election, if_token, ban: ban_ms.map(Duration::from_millis) },
@@ -89,27 +91,27 @@ fn command(word: &str, election: ElectionName, told: Arguments) -> Result<Comman
         "resume" => Command::Resume { election },
         "forget" => Command::Forget { election },
         "unban" => {
-            let whom = candidate.ok_or_else(|| {
+            let banned = candidate.ok_or_else(|| {
                 Problem::bad(
                     "the request names no candidate",
                     "nothing was changed",
                     r#"{"candidate":"ID"}"#,
                 )
             })?;
-            Command::LiftBan { election, candidate: whom }
+            Command::LiftBan { election, candidate: banned }
         }
-        _ => return Err(Problem::no_page()),
+        _ => return Err(Problem::not_found()),
     })
 }
 
-/// Carries out an operator's word about an election.
-pub(super) async fn election(
-    state: &State,
+/// Applies an operator action to an election.
+pub(super) async fn apply_action(
+    state: &ServerState,
     election: ElectionName,
     word: &str,
-    told: Arguments,
+    args: Arguments,
 ) -> Result<Value, Problem> {
-    let command = command(word, election.clone(), told)?;
+    let command = command(word, election.clone(), args)?;
     if word == "transfer" && is_paused(state, &election).await? {
         return Err(Problem::new(
             hyper::StatusCode::CONFLICT,
@@ -119,10 +121,10 @@ pub(super) async fn election(
             "resume it first",
         ));
     }
-    tracing::info!(%election, word, "an operator's word over HTTP");
-    match state.way.quorum()?.command(command).await? {
+    tracing::info!(%election, word, "operator action over HTTP");
+    match state.source.quorum()?.command(command).await? {
         Outcome::Refused(refusal) => Err(Problem::refused(&refusal)),
-        // What becomes of it, its events tell.
+        // The outcome is reported through the election's events.
         Outcome::Asked { token } => {
             Ok(json!({ "election": election, "done": false, "asked": token }))
         }
@@ -130,14 +132,17 @@ pub(super) async fn election(
     }
 }
 
-async fn is_paused(state: &State, election: &ElectionName) -> Result<bool, Problem> {
-    let detail = state.way.quorum()?.brief(election).await?;
+async fn is_paused(state: &ServerState, election: &ElectionName) -> Result<bool, Problem> {
+    let detail = state.source.quorum()?.brief(election).await?;
     Ok(detail.is_some_and(|detail| detail.line.paused))
 }
 
-/// Hands the leadership of the quorum to another node.
-pub(super) async fn quorum(state: &State, node: Node) -> Result<Value, Problem> {
-    match state.way.quorum()?.ask(Question::TransferQuorum { to: node.to }).await? {
+/// Transfers the quorum leadership to another node.
+pub(super) async fn transfer_quorum(
+    state: &ServerState,
+    request: TransferRequest,
+) -> Result<Value, Problem> {
+    match state.source.quorum()?.ask(ClientRequest::TransferQuorum { to: request.to }).await? {
         Reply::Accepted => Ok(json!({ "done": false })),
         other => Err(Problem::unexpected(&other)),
     }
@@ -148,18 +153,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_takes_its_own_and_nothing_else() {
+    fn each_action_accepts_only_its_own_arguments() {
         let e = || ElectionName::new("e").unwrap();
-        let told = |text: &str| serde_json::from_str::<Arguments>(text).unwrap();
-        let evict = command("evict", e(), told(r#"{"if_token":7,"ban_ms":50}"#)).unwrap();
+        let args = |text: &str| serde_json::from_str::<Arguments>(text).unwrap();
+        let evict = command("evict", e(), args(r#"{"if_token":7,"ban_ms":50}"#)).unwrap();
         let ban = Some(Duration::from_millis(50));
         assert_eq!(evict, Command::Evict { election: e(), if_token: Some(Token::new(7)), ban });
-        assert!(command("pause", e(), told(r#"{"if_token":7}"#)).is_err());
+        assert!(command("pause", e(), args(r#"{"if_token":7}"#)).is_err());
         assert!(command("unban", e(), Arguments::default()).is_err());
         assert_eq!(command("explode", e(), Arguments::default()).unwrap_err().code, "no_page");
-        for word in WORDS {
-            let refused = command(word, e(), Arguments::default()).err();
-            assert!(refused.is_none_or(|problem| problem.code != "no_page"), "{word}");
+        for action in ACTIONS {
+            let refused = command(action, e(), Arguments::default()).err();
+            assert!(refused.is_none_or(|problem| problem.code != "no_page"), "{action}");
         }
         assert!(serde_json::from_str::<Arguments>(r#"{"iftoken":7}"#).is_err());
     }

@@ -1,4 +1,4 @@
-//! What went wrong, for programs and people: RFC 9457.
+//! Error responses in the format of RFC 9457.
 
 use std::fmt::Display;
 
@@ -10,19 +10,19 @@ use tenure_quorum::{
     wire::Reply,
 };
 
-use super::body::{Body, whole};
+use super::body::{Body, full};
 
-/// Type of a message about what went wrong.
-const KIND: &str = "application/problem+json";
+/// The content type of an error response.
+const PROBLEM_JSON: &str = "application/problem+json";
 
-/// One clear message: what happened, why, and what to do next.
+/// An error response: what happened, why, and what to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Problem {
     pub(super) status: StatusCode,
-    /// One word for programs; it stays.
+    /// A stable, machine-readable error code.
     pub(super) code: &'static str,
-    pub(super) what: String,
-    pub(super) why: String,
+    pub(super) title: String,
+    pub(super) detail: String,
     pub(super) next: String,
     /// Whether the same request may succeed later.
     pub(super) retryable: bool,
@@ -32,20 +32,22 @@ impl Problem {
     pub(super) fn new(
         status: StatusCode,
         code: &'static str,
-        what: impl Display,
-        why: impl Display,
+        title: impl Display,
+        detail: impl Display,
         next: impl Display,
     ) -> Self {
-        let (what, why, next) = (what.to_string(), why.to_string(), next.to_string());
+        let title = title.to_string();
+        let detail = detail.to_string();
+        let next = next.to_string();
         let retryable = status == StatusCode::SERVICE_UNAVAILABLE;
-        Self { status, code, what, why, next, retryable }
+        Self { status, code, title, detail, next, retryable }
     }
 
-    pub(super) fn bad(what: impl Display, why: impl Display, next: impl Display) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "bad_request", what, why, next)
+    pub(super) fn bad(title: impl Display, detail: impl Display, next: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "bad_request", title, detail, next)
     }
 
-    pub(super) fn no_page() -> Self {
+    pub(super) fn not_found() -> Self {
         Self::new(
             StatusCode::NOT_FOUND,
             "no_page",
@@ -55,7 +57,7 @@ impl Problem {
         )
     }
 
-    /// Nothing is known of an election.
+    /// The election does not exist.
     pub(super) fn no_election(election: &impl Display) -> Self {
         Self::new(
             StatusCode::NOT_FOUND,
@@ -66,45 +68,45 @@ impl Problem {
         )
     }
 
-    pub(super) fn no_quorum(why: impl Display) -> Self {
+    pub(super) fn no_quorum(detail: impl Display) -> Self {
         Self::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "no_quorum",
-            "no quorum stands behind an answer",
-            why,
-            "start more of its nodes; GET /v1/cluster shows whom this one hears",
+            "no quorum is available",
+            detail,
+            "start more of its nodes; GET /v1/cluster shows which nodes this one can reach",
         )
     }
 
-    /// A store that is no quorum of Tenure nodes cannot tell or do that.
-    pub(super) fn only_leases(why: impl Display) -> Self {
+    /// The operation needs a Tenure quorum, and the store is an external one.
+    pub(super) fn only_leases(detail: impl Display) -> Self {
         Self::new(
             StatusCode::NOT_IMPLEMENTED,
             "only_leases",
             "the store behind this port cannot do that",
-            why,
+            detail,
             "hold elections on a quorum of Tenure nodes: tenure://HOST:PORT,...",
         )
     }
 
-    /// An answer of the node that is none to the question.
+    /// The node's reply does not match the request.
     pub(super) fn unexpected(reply: &Reply) -> Self {
         match reply {
-            Reply::Unavailable { why } => Self::no_quorum(why),
-            Reply::Denied { why } => Self::denied(why),
+            Reply::Unavailable { why: detail } => Self::no_quorum(detail),
+            Reply::Denied { why: detail } => Self::denied(detail),
             other => Self::new(
                 StatusCode::BAD_GATEWAY,
                 "unexpected",
-                "the node gave an answer that does not fit the question",
+                "the node sent an unexpected response",
                 format!("{other:?}"),
                 "use the same version of tenure everywhere: tenure version",
             ),
         }
     }
 
-    fn denied(why: impl Display) -> Self {
-        let what = "the node refused the question";
-        Self::new(StatusCode::FORBIDDEN, "denied", what, why, "ask for something else")
+    fn denied(detail: impl Display) -> Self {
+        let what = "the node refused the request";
+        Self::new(StatusCode::FORBIDDEN, "denied", what, detail, "ask for something else")
     }
 
     pub(super) fn refused(refusal: &Refusal) -> Self {
@@ -120,7 +122,7 @@ impl Problem {
                 (StatusCode::CONFLICT, "no_successor", "start another candidate first")
             }
             Refusal::TokenChanged { .. } | Refusal::NotLeader { .. } | Refusal::Leads { .. } => {
-                (StatusCode::CONFLICT, "token_changed", "look again who leads, then decide anew")
+                (StatusCode::CONFLICT, "token_changed", "check who leads now before you retry")
             }
             Refusal::DuplicateCandidate { .. } => {
                 (StatusCode::CONFLICT, "duplicate", "give every candidate an id of its own")
@@ -137,7 +139,7 @@ impl Problem {
             Refusal::Later { .. } => {
                 (StatusCode::SERVICE_UNAVAILABLE, "later", "ask again in a moment")
             }
-            _ => (StatusCode::CONFLICT, "refused", "look at the election, then decide anew"),
+            _ => (StatusCode::CONFLICT, "refused", "check the election before you retry"),
         };
         Self::new(status, code, "nothing was changed", refusal, next)
     }
@@ -145,22 +147,23 @@ impl Problem {
     pub(super) fn response(&self) -> Response<Body> {
         let text = json!({
             "type": "about:blank",
-            "title": self.what,
+            "title": self.title,
             "status": self.status.as_u16(),
-            "detail": self.why,
+            "detail": self.detail,
             "code": self.code,
             "next": self.next,
             "retryable": self.retryable,
         });
-        let mut response = whole(self.status, KIND, format!("{text}\n"));
+        let mut response = full(self.status, PROBLEM_JSON, format!("{text}\n"));
         let headers = response.headers_mut();
         if self.retryable {
             headers.insert("retry-after", HeaderValue::from_static("1"));
         }
         if self.status == StatusCode::UNAUTHORIZED {
-            // A browser asks for a name and a password then.
-            let how = HeaderValue::from_static("Basic realm=\"tenure\", Bearer realm=\"tenure\"");
-            headers.insert("www-authenticate", how);
+            // Makes a browser prompt for a user name and password.
+            let challenge =
+                HeaderValue::from_static("Basic realm=\"tenure\", Bearer realm=\"tenure\"");
+            headers.insert("www-authenticate", challenge);
         }
         response
     }
@@ -169,12 +172,12 @@ impl Problem {
 impl From<ClientError> for Problem {
     fn from(error: ClientError) -> Self {
         match (&error, error.fate()) {
-            (ClientError::Unavailable { why }, _) => Self::no_quorum(why),
-            (ClientError::Refused { why }, _) => Self::denied(why),
+            (ClientError::Unavailable { why: detail }, _) => Self::no_quorum(detail),
+            (ClientError::Refused { why: detail }, _) => Self::denied(detail),
             (_, Fate::Unknown) => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "unknown_outcome",
-                "the cluster gave no answer in time",
+                "the cluster did not respond in time",
                 error,
                 "your change may have happened: check, then try again",
             ),

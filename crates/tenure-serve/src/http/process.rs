@@ -1,4 +1,4 @@
-//! The process at the other end of a connection on this machine, held so that its death is seen.
+//! Identifies the local process behind a connection, and watches for its exit with a pidfd.
 
 use std::{fs, io, net::SocketAddr, os::fd::OwnedFd, path::PathBuf};
 
@@ -9,16 +9,16 @@ use rustix::{
 use tenure_quorum::transport::{SocketOwner, this_host};
 use tokio::io::{Interest, unix::AsyncFd};
 
-/// A process, whatever becomes of its number.
+/// A pidfd, which is immune to pid reuse.
 #[derive(Debug)]
 pub(super) struct Process(AsyncFd<OwnedFd>);
 
-/// Which process a client says that it is. A proxy has another number, and if it has the same one on
-/// another machine, it was started at another time.
+/// The process that a client claims to be. A proxy has a different pid, and a process with the same
+/// pid on another host has a different start time.
 #[derive(Debug, Clone)]
-pub(super) struct Claim {
+pub(super) struct ClaimedProcess {
     pub(super) pid: i32,
-    /// Ticks from the start of its machine to its own.
+    /// The start time, in clock ticks since boot.
     pub(super) started: Option<u64>,
     /// The boot id of the process's machine, a dot, and its pid namespace as `/proc/self/ns/pid`
     /// names it.
@@ -26,29 +26,30 @@ pub(super) struct Claim {
 }
 
 impl Process {
-    /// Finds the process that has the other end: the claimed one, or else the only one. That looks
-    /// through all of them: not on the thread that serves others.
+    /// Finds the process that holds the peer's socket: the claimed one, or else its only holder.
+    /// This may scan all processes, so it runs on a blocking thread.
     ///
     /// # Errors
-    /// In words, when there is none or several: the death of one of them would prove little.
+    /// A message, if there is no holder or several: the death of one of several would prove little.
     pub(super) async fn of(
-        other: SocketAddr,
-        own: SocketAddr,
-        claim: Option<Claim>,
+        peer: SocketAddr,
+        local: SocketAddr,
+        claim: Option<ClaimedProcess>,
     ) -> Result<Self, String> {
-        let found = tokio::task::spawn_blocking(move || find(other, own, claim)).await;
-        let handle = found.map_err(|error| error.to_string())??;
-        // The successor of `with_interest` is `unsafe`, and asks for just what `OwnedFd` promises.
+        let found = tokio::task::spawn_blocking(move || find(peer, local, claim)).await;
+        let pidfd = found.map_err(|error| error.to_string())??;
+        // The replacement for `with_interest` is `unsafe`, and requires only what `OwnedFd`
+        // guarantees.
         #[allow(deprecated)]
-        let handle = AsyncFd::with_interest(handle, Interest::READABLE);
-        handle.map(Self).map_err(|error| error.to_string())
+        let pidfd = AsyncFd::with_interest(pidfd, Interest::READABLE);
+        pidfd.map(Self).map_err(|error| error.to_string())
     }
 
-    /// Waits until it is dead. Cancel safe.
-    pub(super) async fn death(&self) {
+    /// Waits until the process has exited. Cancel safe.
+    pub(super) async fn exited(&self) {
         loop {
             let Ok(mut guard) = self.0.readable().await else {
-                // Nothing can be proved any more: the lease must run out.
+                // Its death can no longer be proved, so the lease must expire.
                 return std::future::pending().await;
             };
             if is_dead(self.0.get_ref()) {
@@ -60,39 +61,48 @@ impl Process {
 }
 
 fn is_dead(process: &OwnedFd) -> bool {
-    let mut asked = [PollFd::new(process, PollFlags::IN)];
-    let answer = poll(&mut asked, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }));
-    answer.is_ok() && asked[0].revents().contains(PollFlags::IN)
+    let mut fds = [PollFd::new(process, PollFlags::IN)];
+    let result = poll(&mut fds, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }));
+    result.is_ok() && fds[0].revents().contains(PollFlags::IN)
 }
 
-fn find(other: SocketAddr, own: SocketAddr, claim: Option<Claim>) -> Result<OwnedFd, String> {
-    let owner = SocketOwner::of(other, own).ok_or("it is not on this machine")?;
+fn find(
+    peer: SocketAddr,
+    local: SocketAddr,
+    claim: Option<ClaimedProcess>,
+) -> Result<OwnedFd, String> {
+    let owner = SocketOwner::of(peer, local).ok_or("it is not on this machine")?;
     let link = PathBuf::from(format!("socket:[{}]", owner.inode));
-    let Claim { pid, started, host } = match claim {
+    let ClaimedProcess { pid, started, host } = match claim {
         Some(claim) => claim,
-        None => Claim { pid: only_holder(&link)?, started: None, host: None },
+        None => ClaimedProcess { pid: only_holder(&link)?, started: None, host: None },
     };
-    let number = Pid::from_raw(pid.max(0)).ok_or("it has no number")?;
-    let handle = pidfd_open(number, PidfdFlags::empty()).map_err(|error| error.to_string())?;
-    let here = this_host();
-    let is_here = host.map(|host| host == format!("{}.pid:[{}]", here.boot, here.pid_namespace));
-    let is_that_start = started.map(|started| start_of(pid) == Some(started));
-    let is_it = match fs::read_dir(format!("/proc/{pid}/fd")) {
-        // The files of another user are hidden. Machine, namespace, number and start name one process.
-        Err(_) => is_here == Some(true) && is_that_start == Some(true),
-        Ok(_) => is_here != Some(false) && is_that_start != Some(false) && holds(pid, &link),
+    let raw_pid = Pid::from_raw(pid.max(0)).ok_or("its pid is not valid")?;
+    let pidfd = pidfd_open(raw_pid, PidfdFlags::empty()).map_err(|error| error.to_string())?;
+    let this = this_host();
+    let is_same_host =
+        host.map(|host| host == format!("{}.pid:[{}]", this.boot, this.pid_namespace));
+    let is_same_start = started.map(|started| start_time(pid) == Some(started));
+    let is_match = match fs::read_dir(format!("/proc/{pid}/fd")) {
+        // Another user's file descriptors are hidden. Host, namespace, pid and start time identify
+        // the process.
+        Err(_) => is_same_host == Some(true) && is_same_start == Some(true),
+        Ok(_) => {
+            is_same_host != Some(false) && is_same_start != Some(false) && holds_socket(pid, &link)
+        }
     };
-    // While the process lives, its number belongs to no other.
-    match is_it && !is_dead(&handle) {
-        true => Ok(handle),
-        false => Err(format!("process {pid} does not hold this connection")),
+    // The pid cannot have been reused while the process is alive.
+    if is_match && !is_dead(&pidfd) {
+        Ok(pidfd)
+    } else {
+        Err(format!("process {pid} does not hold this connection"))
     }
 }
 
 fn only_holder(link: &PathBuf) -> Result<i32, String> {
-    let all = fs::read_dir("/proc").map_err(|error| error.to_string())?;
-    let numbers = all.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
-    let holders: Vec<i32> = numbers.filter(|pid| holds(*pid, link)).collect();
+    let entries = fs::read_dir("/proc").map_err(|error| error.to_string())?;
+    let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
+    let holders: Vec<i32> = pids.filter(|pid| holds_socket(*pid, link)).collect();
     match holders[..] {
         [pid] => Ok(pid),
         [] => Err(String::from("this server cannot see its process")),
@@ -100,15 +110,15 @@ fn only_holder(link: &PathBuf) -> Result<i32, String> {
     }
 }
 
-/// Field 22 of a process's `stat`. The second, its name in brackets, may hold anything.
-fn start_of(pid: i32) -> Option<u64> {
+/// Field 22 of `/proc/PID/stat`. Field 2, the name in parentheses, may contain anything.
+fn start_time(pid: i32) -> Option<u64> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     let stat = String::from_utf8_lossy(&stat);
     stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }
 
 /// Whether a process has this socket open.
-fn holds(pid: i32, link: &PathBuf) -> bool {
+fn holds_socket(pid: i32, link: &PathBuf) -> bool {
     let open = |entry: io::Result<fs::DirEntry>| fs::read_link(entry.ok()?.path()).ok();
     let Ok(mut files) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
     files.any(|entry| open(entry).is_some_and(|file| file == *link))

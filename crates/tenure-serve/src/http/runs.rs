@@ -15,7 +15,10 @@ use tenure_core::{
 use tenure_quorum::clock;
 use tokio::{task::JoinHandle, time::timeout};
 
-use super::{application::Application, asked::Target, problem::Problem, state::State};
+use super::{
+    candidate_request::CandidateRequest, problem::Problem, state::ServerState,
+    target::RequestTarget,
+};
 
 /// How long the release of a tenure waits for its record. A cluster that was just founded needs
 /// about a second before it accepts reports.
@@ -23,7 +26,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Parses the `result` parameter. The record has no room for `error`, so that is logged.
 pub(super) fn read_result(
-    target: &Target,
+    target: &RequestTarget,
     election: &ElectionName,
 ) -> Result<Option<RunResult>, Problem> {
     match (target.text("result"), target.text("error")) {
@@ -53,7 +56,7 @@ pub(super) struct Recorder {
 
 impl Recorder {
     /// Sends the first report in the background, so that the work does not wait for it.
-    pub(super) fn start(lead: Lead, request: &Application) -> Self {
+    pub(super) fn start(lead: Lead, request: &CandidateRequest) -> Self {
         let slot = request.slot.as_ref().map_or("", |slot| slot.as_str());
         let run = Run::start(slot, 1, request.id.as_str(), lead.token(), clock::wall());
         let first_report = request.wait.map(|_| {
@@ -112,12 +115,12 @@ async fn send(lead: &Lead, report: WorkReport) {
 
 /// `POST .../result`: records a run that went on after its tenure was released.
 pub(super) async fn report_late(
-    state: &State,
+    state: &ServerState,
     election: ElectionName,
     id: &CandidateId,
-    target: &Target,
+    target: &RequestTarget,
 ) -> Result<Value, Problem> {
-    target.knows(&["token", "result", "error", "slot", "duration_ms"])?;
+    target.allow_only(&["token", "result", "error", "slot", "duration_ms"])?;
     let (Some(token), Some(result)) = (target.value("token")?, read_result(target, &election)?)
     else {
         let next = "send token=N&result=ok";
@@ -132,7 +135,7 @@ pub(super) async fn report_late(
     let started = ended.before(Duration::from_millis(target.value("duration_ms")?.unwrap_or(0)));
     let run = Run::start(target.text("slot").unwrap_or_default(), 1, id.as_str(), token, started);
     let report = run_report(run.finish(result, ended));
-    match state.way.quorum()?.report(election, token, report).await? {
+    match state.source.quorum()?.report(election, token, report).await? {
         Outcome::Refused(refusal) => Err(Problem::refused(&refusal)),
         _ => Ok(json!({ "recorded": true })),
     }

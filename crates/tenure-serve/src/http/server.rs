@@ -1,4 +1,4 @@
-//! Where requests come in, on a thread of its own: nothing here can hold up a node, a lease or a
+//! The HTTP listeners. They run on their own thread, so they cannot delay a node, a lease or a
 //! command.
 
 use std::{
@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use tenure_core::backend::saved_text;
+use tenure_core::backend::decode_text;
 use tenure_quorum::{client::is_loopback, secrets};
 use tokio::{
     net::TcpListener,
@@ -17,61 +17,61 @@ use tokio::{
 };
 
 use super::{
+    auth::AuthToken,
     connection,
-    guard::Token,
-    pages::Door,
-    seats::{Seats, connections},
-    state::{Setup, State},
+    connection_limit::{ConnectionLimiter, max_connections},
+    routes::ListenerState,
+    state::{ServerSetup, ServerState},
 };
 use crate::etcd::Certificates;
 
-/// So many more at once are told that there is no place; the rest is closed as it comes.
-const TURNED_AWAY: usize = 64;
-/// Until the next attempt when no connection could be taken.
-const PAUSE: Duration = Duration::from_millis(200);
-/// Shortest secret that is taken for one.
-const SHORTEST: usize = 16;
+/// Maximum number of concurrent overload responses. Further connections are closed on accept.
+const MAX_PENDING_REJECTIONS: usize = 64;
+/// Delay after `accept` fails.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Minimum length of the token.
+const MIN_TOKEN_LEN: usize = 16;
 
-/// Where a server is to listen.
+/// The listen addresses and credentials of a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Places {
-    /// For everything.
+pub struct ListenConfig {
+    /// The address of the main port, which serves all paths.
     pub all: Option<String>,
-    /// For `/livez`, `/readyz` and `/leader` alone, from anywhere.
+    /// The address that serves only `/livez`, `/readyz` and `/leader`, without access control.
     pub probes: Option<String>,
-    /// The file with the secret that lets others in.
+    /// The file with the access token.
     pub token: Option<PathBuf>,
-    /// The directory with `tls.crt` and `tls.key`, which encrypt what is not for probes, and with
-    /// `ca.crt`: a client that shows a certificate of that CA is let in.
+    /// The directory with `tls.crt` and `tls.key` for the main port. If it has a `ca.crt`, a client
+    /// certificate signed by that CA grants access.
     pub certificates: Option<PathBuf>,
 }
 
 /// Why a server cannot listen.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// The port would be open to others.
+    /// The port would be reachable from other hosts without authentication.
     #[error(
         "{address} can be reached from other machines, and the port asks for neither a token nor \
          a certificate"
     )]
     Open {
-        /// Where it was to listen.
+        /// The listen address.
         address: String,
     },
-    /// The address cannot be taken.
+    /// The address cannot be bound.
     #[error("{address}: {source}")]
     Address {
-        /// Where it was to listen.
+        /// The listen address.
         address: String,
-        /// What the system says.
+        /// The OS error.
         source: io::Error,
     },
-    /// The file with the token cannot be used.
+    /// The token file cannot be used.
     #[error("{}: {why}", path.display())]
     Token {
         /// The file.
         path: PathBuf,
-        /// In words.
+        /// The reason.
         why: String,
     },
     /// The certificates cannot be used.
@@ -79,68 +79,69 @@ pub enum BindError {
     Certificates(io::Error),
 }
 
-/// A server that listens, and answers nothing yet.
+/// A server whose addresses are bound, but which is not serving yet.
 #[derive(Debug, Default)]
-pub struct Bound {
+pub struct BoundServer {
     all: Option<Listener>,
     probes: Option<Listener>,
-    token: Option<Token>,
+    token: Option<AuthToken>,
     certificates: Option<Arc<Certificates>>,
     address: Option<SocketAddr>,
     is_open: bool,
-    /// Set once the server answers, and waits to hear its [`Setup`].
-    begun: Option<oneshot::Sender<Setup>>,
-    farewell: Farewell,
+    /// Set once the server thread runs and waits for its [`ServerSetup`].
+    setup_tx: Option<oneshot::Sender<ServerSetup>>,
+    shutdown: ShutdownHandle,
 }
 
-/// What a process says to the candidates of its port before it ends.
+/// Withdraws a port's waiting candidates before the process exits.
 #[derive(Debug, Clone, Default)]
-pub struct Farewell(Arc<OnceLock<Arc<State>>>);
+pub struct ShutdownHandle(Arc<OnceLock<Arc<ServerState>>>);
 
-impl Farewell {
-    /// Takes the waiting candidates out of their queues, where they would keep their ids and be elected in vain
-    /// for a lease. Leaders stay: their work goes on. The caller limits the wait.
-    pub async fn say(&self) {
+impl ShutdownHandle {
+    /// Withdraws the waiting candidates. Otherwise they would keep their ids, and could be elected
+    /// with nobody to act, until their lease expires. Leaders stay, because their work continues.
+    /// The caller must apply a timeout.
+    pub async fn withdraw_waiting(&self) {
         if let Some(state) = self.0.get() {
             state.candidates.dismiss().await;
         }
     }
 }
 
-impl Bound {
-    /// Takes the addresses, so that nothing is started when they are taken.
+impl BoundServer {
+    /// Binds the addresses early, so that nothing else is started if they are in use.
     ///
     /// # Errors
     /// [`BindError`].
-    pub fn bind(places: &Places) -> Result<Self, BindError> {
-        let token = places.token.as_ref().map(read).transpose()?;
-        // A client that shows no certificate may have the token, or be on this machine.
-        let certificates = places.certificates.clone().map(|dir| Certificates::read(dir, true));
+    pub fn bind(config: &ListenConfig) -> Result<Self, BindError> {
+        let token = config.token.as_ref().map(read_token).transpose()?;
+        // Client certificates are optional: a client may have the token, or be on this host.
+        let certificates = config.certificates.clone().map(|dir| Certificates::read(dir, true));
         let certificates = certificates.transpose().map_err(BindError::Certificates)?;
-        let has_ca = places.certificates.as_ref().is_some_and(|dir| dir.join("ca.crt").exists());
-        if let Some(address) = &places.all
+        let has_ca = config.certificates.as_ref().is_some_and(|dir| dir.join("ca.crt").exists());
+        if let Some(address) = &config.all
             && token.is_none()
             && !has_ca
             && !is_loopback(address)
         {
             return Err(BindError::Open { address: address.clone() });
         }
-        let all = places.all.as_deref().map(listen).transpose()?;
-        let probes = places.probes.as_deref().map(listen).transpose()?;
+        let all = config.all.as_deref().map(listen).transpose()?;
+        let probes = config.probes.as_deref().map(listen).transpose()?;
         let certificates = certificates.map(Arc::new);
         let address = all.as_ref().and_then(|listener| listener.local_addr().ok());
         let is_open = all.is_some() || probes.is_some();
         Ok(Self { all, probes, token, certificates, address, is_open, ..Self::default() })
     }
 
-    /// For the end of this process.
+    /// A handle to use when this process shuts down.
     #[must_use]
-    pub fn farewell(&self) -> Farewell {
-        self.farewell.clone()
+    pub fn shutdown_handle(&self) -> ShutdownHandle {
+        self.shutdown.clone()
     }
 
-    /// What a browser opens, with the port that was really taken; none when only probes are
-    /// answered.
+    /// The URL of the main port, with the port number that was actually bound. `None` if there is
+    /// no main port.
     #[must_use]
     pub fn url(&self) -> Option<String> {
         let scheme = if self.certificates.is_some() { "https" } else { "http" };
@@ -153,65 +154,68 @@ impl Bound {
         self.is_open
     }
 
-    /// Answers from now on, for as long as this process lives: that it is alive and not ready,
-    /// until [`Bound::serve`] says what it is to know.
+    /// Starts serving for the life of this process. Until [`BoundServer::serve`] provides the
+    /// setup, the server reports alive but not ready.
     ///
     /// # Errors
-    /// When the system gives no thread.
+    /// If the thread cannot be spawned.
     pub fn begin(&mut self) -> io::Result<()> {
-        if !self.is_open || self.begun.is_some() {
+        if !self.is_open || self.setup_tx.is_some() {
             return Ok(());
         }
-        let state = Arc::clone(&self.farewell.0);
-        let door = |certificates, only_probes| {
-            let (token, state) = (self.token.clone(), Arc::clone(&state));
-            Arc::new(Door { token, certificates, only_probes, state })
+        let state = Arc::clone(&self.shutdown.0);
+        let listener_state = |certificates, only_probes| {
+            let token = self.token.clone();
+            let state = Arc::clone(&state);
+            Arc::new(ListenerState { token, certificates, only_probes, state })
         };
-        let doors = [
-            (self.all.take(), door(self.certificates.clone(), false)),
-            (self.probes.take(), door(None, true)),
+        let listeners = [
+            (self.all.take(), listener_state(self.certificates.clone(), false)),
+            (self.probes.take(), listener_state(None, true)),
         ];
-        let (begun, told) = oneshot::channel();
-        self.begun = Some(begun);
+        let (setup_tx, setup_rx) = oneshot::channel();
+        self.setup_tx = Some(setup_tx);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name(String::from("tenure-http"));
-        thread.spawn(move || runtime.block_on(live(doors, told, &state)))?;
+        thread.spawn(move || runtime.block_on(run(listeners, setup_rx, &state)))?;
         Ok(())
     }
 
-    /// Answers everything from now on.
+    /// Starts serving all paths.
     ///
     /// # Errors
-    /// When the system gives no thread.
-    pub fn serve(mut self, setup: Setup) -> io::Result<()> {
+    /// If the thread cannot be spawned.
+    pub fn serve(mut self, setup: ServerSetup) -> io::Result<()> {
         self.begin()?;
-        if let Some(begun) = self.begun.take() {
+        if let Some(setup_tx) = self.setup_tx.take() {
             // The thread lives as long as this process.
-            let _ = begun.send(setup);
+            let _ = setup_tx.send(setup);
         }
         Ok(())
     }
 }
 
-async fn live(
-    doors: [(Option<Listener>, Arc<Door>); 2],
-    told: oneshot::Receiver<Setup>,
-    state: &OnceLock<Arc<State>>,
+async fn run(
+    listeners: [(Option<Listener>, Arc<ListenerState>); 2],
+    setup_rx: oneshot::Receiver<ServerSetup>,
+    state: &OnceLock<Arc<ServerState>>,
 ) {
-    let know = async {
-        if let Ok(setup) = told.await {
-            state.get_or_init(|| State::begin(setup));
+    let init_state = async {
+        if let Ok(setup) = setup_rx.await {
+            state.get_or_init(|| ServerState::start(setup));
         }
     };
-    let open = |(listener, door): (Option<Listener>, Arc<Door>)| async move {
+    let open = |(listener, listener_state): (Option<Listener>, Arc<ListenerState>)| async move {
         match listener.map(TcpListener::from_std) {
-            Some(Ok(listener)) => accept(listener, door, Seats::new(connections())).await,
-            Some(Err(error)) => tracing::error!(%error, "cannot answer HTTP"),
+            Some(Ok(listener)) => {
+                accept(listener, listener_state, ConnectionLimiter::new(max_connections())).await;
+            }
+            Some(Err(error)) => tracing::error!(%error, "cannot serve HTTP"),
             None => {}
         }
     };
-    let [all, probes] = doors;
-    tokio::join!(know, open(all), open(probes));
+    let [all, probes] = listeners;
+    tokio::join!(init_state, open(all), open(probes));
 }
 
 fn listen(address: &str) -> Result<Listener, BindError> {
@@ -222,13 +226,13 @@ fn listen(address: &str) -> Result<Listener, BindError> {
     Ok(listener)
 }
 
-fn read(path: &PathBuf) -> Result<Token, BindError> {
+fn read_token(path: &PathBuf) -> Result<AuthToken, BindError> {
     let failed = |why: String| BindError::Token { path: path.clone(), why };
     let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
     secrets::warn_if_exposed(path);
-    let text = saved_text(&bytes).unwrap_or_default();
+    let text = decode_text(&bytes).unwrap_or_default();
     let mut lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    // A token that stands alone may begin as a comment does.
+    // If there is only one line, it is the token even if it starts with `#`.
     if lines.len() > 1 {
         lines.retain(|line| !line.starts_with('#'));
     }
@@ -245,31 +249,35 @@ fn read(path: &PathBuf) -> Result<Token, BindError> {
     if secret.starts_with('#') {
         tracing::warn!(path = %path.display(), "the only line begins with #, and is used as the token");
     }
-    if secret.len() < SHORTEST || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
+    if secret.len() < MIN_TOKEN_LEN || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(failed(format!(
-            "a token is one word of at least {SHORTEST} letters and digits"
+            "a token is one word of at least {MIN_TOKEN_LEN} letters and digits"
         )));
     }
-    Ok(Token::new(secret))
+    Ok(AuthToken::new(secret))
 }
 
-async fn accept(listener: TcpListener, door: Arc<Door>, seats: Arc<Seats>) {
-    let outside = Arc::new(Semaphore::new(TURNED_AWAY));
+async fn accept(
+    listener: TcpListener,
+    listener_state: Arc<ListenerState>,
+    limiter: Arc<ConnectionLimiter>,
+) {
+    let rejections = Arc::new(Semaphore::new(MAX_PENDING_REJECTIONS));
     loop {
-        let Ok((stream, other)) = listener.accept().await else {
-            // Out of files, for example: no reason to spin.
-            tokio::time::sleep(PAUSE).await;
+        let Ok((stream, peer)) = listener.accept().await else {
+            // Back off, for example when out of file descriptors.
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        if let Some(seat) = seats.take() {
-            tokio::spawn(connection::serve(stream, other, Arc::clone(&door), seat));
-        } else if door.certificates.is_none()
-            // A handshake only to say no would cost more than most answers.
-            && let Ok(place) = Arc::clone(&outside).try_acquire_owned()
+        if let Some(permit) = limiter.acquire() {
+            tokio::spawn(connection::serve(stream, peer, Arc::clone(&listener_state), permit));
+        } else if listener_state.certificates.is_none()
+            // A TLS handshake just to reject the client would cost more than most responses.
+            && let Ok(permit) = Arc::clone(&rejections).try_acquire_owned()
         {
             tokio::spawn(async move {
-                connection::turn_away(stream).await;
-                drop(place);
+                connection::reject_overloaded(stream).await;
+                drop(permit);
             });
         }
     }
@@ -286,7 +294,7 @@ mod tests {
     use tenure_quorum::{client::Endpoint, transport::local_pair};
 
     use super::*;
-    use crate::http::{Leads, Reach};
+    use crate::http::{Leads, StoreAccess};
 
     fn status(address: SocketAddr, path: &str) -> [u8; 3] {
         let mut stream = TcpStream::connect(address).unwrap();
@@ -296,25 +304,28 @@ mod tests {
         [head[9], head[10], head[11]]
     }
 
-    /// A kubelet would kill a healthy command for a node that comes back by itself.
+    /// Otherwise a kubelet would kill a healthy command because of a node that restarts by itself.
     #[test]
-    fn a_node_that_has_stopped_ends_no_process_that_starts_it_again() {
+    fn livez_ignores_a_stopped_node_that_the_process_restarts() {
         for (is_kept, alive) in [(true, *b"200"), (false, *b"503")] {
-            let places = Places { all: Some(String::from("127.0.0.1:0")), ..Places::default() };
-            let bound = Bound::bind(&places).unwrap();
+            let config =
+                ListenConfig { all: Some(String::from("127.0.0.1:0")), ..ListenConfig::default() };
+            let bound = BoundServer::bind(&config).unwrap();
             let address = bound.address.unwrap();
             let (end, node) = local_pair(Incarnation::from_random(1));
             drop(node);
-            let reach = Reach::Node {
+            let reach = StoreAccess::Node {
                 end,
                 endpoint: Endpoint::Tcp(String::from("127.0.0.1:1")),
                 certificates: None,
                 cluster: ClusterId::new(1),
                 is_kept,
             };
-            let (drift, leads, contends) = (Drift::default(), Leads::default(), Vec::new());
-            bound.serve(Setup { reach, drift, leads, contends }).unwrap();
-            // The page comes once it is known how to reach the node.
+            let drift = Drift::default();
+            let leads = Leads::default();
+            let contends = Vec::new();
+            bound.serve(ServerSetup { reach, drift, leads, contends }).unwrap();
+            // The dashboard is served once the setup has arrived.
             while status(address, "/") != *b"200" {}
             assert_eq!(status(address, "/livez"), alive, "{is_kept}");
             assert_eq!(status(address, "/readyz"), *b"503");
@@ -322,49 +333,58 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_finds_no_place_is_told_at_once() {
+    async fn connection_over_the_limit_gets_503() {
         let listener = listen("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let (token, certificates, state) = (None, None, Arc::default());
-        let door = Arc::new(Door { token, certificates, only_probes: true, state });
-        tokio::spawn(accept(TcpListener::from_std(listener).unwrap(), door, Seats::new(0)));
-        let told = tokio::task::spawn_blocking(move || status(address, "/livez")).await;
-        assert_eq!(told.unwrap(), *b"503");
+        let token = None;
+        let certificates = None;
+        let state = Arc::default();
+        let listener_state =
+            Arc::new(ListenerState { token, certificates, only_probes: true, state });
+        tokio::spawn(accept(
+            TcpListener::from_std(listener).unwrap(),
+            listener_state,
+            ConnectionLimiter::new(0),
+        ));
+        let response = tokio::task::spawn_blocking(move || status(address, "/livez")).await;
+        assert_eq!(response.unwrap(), *b"503");
     }
 
-    /// Regression: a probe was told that there is no place, and a kubelet ended a healthy node.
+    /// Regression: a probe got a 503 at the connection limit, and a kubelet killed a healthy node.
     #[test]
-    fn silent_connections_keep_no_probe_out() {
-        let places = Places { probes: Some(String::from("127.0.0.1:0")), ..Places::default() };
-        let mut bound = Bound::bind(&places).unwrap();
+    fn idle_connections_do_not_lock_out_probes() {
+        let config =
+            ListenConfig { probes: Some(String::from("127.0.0.1:0")), ..ListenConfig::default() };
+        let mut bound = BoundServer::bind(&config).unwrap();
         let address = bound.probes.as_ref().unwrap().local_addr().unwrap();
         bound.begin().unwrap();
         let connect = |_| TcpStream::connect(address).unwrap();
-        let silent: Vec<_> = (0..connections() + TURNED_AWAY).map(connect).collect();
+        let idle: Vec<_> = (0..max_connections() + MAX_PENDING_REJECTIONS).map(connect).collect();
         assert_eq!(status(address, "/livez"), *b"200");
-        drop(silent);
+        drop(idle);
     }
 
     #[test]
-    fn a_port_for_other_machines_asks_who_they_are() {
+    fn public_bind_needs_auth_and_token_file_is_validated() {
         let dir = std::env::temp_dir().join(format!("tenure-http-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         let token = dir.join("token");
         let bind = |all: &str, token: Option<&PathBuf>| {
-            let (all, token) = (Some(all.to_owned()), token.cloned());
-            Bound::bind(&Places { all, token, ..Places::default() })
+            let all = Some(all.to_owned());
+            let token = token.cloned();
+            BoundServer::bind(&ListenConfig { all, token, ..ListenConfig::default() })
         };
         assert!(matches!(bind("0.0.0.0:0", None), Err(BindError::Open { .. })));
-        for (text, is_good) in [("", false), ("short", false), ("two words of it", false)]
+        for (text, is_valid) in [("", false), ("short", false), ("two words of it", false)]
             .into_iter()
             .chain([("0123456789abcdef", true), ("\u{feff}0123456789abcdef\r\n", true)])
         {
             std::fs::write(&token, text).unwrap();
-            assert_eq!(bind("127.0.0.1:0", Some(&token)).is_ok(), is_good, "{text:?}");
+            assert_eq!(bind("127.0.0.1:0", Some(&token)).is_ok(), is_valid, "{text:?}");
         }
         let wide =
             "\u{feff}0123456789abcdef\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for (bytes, is_good) in [
+        for (bytes, is_valid) in [
             // As PowerShell saves it.
             (wide, true),
             (b"TOKEN=0123456789abcdef\n".to_vec(), false),
@@ -375,7 +395,7 @@ mod tests {
             (b"0123456789abcdef\n0123456789abcdeg\n".to_vec(), false),
         ] {
             std::fs::write(&token, &bytes).unwrap();
-            assert_eq!(bind("127.0.0.1:0", Some(&token)).is_ok(), is_good, "{bytes:?}");
+            assert_eq!(bind("127.0.0.1:0", Some(&token)).is_ok(), is_valid, "{bytes:?}");
         }
         std::fs::remove_dir_all(dir).unwrap();
     }

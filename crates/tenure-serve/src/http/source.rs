@@ -1,4 +1,4 @@
-//! What answers for the elections that are shown.
+//! The quorum or store from which the server reads elections.
 
 use std::{
     sync::{Arc, Mutex, OnceLock, PoisonError},
@@ -9,84 +9,85 @@ use tenure::{Elector, Error};
 use tenure_core::{ElectionName, Sighting, backend::StoreError};
 use tenure_quorum::{
     client::Client,
-    wire::{ElectionLine, Question, Reply},
+    wire::{ClientRequest, ElectionSummary, Reply},
 };
 
-use super::{problem::Problem, shape::NOT_TOLD};
+use super::{problem::Problem, render::UNKNOWN_CANDIDATES};
 
-/// Longest wait for a store.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout of a request to an external store.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A quorum, or another store.
+/// A Tenure quorum or an external store.
 #[derive(Debug, Clone)]
-pub(super) enum Source {
+pub(super) enum ElectionSource {
     /// Nodes of a quorum.
     Quorum(Client),
-    /// A store that knows who holds which lease and no more, and the elections that this process
-    /// contends for: not every store lists what it has.
+    /// A store that knows only who holds which lease, with this process's own elections: not every
+    /// store can list its elections.
     Leases(Elector, Vec<ElectionName>),
 }
 
-/// The way to it: at first it may be that nobody answers. Clones share it.
+/// The source, which is unset until the first successful connection. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SharedSource {
-    source: Arc<OnceLock<Source>>,
+    source: Arc<OnceLock<ElectionSource>>,
     /// Why the last attempt failed.
-    trouble: Arc<Mutex<Option<String>>>,
+    last_error: Arc<Mutex<Option<String>>>,
 }
 
 impl SharedSource {
-    pub(super) fn found(&self, source: Source) {
+    pub(super) fn set(&self, source: ElectionSource) {
         let _ = self.source.set(source);
     }
 
-    pub(super) fn missed(&self, why: String) {
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(why);
+    pub(super) fn set_error(&self, reason: String) {
+        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(reason);
     }
 
-    pub(super) fn source(&self) -> Result<&Source, Problem> {
+    pub(super) fn source(&self) -> Result<&ElectionSource, Problem> {
         self.source.get().ok_or_else(|| {
-            let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
-            let why = trouble.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-            Problem::no_quorum(format!("no node or store has answered yet{why}"))
+            let last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner);
+            let reason =
+                last_error.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            Problem::no_quorum(format!("no node or store has answered yet{reason}"))
         })
     }
 
-    /// For what only a quorum of Tenure nodes can tell or do.
+    /// The quorum client, for operations that external stores do not support.
     pub(super) fn quorum(&self) -> Result<&Client, Problem> {
         match self.source()? {
-            Source::Quorum(client) => Ok(client),
-            Source::Leases(..) => Err(Problem::only_leases("it reports only who leads")),
+            ElectionSource::Quorum(client) => Ok(client),
+            ElectionSource::Leases(..) => Err(Problem::only_leases("it reports only who leads")),
         }
     }
 
-    /// Who leads.
+    /// The current leader of an election.
     pub(super) async fn view(&self, election: &ElectionName) -> Result<Sighting, Problem> {
         match self.source()? {
-            Source::Quorum(client) => {
-                match client.ask(Question::View { election: election.clone() }).await? {
+            ElectionSource::Quorum(client) => {
+                match client.ask(ClientRequest::View { election: election.clone() }).await? {
                     Reply::View(sighting) => Ok(sighting),
                     other => Err(Problem::unexpected(&other)),
                 }
             }
-            Source::Leases(elector, _) => {
-                let asked = elector.election(election.as_str());
-                within(asked.leader()).await?.map_err(|error| unanswered(&error))
+            ElectionSource::Leases(elector, _) => {
+                let request = elector.election(election.as_str());
+                with_timeout(request.leader()).await?.map_err(|error| store_error(&error))
             }
         }
     }
 
-    /// Elections whose name begins with this, behind `after`, and whether there are more.
+    /// Elections with this prefix, starting after `after`, and whether more follow.
     pub(super) async fn page(
         &self,
         prefix: &str,
         after: Option<ElectionName>,
-    ) -> Result<(Vec<ElectionLine>, bool), Problem> {
+    ) -> Result<(Vec<ElectionSummary>, bool), Problem> {
         let (elector, own) = match self.source()? {
-            Source::Quorum(client) => return Ok(client.page(prefix, after).await?),
-            Source::Leases(elector, own) => (elector, own),
+            ElectionSource::Quorum(client) => return Ok(client.page(prefix, after).await?),
+            ElectionSource::Leases(elector, own) => (elector, own),
         };
-        let all = match within(elector.elections(prefix)).await? {
+        let all = match with_timeout(elector.elections(prefix)).await? {
             Ok(all) => all,
             Err(Error::List(StoreError::Refused { .. })) => {
                 let mut all = Vec::new();
@@ -95,24 +96,34 @@ impl SharedSource {
                 }
                 all
             }
-            Err(error) => return Err(unanswered(&error)),
+            Err(error) => return Err(store_error(&error)),
         };
-        let behind = |name: &ElectionName| after.as_ref().is_none_or(|after| name > after);
-        let lines = all.into_iter().filter(|(name, _)| behind(name));
-        Ok((lines.map(|(election, sighting)| line(election, sighting)).collect(), false))
+        let is_after = |name: &ElectionName| after.as_ref().is_none_or(|after| name > after);
+        let remaining = all.into_iter().filter(|(name, _)| is_after(name));
+        Ok((
+            remaining.map(|(election, sighting)| lease_only_summary(election, sighting)).collect(),
+            false,
+        ))
     }
 }
 
-/// An election at a store that does not say who waits.
-pub(super) fn line(election: ElectionName, sighting: Sighting) -> ElectionLine {
-    ElectionLine { election, sighting, candidates: NOT_TOLD, paused: false, left: None, work: None }
+/// The summary of an election on a store that does not report waiting candidates.
+pub(super) fn lease_only_summary(election: ElectionName, sighting: Sighting) -> ElectionSummary {
+    ElectionSummary {
+        election,
+        sighting,
+        candidates: UNKNOWN_CANDIDATES,
+        paused: false,
+        left: None,
+        work: None,
+    }
 }
 
-pub(super) async fn within<T>(asked: impl Future<Output = T>) -> Result<T, Problem> {
-    let answered = tokio::time::timeout(PATIENCE, asked).await;
-    answered.map_err(|_| Problem::no_quorum("the store gives no answer in time"))
+pub(super) async fn with_timeout<T>(request: impl Future<Output = T>) -> Result<T, Problem> {
+    let result = tokio::time::timeout(STORE_TIMEOUT, request).await;
+    result.map_err(|_| Problem::no_quorum("the store did not respond in time"))
 }
 
-fn unanswered(error: &Error) -> Problem {
+fn store_error(error: &Error) -> Problem {
     Problem::no_quorum(error)
 }

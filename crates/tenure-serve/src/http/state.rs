@@ -1,4 +1,4 @@
-//! What all requests share, and how the elections are reached.
+//! State shared by all requests, and the connection to the store.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,233 +16,236 @@ use tenure_quorum::{
 use tokio::sync::Semaphore;
 
 use super::{
-    at_leader::AtLeader,
     candidates::Candidates,
-    events::Hub,
+    connection_limit::max_connections,
+    events::EventHub,
+    leader_reader::LeaderReader,
     leads::Leads,
     problem::Problem,
-    seats::connections,
-    source::{SharedSource, Source},
+    source::{ElectionSource, SharedSource},
 };
-use crate::{metrics::Numbers, near};
+use crate::{local_node, metrics::Metrics};
 
-/// Connections that stay open for events or for a candidate: others must get an answer, too.
-const STREAMS: usize = 1536;
-/// Candidates at once, at least and at most. Each has a thread that renews its lease, two connections
-/// and a dozen open files.
-const CANDIDATES: (usize, usize) = (256, 2048);
-/// First and longest pause between two attempts to reach the elections.
-const PAUSE: Duration = Duration::from_millis(200);
-const SELDOM: Duration = Duration::from_secs(2);
+/// Maximum number of event streams, so that connections remain for other requests.
+const MAX_STREAMS: usize = 1536;
+/// Lower and upper bound of the candidate limit. Each candidate needs a renewal thread, two
+/// connections and a dozen file descriptors.
+const CANDIDATE_LIMIT_RANGE: (usize, usize) = (256, 2048);
+/// Initial and maximum delay between attempts to connect to the store.
+const MIN_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// How a server reaches the elections.
 #[derive(Debug)]
-pub enum Reach {
+pub enum StoreAccess {
     /// Through a node in this process.
     Node {
-        /// The way to the node.
+        /// The in-process channel to the node.
         end: LocalClient,
-        /// The node's socket file, or its address: candidates must outlive this process, so they
-        /// come from outside.
+        /// The node's socket file or address. Candidates connect through it like external clients,
+        /// because their sessions must outlive this process.
         endpoint: Endpoint,
         /// Certificates for connections with the quorum.
         certificates: Option<Files>,
         /// The node's cluster.
         cluster: ClusterId,
-        /// This process starts the node again when it stops, and has other work meanwhile.
+        /// This process restarts the node when it stops, and has other work meanwhile.
         is_kept: bool,
     },
-    /// Through whichever of these nodes answers.
+    /// Through any of these nodes.
     Nodes {
-        /// Where they are.
+        /// The nodes' endpoints.
         endpoints: Vec<Endpoint>,
         /// Certificates for connections with them.
         certificates: Option<Files>,
-        /// The only cluster that will do.
+        /// If set, connect only to this cluster.
         cluster: Option<ClusterId>,
-        /// No other port shows what these nodes have to say about themselves.
+        /// Also export these nodes' own metrics, because no other port does.
         for_all: bool,
     },
     /// A store that holds leases, by its URL.
     Leases(StoreUrl),
 }
 
-/// What a server is to know.
+/// What a server needs to serve elections.
 #[derive(Debug)]
-pub struct Setup {
+pub struct ServerSetup {
     /// How it reaches the elections.
-    pub reach: Reach,
-    /// Bound on clock rates.
+    pub reach: StoreAccess,
+    /// The bound on clock drift.
     pub drift: Drift,
-    /// What candidates of this process lead.
+    /// The tenures of this process's candidates.
     pub leads: Leads,
-    /// Who contends in this process, with each election that it may lead: for `tenure run --slots`
-    /// that is every slot by its own name. When `/leader` names none, any of them will do, and
-    /// metrics say of each whether it is led here.
+    /// This process's candidates, each with an election that it may lead; `tenure run --slots`
+    /// lists every slot by name. `/leader` without an election accepts any of them, and the metrics
+    /// report for each whether this process leads it.
     pub contends: Vec<(ElectionName, String)>,
 }
 
 /// How candidates of this port reach the elections.
 #[derive(Debug)]
-enum Contest {
+enum CandidateStore {
     Quorum { endpoints: Vec<Endpoint>, certificates: Option<Files>, cluster: Option<ClusterId> },
     Leases(StoreUrl),
 }
 
-/// What all requests share.
+/// State shared by all requests.
 #[derive(Debug)]
-pub(super) struct State {
-    pub(super) way: SharedSource,
-    pub(super) at_leader: AtLeader,
-    pub(super) hub: Arc<Hub>,
+pub(super) struct ServerState {
+    pub(super) source: SharedSource,
+    pub(super) leader_reader: LeaderReader,
+    pub(super) hub: Arc<EventHub>,
     pub(super) leads: Leads,
     pub(super) candidates: Candidates,
     pub(super) drift: Drift,
     pub(super) contends: Vec<(ElectionName, String)>,
-    pub(super) numbers: Arc<Numbers>,
-    pub(super) streams: Arc<Semaphore>,
-    pub(super) contests: Arc<Semaphore>,
-    /// This process is there for its node: without that, nothing here works.
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) stream_permits: Arc<Semaphore>,
+    pub(super) candidate_permits: Arc<Semaphore>,
+    /// The node is this process's main purpose, so liveness depends on it.
     pub(super) is_node: bool,
-    /// This port shows the numbers of a node.
+    /// This port exports a node's metrics.
     pub(super) shows_node: bool,
-    contest: Contest,
+    candidate_store: CandidateStore,
 }
 
-impl State {
-    /// Begins to look for the elections, and to record what happens to them. Needs a runtime.
-    pub(super) fn begin(setup: Setup) -> Arc<Self> {
-        let Setup { reach, drift, leads, contends } = setup;
-        let (way, numbers) = (SharedSource::default(), Arc::new(Numbers::new()));
-        let hub = Hub::new(way.clone(), Arc::clone(&numbers));
+impl ServerState {
+    /// Connects to the store in the background, and starts recording events. Needs a tokio runtime.
+    pub(super) fn start(setup: ServerSetup) -> Arc<Self> {
+        let ServerSetup { reach, drift, leads, contends } = setup;
+        let source = SharedSource::default();
+        let metrics = Arc::new(Metrics::new());
+        let hub = EventHub::new(source.clone(), Arc::clone(&metrics));
         let own = contends.iter().map(|(election, _)| election.clone()).collect();
-        let is_node = matches!(reach, Reach::Node { is_kept: false, .. });
-        let shows_node = matches!(reach, Reach::Node { .. } | Reach::Nodes { for_all: true, .. });
-        let (contest, finding) = match reach {
-            Reach::Node { end, endpoint, certificates, cluster, .. } => {
+        let is_node = matches!(reach, StoreAccess::Node { is_kept: false, .. });
+        let shows_node =
+            matches!(reach, StoreAccess::Node { .. } | StoreAccess::Nodes { for_all: true, .. });
+        let (candidate_store, pending) = match reach {
+            StoreAccess::Node { end, endpoint, certificates, cluster, .. } => {
                 let file = match &endpoint {
                     Endpoint::Unix(file) => Some(file.clone()),
                     Endpoint::Tcp(_) => None,
                 };
-                way.found(Source::Quorum(near::client(end, file, cluster)));
+                source.set(ElectionSource::Quorum(local_node::client(end, file, cluster)));
                 let endpoints = vec![endpoint];
-                (Contest::Quorum { endpoints, certificates, cluster: None }, None)
+                (CandidateStore::Quorum { endpoints, certificates, cluster: None }, None)
             }
-            Reach::Nodes { endpoints, certificates, cluster, .. } => {
-                let contest = Contest::Quorum {
+            StoreAccess::Nodes { endpoints, certificates, cluster, .. } => {
+                let candidate_store = CandidateStore::Quorum {
                     endpoints: endpoints.clone(),
                     certificates: certificates.clone(),
                     cluster,
                 };
-                (contest, Some(Destination::Nodes(endpoints, certificates, cluster)))
+                (candidate_store, Some(Destination::Nodes(endpoints, certificates, cluster)))
             }
-            Reach::Leases(url) => {
-                (Contest::Leases(url.clone()), Some(Destination::Leases(url, own)))
+            StoreAccess::Leases(url) => {
+                (CandidateStore::Leases(url.clone()), Some(Destination::Leases(url, own)))
             }
         };
-        let certificates = match &contest {
-            Contest::Quorum { certificates, .. } => certificates.clone(),
-            Contest::Leases(_) => None,
+        let certificates = match &candidate_store {
+            CandidateStore::Quorum { certificates, .. } => certificates.clone(),
+            CandidateStore::Leases(_) => None,
         };
         let recorder = Arc::clone(&hub);
-        let found = way.clone();
+        let shared = source.clone();
         tokio::spawn(async move {
-            if let Some(sought) = finding {
-                found.found(sought.find(&found).await);
+            if let Some(destination) = pending {
+                shared.set(destination.connect_with_retry(&shared).await);
             }
-            recorder.begin().await;
+            recorder.start().await;
         });
         Arc::new(Self {
-            way,
-            at_leader: AtLeader::new(certificates),
+            source,
+            leader_reader: LeaderReader::new(certificates),
             hub,
             leads,
             candidates: Candidates::default(),
             drift,
             contends,
-            numbers,
-            streams: Arc::new(Semaphore::new(STREAMS.min(connections() * 3 / 4))),
-            contests: Arc::new(Semaphore::new(
-                (connections() / 3).clamp(CANDIDATES.0, CANDIDATES.1),
+            metrics,
+            stream_permits: Arc::new(Semaphore::new(MAX_STREAMS.min(max_connections() * 3 / 4))),
+            candidate_permits: Arc::new(Semaphore::new(
+                (max_connections() / 3).clamp(CANDIDATE_LIMIT_RANGE.0, CANDIDATE_LIMIT_RANGE.1),
             )),
             is_node,
             shows_node,
-            contest,
+            candidate_store,
         })
     }
 
-    /// An elector for one candidate, whose session has nothing to do with the life of this process.
+    /// An elector for one candidate, whose session does not end when this process dies.
     pub(super) async fn elector(
         &self,
         ttl: Ttl,
         ticket: Option<Ticket>,
     ) -> Result<Elector, tenure::Error> {
-        let how = Elector::builder().ttl(ttl.get()).drift(self.drift).local_proof(false);
-        let (endpoints, certificates, cluster) = match &self.contest {
-            Contest::Quorum { endpoints, certificates, cluster } => {
+        let builder = Elector::builder().ttl(ttl.get()).drift(self.drift).local_proof(false);
+        let (endpoints, certificates, cluster) = match &self.candidate_store {
+            CandidateStore::Quorum { endpoints, certificates, cluster } => {
                 (endpoints.clone(), certificates.clone(), *cluster)
             }
-            Contest::Leases(url) => return how.connect(url.expose()).await,
+            CandidateStore::Leases(url) => return builder.connect(url.expose()).await,
         };
-        let how = certificates.map_or(how.clone(), |files| how.certificates(files));
-        let how = cluster.map_or(how.clone(), |cluster| how.cluster(cluster));
-        let how = ticket.map_or(how.clone(), |ticket| how.resume(ticket));
-        how.reach(endpoints).await
+        let builder = certificates.map_or(builder.clone(), |files| builder.certificates(files));
+        let builder = cluster.map_or(builder.clone(), |cluster| builder.cluster(cluster));
+        let builder = ticket.map_or(builder.clone(), |ticket| builder.resume(ticket));
+        builder.reach(endpoints).await
     }
 
-    pub(super) fn is_at_quorum(&self) -> bool {
-        matches!(self.contest, Contest::Quorum { .. })
+    pub(super) fn uses_quorum(&self) -> bool {
+        matches!(self.candidate_store, CandidateStore::Quorum { .. })
     }
 
-    /// The kind of store, as its URLs begin.
+    /// The kind of store: `quorum`, or its URL scheme.
     pub(super) fn store(&self) -> &str {
-        match &self.contest {
-            Contest::Quorum { .. } => "quorum",
-            Contest::Leases(url) => url.scheme(),
+        match &self.candidate_store {
+            CandidateStore::Quorum { .. } => "quorum",
+            CandidateStore::Leases(url) => url.scheme(),
         }
     }
 
-    /// Whether candidates can come through this port. The kernel ends what is held in files when
-    /// the process that holds them ends, whatever works for them elsewhere.
+    /// Whether this port accepts candidates. File and memory stores release a tenure when this
+    /// process exits, even if the client is still working.
     pub(super) fn takes_candidates(&self) -> Result<(), Problem> {
-        let Contest::Leases(url) = &self.contest else { return Ok(()) };
-        match ["file:", "mem:"].iter().any(|scheme| url.expose().starts_with(scheme)) {
-            false => Ok(()),
-            true => Err(Problem::only_leases(
+        let CandidateStore::Leases(url) = &self.candidate_store else { return Ok(()) };
+        if ["file:", "mem:"].iter().any(|scheme| url.expose().starts_with(scheme)) {
+            Err(Problem::only_leases(
                 "elections of one machine end with the process that holds them, and that would be this one",
-            )),
+            ))
+        } else {
+            Ok(())
         }
     }
 }
 
-/// What has to be reached first.
+/// A store that is not connected yet.
 enum Destination {
     Nodes(Vec<Endpoint>, Option<Files>, Option<ClusterId>),
     Leases(StoreUrl, Vec<ElectionName>),
 }
 
 impl Destination {
-    /// Goes on until somebody answers: a server outlives a cluster that is not there yet.
-    async fn find(self, way: &SharedSource) -> Source {
-        let mut pause = PAUSE;
+    /// Retries until it connects: the server may start before the cluster does.
+    async fn connect_with_retry(self, shared: &SharedSource) -> ElectionSource {
+        let mut backoff = MIN_BACKOFF;
         loop {
-            let found = match &self {
+            let result = match &self {
                 Self::Nodes(endpoints, certificates, cluster) => {
                     let client = connect(endpoints, certificates.clone(), *cluster).await;
-                    client.map(Source::Quorum).map_err(|error| error.to_string())
+                    client.map(ElectionSource::Quorum).map_err(|error| error.to_string())
                 }
                 Self::Leases(url, own) => {
                     let elector = Elector::builder().only_looks(true).connect(url.expose()).await;
-                    let source = |elector| Source::Leases(elector, own.clone());
+                    let source = |elector| ElectionSource::Leases(elector, own.clone());
                     elector.map(source).map_err(|error| error.to_string())
                 }
             };
-            match found {
+            match result {
                 Ok(source) => return source,
-                Err(why) => way.missed(why),
+                Err(error) => shared.set_error(error),
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(SELDOM);
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 }

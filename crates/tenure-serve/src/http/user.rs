@@ -1,21 +1,22 @@
-//! Which user of this machine is at the other end of a connection over loopback.
+//! Finds the local user at the other end of a loopback connection.
 //!
-//! A port is open to every user, other than a socket file. The kernel says who made the other end.
+//! Unlike a socket file, a TCP port is open to all users. The kernel reports who owns the peer's
+//! socket.
 
 use std::net::SocketAddr;
 
 use tenure_quorum::transport::SocketOwner;
 
-/// The number of every user that the kernel cannot name in this user namespace.
-const NOBODY_KNOWN: u32 = 65_534;
+/// The uid that the kernel reports for users that are not mapped in this user namespace.
+const OVERFLOW_UID: u32 = 65_534;
 
 /// Whether the other end belongs to the user of this process, or to root.
-pub(super) fn is_ours(other: SocketAddr, own: SocketAddr) -> bool {
-    // Twice: an end that is closed while the kernel writes its answer may look like root's.
-    let look = || SocketOwner::of(other, own);
-    let (Some(first), Some(second)) = (look(), look()) else { return false };
-    let us = rustix::process::geteuid().as_raw();
-    first == second && first.user != NOBODY_KNOWN && (first.user == us || first.user == 0)
+pub(super) fn is_same_user_or_root(peer: SocketAddr, local: SocketAddr) -> bool {
+    // Look up twice: a socket that is closed during the lookup may appear to belong to root.
+    let lookup = || SocketOwner::of(peer, local);
+    let (Some(first), Some(second)) = (lookup(), lookup()) else { return false };
+    let euid = rustix::process::geteuid().as_raw();
+    first == second && first.user != OVERFLOW_UID && (first.user == euid || first.user == 0)
 }
 
 #[cfg(test)]
@@ -24,15 +25,15 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[test]
-    fn the_other_end_is_found_and_a_closed_one_is_nobodys() {
-        for place in ["127.0.0.1:0", "[::1]:0"] {
-            let Ok(listener) = TcpListener::bind(place) else { continue };
+    fn open_peer_socket_is_ours_and_a_closed_one_is_not() {
+        for address in ["127.0.0.1:0", "[::1]:0"] {
+            let Ok(listener) = TcpListener::bind(address) else { continue };
             let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            let (served, other) = listener.accept().unwrap();
-            let own = served.local_addr().unwrap();
-            assert!(is_ours(other, own), "{place}");
+            let (served, peer) = listener.accept().unwrap();
+            let local = served.local_addr().unwrap();
+            assert!(is_same_user_or_root(peer, local), "{address}");
             drop(client);
-            assert!(!is_ours(other, own), "{place}: closed");
+            assert!(!is_same_user_or_root(peer, local), "{address}: closed");
         }
     }
 }

@@ -1,65 +1,65 @@
-//! Numbers of a node under the names that etcd has for them: what was made to watch over an etcd
-//! goes on watching. What is not known here is not shown.
+//! A node's metrics under etcd's names, so that existing etcd monitoring keeps working. Metrics
+//! without an equivalent are omitted.
 
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use tenure_quorum::wire::ClusterView;
 
 use super::{
-    Scene, Sheet,
-    node::{OfNode, OptionalGauge},
-    process::OfProcess,
-    whole,
+    MetricGroup, ScrapeSnapshot,
+    node::{NodeMetrics, OptionalGauge},
+    process::ProcessMetrics,
+    to_i64,
 };
 
-/// What alerts and pages for etcd ask for. One thread answers all who ask.
+/// The metrics that etcd alerts and dashboards use. A single thread serves all scrapes.
 #[derive(Debug, Default)]
-pub(crate) struct AsEtcd {
-    pub(super) sheet: Sheet,
-    node: OfNode,
-    process: OfProcess,
+pub(crate) struct EtcdMetrics {
+    pub(super) group: MetricGroup,
+    node: NodeMetrics,
+    process: ProcessMetrics,
     bytes: OptionalGauge,
-    room: OptionalGauge,
+    quota: OptionalGauge,
 }
 
-impl AsEtcd {
+impl EtcdMetrics {
     pub(crate) fn new() -> Self {
-        let mut new = Self::default();
-        new.register();
-        new
+        let mut metrics = Self::default();
+        metrics.register();
+        metrics
     }
 
     fn register(&mut self) {
-        let (sheet, node) = (&mut self.sheet, &self.node);
+        let group = &mut self.group;
+        let node = &self.node;
         let help = "What etcd calls tenure_raft_has_leader";
-        sheet.add("etcd_server_has_leader", help, node.raft_has_leader.clone());
+        group.add("etcd_server_has_leader", help, node.raft_has_leader.clone());
         let help = "What etcd calls tenure_raft_is_leader";
-        sheet.add("etcd_server_is_leader", help, node.raft_is_leader.clone());
+        group.add("etcd_server_is_leader", help, node.raft_is_leader.clone());
         let help = "What etcd calls tenure_raft_leader_changes_total";
-        sheet.add("etcd_server_leader_changes_seen", help, node.raft_changes.clone());
+        group.add("etcd_server_leader_changes_seen", help, node.raft_changes.clone());
         let help = "What etcd calls tenure_raft_applied_index";
-        sheet.add("etcd_server_proposals_applied_total", help, node.raft_applied.clone());
+        group.add("etcd_server_proposals_applied_total", help, node.raft_applied.clone());
         let help = "Entries of the log that this node knows to be committed, as etcd calls them";
-        sheet.add("etcd_server_proposals_committed_total", help, node.raft_committed.clone());
+        group.add("etcd_server_proposals_committed_total", help, node.raft_committed.clone());
         let help = "What etcd calls tenure_wal_fsync_seconds";
-        sheet.add("etcd_disk_wal_fsync_duration_seconds", help, node.flushes.clone());
+        group.add("etcd_disk_wal_fsync_duration_seconds", help, node.fsyncs.clone());
         let help = "Bytes in all settings, which are keys for clients of etcd";
-        sheet.add("etcd_mvcc_db_total_size_in_bytes", help, self.bytes.clone());
+        group.add("etcd_mvcc_db_total_size_in_bytes", help, self.bytes.clone());
         let help = "How many bytes there may be in all settings";
-        sheet.add("etcd_server_quota_backend_bytes", help, self.room.clone());
+        group.add("etcd_server_quota_backend_bytes", help, self.quota.clone());
         self.process.register();
     }
 
-    /// Everything, as text: what the node says of itself, how many bytes are in all records, and how
-    /// many there may be.
-    pub(crate) fn text(&self, view: ClusterView, (bytes, room): (u64, u64)) -> String {
-        self.node.set(&Scene { cluster: Some(view), ..Scene::default() });
-        self.bytes.set(Some(whole(bytes)));
-        self.room.set(Some(whole(room)));
+    /// Renders the metrics from the node's view, the size of all records, and their quota.
+    pub(crate) fn render(&self, view: ClusterView, (bytes, quota): (u64, u64)) -> String {
+        self.node.set(&ScrapeSnapshot { cluster: Some(view), ..ScrapeSnapshot::default() });
+        self.bytes.set(Some(to_i64(bytes)));
+        self.quota.set(Some(to_i64(quota)));
         self.process.set();
         let mut text = String::new();
         // Writing to a string does not fail.
-        let _ = encode_registry(&mut text, &self.sheet.registry);
-        let _ = encode_registry(&mut text, &self.process.sheet.registry);
+        let _ = encode_registry(&mut text, &self.group.registry);
+        let _ = encode_registry(&mut text, &self.process.group.registry);
         let _ = encode_eof(&mut text);
         text
     }
@@ -71,9 +71,9 @@ mod tests {
     use crate::metrics::node::tests::view;
 
     #[test]
-    fn a_node_without_a_log_does_not_say_how_far_it_is() {
-        let numbers = AsEtcd::new();
-        let voter = numbers.text(view("leader", 0), (7, 64));
+    fn relay_exports_no_proposal_metrics() {
+        let metrics = EtcdMetrics::new();
+        let voter = metrics.render(view("leader", 0), (7, 64));
         for expected in [
             "etcd_server_has_leader 1\n",
             "etcd_server_is_leader 1\n",
@@ -87,7 +87,7 @@ mod tests {
         ] {
             assert!(voter.contains(&format!("\n{expected}")), "{expected} is not in\n{voter}");
         }
-        let relay = numbers.text(view("member", 0), (7, 64));
+        let relay = metrics.render(view("member", 0), (7, 64));
         assert!(relay.contains("\netcd_server_is_leader 0\n"), "{relay}");
         assert!(!relay.contains("\netcd_server_proposals"), "{relay}");
     }

@@ -1,4 +1,4 @@
-//! Numbers of one node: its part in the quorum, its disk, its connections.
+//! The metrics of one node: its role in the quorum, its disk and its connections.
 
 use std::sync::{
     Arc, Mutex, MutexGuard, PoisonError,
@@ -11,15 +11,17 @@ use prometheus_client::{
 };
 use tenure_replica::RaftRole;
 
-use super::{FloatGauge, Labels, Scene, Sheet, label, times::SharedHistogram, whole};
+use super::{
+    FloatGauge, Labels, MetricGroup, ScrapeSnapshot, label, times::SharedHistogram, to_i64,
+};
 
-/// Nodes count the renewals that come to them, other processes their own.
+/// Name and help text. A node reports the renewals that it serves, other processes their own.
 pub(super) const RENEWALS: (&str, &str) = (
     "tenure_renewal_seconds",
     "How long renewals of leases took until a quorum, or another store, had confirmed them",
 );
 
-/// A number that is shown while the node says it. Clones share it.
+/// A gauge that is omitted while it has no value. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OptionalGauge(Arc<Mutex<Option<i64>>>);
 
@@ -35,8 +37,8 @@ impl OptionalGauge {
 
 impl EncodeMetric for OptionalGauge {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let told = *self.lock();
-        told.map_or(Ok(()), |number| encoder.encode_gauge(&number))
+        let value = *self.lock();
+        value.map_or(Ok(()), |number| encoder.encode_gauge(&number))
     }
 
     fn metric_type(&self) -> MetricType {
@@ -48,10 +50,10 @@ impl EncodeMetric for OptionalGauge {
     }
 }
 
-/// What is counted of a node.
+/// The metrics of a node.
 #[derive(Debug, Default)]
-pub(super) struct OfNode {
-    pub(super) sheet: Sheet,
+pub(super) struct NodeMetrics {
+    pub(super) group: MetricGroup,
     up: Gauge,
     pub(super) raft_has_leader: OptionalGauge,
     pub(super) raft_is_leader: OptionalGauge,
@@ -67,73 +69,73 @@ pub(super) struct OfNode {
     certificate: OptionalGauge,
     certificate_ends: OptionalGauge,
     ending_clients: Family<Labels, Gauge>,
-    pub(super) flushes: SharedHistogram,
+    pub(super) fsyncs: SharedHistogram,
     renewals: SharedHistogram,
-    /// The quorum leader that was seen last.
-    seen: AtomicU64,
+    /// The id of the last known quorum leader.
+    last_leader: AtomicU64,
 }
 
-impl OfNode {
+impl NodeMetrics {
     pub(super) fn register(&mut self) {
-        let sheet = &mut self.sheet;
-        sheet.add("tenure_node_up", "Whether the node answers", self.up.clone());
+        let group = &mut self.group;
+        group.add("tenure_node_up", "Whether the node answers", self.up.clone());
         let help = "Whether this node knows who leads the quorum";
-        sheet.add("tenure_raft_has_leader", help, self.raft_has_leader.clone());
+        group.add("tenure_raft_has_leader", help, self.raft_has_leader.clone());
         let help = "Whether this node leads the quorum";
-        sheet.add("tenure_raft_is_leader", help, self.raft_is_leader.clone());
+        group.add("tenure_raft_is_leader", help, self.raft_is_leader.clone());
         let help = "Term of the quorum leader: goes up with each vote";
-        sheet.add("tenure_raft_term", help, self.raft_term.clone());
+        group.add("tenure_raft_term", help, self.raft_term.clone());
         let help = "Changes of the quorum leader that this node saw";
-        sheet.add("tenure_raft_leader_changes", help, self.raft_changes.clone());
+        group.add("tenure_raft_leader_changes", help, self.raft_changes.clone());
         let help = "Entries of the log that this node has applied";
-        sheet.add("tenure_raft_applied_index", help, self.raft_applied.clone());
+        group.add("tenure_raft_applied_index", help, self.raft_applied.clone());
         let help = "Time since a quorum last confirmed this node's view";
-        sheet.add("tenure_raft_last_contact_seconds", help, self.contact.clone());
-        sheet.add("tenure_quorum_voters", "Nodes that vote", self.voters.clone());
+        group.add("tenure_raft_last_contact_seconds", help, self.contact.clone());
+        group.add("tenure_quorum_voters", "Nodes that vote", self.voters.clone());
         let help =
             "How many more voters may fail before the quorum is lost, as this node hears them";
-        sheet.add("tenure_quorum_failure_tolerance", help, self.tolerance.clone());
-        sheet.add("tenure_sessions", "Processes that contend anywhere", self.sessions.clone());
+        group.add("tenure_quorum_failure_tolerance", help, self.tolerance.clone());
+        group.add("tenure_sessions", "Processes that contend anywhere", self.sessions.clone());
         let help = "Connections that this node refused, by reason";
-        sheet.add("tenure_refused_connections", help, self.refused.clone());
+        group.add("tenure_refused_connections", help, self.refused.clone());
         let help = "When the certificate of this node ends";
-        sheet.add("tenure_cert_expiry_timestamp_seconds", help, self.certificate.clone());
+        group.add("tenure_cert_expiry_timestamp_seconds", help, self.certificate.clone());
         let help = "Whether less than a month, or a fifth of its life, is left of the certificate";
-        sheet.add("tenure_cert_ends_soon", help, self.certificate_ends.clone());
+        group.add("tenure_cert_ends_soon", help, self.certificate_ends.clone());
         let help = "When the certificate of a client of this node ends, if that is soon";
-        sheet.add("tenure_client_cert_expiry_timestamp_seconds", help, self.ending_clients.clone());
+        group.add("tenure_client_cert_expiry_timestamp_seconds", help, self.ending_clients.clone());
         let help = "How long this node waited for its disk";
-        sheet.add("tenure_wal_fsync_seconds", help, self.flushes.clone());
-        sheet.add(RENEWALS.0, RENEWALS.1, self.renewals.clone());
+        group.add("tenure_wal_fsync_seconds", help, self.fsyncs.clone());
+        group.add(RENEWALS.0, RENEWALS.1, self.renewals.clone());
     }
 
-    pub(super) fn set(&self, scene: &Scene) {
-        let view = scene.cluster.as_ref();
+    pub(super) fn set(&self, snapshot: &ScrapeSnapshot) {
+        let view = snapshot.cluster.as_ref();
         self.up.set(i64::from(view.is_some()));
         let status = view.map(|view| &view.status);
         self.raft_has_leader.set(status.map(|status| i64::from(status.leader.is_some())));
         self.raft_is_leader.set(status.map(|status| i64::from(status.role == RaftRole::Leader)));
-        // Without a log, a node passes on how far another one is.
+        // A relay has no log: its status describes another node's.
         let log = status.filter(|status| status.role != RaftRole::Relay);
-        self.raft_term.set(log.map(|status| whole(status.term)));
-        self.raft_applied.set(log.map(|status| whole(status.applied)));
-        self.raft_committed.set(log.map(|status| whole(status.committed)));
-        self.voters.set(view.and_then(|_| i64::try_from(scene.voters).ok()));
-        self.tolerance.set(view.and(scene.may_fail));
-        self.sessions.set(view.map(|view| whole(view.sessions)));
+        self.raft_term.set(log.map(|status| to_i64(status.term)));
+        self.raft_applied.set(log.map(|status| to_i64(status.applied)));
+        self.raft_committed.set(log.map(|status| to_i64(status.committed)));
+        self.voters.set(view.and_then(|_| i64::try_from(snapshot.voters).ok()));
+        self.tolerance.set(view.and(snapshot.may_fail));
+        self.sessions.set(view.map(|view| to_i64(view.sessions)));
         let certificate = view.and_then(|view| view.certificate);
-        self.certificate.set(certificate.map(|it| whole(it.until.as_micros() / 1_000_000)));
-        self.certificate_ends.set(certificate.map(|it| i64::from(it.ends_soon)));
+        self.certificate.set(certificate.map(|cert| to_i64(cert.until.as_micros() / 1_000_000)));
+        self.certificate_ends.set(certificate.map(|cert| i64::from(cert.ends_soon)));
         self.contact.clear();
         self.ending_clients.clear();
         let Some(view) = view else { return };
         for (client, until) in &view.ending_clients {
             let ends = self.ending_clients.get_or_create_owned(&vec![label("client", client)]);
-            ends.set(whole(until.as_micros() / 1_000_000));
+            ends.set(to_i64(until.as_micros() / 1_000_000));
         }
         let status = &view.status;
         if let Some(leader) = status.leader {
-            let before = self.seen.swap(leader.get(), Ordering::Relaxed);
+            let before = self.last_leader.swap(leader.get(), Ordering::Relaxed);
             if before != 0 && before != leader.get() {
                 self.raft_changes.inc();
             }
@@ -141,9 +143,9 @@ impl OfNode {
         if let Some(age) = status.contact_age {
             self.contact.get_or_create_owned(&Vec::new()).set(age.as_secs_f64());
         }
-        self.flushes.set(&view.flushes);
+        self.fsyncs.set(&view.flushes);
         self.renewals.set(&view.renewals);
-        // A node that this process has started again counts anew, as after any restart.
+        // If this process restarted its node, the counters reset, as after any restart.
         self.refused.clear();
         for (reason, count) in &view.refused {
             self.refused.get_or_create_owned(&vec![label("reason", reason)]).inc_by(*count);
@@ -159,7 +161,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// What a node says that has refused so many connections.
+    /// The view of a node that has refused this many connections.
     pub(in crate::metrics) fn view(role: &str, refused: u64) -> ClusterView {
         let view = json!({
             "cluster": 1, "node": "n1", "pid": 1, "software": "", "members": [], "revision": 0,
@@ -173,14 +175,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_answer_leads_nothing_and_counts_anew_when_it_is_back() {
-        let mut node = OfNode::default();
+    fn unresponsive_node_drops_gauges_and_counters_reset_on_restart() {
+        let mut node = NodeMetrics::default();
         node.register();
         let text = |refused: Option<u64>| {
             let cluster = refused.map(|refused| view("leader", refused));
-            node.set(&Scene { cluster, ..Scene::default() });
+            node.set(&ScrapeSnapshot { cluster, ..ScrapeSnapshot::default() });
             let mut text = String::new();
-            encode(&mut text, &node.sheet.registry).unwrap();
+            encode(&mut text, &node.group.registry).unwrap();
             text
         };
         let refused =
@@ -188,23 +190,24 @@ pub(super) mod tests {
         let before = text(Some(7));
         assert!(before.contains("tenure_raft_is_leader 1\n"), "{before}");
         assert!(before.contains(&refused(7)), "{before}");
-        let silent = text(None);
-        assert!(silent.contains("tenure_node_up 0\n"), "{silent}");
-        assert!(!silent.contains("\ntenure_raft_is_leader"), "{silent}");
+        let unresponsive = text(None);
+        assert!(unresponsive.contains("tenure_node_up 0\n"), "{unresponsive}");
+        assert!(!unresponsive.contains("\ntenure_raft_is_leader"), "{unresponsive}");
         assert!(text(Some(2)).contains(&refused(2)));
     }
 
     #[test]
-    fn a_node_without_a_log_shows_none_of_another_node() {
-        let mut node = OfNode::default();
+    fn relay_exports_no_log_metrics() {
+        let mut node = NodeMetrics::default();
         node.register();
         let text = |role| {
-            node.set(&Scene { cluster: Some(view(role, 0)), ..Scene::default() });
+            node.set(&ScrapeSnapshot { cluster: Some(view(role, 0)), ..ScrapeSnapshot::default() });
             let mut text = String::new();
-            encode(&mut text, &node.sheet.registry).unwrap();
+            encode(&mut text, &node.group.registry).unwrap();
             text
         };
-        let (voter, relay) = (text("follower"), text("member"));
+        let voter = text("follower");
+        let relay = text("member");
         for own in ["\ntenure_raft_term ", "\ntenure_raft_applied_index "] {
             assert!(voter.contains(own) && !relay.contains(own), "{own:?}: {voter}{relay}");
         }

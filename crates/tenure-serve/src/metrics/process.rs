@@ -1,4 +1,4 @@
-//! Numbers of this process, under the names that Prometheus has for them everywhere.
+//! The standard Prometheus process metrics.
 
 use std::{
     fs,
@@ -8,70 +8,66 @@ use std::{
 use prometheus_client::metrics::counter::Counter;
 use rustix::process::{Resource, getrlimit};
 
-use super::{FloatGauge, Sheet};
+use super::{FloatGauge, MetricGroup};
 
-/// In which parts of a second the kernel tells processor times, on every machine.
-const TICKS: f64 = 100.0;
+/// Clock ticks per second in `/proc`, the same on every host.
+const USER_HZ: f64 = 100.0;
 
-/// What is counted of this process.
+/// The metrics of this process.
 #[derive(Debug, Default)]
-pub(super) struct OfProcess {
-    pub(super) sheet: Sheet,
-    processor: Counter<f64, AtomicU64>,
+pub(super) struct ProcessMetrics {
+    pub(super) group: MetricGroup,
+    cpu_seconds: Counter<f64, AtomicU64>,
     memory: FloatGauge,
-    files: FloatGauge,
-    most_files: FloatGauge,
+    open_fds: FloatGauge,
+    max_fds: FloatGauge,
     started: FloatGauge,
 }
 
-impl OfProcess {
+impl ProcessMetrics {
     pub(super) fn register(&mut self) {
-        let sheet = &mut self.sheet;
+        let group = &mut self.group;
         let help = "Processor time that this process has used";
-        sheet.add("process_cpu_seconds", help, self.processor.clone());
+        group.add("process_cpu_seconds", help, self.cpu_seconds.clone());
         let help = "Memory of this process that is in use";
-        sheet.add("process_resident_memory_bytes", help, self.memory.clone());
-        sheet.add("process_open_fds", "Files and connections that are open", self.files.clone());
-        sheet.add(
-            "process_max_fds",
-            "Limit of open files and connections",
-            self.most_files.clone(),
-        );
+        group.add("process_resident_memory_bytes", help, self.memory.clone());
+        group.add("process_open_fds", "Files and connections that are open", self.open_fds.clone());
+        group.add("process_max_fds", "Limit of open files and connections", self.max_fds.clone());
         let help = "When this process was started, by the clock of its machine";
-        sheet.add("process_start_time_seconds", help, self.started.clone());
+        group.add("process_start_time_seconds", help, self.started.clone());
     }
 
     pub(super) fn set(&self) {
         if let Some((used, started)) = times() {
-            self.processor.inc_by((used - self.processor.get()).max(0.0));
-            self.started.set(boot().unwrap_or_default() + started);
+            self.cpu_seconds.inc_by((used - self.cpu_seconds.get()).max(0.0));
+            self.started.set(boot_time().unwrap_or_default() + started);
         }
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let kilobytes = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kilobytes = kilobytes.and_then(|text| text.trim().trim_end_matches(" kB").parse().ok());
         self.memory.set(kilobytes.unwrap_or(0.0) * 1024.0);
-        #[allow(clippy::cast_precision_loss)] // files are not that many
-        let count = |files: u64| files as f64;
-        // The directory itself is open while it is read.
+        #[allow(clippy::cast_precision_loss)] // descriptor counts are small
+        let count = |fds: u64| fds as f64;
+        // Exclude the descriptor of the directory itself.
         let open = fs::read_dir("/proc/self/fd").map_or(1, Iterator::count) - 1;
-        self.files.set(count(open as u64));
-        self.most_files.set(getrlimit(Resource::Nofile).current.map_or(f64::INFINITY, count));
+        self.open_fds.set(count(open as u64));
+        self.max_fds.set(getrlimit(Resource::Nofile).current.map_or(f64::INFINITY, count));
     }
 }
 
-/// The processor time used, and the start counted from that of the machine, in seconds.
+/// The CPU time used, and the start time since boot, in seconds.
 fn times() -> Option<(f64, f64)> {
     let text = fs::read_to_string("/proc/self/stat").ok()?;
-    // The name before that may hold anything.
+    // Skip the command name, which may contain anything.
     let fields: Vec<_> = text.rsplit_once(')')?.1.split_ascii_whitespace().collect();
-    let field = |at: usize| fields.get(at)?.parse::<f64>().ok();
-    Some(((field(11)? + field(12)?) / TICKS, field(19)? / TICKS))
+    let field = |index: usize| fields.get(index)?.parse::<f64>().ok();
+    Some(((field(11)? + field(12)?) / USER_HZ, field(19)? / USER_HZ))
 }
 
-/// When the machine was started.
-fn boot() -> Option<f64> {
-    static BOOT: OnceLock<Option<f64>> = OnceLock::new();
-    *BOOT.get_or_init(|| {
+/// The host's boot time, in seconds since the epoch.
+fn boot_time() -> Option<f64> {
+    static BOOT_TIME: OnceLock<Option<f64>> = OnceLock::new();
+    *BOOT_TIME.get_or_init(|| {
         let text = fs::read_to_string("/proc/stat").ok()?;
         text.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()
     })

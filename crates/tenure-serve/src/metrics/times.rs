@@ -1,4 +1,4 @@
-//! Durations that a node has counted itself.
+//! Exports latency histograms that were recorded elsewhere.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -6,14 +6,14 @@ use prometheus_client::{
     encoding::{EncodeMetric, MetricEncoder, NoLabelSet},
     metrics::MetricType,
 };
-use tenure_quorum::wire::Times;
+use tenure_quorum::wire::LatencyHistogram;
 
-/// A histogram that is taken over as it is. Clones share it.
+/// A histogram whose contents are replaced as a whole. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SharedHistogram(Arc<Mutex<Times>>);
+pub(super) struct SharedHistogram(Arc<Mutex<LatencyHistogram>>);
 
 impl SharedHistogram {
-    pub(super) fn set(&self, times: &Times) {
+    pub(super) fn set(&self, times: &LatencyHistogram) {
         times.clone_into(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
@@ -21,10 +21,11 @@ impl SharedHistogram {
 impl EncodeMetric for SharedHistogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
         let times = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let bounds = Times::BOUNDS.iter().map(|micros| f64::from(*micros) / 1e6);
+        let bounds = LatencyHistogram::BOUNDS.iter().map(|micros| f64::from(*micros) / 1e6);
         let counts = times.counts.iter().copied().chain(std::iter::repeat(0));
         let buckets: Vec<_> = bounds.chain([f64::MAX]).zip(counts).collect();
-        let (sum, count) = (times.total.as_secs_f64(), times.counts.iter().sum());
+        let sum = times.total.as_secs_f64();
+        let count = times.counts.iter().sum();
         encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
     }
 

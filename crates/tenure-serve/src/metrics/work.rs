@@ -6,7 +6,7 @@ use tenure_core::{
     work::{Job, RunResult, ServiceStatus},
 };
 
-use super::{FloatGauge, Labels, Scene, Sheet, label};
+use super::{FloatGauge, Labels, MetricGroup, ScrapeSnapshot, label};
 use crate::work::WorkView;
 
 /// The gauges, which are set anew for each scrape.
@@ -27,36 +27,36 @@ pub(super) struct WorkMetrics {
 }
 
 impl WorkMetrics {
-    pub(super) fn register(&self, sheet: &mut Sheet) {
+    pub(super) fn register(&self, group: &mut MetricGroup) {
         let help = "1 for the result of a job's last finished run: succeeded, failed, timed_out \
                     or lost; or unreadable, if its record is";
-        sheet.add("tenure_job_last_result", help, self.last_result.clone());
+        group.add("tenure_job_last_result", help, self.last_result.clone());
         let help = "When the last successful run of a job ended";
-        sheet.add("tenure_job_last_success_timestamp_seconds", help, self.last_success.clone());
+        group.add("tenure_job_last_success_timestamp_seconds", help, self.last_success.clone());
         let help = "How long the last finished run of a job took";
-        sheet.add("tenure_job_last_duration_seconds", help, self.last_duration.clone());
+        group.add("tenure_job_last_duration_seconds", help, self.last_duration.clone());
         let help = "How long the current run of a job has taken; absent between runs";
-        sheet.add("tenure_job_running_seconds", help, self.running.clone());
+        group.add("tenure_job_running_seconds", help, self.running.clone());
         let help = "Which attempt at its slot the latest run of a job is, from 1";
-        sheet.add("tenure_job_attempt", help, self.attempt.clone());
+        group.add("tenure_job_attempt", help, self.attempt.clone());
         let help = "When a job with --expect-every becomes overdue";
-        sheet.add("tenure_job_overdue_timestamp_seconds", help, self.overdue_at.clone());
+        group.add("tenure_job_overdue_timestamp_seconds", help, self.overdue_at.clone());
         let help = "Whether some jobs have no metrics here; failed and overdue ones are kept first";
-        sheet.add("tenure_jobs_left_out", help, self.jobs_left_out.clone());
+        group.add("tenure_jobs_left_out", help, self.jobs_left_out.clone());
         let help = "1 for what the command of a service is doing: starting, running, restarting, \
                     stopping or exited";
-        sheet.add("tenure_service_state", help, self.state.clone());
+        group.add("tenure_service_state", help, self.state.clone());
         let help = "Whether a service waits for a restart, or has run less than a minute after one";
-        sheet.add("tenure_service_restarting", help, self.restarting.clone());
+        group.add("tenure_service_restarting", help, self.restarting.clone());
         let help = "How often the leading instance of a service has restarted its command";
-        sheet.add("tenure_service_restarts", help, self.restarts.clone());
+        group.add("tenure_service_restarts", help, self.restarts.clone());
         let help = "Last exit code of the command of a service, or 128 plus the signal";
-        sheet.add("tenure_service_last_exit_code", help, self.last_exit.clone());
+        group.add("tenure_service_last_exit_code", help, self.last_exit.clone());
         let help = "1 for a job or lock that is in use; these change their leader often";
-        sheet.add("tenure_election_intermittent", help, self.intermittent.clone());
+        group.add("tenure_election_intermittent", help, self.intermittent.clone());
     }
 
-    pub(super) fn set(&self, scene: &Scene) {
+    pub(super) fn set(&self, snapshot: &ScrapeSnapshot) {
         for family in [&self.last_success, &self.last_duration, &self.running, &self.overdue_at] {
             family.clear();
         }
@@ -66,23 +66,23 @@ impl WorkMetrics {
         for family in [&self.state, &self.restarting, &self.restarts, &self.last_exit] {
             family.clear();
         }
-        self.jobs_left_out.set(i64::from(scene.leaves_out_jobs));
-        for (name, job) in &scene.jobs {
+        self.jobs_left_out.set(i64::from(snapshot.omits_jobs));
+        for (name, job) in &snapshot.jobs {
             match job {
-                Ok(job) => self.set_job(name, job, scene.now),
+                Ok(job) => self.set_job(name, job, snapshot.now),
                 Err(_) => set_one(&self.last_result, name, "result", "unreadable"),
             }
         }
         // This process knows its own service best, and external stores keep no such reports.
-        if let Some((name, status)) = &scene.own_service {
-            self.set_service(name, status, scene.now);
+        if let Some((name, status)) = &snapshot.own_service {
+            self.set_service(name, status, snapshot.now);
         }
-        for line in &scene.elections {
-            let name = &line.election;
-            let is_own = scene.own_service.as_ref().is_some_and(|(own, _)| own == name);
-            match WorkView::of(line, scene.now) {
+        for summary in &snapshot.elections {
+            let name = &summary.election;
+            let is_own = snapshot.own_service.as_ref().is_some_and(|(own, _)| own == name);
+            match WorkView::of(summary, snapshot.now) {
                 Some(WorkView::Service(status)) if !is_own => {
-                    self.set_service(name, status, scene.now);
+                    self.set_service(name, status, snapshot.now);
                 }
                 Some(WorkView::Job(_) | WorkView::Lock) => {
                     self.intermittent.get_or_create(&labels(name)).set(1);
@@ -134,7 +134,7 @@ fn set_one(family: &Family<Labels, Gauge>, name: &ElectionName, key: &'static st
 mod tests {
     use tenure_core::work::Work;
 
-    use super::{super::Numbers, *};
+    use super::{super::Metrics, *};
     use crate::work::tests::{NOW, add_run};
 
     #[test]
@@ -147,8 +147,8 @@ mod tests {
             ("backup".parse().unwrap(), Ok(work.job.unwrap())),
             ("foreign".parse().unwrap(), Err(String::from("not JSON"))),
         ];
-        let numbers = Numbers::new();
-        let text = numbers.text(&Scene { jobs, now: NOW, ..Scene::default() });
+        let metrics = Metrics::new();
+        let text = metrics.render(&ScrapeSnapshot { jobs, now: NOW, ..ScrapeSnapshot::default() });
         for expected in [
             r#"tenure_job_last_result{election="backup",result="timed_out"} 1"#,
             r#"tenure_job_last_result{election="foreign",result="unreadable"} 1"#,
@@ -158,6 +158,9 @@ mod tests {
         ] {
             assert!(text.contains(expected), "{expected} is not in\n{text}");
         }
-        assert!(!numbers.text(&Scene::default()).contains("backup"), "stale series are dropped");
+        assert!(
+            !metrics.render(&ScrapeSnapshot::default()).contains("backup"),
+            "stale series are dropped"
+        );
     }
 }

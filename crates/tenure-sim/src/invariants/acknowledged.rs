@@ -1,7 +1,6 @@
-//! What a client was promised holds for ever: what was done stays done, what was refused does
-//! not happen, and the same request has one answer. An unknown outcome stays unknown: nothing
-//! is asserted about a request without an answer. Source: promise 6; the oracle of openraft's
-//! tests-turmoil.
+//! Acknowledged outcomes are permanent: a successful request stays applied, a refused one never
+//! takes effect, and retries get the same response. Nothing is asserted about a request without a
+//! response. Source: promise 6; the oracle of openraft's tests-turmoil.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,16 +8,16 @@ use tenure_core::{
     NodeId, RequestId, Revision, SessionId, Token,
     ledger::{Command, Event, EventKind, Outcome, Refusal},
 };
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 
-use super::Verdict;
+use super::FirstViolation;
 
 const NAME: &str = "acknowledged";
 
 #[derive(Debug, Default)]
-pub(crate) struct Promises {
-    pub(super) verdict: Verdict,
-    told: BTreeMap<RequestId, Outcome>,
+pub(crate) struct AcknowledgedOutcomes {
+    pub(super) violation: FirstViolation,
+    outcomes: BTreeMap<RequestId, Outcome>,
     highest: Revision,
     opened: BTreeSet<SessionId>,
     /// Sessions that were opened and have ended since.
@@ -27,40 +26,50 @@ pub(crate) struct Promises {
     granted: BTreeMap<Token, SessionId>,
     ended: BTreeSet<Token>,
     members: BTreeSet<NodeId>,
-    unanswered: BTreeSet<RequestId>,
-    /// Up to here all tenures ended when the cluster began anew.
-    anew: Revision,
-    /// The last change that became fact.
+    pending: BTreeSet<RequestId>,
+    /// All tenures up to this revision ended when the cluster was recovered.
+    recovered_at: Revision,
+    /// Revision of the last applied change.
     latest: Revision,
 }
 
-impl Promises {
-    /// What was answered is forgotten with the nodes that knew it; what happened has happened.
-    pub(super) fn begin_anew(&mut self, anew: Revision) {
+impl AcknowledgedOutcomes {
+    /// Forgets the responses, which were lost with the nodes, but keeps the history of applied
+    /// changes.
+    pub(super) fn reset_for_new_cluster(&mut self, recovered_at: Revision) {
         let Self { opened, granted, ended, members, .. } = std::mem::take(self);
         let closed = opened.clone();
-        let latest = anew;
-        *self = Self { opened, closed, granted, ended, members, anew, latest, ..Self::default() };
+        let latest = recovered_at;
+        *self = Self {
+            opened,
+            closed,
+            granted,
+            ended,
+            members,
+            recovered_at,
+            latest,
+            ..Self::default()
+        };
     }
 
-    pub(crate) fn asked(&mut self, request: RequestId) {
-        self.unanswered.insert(request);
+    pub(crate) fn on_request(&mut self, request: RequestId) {
+        self.pending.insert(request);
     }
 
-    /// A node whose ledger stands at this revision has answered a client.
-    pub(crate) fn told(&mut self, revision: Revision) {
+    /// Records that a node whose ledger is at this revision has responded to a client.
+    pub(crate) fn on_response(&mut self, revision: Revision) {
         self.highest = self.highest.max(revision);
     }
 
-    /// A change became fact.
-    pub(super) fn happened(&mut self, now: u64, change: &Event) {
+    /// Records an applied change.
+    pub(super) fn on_applied(&mut self, now: u64, change: &Event) {
         self.latest = change.revision;
         match &change.kind {
             EventKind::SessionOpened { session, .. } => {
                 self.opened.insert(*session);
                 if self.refused.contains(session) {
-                    let why = format!("session {session} was opened after that was refused");
-                    self.verdict.broken(NAME, now, why);
+                    let message = format!("session {session} was opened after that was refused");
+                    self.violation.record(NAME, now, message);
                 }
             }
             EventKind::SessionClosed { session, .. } => _ = self.closed.insert(*session),
@@ -73,57 +82,70 @@ impl Promises {
         }
     }
 
-    /// A client is told what became of its wish.
-    pub(crate) fn outcome(&mut self, now: u64, request: RequestId, wish: &Wish, outcome: &Outcome) {
-        // "Not yet" is no answer: an earlier copy of the request may still be on its way.
+    /// Checks the outcome that a client received for its write request.
+    pub(crate) fn outcome(
+        &mut self,
+        now: u64,
+        request: RequestId,
+        write: &WriteRequest,
+        outcome: &Outcome,
+    ) {
+        // `Later` is not final: an earlier copy of the request may still be in flight.
         if matches!(outcome, Outcome::Refused(Refusal::Later { .. })) {
             return;
         }
-        self.unanswered.remove(&request);
-        let known = self.told.entry(request).or_insert_with(|| outcome.clone());
+        self.pending.remove(&request);
+        let known = self.outcomes.entry(request).or_insert_with(|| outcome.clone());
         if known != outcome {
-            let why = format!("{request} was answered {known:?}, then {outcome:?}");
-            self.verdict.broken(NAME, now, why);
+            let message = format!("{request} was answered {known:?}, then {outcome:?}");
+            self.violation.record(NAME, now, message);
         }
-        if let Some(why) = self.contradiction(wish, outcome) {
-            self.verdict.broken(NAME, now, format!("{request} was told {outcome:?}, but {why}"));
+        if let Some(message) = self.find_contradiction(write, outcome) {
+            self.violation.record(
+                NAME,
+                now,
+                format!("{request} returned {outcome:?}, but {message}"),
+            );
         }
     }
 
-    fn contradiction(&mut self, wish: &Wish, outcome: &Outcome) -> Option<String> {
-        match (wish, outcome) {
-            (Wish::Command(Command::OpenSession { session, .. }), Outcome::Done) => {
+    fn find_contradiction(&mut self, write: &WriteRequest, outcome: &Outcome) -> Option<String> {
+        match (write, outcome) {
+            (WriteRequest::Command(Command::OpenSession { session, .. }), Outcome::Done) => {
                 let opened = self.opened.contains(session);
                 (!opened).then(|| format!("session {session} was never opened"))
             }
-            (Wish::Command(Command::OpenSession { session, .. }), Outcome::Refused(_)) => {
+            (WriteRequest::Command(Command::OpenSession { session, .. }), Outcome::Refused(_)) => {
                 self.refused.insert(*session);
-                // The answers to a session's requests go with it: asked again after its end, it
-                // is refused as used.
+                // A session's cached responses are dropped when it ends, so a retry after that is
+                // refused as already used.
                 let open = self.opened.contains(session) && !self.closed.contains(session);
                 open.then(|| format!("session {session} was opened"))
             }
-            (Wish::Command(Command::Campaign { session, .. }), Outcome::Leading { token }) => {
+            (
+                WriteRequest::Command(Command::Campaign { session, .. }),
+                Outcome::Leading { token },
+            ) => {
                 let owner = self.granted.get(token);
                 (owner != Some(session)).then(|| format!("token {token} went to {owner:?}"))
             }
             (
-                Wish::Command(
+                WriteRequest::Command(
                     Command::Resign { token, .. }
                     | Command::Yield { token, .. }
                     | Command::Transfer { token, .. },
                 ),
                 Outcome::Done,
             ) => {
-                let ended = self.ended.contains(token) || token.get() <= self.anew.get();
+                let ended = self.ended.contains(token) || token.get() <= self.recovered_at.get();
                 (!ended).then(|| format!("token {token} never ended"))
             }
-            (Wish::Command(Command::Transact(_)), Outcome::Transacted(told)) => {
+            (WriteRequest::Command(Command::Transact(_)), Outcome::Transacted(result)) => {
                 let latest = self.latest;
-                (told.revision > latest).then(|| format!("the last change was {latest}"))
+                (result.revision > latest).then(|| format!("the last change was {latest}"))
             }
-            (Wish::Member(_), Outcome::Member { id }) => {
-                // The founding members are there without a change.
+            (WriteRequest::Member(_), Outcome::Member { id }) => {
+                // Founding members are not added by a change.
                 let known = self.members.contains(id) || id.get() <= 8;
                 (!known).then(|| format!("node {id} was never added"))
             }
@@ -131,15 +153,15 @@ impl Promises {
         }
     }
 
-    /// At the end: a node that is up to date knows everything that was acknowledged.
-    pub(crate) fn survives(&mut self, now: u64, node: usize, revision: Revision) {
+    /// Final check: an up-to-date node has everything that was acknowledged.
+    pub(crate) fn check_durable(&mut self, now: u64, node: usize, revision: Revision) {
         if revision < self.highest {
-            let why = format!(
+            let message = format!(
                 "change {} was acknowledged, but n{} only knows {revision}",
                 self.highest,
                 node + 1
             );
-            self.verdict.broken(NAME, now, why);
+            self.violation.record(NAME, now, message);
         }
     }
 }

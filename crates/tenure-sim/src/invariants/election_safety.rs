@@ -7,23 +7,28 @@ use std::collections::BTreeMap;
 use tenure_core::NodeId;
 use tenure_replica::HardState;
 
-use super::Verdict;
+use super::FirstViolation;
 
 const NAME: &str = "election_safety";
 
 #[derive(Debug, Default)]
 pub(crate) struct ElectionSafety {
-    pub(super) verdict: Verdict,
+    pub(super) violation: FirstViolation,
     leaders: BTreeMap<u64, (NodeId, u32)>,
 }
 
 impl ElectionSafety {
-    /// A node died with this term on its disk. Gives the later terms that it led, of which no other
-    /// node can know: only a lone voter leads without telling others first, and its messages wait
-    /// for the disk.
-    pub(super) fn died(&mut self, node: NodeId, life: u32, durable_term: u64) -> Vec<u64> {
+    /// Handles a crash with `durable_term` on disk. Returns the later terms that the node led,
+    /// which no other node can know about: only a single voter leads without contacting others
+    /// first, and its messages wait for the disk write.
+    pub(super) fn on_crash(
+        &mut self,
+        node: NodeId,
+        generation: u32,
+        durable_term: u64,
+    ) -> Vec<u64> {
         let later = self.leaders.range(durable_term + 1..);
-        let unknown = later.filter(|(_, leader)| **leader == (node, life));
+        let unknown = later.filter(|(_, leader)| **leader == (node, generation));
         let unknown: Vec<u64> = unknown.map(|(term, _)| *term).collect();
         for term in &unknown {
             self.leaders.remove(term);
@@ -31,21 +36,27 @@ impl ElectionSafety {
         unknown
     }
 
-    /// A winner counted its own vote, so that must be on its disk: a crash must not take it back.
-    pub(super) fn won(&mut self, now: u64, node: NodeId, term: u64, disk: HardState) {
+    /// The winner counted its own vote, so that vote must be on disk to survive a crash.
+    pub(super) fn check_vote_persisted(
+        &mut self,
+        now: u64,
+        node: NodeId,
+        term: u64,
+        disk: HardState,
+    ) {
         if (disk.term, disk.vote) != (term, Some(node)) {
-            let why = format!("node {node} leads term {term}, and its disk says {disk:?}");
-            self.verdict.broken("vote_written", now, why);
+            let message = format!("node {node} leads term {term}, but its disk has {disk:?}");
+            self.violation.record("vote_written", now, message);
         }
     }
 
-    pub(super) fn leads(&mut self, now: u64, node: NodeId, life: u32, term: u64) {
-        let (first, its_life) = *self.leaders.entry(term).or_insert((node, life));
-        if (first, its_life) != (node, life) {
-            let why = format!(
-                "term {term} is led by node {first} (start {its_life}) and by node {node} (start {life})"
+    pub(super) fn check_leader(&mut self, now: u64, node: NodeId, generation: u32, term: u64) {
+        let (first, first_generation) = *self.leaders.entry(term).or_insert((node, generation));
+        if (first, first_generation) != (node, generation) {
+            let message = format!(
+                "term {term} is led by node {first} (start {first_generation}) and by node {node} (start {generation})"
             );
-            self.verdict.broken(NAME, now, why);
+            self.violation.record(NAME, now, message);
         }
     }
 }

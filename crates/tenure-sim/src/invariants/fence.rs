@@ -6,36 +6,36 @@ use std::collections::BTreeMap;
 
 use tenure_core::{ElectionName, Incarnation, Token};
 
-use super::Verdict;
+use super::FirstViolation;
 use crate::event::Write;
 
 const NAME: &str = "fence";
 
 #[derive(Debug, Default)]
 pub(crate) struct Fence {
-    pub(super) verdict: Verdict,
+    pub(super) violation: FirstViolation,
     highest: BTreeMap<ElectionName, (Token, Option<Incarnation>)>,
-    /// Writes that the resources turned away.
+    /// Writes that the resources rejected.
     pub(crate) refused: u64,
     pub(crate) accepted: u64,
 }
 
 impl Fence {
-    pub(crate) fn accepted(&mut self, now: u64, write: &Write) {
+    pub(crate) fn on_accepted(&mut self, now: u64, write: &Write) {
         self.accepted += 1;
         let highest = self.highest.entry(write.election.clone()).or_default();
         if write.token < highest.0 {
-            let why = format!(
+            let message = format!(
                 "{} accepted a write under token {} after one under {}",
                 write.election, write.token, highest.0
             );
-            self.verdict.broken(NAME, now, why);
+            self.violation.record(NAME, now, message);
         } else if write.token == highest.0 && highest.1 != Some(write.process) {
-            let why = format!(
+            let message = format!(
                 "{} accepted writes of {:?} and {} under token {}",
                 write.election, highest.1, write.process, write.token
             );
-            self.verdict.broken(NAME, now, why);
+            self.violation.record(NAME, now, message);
         }
         *highest = (highest.0.max(write.token), Some(write.process));
     }

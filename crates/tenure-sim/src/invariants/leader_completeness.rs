@@ -7,11 +7,15 @@ use super::log_matching::LogMatching;
 
 pub(super) const NAME: &str = "leader_completeness";
 
-/// What a new leader lacks of what is known to be committed.
-pub(super) fn missing(logs: &LogMatching, leader: NodeId, led: u64) -> Option<String> {
+/// Describes the first committed entry that a new leader lacks, if any.
+pub(super) fn find_missing_entry(
+    logs: &LogMatching,
+    leader: NodeId,
+    leader_term: u64,
+) -> Option<String> {
     let log = logs.logs.get(&leader)?;
     let after = logs.committed.range(log.base.0 + 1..);
-    let earlier = after.filter(|(_, (_, committed_in))| *committed_in < led);
+    let earlier = after.filter(|(_, (_, committed_in))| *committed_in < leader_term);
     let mut lacking = earlier.filter(|(index, (term, _))| log.term(**index) != Some(*term));
     let (index, (term, _)) = lacking.next()?;
     let last = log.last();

@@ -1,26 +1,26 @@
-//! No tenure ends in the ledger while its holder may still believe in it. Stronger than "one
-//! holder", and seen earlier: the successor need not have been told yet. Source: the ledger's
-//! second invariant in ARCHITECTURE.md.
+//! No tenure ends in the ledger while its holder's lease is still valid locally. This is stronger
+//! than `one_holder` and fails earlier, because the successor need not have been notified yet.
+//! Source: the second invariant in ARCHITECTURE.md.
 
 use tenure_core::{ElectionName, Token, ledger::EndReason};
 
-use super::Verdict;
+use super::FirstViolation;
 
 const NAME: &str = "lease_respected";
 
 #[derive(Debug)]
 pub(crate) struct LeaseRespected {
-    pub(super) verdict: Verdict,
-    lying: bool,
+    pub(super) violation: FirstViolation,
+    bad_clocks: bool,
 }
 
 impl LeaseRespected {
-    pub(super) fn new(lying: bool) -> Self {
-        Self { verdict: Verdict::default(), lying }
+    pub(super) fn new(bad_clocks: bool) -> Self {
+        Self { violation: FirstViolation::default(), bad_clocks }
     }
 
-    /// A tenure ended while a process believes in it.
-    pub(crate) fn broken(
+    /// Records that a tenure ended while its holder's lease was still valid locally.
+    pub(crate) fn record(
         &mut self,
         now: u64,
         process: usize,
@@ -28,11 +28,11 @@ impl LeaseRespected {
         token: Token,
         reason: EndReason,
     ) {
-        if !self.lying {
-            let why = format!(
-                "token {token} of {election} ended ({reason:?}) while p{process} believes in it"
+        if !self.bad_clocks {
+            let message = format!(
+                "token {token} of {election} ended ({reason:?}) while it is still valid at p{process}"
             );
-            self.verdict.broken(NAME, now, why);
+            self.violation.record(NAME, now, message);
         }
     }
 }

@@ -1,23 +1,23 @@
-//! When the faults have stopped, each election with a live candidate is led within the printed
-//! bound, every live node's view says so, and it stays so. Source: promise 4; faults.md,
-//! invariants I6 and I7; TigerBeetle's liveness mode.
+//! Once faults stop, each election with a live candidate gets a leader within the reported bound,
+//! every live node shows that leader, and it does not change. Source: promise 4; TigerBeetle's
+//! liveness mode.
 
-use super::Verdict;
+use super::FirstViolation;
 
 const NAME: &str = "liveness";
 const STABILITY: &str = "stability";
 
 #[derive(Debug, Default)]
 pub(crate) struct Liveness {
-    pub(super) verdict: Verdict,
+    pub(super) violation: FirstViolation,
 }
 
 impl Liveness {
-    pub(crate) fn broken(&mut self, now: u64, why: String) {
-        self.verdict.broken(NAME, now, why);
+    pub(crate) fn record(&mut self, now: u64, message: String) {
+        self.violation.record(NAME, now, message);
     }
 
-    pub(crate) fn unstable(&mut self, now: u64, why: String) {
-        self.verdict.broken(STABILITY, now, why);
+    pub(crate) fn record_unstable(&mut self, now: u64, message: String) {
+        self.violation.record(STABILITY, now, message);
     }
 }

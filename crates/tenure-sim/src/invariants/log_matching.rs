@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use tenure_core::NodeId;
 use tenure_replica::{Entry, Persist, Restored};
 
-use super::Verdict;
+use super::FirstViolation;
 use crate::trace::hash_bytes;
 
 const NAME: &str = "log_matching";
 
-/// A node's log as it was handed out to be written: the terms after `base`.
+/// A node's log as submitted to the disk: the terms of the entries after `base`.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     pub(super) base: (u64, u64),
@@ -30,32 +30,32 @@ impl Log {
         if index == self.base.0 {
             return Some(self.base.1);
         }
-        let at = index.checked_sub(self.base.0 + 1)?;
-        self.terms.get(usize::try_from(at).ok()?).copied()
+        let offset = index.checked_sub(self.base.0 + 1)?;
+        self.terms.get(usize::try_from(offset).ok()?).copied()
     }
 
     fn rebase(&mut self, index: u64, term: u64) {
-        let gone = usize::try_from(index.saturating_sub(self.base.0)).unwrap_or(usize::MAX);
-        self.terms.drain(..gone.min(self.terms.len()));
+        let dropped = usize::try_from(index.saturating_sub(self.base.0)).unwrap_or(usize::MAX);
+        self.terms.drain(..dropped.min(self.terms.len()));
         self.base = (index, term);
     }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct LogMatching {
-    pub(super) verdict: Verdict,
+    pub(super) violation: FirstViolation,
     pub(super) logs: BTreeMap<NodeId, Log>,
-    /// By index and term: content, and the term before it.
+    /// Maps (index, term) to the content hash and the previous entry's term.
     entries: BTreeMap<(u64, u64), (u64, Option<u64>)>,
-    /// Entries that are known to be committed: their term, and a term by which they were.
+    /// Maps each index known to be committed to its term and a term by which it was committed.
     pub(super) committed: BTreeMap<u64, (u64, u64)>,
 }
 
 impl LogMatching {
-    pub(super) fn restored(&mut self, id: NodeId, disk: &Restored) {
+    pub(super) fn on_restore(&mut self, id: NodeId, disk: &Restored) {
         let mut log = Log::default();
         if let Some(first) = disk.entries.first() {
-            // What was cut away before it is covered by the snapshot.
+            // Earlier entries were compacted into the snapshot.
             log.base = (first.index - 1, 0);
         }
         log.terms = disk.entries.iter().map(|entry| entry.term).collect();
@@ -67,34 +67,34 @@ impl LogMatching {
         self.logs.insert(id, log);
     }
 
-    pub(super) fn gone(&mut self, id: NodeId) {
+    pub(super) fn on_stop(&mut self, id: NodeId) {
         self.logs.remove(&id);
     }
 
-    pub(super) fn appends(&mut self, now: u64, id: NodeId, unit: &Persist) {
+    pub(super) fn on_append(&mut self, now: u64, id: NodeId, batch: &Persist) {
         let log = self.logs.entry(id).or_default();
-        if let Some(snapshot) = &unit.snapshot
+        if let Some(snapshot) = &batch.snapshot
             && log.term(snapshot.index) != Some(snapshot.term)
             && log.base.0 <= snapshot.index
         {
             log.terms.clear();
             log.base = (snapshot.index, snapshot.term);
         }
-        if let Some(first) = unit.entries.first() {
+        if let Some(first) = batch.entries.first() {
             let kept = first.index.saturating_sub(log.base.0 + 1);
             log.terms.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
             if first.index != log.last() + 1 {
-                let why = format!("node {id} appends {} after {}", first.index, log.last());
-                self.verdict.broken(NAME, now, why);
+                let message = format!("node {id} appends {} after {}", first.index, log.last());
+                self.violation.record(NAME, now, message);
                 return;
             }
         }
-        for entry in &unit.entries {
-            let before = log.term(entry.index - 1).filter(|term| *term > 0);
+        for entry in &batch.entries {
+            let prev_term = log.term(entry.index - 1).filter(|term| *term > 0);
             log.terms.push(entry.term);
-            Self::check(&mut self.entries, &mut self.verdict, now, id, entry, before);
+            Self::check(&mut self.entries, &mut self.violation, now, id, entry, prev_term);
         }
-        if let Some(to) = unit.compact_to
+        if let Some(to) = batch.compact_to
             && let Some(term) = log.term(to)
         {
             log.rebase(to, term);
@@ -103,39 +103,42 @@ impl LogMatching {
 
     fn check(
         entries: &mut BTreeMap<(u64, u64), (u64, Option<u64>)>,
-        verdict: &mut Verdict,
+        violation: &mut FirstViolation,
         now: u64,
         id: NodeId,
         entry: &Entry,
-        before: Option<u64>,
+        prev_term: Option<u64>,
     ) {
         let content = hash_bytes(&entry.data);
-        let known = entries.entry((entry.index, entry.term)).or_insert((content, before));
-        known.1 = known.1.or(before);
-        let same = known.0 == content && (before.is_none() || known.1 == before);
+        let known = entries.entry((entry.index, entry.term)).or_insert((content, prev_term));
+        known.1 = known.1.or(prev_term);
+        let same = known.0 == content && (prev_term.is_none() || known.1 == prev_term);
         if !same {
-            let (index, term) = (entry.index, entry.term);
-            let why = format!("node {id} has another entry {index} of term {term} than others");
-            verdict.broken(NAME, now, why);
+            let index = entry.index;
+            let term = entry.term;
+            let message =
+                format!("node {id} disagrees with others on entry {index} of term {term}");
+            violation.record(NAME, now, message);
         }
     }
 
-    /// A leader died whose term was not on its disk: its entries were in no message either.
+    /// Forgets terms whose leader crashed before persisting them. Their entries were never sent
+    /// either.
     pub(super) fn forget_terms(&mut self, terms: &[u64]) {
         self.entries.retain(|(_, term), _| !terms.contains(term));
     }
 
-    /// A node in this term says that everything up to here is committed.
-    pub(super) fn committed(&mut self, now: u64, id: NodeId, to: u64, in_term: u64) {
+    /// Records that a node in term `in_term` reports `to` as its commit index.
+    pub(super) fn on_commit(&mut self, now: u64, id: NodeId, to: u64, in_term: u64) {
         let Some(log) = self.logs.get_mut(&id) else { return };
         for index in log.committed + 1..=to {
             let Some(term) = log.term(index).filter(|term| *term > 0) else { continue };
             let (known, _) = *self.committed.entry(index).or_insert((term, in_term));
             if known != term {
-                let why = format!(
+                let message = format!(
                     "entry {index} is committed with term {known}, and at node {id} with {term}"
                 );
-                self.verdict.broken("state_machine_safety", now, why);
+                self.violation.record("state_machine_safety", now, message);
             }
         }
         log.committed = log.committed.max(to);

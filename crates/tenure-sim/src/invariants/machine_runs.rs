@@ -1,18 +1,18 @@
-//! A replica starts from everything its own disk may hold, does not stop without being told to,
-//! and lets time pass between two alarms. Source: safety rule "anything else stops the node
-//! with an explanation": none of the faults here is one.
+//! A replica starts from any state that its own disk may hold, never stops unprompted, and does not
+//! busy-loop on its timer. Source: the safety rule "anything else stops the node with an
+//! explanation"; no injected fault falls under that rule.
 
-use super::Verdict;
+use super::FirstViolation;
 
 const NAME: &str = "machine_runs";
 
 #[derive(Debug, Default)]
 pub(crate) struct MachineRuns {
-    pub(super) verdict: Verdict,
+    pub(super) violation: FirstViolation,
 }
 
 impl MachineRuns {
-    pub(crate) fn broken(&mut self, now: u64, why: String) {
-        self.verdict.broken(NAME, now, why);
+    pub(crate) fn record(&mut self, now: u64, message: String) {
+        self.violation.record(NAME, now, message);
     }
 }

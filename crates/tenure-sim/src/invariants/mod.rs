@@ -1,4 +1,4 @@
-//! What must hold, one file each; all of it by true time, which only the simulator knows.
+//! The invariants, one per file. All are checked against true time, which only the simulator knows.
 
 mod acknowledged;
 mod current_answers;
@@ -25,8 +25,8 @@ use tenure_core::{
 use tenure_replica::{Persist, Restored};
 
 use crate::world::Node;
-use acknowledged::Promises;
-use current_answers::CurrentAnswers;
+use acknowledged::AcknowledgedOutcomes;
+use current_answers::CurrentResponses;
 use election_safety::ElectionSafety;
 use fence::Fence;
 use lease_respected::LeaseRespected;
@@ -36,204 +36,212 @@ use machine_runs::MachineRuns;
 use one_holder::OneHolder;
 use records::RecordsKept;
 use state_machine::StateMachine;
-use tokens_rise::TokensRise;
-use views_forward::ViewsForward;
+use tokens_rise::MonotonicTokens;
+use views_forward::MonotonicViews;
 use work_stopped::WorkStopped;
 
-/// A promise was broken.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Which invariant says so.
+    /// Name of the invariant.
     pub invariant: &'static str,
     /// True time in nanoseconds.
-    pub at: u64,
-    /// What was seen.
-    pub why: String,
+    pub at_ns: u64,
+    /// Description of the violation.
+    pub message: String,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {} ms: {}", self.invariant, self.at / 1_000_000, self.why)
+        write!(f, "{} at {} ms: {}", self.invariant, self.at_ns / 1_000_000, self.message)
     }
 }
 
-/// The first time that one invariant did not hold.
+/// The first violation of one invariant, if any.
 #[derive(Debug, Default)]
-struct Verdict(Option<Violation>);
+struct FirstViolation(Option<Violation>);
 
-impl Verdict {
-    fn broken(&mut self, invariant: &'static str, at: u64, why: String) {
-        self.0.get_or_insert(Violation { invariant, at, why });
+impl FirstViolation {
+    fn record(&mut self, invariant: &'static str, at_ns: u64, message: String) {
+        self.0.get_or_insert(Violation { invariant, at_ns, message });
     }
 }
 
 /// All invariants.
-pub(crate) struct Law {
-    pub(crate) holder: OneHolder,
-    pub(crate) respected: LeaseRespected,
-    pub(crate) stopped: WorkStopped,
-    pub(crate) tokens: TokensRise,
+pub(crate) struct Invariants {
+    pub(crate) one_holder: OneHolder,
+    pub(crate) lease_respected: LeaseRespected,
+    pub(crate) work_stopped: WorkStopped,
+    pub(crate) tokens: MonotonicTokens,
     pub(crate) fence: Fence,
-    election: ElectionSafety,
+    election_safety: ElectionSafety,
     logs: LogMatching,
-    state: StateMachine,
-    pub(crate) acknowledged: Promises,
-    pub(crate) current: CurrentAnswers,
-    pub(crate) renewed: CurrentAnswers,
-    pub(crate) views: ViewsForward,
+    state_machine: StateMachine,
+    pub(crate) acknowledged: AcknowledgedOutcomes,
+    pub(crate) linearizable_reads: CurrentResponses,
+    pub(crate) confirmed_renewals: CurrentResponses,
+    pub(crate) views: MonotonicViews,
     pub(crate) records: RecordsKept,
-    pub(crate) stops: MachineRuns,
+    pub(crate) machine_runs: MachineRuns,
     pub(crate) liveness: Liveness,
     /// Set once a disk was reverted. Most invariants no longer hold then.
-    fork: Option<Verdict>,
+    fork: Option<FirstViolation>,
 }
 
-impl Law {
-    /// `lying` clocks run outside of the bound: what rests on clocks is not promised then.
-    pub(crate) fn new(lying: bool) -> Self {
+impl Invariants {
+    /// With `bad_clocks`, clocks exceed the drift bound, so invariants that depend on clocks are
+    /// disabled.
+    pub(crate) fn new(bad_clocks: bool) -> Self {
         Self {
-            holder: OneHolder::new(lying),
-            respected: LeaseRespected::new(lying),
-            stopped: WorkStopped::default(),
-            tokens: TokensRise::new(lying),
+            one_holder: OneHolder::new(bad_clocks),
+            lease_respected: LeaseRespected::new(bad_clocks),
+            work_stopped: WorkStopped::default(),
+            tokens: MonotonicTokens::new(bad_clocks),
             fence: Fence::default(),
-            election: ElectionSafety::default(),
+            election_safety: ElectionSafety::default(),
             logs: LogMatching::default(),
-            state: StateMachine::default(),
-            acknowledged: Promises::default(),
-            current: CurrentAnswers::of_views(),
-            renewed: CurrentAnswers::of_renewals(),
-            views: ViewsForward::default(),
-            records: RecordsKept::new(lying),
-            stops: MachineRuns::default(),
+            state_machine: StateMachine::default(),
+            acknowledged: AcknowledgedOutcomes::default(),
+            linearizable_reads: CurrentResponses::for_views(),
+            confirmed_renewals: CurrentResponses::for_renewals(),
+            views: MonotonicViews::default(),
+            records: RecordsKept::new(bad_clocks),
+            machine_runs: MachineRuns::default(),
             liveness: Liveness::default(),
             fork: None,
         }
     }
 
-    /// What was broken first, if anything.
-    pub(crate) fn broken(&self) -> Option<Violation> {
+    /// Returns a recorded violation, if any.
+    pub(crate) fn first_violation(&self) -> Option<Violation> {
         if let Some(fork) = &self.fork {
-            let verdicts = [fork, &self.stops.verdict, &self.liveness.verdict];
-            return verdicts.into_iter().find_map(|verdict| verdict.0.clone());
+            let violations = [fork, &self.machine_runs.violation, &self.liveness.violation];
+            return violations.into_iter().find_map(|violation| violation.0.clone());
         }
-        let verdicts = [
-            &self.holder.verdict,
-            &self.respected.verdict,
-            &self.stopped.verdict,
-            &self.tokens.verdict,
-            &self.fence.verdict,
-            &self.election.verdict,
-            &self.logs.verdict,
-            &self.state.verdict,
-            &self.acknowledged.verdict,
-            &self.current.verdict,
-            &self.renewed.verdict,
-            &self.views.verdict,
-            &self.records.verdict,
-            &self.stops.verdict,
-            &self.liveness.verdict,
+        let violations = [
+            &self.one_holder.violation,
+            &self.lease_respected.violation,
+            &self.work_stopped.violation,
+            &self.tokens.violation,
+            &self.fence.violation,
+            &self.election_safety.violation,
+            &self.logs.violation,
+            &self.state_machine.violation,
+            &self.acknowledged.violation,
+            &self.linearizable_reads.violation,
+            &self.confirmed_renewals.violation,
+            &self.views.violation,
+            &self.records.violation,
+            &self.machine_runs.violation,
+            &self.liveness.violation,
         ];
-        verdicts.into_iter().find_map(|verdict| verdict.0.clone())
+        violations.into_iter().find_map(|violation| violation.0.clone())
     }
 
-    /// A new cluster began with what one node had of the last one. Nothing that the others knew is
-    /// promised any more, but there is still one leader at a time, and tokens still rise.
-    pub(crate) fn begin_anew(&mut self, above: Revision) {
-        self.election = ElectionSafety::default();
+    /// A new cluster was started from one surviving node. Guarantees about state that only the
+    /// other nodes had no longer apply, but there must still be one leader at a time and tokens
+    /// must still increase.
+    pub(crate) fn reset_for_new_cluster(&mut self, above: Revision) {
+        self.election_safety = ElectionSafety::default();
         self.logs = LogMatching::default();
-        self.state = StateMachine::after(above);
-        self.acknowledged.begin_anew(above);
-        self.current = CurrentAnswers::of_views();
-        self.renewed = CurrentAnswers::of_renewals();
+        self.state_machine = StateMachine::starting_at(above);
+        self.acknowledged.reset_for_new_cluster(above);
+        self.linearizable_reads = CurrentResponses::for_views();
+        self.confirmed_renewals = CurrentResponses::for_renewals();
     }
 
-    /// A disk has forgotten what it confirmed, so the log may fork and nodes may stop.
+    /// A disk has lost acknowledged writes, so the log may fork and nodes may stop.
     pub(crate) fn expect_fork(&mut self) {
-        self.fork = Some(Verdict::default());
+        self.fork = Some(FirstViolation::default());
     }
 
     pub(crate) fn expects_fork(&self) -> bool {
         self.fork.is_some()
     }
 
-    /// The nodes have not dealt with a fork as they must.
-    pub(crate) fn forked(&mut self, now: u64, why: String) {
-        self.fork.get_or_insert_default().broken(state_machine::NAME, now, why);
+    /// Records that the nodes mishandled a fork.
+    pub(crate) fn record_fork_violation(&mut self, now: u64, message: String) {
+        self.fork.get_or_insert_default().record(state_machine::NAME, now, message);
     }
 
     /// All clients were restarted for an unrelated cluster, whose tokens start over.
-    pub(crate) fn forget_tokens(&mut self) {
-        self.tokens = TokensRise::new(false);
+    pub(crate) fn reset_tokens(&mut self) {
+        self.tokens = MonotonicTokens::new(false);
         self.fence = Fence::default();
-        self.views = ViewsForward::default();
+        self.views = MonotonicViews::default();
     }
 
     pub(crate) fn node_restored(&mut self, id: NodeId, disk: &Restored) {
-        self.logs.restored(id, disk);
+        self.logs.on_restore(id, disk);
     }
 
     pub(crate) fn node_started(&mut self, now: u64, node: &Node) {
-        self.state.look(now, node);
+        self.state_machine.check_state(now, node);
     }
 
     pub(crate) fn node_installed(&mut self, now: u64, node: &Node) {
-        self.state.look(now, node);
+        self.state_machine.check_state(now, node);
     }
 
-    pub(crate) fn node_gone(&mut self, node: &Node) {
-        self.logs.gone(node.id);
+    pub(crate) fn node_stopped(&mut self, node: &Node) {
+        self.logs.on_stop(node.id);
         let durable = node.disk.durable.hard_state.term;
-        let unknown = self.election.died(node.id, node.life, durable);
+        let unknown = self.election_safety.on_crash(node.id, node.generation, durable);
         if !unknown.is_empty() {
             self.logs.forget_terms(&unknown);
         }
     }
 
-    pub(crate) fn node_appends(&mut self, now: u64, node: &Node, unit: &Persist) {
-        self.logs.appends(now, node.id, unit);
+    pub(crate) fn node_appends(&mut self, now: u64, node: &Node, batch: &Persist) {
+        self.logs.on_append(now, node.id, batch);
     }
 
     pub(crate) fn node_leads(&mut self, now: u64, node: &Node, term: u64) {
-        self.election.leads(now, node.id, node.life, term);
-        let missing = leader_completeness::missing(&self.logs, node.id, term);
-        if let Some(why) = missing {
-            self.logs.verdict.broken(leader_completeness::NAME, now, why);
+        self.election_safety.check_leader(now, node.id, node.generation, term);
+        let missing = leader_completeness::find_missing_entry(&self.logs, node.id, term);
+        if let Some(message) = missing {
+            self.logs.violation.record(leader_completeness::NAME, now, message);
         }
     }
 
-    /// A node that has just been elected. A lone voter leads before anything is written.
+    /// Checks that a newly elected node has persisted its vote. A single voter is exempt: it leads
+    /// before anything is written.
     pub(crate) fn node_won(&mut self, now: u64, node: &Node, term: u64) {
         let Some(replica) = &node.replica else { return };
         let members = replica.ledger().members().iter();
         if members.filter(|(_, member)| member.role == Role::Voter).count() > 1 {
-            self.election.won(now, node.id, term, node.disk.durable.hard_state);
+            self.election_safety.check_vote_persisted(
+                now,
+                node.id,
+                term,
+                node.disk.durable.hard_state,
+            );
         }
     }
 
-    pub(crate) fn node_stands(&mut self, now: u64, node: &Node) {
+    pub(crate) fn check_node_position(&mut self, now: u64, node: &Node) {
         let Some(replica) = &node.replica else { return };
         let position = replica.position();
-        self.logs.committed(now, node.id, position.committed, position.term);
-        self.state.applied(now, node, position.applied);
+        self.logs.on_commit(now, node.id, position.committed, position.term);
+        self.state_machine.on_applied(now, node, position.applied);
     }
 
-    /// A node applied a change. True when it is the first to do so.
+    /// Records that a node applied a change. Returns true if it is the first to do so.
     pub(crate) fn node_applies(&mut self, now: u64, id: NodeId, change: &Event) -> bool {
-        let first = self.state.change(now, id, change);
+        let first = self.state_machine.change(now, id, change);
         if first {
-            self.acknowledged.happened(now, change);
+            self.acknowledged.on_applied(now, change);
         }
         first
     }
 
     pub(crate) fn was_removed(&self, id: NodeId) -> bool {
-        self.state.was_removed(id)
+        self.state_machine.was_removed(id)
     }
 
-    /// Number of the latest change that any node has applied.
-    pub(crate) fn latest(&self) -> u64 {
-        self.state.latest()
+    /// Revision of the latest change that any node has applied.
+    pub(crate) fn latest_revision(&self) -> u64 {
+        self.state_machine.latest()
     }
 
     /// Index of the last entry that is known to be committed.
@@ -241,13 +249,13 @@ impl Law {
         self.logs.committed.last_key_value().map_or(0, |(index, _)| *index)
     }
 
-    pub(crate) fn granted(
+    pub(crate) fn on_grant(
         &mut self,
         now: u64,
         election: &ElectionName,
         token: Token,
         session: SessionId,
     ) {
-        self.tokens.granted(now, election, token, session);
+        self.tokens.on_grant(now, election, token, session);
     }
 }

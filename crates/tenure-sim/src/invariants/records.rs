@@ -1,6 +1,6 @@
-//! A write of a record that was acknowledged is in every later state; a follower of records hears
-//! of each change once, in order, from any node; a record ends with its session, and a session
-//! without a process only when it was not renewed for a whole lease.
+//! An acknowledged record write is in every later state. A watcher receives each change once and in
+//! order, from any node. A record is deleted with its session, and a session without a process
+//! expires only after a full TTL without renewal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,67 +9,73 @@ use tenure_core::{
     ledger::{
         Command, Event, EventKind, Ledger, Outcome, SessionEnd,
         records::{
-            Blob, Bound, Change, Changed, Forgotten, Keys, KeysEnd, Operation, Query, Record, Since,
+            Blob, Change, ChangeBatch, Compacted, KeyRange, Operation, Query, RangeEnd, Record,
+            SessionBinding, Since,
         },
     },
 };
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 
-use super::Verdict;
+use super::FirstViolation;
 
 const NAME: &str = "records_kept";
 
 #[derive(Debug)]
 pub(crate) struct RecordsKept {
-    pub(super) verdict: Verdict,
-    /// Clocks outside of the bound: leases may end too early.
-    lying: bool,
-    /// Every change that there ever was, by its number.
+    pub(super) violation: FirstViolation,
+    /// Clocks exceed the drift bound, so leases may expire early.
+    bad_clocks: bool,
+    /// All changes, indexed by sequence number.
     history: Vec<Change>,
-    /// The records after so many changes.
+    /// The records after the first `replayed` changes.
     state: BTreeMap<Blob, Record>,
     replayed: usize,
-    /// What a client wrote, and when, to end with a session: by its own request, not by the record.
+    /// Key, revision and session of each write bound to a session, taken from the client's request
+    /// rather than from the stored record.
     bound: BTreeSet<(Blob, Revision, SessionId)>,
-    /// How many changes the follower was told.
-    heard: usize,
-    /// When the last renewal that was acknowledged had been sent, and for how long it is good.
+    /// Number of changes delivered to the watcher.
+    delivered: usize,
+    /// Send time and TTL of each session's last acknowledged renewal.
     renewed: BTreeMap<SessionId, (u64, u64)>,
 }
 
 impl RecordsKept {
-    pub(super) fn new(lying: bool) -> Self {
+    pub(super) fn new(bad_clocks: bool) -> Self {
         Self {
-            verdict: Verdict::default(),
-            lying,
+            violation: FirstViolation::default(),
+            bad_clocks,
             history: Vec::new(),
             state: BTreeMap::new(),
             replayed: 0,
             bound: BTreeSet::new(),
-            heard: 0,
+            delivered: 0,
             renewed: BTreeMap::new(),
         }
     }
 
-    /// Takes in what a node is the first to know.
-    fn learn(&mut self, now: u64, ledger: &Ledger) {
+    /// Appends the changes that this ledger is the first to have.
+    fn extend_history(&mut self, now: u64, ledger: &Ledger) {
         loop {
             match ledger.records().since(Since::Number(self.history.len() as u64)) {
                 Ok(changed) if changed.changes.is_empty() => return,
                 Ok(changed) => self.history.extend(changed.changes),
                 Err(_) => {
-                    return self.verdict.broken(NAME, now, String::from("changes are forgotten"));
+                    return self.violation.record(
+                        NAME,
+                        now,
+                        String::from("changes were compacted"),
+                    );
                 }
             }
         }
     }
 
-    /// A change became fact, as the first node that applied it has it.
-    pub(crate) fn happened(&mut self, now: u64, ledger: &Ledger, event: &Event) {
-        self.learn(now, ledger);
-        let is_part = |change: &&Change| change.revision <= event.revision;
+    /// Checks a change against the ledger of the first node that applied it.
+    pub(crate) fn on_applied(&mut self, now: u64, ledger: &Ledger, event: &Event) {
+        self.extend_history(now, ledger);
+        let is_applied = |change: &&Change| change.revision <= event.revision;
         let changes: Vec<_> =
-            self.history.iter().skip(self.replayed).take_while(is_part).cloned().collect();
+            self.history.iter().skip(self.replayed).take_while(is_applied).cloned().collect();
         self.replayed += changes.len();
         let may_change = matches!(
             event.kind,
@@ -80,8 +86,8 @@ impl RecordsKept {
                 | EventKind::Proclaimed { .. }
         );
         if !changes.is_empty() && !may_change {
-            let why = format!("{:?} changed {:?}", event.kind, changes[0].key);
-            self.verdict.broken(NAME, now, why);
+            let message = format!("{:?} changed {:?}", event.kind, changes[0].key);
+            self.violation.record(NAME, now, message);
         }
         for Change { key, record, .. } in changes {
             match record {
@@ -90,96 +96,98 @@ impl RecordsKept {
             }
         }
         if let EventKind::SessionClosed { session, reason } = &event.kind {
-            self.closed(now, *session, *reason);
+            self.on_session_closed(now, *session, *reason);
         }
     }
 
-    fn closed(&mut self, now: u64, session: SessionId, reason: SessionEnd) {
+    fn on_session_closed(&mut self, now: u64, session: SessionId, reason: SessionEnd) {
         let ends = |key: &Blob, record: &Record| {
             record.session == Some(session)
                 || self.bound.contains(&(key.clone(), record.changed, session))
         };
         if let Some((key, _)) = self.state.iter().find(|(key, record)| ends(key, record)) {
-            let why = format!("{key:?} outlives its session {session}");
-            self.verdict.broken(NAME, now, why);
+            let message = format!("{key:?} outlives its session {session}");
+            self.violation.record(NAME, now, message);
         }
         let renewed = self.renewed.remove(&session);
-        let Some((sent, ttl)) = renewed.filter(|_| !self.lying) else { return };
+        let Some((sent, ttl)) = renewed.filter(|_| !self.bad_clocks) else { return };
         if matches!(reason, SessionEnd::Expired { .. }) && now < sent + ttl {
             let early = (sent + ttl - now) / 1_000_000;
-            let why = format!("lease {session} ended {early} ms too early");
-            self.verdict.broken(NAME, now, why);
+            let message = format!("lease {session} ended {early} ms too early");
+            self.violation.record(NAME, now, message);
         }
     }
 
-    /// The holder of a lease heard that it was renewed.
-    pub(crate) fn renewed(&mut self, session: SessionId, sent: u64, ttl: u64) {
+    /// Records that a lease holder received a renewal acknowledgement.
+    pub(crate) fn on_renewed(&mut self, session: SessionId, sent: u64, ttl: u64) {
         let known = self.renewed.entry(session).or_default();
         *known = (known.0.max(sent), ttl);
     }
 
-    /// A client is told what became of its transaction.
-    pub(crate) fn told(&mut self, now: u64, wish: &Wish, outcome: &Outcome) {
-        let (Wish::Command(Command::Transact(asked)), Outcome::Transacted(told)) = (wish, outcome)
+    /// Checks the outcome that a client received for its transaction.
+    pub(crate) fn on_outcome(&mut self, now: u64, write: &WriteRequest, outcome: &Outcome) {
+        let (WriteRequest::Command(Command::Transact(transaction)), Outcome::Transacted(result)) =
+            (write, outcome)
         else {
             return;
         };
-        if !told.done.as_ref().is_some_and(|done| done.held) {
+        if !result.done.as_ref().is_some_and(|done| done.held) {
             return;
         }
-        for operation in &asked.then {
+        for operation in &transaction.then {
             let Operation::Put(put) = operation else { continue };
-            let is_it = |change: &Change| {
-                change.revision == told.revision
+            let matches_put = |change: &Change| {
+                change.revision == result.revision
                     && change.key == put.key
                     && change.record.as_ref().map(|record| &record.value) == put.value.as_ref()
             };
-            if !self.history.iter().any(is_it) {
-                let why = format!(
+            if !self.history.iter().any(matches_put) {
+                let message = format!(
                     "{:?} was acknowledged at {}, and never written",
-                    put.key, told.revision
+                    put.key, result.revision
                 );
-                self.verdict.broken(NAME, now, why);
+                self.violation.record(NAME, now, message);
             }
-            if let Bound::To(session) = put.session {
-                self.bound.insert((put.key.clone(), told.revision, session));
+            if let SessionBinding::To(session) = put.session {
+                self.bound.insert((put.key.clone(), result.revision, session));
             }
         }
     }
 
-    /// A node with this ledger tells the follower what comes next.
-    pub(crate) fn followed(
+    /// Checks the next batch of changes that a node with this ledger sends to the watcher.
+    pub(crate) fn check_watch(
         &mut self,
         now: u64,
         ledger: &Ledger,
-        told: &Result<Changed, Forgotten>,
+        result: &Result<ChangeBatch, Compacted>,
     ) {
-        self.learn(now, ledger);
-        match told {
-            Ok(Changed { changes, .. }) => {
-                let next = self.history.iter().skip(self.heard).take(changes.len());
+        self.extend_history(now, ledger);
+        match result {
+            Ok(ChangeBatch { changes, .. }) => {
+                let next = self.history.iter().skip(self.delivered).take(changes.len());
                 if !changes.iter().eq(next) {
-                    let heard = self.heard;
-                    let why = format!("a follower of {heard} changes was not told what came next");
-                    self.verdict.broken(NAME, now, why);
+                    let delivered = self.delivered;
+                    let message =
+                        format!("the watcher got the wrong changes after the first {delivered}");
+                    self.violation.record(NAME, now, message);
                 }
-                self.heard += changes.len();
+                self.delivered += changes.len();
             }
             Err(forgotten) => {
-                let why = format!("changes before {} are forgotten already", forgotten.first);
-                self.verdict.broken(NAME, now, why);
+                let message = format!("changes before {} were already compacted", forgotten.first);
+                self.violation.record(NAME, now, message);
             }
         }
     }
 
-    /// At the end, a node that is up to date has what all changes add up to.
-    pub(crate) fn survives(&mut self, now: u64, node: usize, ledger: &Ledger) {
-        let all = Query::of(Keys { first: Blob::default(), end: KeysEnd::Open });
+    /// Final check: an up-to-date node's records equal the result of replaying all changes.
+    pub(crate) fn check_durable(&mut self, now: u64, node: usize, ledger: &Ledger) {
+        let all = Query::of(KeyRange { first: Blob::default(), end: RangeEnd::Open });
         let found = ledger.records().find(&all).records;
-        let kept = found.iter().map(|entry| (&entry.key, &entry.record));
-        if self.replayed == self.history.len() && !kept.eq(&self.state) {
-            let why = format!("n{} has other records than were written", node + 1);
-            self.verdict.broken(NAME, now, why);
+        let actual = found.iter().map(|entry| (&entry.key, &entry.record));
+        if self.replayed == self.history.len() && !actual.eq(&self.state) {
+            let message = format!("n{} has records that differ from those written", node + 1);
+            self.violation.record(NAME, now, message);
         }
     }
 }

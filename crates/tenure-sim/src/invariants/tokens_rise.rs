@@ -1,40 +1,40 @@
-//! Tokens strictly increase over all grants of a store, each has one owner, and processes are
-//! told of them in that order. Source: promise 2; M. Burrows, "The Chubby lock service", OSDI
-//! 2006 (sequencers).
+//! Tokens strictly increase across all grants of a store, each has one owner, and processes receive
+//! them in that order. Source: promise 2; M. Burrows, "The Chubby lock service", OSDI 2006
+//! (sequencers).
 
 use std::collections::BTreeMap;
 
 use tenure_core::{ElectionName, Incarnation, SessionId, Token};
 
-use super::Verdict;
+use super::FirstViolation;
 
 const NAME: &str = "tokens_rise";
 
 #[derive(Debug)]
-pub(crate) struct TokensRise {
-    pub(super) verdict: Verdict,
-    lying: bool,
-    /// Of all elections together, unless the store numbers each one by itself.
+pub(crate) struct MonotonicTokens {
+    pub(super) violation: FirstViolation,
+    bad_clocks: bool,
+    /// One entry for all elections, unless the store numbers each election separately.
     highest: BTreeMap<Option<ElectionName>, Token>,
     pub(crate) is_per_election: bool,
     grants: u64,
     owners: BTreeMap<Token, (ElectionName, SessionId)>,
-    led: BTreeMap<ElectionName, Token>,
+    last_elected: BTreeMap<ElectionName, Token>,
     users: BTreeMap<(ElectionName, Token), Incarnation>,
-    /// For a mutant: what one life of one shell has counted.
+    /// For a mutant: the tokens seen by each generation of each process.
     counted: BTreeMap<(usize, u32), Vec<Token>>,
 }
 
-impl TokensRise {
-    pub(super) fn new(lying: bool) -> Self {
+impl MonotonicTokens {
+    pub(super) fn new(bad_clocks: bool) -> Self {
         Self {
-            verdict: Verdict::default(),
-            lying,
+            violation: FirstViolation::default(),
+            bad_clocks,
             highest: BTreeMap::new(),
             is_per_election: false,
             grants: 0,
             owners: BTreeMap::new(),
-            led: BTreeMap::new(),
+            last_elected: BTreeMap::new(),
             users: BTreeMap::new(),
             counted: BTreeMap::new(),
         }
@@ -44,7 +44,7 @@ impl TokensRise {
         self.grants
     }
 
-    pub(crate) fn granted(
+    pub(crate) fn on_grant(
         &mut self,
         now: u64,
         election: &ElectionName,
@@ -55,49 +55,51 @@ impl TokensRise {
         let highest =
             self.highest.entry(self.is_per_election.then(|| election.clone())).or_default();
         if token <= *highest {
-            let why = format!("token {token} of {election} was granted after {highest}");
-            self.verdict.broken(NAME, now, why);
+            let message = format!("token {token} of {election} was granted after {highest}");
+            self.violation.record(NAME, now, message);
         }
         *highest = token.max(*highest);
         self.owners.insert(token, (election.clone(), session));
     }
 
-    /// A process was told that it leads.
-    pub(crate) fn led(
+    /// Records that a process was notified that it leads.
+    pub(crate) fn on_elected(
         &mut self,
         now: u64,
         election: &ElectionName,
         token: Token,
         process: Incarnation,
     ) {
-        let before = self.led.insert(election.clone(), token).unwrap_or_default();
-        if before >= token && !self.lying {
-            let why = format!("{process} was told of token {token} of {election} after {before}");
-            self.verdict.broken(NAME, now, why);
+        let previous = self.last_elected.insert(election.clone(), token).unwrap_or_default();
+        if previous >= token && !self.bad_clocks {
+            let message =
+                format!("{process} received token {token} of {election} after {previous}");
+            self.violation.record(NAME, now, message);
         }
         let user = *self.users.entry((election.clone(), token)).or_insert(process);
         if user != process {
-            let why = format!("token {token} of {election} was given to {user} and to {process}");
-            self.verdict.broken(NAME, now, why);
+            let message =
+                format!("token {token} of {election} was given to {user} and to {process}");
+            self.violation.record(NAME, now, message);
         }
         match self.owners.get(&token) {
             Some((owned, session)) if owned == election && session.process == process => {}
             owner => {
-                let why = format!(
+                let message = format!(
                     "{process} leads {election} with token {token}, which the ledger gave to {owner:?}"
                 );
-                self.verdict.broken(NAME, now, why);
+                self.violation.record(NAME, now, message);
             }
         }
     }
 
-    /// For a mutant that numbers the grants which one life of one shell has seen.
-    pub(crate) fn recount(&mut self, shell: usize, life: u32, token: Token) -> Token {
-        let seen = self.counted.entry((shell, life)).or_default();
-        let at = seen.iter().position(|known| *known == token).unwrap_or_else(|| {
+    /// For a mutant: numbers grants from 1 within one generation of one process.
+    pub(crate) fn renumber(&mut self, shell: usize, generation: u32, token: Token) -> Token {
+        let seen = self.counted.entry((shell, generation)).or_default();
+        let position = seen.iter().position(|known| *known == token).unwrap_or_else(|| {
             seen.push(token);
             seen.len() - 1
         });
-        Token::new(at as u64 + 1)
+        Token::new(position as u64 + 1)
     }
 }

@@ -1,20 +1,20 @@
-//! A tenure that ends by its holder's own word ends after its work has stopped. Source: safety
-//! rule "never resign before the work has stopped"; client-go #139991.
+//! A holder gives up its tenure only after its work has stopped. Source: the safety rule "never
+//! resign before the work has stopped"; client-go #139991.
 
 use tenure_core::{ElectionName, Token, ledger::EndReason};
 
-use super::Verdict;
+use super::FirstViolation;
 
 const NAME: &str = "work_stopped";
 
 #[derive(Debug, Default)]
 pub(crate) struct WorkStopped {
-    pub(super) verdict: Verdict,
+    pub(super) violation: FirstViolation,
 }
 
 impl WorkStopped {
-    /// A tenure ended by its holder's word while its work runs.
-    pub(crate) fn broken(
+    /// Records that a holder gave up its tenure while its work was still running.
+    pub(crate) fn record(
         &mut self,
         now: u64,
         process: usize,
@@ -22,9 +22,9 @@ impl WorkStopped {
         token: Token,
         reason: EndReason,
     ) {
-        let why = format!(
-            "token {token} of {election} ended ({reason:?}), but the work of p{process} runs"
+        let message = format!(
+            "token {token} of {election} ended ({reason:?}), but the work of p{process} is running"
         );
-        self.verdict.broken(NAME, now, why);
+        self.violation.record(NAME, now, message);
     }
 }

@@ -1,4 +1,4 @@
-//! Five replicas, wires and disks that are always as fast, and a count of all work.
+//! Five replicas with constant network and disk latency, and counters for their work.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,49 +8,49 @@ use tenure_core::{
     ledger::{Event as Change, Ledger, Members},
 };
 use tenure_replica::{
-    Answer, Ask, Config, Input, Now, Opened, Output, PeerFrame, RaftRole, Replica, Restored,
-    Snapshot, encode,
+    Config, DecodedSnapshot, Input, Now, Output, PeerFrame, RaftRole, Replica, ReplicaRequest,
+    ReplicaResponse, Restored, Snapshot, encode,
 };
 
-use super::Meter;
+use super::ResourceMeter;
 
 /// Replicas.
 pub(super) const VOTERS: usize = 5;
-/// From one replica to another, in nanoseconds of virtual time.
-const WIRE: u64 = 100_000;
-/// A flush of a disk.
-const FLUSH: u64 = 200_000;
+/// One-way latency between replicas, in nanoseconds of virtual time.
+const NETWORK_LATENCY_NS: u64 = 100_000;
+/// Duration of an fsync.
+const FSYNC_LATENCY_NS: u64 = 200_000;
 
-/// What the cluster says to its caller.
-pub(super) enum Notice {
-    /// A client's question was answered.
-    Answered { client: u64, answer: Answer },
-    /// A replica shows these changes.
-    Shows { at: usize, changes: Vec<Change> },
+/// An output for the cluster's caller.
+pub(super) enum ClusterOutput {
+    /// A response to a client's request.
+    Response { client: u64, response: ReplicaResponse },
+    /// A replica published these changes.
+    Published { index: usize, changes: Vec<Change> },
 }
 
-/// What happens later.
-enum Later {
-    Arrives { at: usize, from: NodeId, frame: Box<PeerFrame> },
-    Flushed { at: usize },
-    Encoded { at: usize, snapshot: Box<Snapshot> },
-    Opened { at: usize, opened: Box<Opened> },
-    Wakes { at: usize },
-    Asked { at: usize, client: u64, ask: Ask },
+/// An event in the queue.
+enum ScheduledEvent {
+    Frame { index: usize, from: NodeId, frame: Box<PeerFrame> },
+    Flushed { index: usize },
+    Encoded { index: usize, snapshot: Box<Snapshot> },
+    Opened { index: usize, opened: Box<DecodedSnapshot> },
+    Timer { index: usize },
+    Request { index: usize, client: u64, request: ReplicaRequest },
     Member(u32),
 }
 
 /// One replica and what it cost so far.
-struct Side {
+struct ReplicaState {
     replica: Replica,
     wakes_at: u64,
-    /// Numbers of what is being flushed, and of what waits for the next flush.
+    /// Batch numbers of the write in flight and of the one waiting for the next fsync.
     flushing: Option<u64>,
     waiting: Option<u64>,
     cpu: Duration,
 }
 
-/// What was used so far.
+/// Cumulative resource usage.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Usage {
     pub(super) cpu: [Duration; VOTERS],
@@ -61,208 +61,226 @@ pub(super) struct Usage {
 }
 
 pub(super) struct Cluster {
-    meter: Meter,
-    sides: Vec<Side>,
-    later: BTreeMap<(u64, u64), Later>,
-    orders: u64,
+    meter: ResourceMeter,
+    replicas: Vec<ReplicaState>,
+    queue: BTreeMap<(u64, u64), ScheduledEvent>,
+    next_seq: u64,
     /// Virtual time, in nanoseconds.
     pub(super) now: u64,
     pub(super) used: Usage,
-    /// Said and not yet taken.
-    said: VecDeque<Notice>,
-    numbers: u64,
+    /// Outputs that the caller has not consumed yet.
+    outputs: VecDeque<ClusterOutput>,
+    next_request: u64,
     /// Which replica leads.
     pub(super) leader: Option<usize>,
 }
 
-/// The next thing that concerns the caller.
-pub(super) enum Step {
-    Said(Notice),
-    /// The turn of this member has come.
-    Turn(u32),
-    /// The moment has come until which it was to run.
-    Over,
+/// Why `run` returned.
+pub(super) enum RunResult {
+    Output(ClusterOutput),
+    /// This member's timer fired.
+    MemberTimer(u32),
+    /// The deadline was reached.
+    Deadline,
 }
 
-fn id(at: usize) -> NodeId {
-    // Nodes are numbered from one, so there is a number for each.
-    NodeId::new(at as u64 + 1).unwrap_or_else(|| unreachable!("not zero"))
+fn id(index: usize) -> NodeId {
+    // Node ids start at one.
+    NodeId::new(index as u64 + 1).unwrap_or_else(|| unreachable!("not zero"))
 }
 
 impl Cluster {
-    /// A new cluster, not yet led.
-    pub(super) fn new(meter: Meter) -> Result<Self, String> {
+    /// Creates a cluster that has no leader yet.
+    pub(super) fn new(meter: ResourceMeter) -> Result<Self, String> {
         let mut cluster = Self {
             meter,
-            sides: Vec::new(),
-            later: BTreeMap::new(),
-            orders: 0,
+            replicas: Vec::new(),
+            queue: BTreeMap::new(),
+            next_seq: 0,
             now: 1_000_000_000,
             used: Usage::default(),
-            said: VecDeque::new(),
-            numbers: 0,
+            outputs: VecDeque::new(),
+            next_request: 0,
             leader: None,
         };
         let names = (1..=VOTERS).map(|n| (crate::world::node_name(n), format!("10.0.0.{n}:1")));
         let founding = Members::founding(names);
-        for at in 0..VOTERS {
+        for index in 0..VOTERS {
             let ledger = Some(Ledger::new(founding.clone()));
-            let config = Config::new(id(at), at as u64 + 1);
-            let now = cluster.when();
-            let replica = Replica::start(config, Restored::default(), ledger, at as u64 + 7, now);
+            let config = Config::new(id(index), index as u64 + 1);
+            let now = cluster.timestamp();
+            let replica =
+                Replica::start(config, Restored::default(), ledger, index as u64 + 7, now);
             let replica = replica.map_err(|error| error.to_string())?;
             let cpu = Duration::ZERO;
-            let side = Side { replica, wakes_at: u64::MAX, flushing: None, waiting: None, cpu };
-            cluster.sides.push(side);
+            let state =
+                ReplicaState { replica, wakes_at: u64::MAX, flushing: None, waiting: None, cpu };
+            cluster.replicas.push(state);
         }
-        for at in 0..VOTERS {
-            for other in (0..VOTERS).filter(|other| *other != at) {
-                cluster.give(at, Input::PeerUp(id(other)));
+        for index in 0..VOTERS {
+            for other in (0..VOTERS).filter(|other| *other != index) {
+                cluster.handle_input(index, Input::PeerUp(id(other)));
             }
         }
         Ok(cluster)
     }
 
-    fn when(&self) -> Now {
+    fn timestamp(&self) -> Now {
         let wall = WallTime::from_micros(1_700_000_000_000_000 + self.now / 1000);
         Now { moment: Moment::from_nanos(self.now), wall }
     }
 
     pub(super) fn wall(&self) -> WallTime {
-        self.when().wall
+        self.timestamp().wall
     }
 
-    pub(super) fn ledger(&self, at: usize) -> &Ledger {
-        self.sides[at].replica.ledger()
+    pub(super) fn ledger(&self, index: usize) -> &Ledger {
+        self.replicas[index].replica.ledger()
     }
 
-    fn add(&mut self, after: u64, later: Later) {
-        self.orders += 1;
-        self.later.insert((self.now + after, self.orders), later);
+    fn schedule(&mut self, delay: u64, event: ScheduledEvent) {
+        self.next_seq += 1;
+        self.queue.insert((self.now + delay, self.next_seq), event);
     }
 
-    /// A member asks its voter.
-    pub(super) fn ask(&mut self, at: usize, client: u64, ask: Ask) {
-        self.add(WIRE, Later::Asked { at, client, ask });
+    /// Sends a member's request to its voter.
+    pub(super) fn ask(&mut self, index: usize, client: u64, ask: ReplicaRequest) {
+        self.schedule(NETWORK_LATENCY_NS, ScheduledEvent::Request { index, client, request: ask });
     }
 
-    /// Calls a member later.
-    pub(super) fn call(&mut self, after: u64, member: u32) {
-        self.add(after, Later::Member(member));
+    /// Sets a member's timer.
+    pub(super) fn schedule_member(&mut self, delay: u64, member: u32) {
+        self.schedule(delay, ScheduledEvent::Member(member));
     }
 
-    /// Gives a replica an input at once, and does what it wants done.
-    pub(super) fn give(&mut self, at: usize, input: Input) {
-        let now = self.when();
-        let begun = (self.meter.cpu)();
-        let side = &mut self.sides[at];
-        side.replica.handle(input, now);
+    /// Passes an input to a replica immediately and handles its outputs.
+    pub(super) fn handle_input(&mut self, index: usize, input: Input) {
+        let now = self.timestamp();
+        let start = (self.meter.cpu)();
+        let state = &mut self.replicas[index];
+        state.replica.handle(input, now);
         let mut outputs = Vec::new();
-        while let Some(output) = side.replica.poll() {
+        while let Some(output) = state.replica.poll() {
             outputs.push(output);
         }
-        let next = side.replica.next_deadline().as_nanos();
-        side.cpu += (self.meter.cpu)().saturating_sub(begun);
+        let next = state.replica.next_deadline().as_nanos();
+        state.cpu += (self.meter.cpu)().saturating_sub(start);
         for output in outputs {
-            self.carry_out(at, output);
+            self.handle_output(index, output);
         }
-        // An alarm that is too early finds nothing to do and sets the next one.
-        if next < self.sides[at].wakes_at || self.sides[at].wakes_at <= self.now {
+        // A timer that fires early does nothing and sets the next one.
+        if next < self.replicas[index].wakes_at || self.replicas[index].wakes_at <= self.now {
             let next = next.max(self.now + 1000);
-            self.sides[at].wakes_at = next;
-            self.add(next - self.now, Later::Wakes { at });
+            self.replicas[index].wakes_at = next;
+            self.schedule(next - self.now, ScheduledEvent::Timer { index });
         }
     }
 
-    fn carry_out(&mut self, at: usize, output: Output) {
+    fn handle_output(&mut self, index: usize, output: Output) {
         match output {
-            Output::Persist(unit) => {
-                self.used.entries += unit.entries.len() as u64;
-                self.sides[at].waiting = Some(unit.number);
-                self.flush(at);
+            Output::Persist(batch) => {
+                self.used.entries += batch.entries.len() as u64;
+                self.replicas[index].waiting = Some(batch.number);
+                self.flush(index);
             }
             Output::Encode(draft) => {
-                let begun = (self.meter.cpu)();
+                let start = (self.meter.cpu)();
                 let snapshot = draft.encode();
-                self.used.encoding += (self.meter.cpu)().saturating_sub(begun);
-                self.add(FLUSH, Later::Encoded { at, snapshot: Box::new(snapshot) });
+                self.used.encoding += (self.meter.cpu)().saturating_sub(start);
+                self.schedule(
+                    FSYNC_LATENCY_NS,
+                    ScheduledEvent::Encoded { index, snapshot: Box::new(snapshot) },
+                );
             }
             Output::Send { to, frame } => {
-                let begun = (self.meter.cpu)();
+                let start = (self.meter.cpu)();
                 let bytes = encode(&frame).len() as u64;
-                self.used.encoding += (self.meter.cpu)().saturating_sub(begun);
+                self.used.encoding += (self.meter.cpu)().saturating_sub(start);
                 self.used.frames += 1;
                 self.used.bytes += bytes;
-                let there = usize::try_from(to.get() - 1).unwrap_or(usize::MAX);
-                if there < VOTERS {
+                let target = usize::try_from(to.get() - 1).unwrap_or(usize::MAX);
+                if target < VOTERS {
                     let frame = Box::new(frame);
-                    self.add(WIRE, Later::Arrives { at: there, from: id(at), frame });
+                    self.schedule(
+                        NETWORK_LATENCY_NS,
+                        ScheduledEvent::Frame { index: target, from: id(index), frame },
+                    );
                 }
             }
-            Output::Reply { client, answer, .. } => {
-                self.said.push_back(Notice::Answered { client, answer });
+            Output::Reply { client, answer: response, .. } => {
+                self.outputs.push_back(ClusterOutput::Response { client, response });
             }
-            Output::Publish(changes) => self.said.push_back(Notice::Shows { at, changes }),
-            Output::Role { role: RaftRole::Leader, .. } => self.leader = Some(at),
-            Output::Open(parcel) => {
-                self.add(FLUSH, Later::Opened { at, opened: Box::new(parcel.open()) });
+            Output::Publish(changes) => {
+                self.outputs.push_back(ClusterOutput::Published { index, changes });
+            }
+            Output::Role { role: RaftRole::Leader, .. } => self.leader = Some(index),
+            Output::Open(transfer) => {
+                self.schedule(
+                    FSYNC_LATENCY_NS,
+                    ScheduledEvent::Opened { index, opened: Box::new(transfer.open()) },
+                );
             }
             Output::Role { .. } | Output::Founded(_) | Output::HandedOver | Output::Stop { .. } => {
             }
         }
     }
 
-    /// One flush at a time; what comes meanwhile goes into the next one together.
-    fn flush(&mut self, at: usize) {
-        let side = &mut self.sides[at];
-        if side.flushing.is_none() && side.waiting.is_some() {
-            side.flushing = side.waiting.take();
-            self.add(FLUSH, Later::Flushed { at });
+    /// Group commit: one fsync at a time, and writes that arrive meanwhile share the next one.
+    fn flush(&mut self, index: usize) {
+        let state = &mut self.replicas[index];
+        if state.flushing.is_none() && state.waiting.is_some() {
+            state.flushing = state.waiting.take();
+            self.schedule(FSYNC_LATENCY_NS, ScheduledEvent::Flushed { index });
         }
     }
 
-    /// Runs until something concerns the caller, or until a moment.
-    pub(super) fn run(&mut self, until: u64) -> Step {
+    /// Runs until there is something for the caller, or until `until`.
+    pub(super) fn run(&mut self, until: u64) -> RunResult {
         loop {
-            if let Some(said) = self.said.pop_front() {
-                return Step::Said(said);
+            if let Some(output) = self.outputs.pop_front() {
+                return RunResult::Output(output);
             }
-            let Some(first) = self.later.first_entry().filter(|it| it.key().0 <= until) else {
+            let Some(first) = self.queue.first_entry().filter(|entry| entry.key().0 <= until)
+            else {
                 self.now = until;
-                return Step::Over;
+                return RunResult::Deadline;
             };
             self.now = first.key().0;
             match first.remove() {
-                Later::Arrives { at, from, frame } => {
-                    self.give(at, Input::Peer { link: from, frame: *frame });
+                ScheduledEvent::Frame { index, from, frame } => {
+                    self.handle_input(index, Input::Peer { link: from, frame: *frame });
                 }
-                Later::Flushed { at } => {
-                    if let Some(number) = self.sides[at].flushing.take() {
-                        self.give(at, Input::Persisted(number));
+                ScheduledEvent::Flushed { index } => {
+                    if let Some(number) = self.replicas[index].flushing.take() {
+                        self.handle_input(index, Input::Persisted(number));
                     }
-                    self.flush(at);
+                    self.flush(index);
                 }
-                Later::Encoded { at, snapshot } => self.give(at, Input::Encoded(*snapshot)),
-                Later::Opened { at, opened } => self.give(at, Input::Opened(opened)),
-                Later::Wakes { at } if self.sides[at].wakes_at == self.now => {
-                    self.give(at, Input::Tick);
+                ScheduledEvent::Encoded { index, snapshot } => {
+                    self.handle_input(index, Input::Encoded(*snapshot));
                 }
-                Later::Wakes { .. } => {}
-                Later::Asked { at, client, ask } => {
-                    self.numbers += 1;
-                    let number = self.numbers;
-                    self.give(at, Input::Asked { client, number, ask });
+                ScheduledEvent::Opened { index, opened } => {
+                    self.handle_input(index, Input::Opened(opened));
                 }
-                Later::Member(member) => return Step::Turn(member),
+                ScheduledEvent::Timer { index } if self.replicas[index].wakes_at == self.now => {
+                    self.handle_input(index, Input::Tick);
+                }
+                ScheduledEvent::Timer { .. } => {}
+                ScheduledEvent::Request { index, client, request } => {
+                    self.next_request += 1;
+                    let number = self.next_request;
+                    self.handle_input(index, Input::Asked { client, number, ask: request });
+                }
+                ScheduledEvent::Member(member) => return RunResult::MemberTimer(member),
             }
         }
     }
 
-    /// What was used so far.
+    /// Resource usage so far.
     pub(super) fn used(&self) -> Usage {
         let mut used = self.used.clone();
-        for (cpu, side) in used.cpu.iter_mut().zip(&self.sides) {
-            *cpu = side.cpu;
+        for (cpu, state) in used.cpu.iter_mut().zip(&self.replicas) {
+            *cpu = state.cpu;
         }
         used
     }

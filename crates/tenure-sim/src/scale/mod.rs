@@ -1,62 +1,60 @@
-//! Many sessions on a healthy cluster: what grows with their number.
+//! Measures how cost grows with the number of sessions on a healthy cluster.
 //!
-//! Five real replicas in virtual time, on a network and disks that are always the same; around
-//! them members, each of which renews all its sessions in one question a quarter of a ttl. What
-//! is counted is the work of the replicas: processor time of the host, frames and bytes between
-//! them. Sockets, system calls and the members' own work are not in it, so it is *simulated*: it
-//! shows growth, and a lower bound of the cost. How much virtual time something takes says what
-//! waiting and round trips it needs; the processor is infinitely fast there.
+//! Five real replicas run in virtual time, with constant network and disk latency. Each member
+//! renews all its sessions in one request every quarter TTL. Only the replicas' work is measured:
+//! host CPU time, and the frames and bytes between them. Sockets, system calls and the members' own
+//! work are excluded, so the *simulated* results show growth and a lower bound on cost. Virtual
+//! time reflects only waits and round trips, as if the CPU were infinitely fast.
 
 mod cluster;
-mod crowd;
+mod workload;
 
 use std::time::Duration;
 
 use serde::Serialize;
 
-pub use crowd::scale;
+pub use workload::run_scale;
 
-/// How many, and for how long.
+/// Size and duration of a scale run.
 #[derive(Debug, Clone, Copy)]
-pub struct Size {
-    /// Sessions, each of a process of its own; two of them contend for each election, so it is
-    /// rounded down to an even number.
+pub struct ScaleConfig {
+    /// Number of sessions, one per process. Rounded down to an even number, because two contend for
+    /// each election.
     pub sessions: u32,
-    /// Elections: one for every two sessions at least.
+    /// Number of elections; at least one per two sessions.
     pub elections: u32,
     /// Members that renew them; rounded down to a multiple of ten, of which one tenth dies.
     pub members: u32,
-    /// Length of the leases.
+    /// Lease TTL.
     pub ttl: Duration,
-    /// Virtual time at rest that is measured.
-    pub rest: Duration,
+    /// Virtual duration of the idle phase.
+    pub idle: Duration,
 }
 
-/// How the machine that runs this is asked for what its own figures are. Nothing in a run follows
-/// from the answers.
+/// Reads the host's resource usage. The readings do not influence a run.
 #[derive(Debug, Clone, Copy)]
-pub struct Meter {
-    /// Processor time of this thread so far.
+pub struct ResourceMeter {
+    /// CPU time of this thread so far.
     pub cpu: fn() -> Duration,
     /// Memory of this process now, in bytes.
     pub resident: fn() -> u64,
 }
 
-/// What one part of a run took. Shares are of virtual time: 100 ms of processor in a second is
-/// ten percent of a core like this host's.
+/// The cost of one phase of a run. Utilisation is relative to virtual time: 100 ms of CPU per
+/// second is ten percent of one of this host's cores.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Part {
+pub struct PhaseStats {
     /// `open and contend`, `at rest`, ...
     pub name: &'static str,
-    /// What was to be done: wishes, renewals of a session, elections to be granted again.
+    /// Number of operations: write requests, session renewals or failovers.
     pub operations: u64,
     /// Virtual time, in milliseconds.
     pub virtual_ms: f64,
-    /// Processor time of the replica that leads, in milliseconds.
+    /// CPU time of the leading replica, in milliseconds.
     pub leader_cpu_ms: f64,
-    /// The mean of the others.
+    /// Mean CPU time of the followers, in milliseconds.
     pub follower_cpu_ms: f64,
-    /// Processor time of all for turning frames into bytes, in milliseconds.
+    /// Total CPU time spent encoding frames, in milliseconds.
     pub encoding_cpu_ms: f64,
     /// Frames between replicas.
     pub frames: u64,
@@ -66,19 +64,19 @@ pub struct Part {
     pub entries: u64,
 }
 
-impl Part {
-    /// Processor time of all five for one operation, in microseconds.
+impl PhaseStats {
+    /// CPU time of all five replicas per operation, in microseconds.
     #[must_use]
-    pub fn cpu_us_each(&self) -> f64 {
-        let all = self.leader_cpu_ms + 4.0 * self.follower_cpu_ms + self.encoding_cpu_ms;
-        all * 1000.0 / (self.operations as f64).max(1.0)
+    pub fn cpu_us_per_op(&self) -> f64 {
+        let total_ms = self.leader_cpu_ms + 4.0 * self.follower_cpu_ms + self.encoding_cpu_ms;
+        total_ms * 1000.0 / (self.operations as f64).max(1.0)
     }
 }
 
-/// What one size showed.
+/// The results for one size.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Grown {
-    /// Always true: no figure of this is of a real cluster.
+pub struct ScaleResult {
+    /// Always true: these numbers do not come from a real cluster.
     pub simulated: bool,
     /// Sessions.
     pub sessions: u32,
@@ -86,10 +84,10 @@ pub struct Grown {
     pub elections: u32,
     /// Members that renew them.
     pub members: u32,
-    /// Memory of one replica for all that, in bytes: what the process grew by, divided by five.
+    /// Memory per replica in bytes: the growth of the process, divided by five.
     pub memory: u64,
     /// The state of one replica as a snapshot, in bytes.
     pub snapshot: u64,
-    /// The parts, in order.
-    pub parts: Vec<Part>,
+    /// The phases, in order.
+    pub parts: Vec<PhaseStats>,
 }

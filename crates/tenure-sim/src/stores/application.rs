@@ -1,44 +1,48 @@
-//! What the applications of the candidates do, and the resource that they write to.
+//! The candidates' simulated applications, and the resource that they write to.
 
 use tenure_core::{ElectionName, Token, Value, candidate::Notice, ledger::Standing};
 
 use super::{
     StoreMutant,
-    world::{Act, Event, MS, Mail, World},
+    world::{AppAction, Event, MS, ProcessInput, World},
 };
 use crate::{event::Write, faults::Kind};
 
 impl World {
-    pub(super) fn begin_application(&mut self, at: usize) {
+    pub(super) fn start_application(&mut self, index: usize) {
         for election in self.elections.clone() {
-            let wait = self.chance.below(100 * MS);
-            self.plan(at, wait, Act::Campaign(election));
+            let delay = self.rng.below(100 * MS);
+            self.schedule_action(index, delay, AppAction::Campaign(election));
         }
     }
 
-    fn plan(&mut self, at: usize, wait: u64, act: Act) {
-        let life = self.processes[at].life;
-        self.after(wait, Event::Mail { to: at, life, mail: Mail::Act(act) });
+    fn schedule_action(&mut self, index: usize, delay: u64, action: AppAction) {
+        let generation = self.processes[index].generation;
+        self.schedule(
+            delay,
+            Event::Deliver { to: index, generation, input: ProcessInput::AppAction(action) },
+        );
     }
 
-    pub(super) fn act(&mut self, at: usize, act: Act) {
-        let now = self.moment(at);
+    pub(super) fn act(&mut self, index: usize, act: AppAction) {
+        let now = self.moment(index);
         match act {
-            Act::Campaign(election) => {
-                let process = &mut self.processes[at];
-                process.registrar.follow(&election, now);
-                let (id, value) = (process.candidate.clone(), Value::default());
+            AppAction::Campaign(election) => {
+                let process = &mut self.processes[index];
+                process.adapter.follow(&election, now);
+                let id = process.candidate.clone();
+                let value = Value::default();
                 process.contender.campaign(election, id, value, Standing::default(), now);
             }
-            Act::Finish(election, token) => self.finish(at, &election, token),
-            Act::Write(election, token) => self.write(at, election, token),
+            AppAction::Finish(election, token) => self.finish_work(index, &election, token),
+            AppAction::Write(election, token) => self.write(index, election, token),
         }
     }
 
     /// The work of a tenure has stopped.
-    fn finish(&mut self, at: usize, election: &ElectionName, token: Token) {
-        let now = self.moment(at);
-        let process = &mut self.processes[at];
+    fn finish_work(&mut self, index: usize, election: &ElectionName, token: Token) {
+        let now = self.moment(index);
+        let process = &mut self.processes[index];
         if process.holds.get(election).is_none_or(|(held, _)| *held != token) {
             return;
         }
@@ -52,72 +56,73 @@ impl World {
         }
     }
 
-    pub(super) fn told(&mut self, at: usize, notice: Notice) {
-        self.trace.line(self.now, || format!("p{at}: {notice:?}"));
+    pub(super) fn on_notice(&mut self, index: usize, notice: Notice) {
+        self.trace.line(self.now, || format!("p{index}: {notice:?}"));
         match notice {
-            Notice::Elected { election, token } => self.elected(at, election, token),
+            Notice::Elected { election, token } => self.on_elected(index, election, token),
             Notice::Waiting { .. } => {}
             Notice::HandoverAsked { election, token } | Notice::Lost { election, token, .. } => {
-                if let Some((_, leading)) = self.processes[at].holds.get_mut(&election) {
+                if let Some((_, leading)) = self.processes[index].holds.get_mut(&election) {
                     *leading = false;
                 }
-                let wait = self.chance.below(self.odds.late_stop);
-                self.plan(at, wait, Act::Finish(election, token));
+                let delay = self.rng.below(self.faults.late_stop);
+                self.schedule_action(index, delay, AppAction::Finish(election, token));
             }
             Notice::Left { election } | Notice::Refused { election, .. } => {
-                // Some have had enough of this election but go on with the other, under the same
-                // session; the first never does, so that one is left to lead.
-                let quits = at > 0 && self.elections.len() > 1 && !self.calm;
-                if quits && self.chance.percent(15) {
+                // Some processes quit this election but stay in the other, under the same session.
+                // The first process never quits, so a candidate always remains.
+                let quits = index > 0 && self.elections.len() > 1 && !self.faults_stopped;
+                if quits && self.rng.percent(15) {
                     return self.counts.add(Kind::QuitStore);
                 }
-                let wait = self.chance.below(self.ttl_ns());
-                self.plan(at, wait, Act::Campaign(election));
+                let delay = self.rng.below(self.ttl_ns());
+                self.schedule_action(index, delay, AppAction::Campaign(election));
             }
         }
     }
 
-    fn elected(&mut self, at: usize, election: ElectionName, token: Token) {
-        let process = &mut self.processes[at];
+    fn on_elected(&mut self, index: usize, election: ElectionName, token: Token) {
+        let process = &mut self.processes[index];
         process.holds.insert(election.clone(), (token, true));
         process.working.insert(election.clone(), token);
         let incarnation = process.incarnation;
         if let Some(since) = self.vacated.remove(&election) {
             self.longest_failover = self.longest_failover.max(self.now - since);
         }
-        // What a store forgot may be told after what came in its place.
-        if !self.is_excused() {
-            self.law.tokens.led(self.now, &election, token, incarnation);
+        // A grant that the store rolled back may be delivered after the one that replaced it.
+        if !self.in_rollback_grace() {
+            self.invariants.tokens.on_elected(self.now, &election, token, incarnation);
         }
-        self.plan(at, MS, Act::Write(election.clone(), token));
-        if !self.calm && self.chance.permille(self.odds.resigns) {
-            let wait = self.chance.below(3 * self.ttl_ns());
-            self.plan(at, wait, Act::Finish(election, token));
+        self.schedule_action(index, MS, AppAction::Write(election.clone(), token));
+        if !self.faults_stopped && self.rng.permille(self.faults.resigns) {
+            let delay = self.rng.below(3 * self.ttl_ns());
+            self.schedule_action(index, delay, AppAction::Finish(election, token));
         }
     }
 
-    /// The application checks its leadership, then writes; between the two anything may pass.
-    fn write(&mut self, at: usize, election: ElectionName, token: Token) {
-        if self.processes[at].working.get(&election) != Some(&token) {
+    /// The application checks its leadership, then writes. Any delay is possible in between.
+    fn write(&mut self, index: usize, election: ElectionName, token: Token) {
+        if self.processes[index].working.get(&election) != Some(&token) {
             return;
         }
-        let next = self.ttl_ns() / 4 + self.chance.below(self.ttl_ns() / 4);
-        self.plan(at, next, Act::Write(election.clone(), token));
-        if self.believes(at, &election) {
-            let late = MS + self.chance.below(self.odds.late_write);
-            let process = self.processes[at].incarnation;
-            self.after(late, Event::Write(Write { election, token, process }));
+        let next = self.ttl_ns() / 4 + self.rng.below(self.ttl_ns() / 4);
+        self.schedule_action(index, next, AppAction::Write(election.clone(), token));
+        if self.acts_as_leader(index, &election) {
+            let late = MS + self.rng.below(self.faults.late_write);
+            let process = self.processes[index].incarnation;
+            self.schedule(late, Event::Write(Write { election, token, process }));
         }
     }
 
-    pub(super) fn write_arrives(&mut self, write: &Write) {
+    pub(super) fn on_resource_write(&mut self, write: &Write) {
         let highest = self.resources.entry(write.election.clone()).or_default();
         let accepted = write.token >= *highest || self.mutant == Some(StoreMutant::GateOpen);
         *highest = (*highest).max(write.token);
-        self.trace.note(&[3, self.now, write.token.get(), u64::from(accepted)]);
-        match accepted {
-            true => self.law.fence.accepted(self.now, write),
-            false => self.law.fence.refused += 1,
+        self.trace.mix(&[3, self.now, write.token.get(), u64::from(accepted)]);
+        if accepted {
+            self.invariants.fence.on_accepted(self.now, write);
+        } else {
+            self.invariants.fence.refused += 1;
         }
     }
 }

@@ -1,43 +1,43 @@
-//! The contender and the registrar against stores that know only leases, each with a weakness
-//! that real ones have. The same invariants as over a quorum; what a store cannot promise is
-//! said by [`Store::one_holder`] and is the only thing that is not asked of it.
+//! Runs the contender and the store adapter against lease-only stores, each with a weakness found
+//! in real ones. The invariants are the same as for the quorum, except as described at
+//! [`Store::guarantees_one_holder`].
 
 mod application;
+mod cas;
+mod inject;
 mod model;
 mod mutant;
 mod process;
-mod swaps;
-mod trouble;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::{Outcome, run::judged};
+use crate::{RunOutcome, run::split_result};
 pub use mutant::StoreMutant;
 use world::World;
 
-/// A modelled store, by its weakness. All of them are slow at times, lose packets, and fail
-/// over; all count a lease as no longer than its ttl, by a clock of their own.
+/// A modelled store, named after its weakness. All of them are sometimes slow, lose packets and
+/// fail over. All expire a lease after exactly its TTL on their own clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Store {
-    /// Answers take up to one and a half leases, so they come after the shell gave up on them.
+    /// Responses take up to one and a half TTLs, so they can arrive after the request timed out.
     LateAnswers,
-    /// Questions and answers are lost, and questions arrive twice.
+    /// Requests and responses are lost, and requests are duplicated.
     LostAnswers,
-    /// The clock that ends leases runs at the edge of the bound, and after a failover another
-    /// one does.
+    /// The clock that expires leases runs at the edge of the drift bound, and changes on failover.
     OtherClock,
-    /// Hints of changes are lost for long, or never come.
+    /// Change hints are lost for long periods, or never arrive.
     WatchGaps,
-    /// Holds ride on a session: whatever renews the session renews all of them (etcd,
+    /// Holds are attached to a session, and renewing the session renews all of them (etcd,
     /// `ZooKeeper`).
     SharedLease,
-    /// A failover goes back to an older state (Redis, an asynchronous standby of `PostgreSQL`).
+    /// A failover rolls back to an older state (Redis, an asynchronous standby of `PostgreSQL`).
     Forgets,
-    /// Everything at once but the last.
+    /// All of the above except `Forgets`.
     Everything,
-    /// The store ends no lease, and only swaps objects on condition, which get annotated and
-    /// deleted (Kubernetes). Its answers, clocks and watches are as bad as those above.
+    /// The store expires no leases and offers only compare-and-swap on objects, which others may
+    /// annotate or delete (Kubernetes). Its responses, clocks and watches have the weaknesses
+    /// above.
     Swaps,
 }
 
@@ -69,17 +69,17 @@ impl Store {
         }
     }
 
-    /// The store of that name.
+    /// Looks up a store by its command-line name.
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|store| store.as_str() == name)
     }
 
-    /// Whether one holder at a time is promised always. A store that forgets grants breaks
-    /// that, for at most a lease and an answer after its failover; then the token at the
-    /// resource is the guard, and it must hold all the same.
+    /// Whether the store always guarantees one holder at a time. A store that loses grants violates
+    /// this for at most one TTL plus one response time after a failover. Fencing at the resource
+    /// must hold even then.
     #[must_use]
-    pub fn one_holder(self) -> bool {
+    pub fn guarantees_one_holder(self) -> bool {
         self != Self::Forgets
     }
 
@@ -92,27 +92,32 @@ impl Store {
     }
 }
 
-/// Runs one seed against one store; with `readable`, the trace is kept.
+/// Runs one seed against one store; with `keep_trace`, the trace is kept.
 #[must_use]
-pub fn run_store(store: Store, seed: u64, mutant: Option<StoreMutant>, readable: bool) -> Outcome {
-    let mut world = World::new(store, seed, mutant, readable);
+pub fn run_store(
+    store: Store,
+    seed: u64,
+    mutant: Option<StoreMutant>,
+    keep_trace: bool,
+) -> RunOutcome {
+    let mut world = World::new(store, seed, mutant, keep_trace);
     let start = world.now;
-    let ended = catch_unwind(AssertUnwindSafe(|| world.run()));
-    let (violation, recovery) = judged(ended, world.now);
-    Outcome {
+    let result = catch_unwind(AssertUnwindSafe(|| world.run()));
+    let (violation, recovery) = split_result(result, world.now);
+    RunOutcome {
         seed,
         violation,
         hash: world.trace.hash(),
         events: world.trace.events(),
         simulated: world.now - start,
         faults: world.counts.clone(),
-        grants: world.law.tokens.grants(),
-        fenced_off: world.law.fence.refused,
+        grants: world.invariants.tokens.grants(),
+        fenced_off: world.invariants.fence.refused,
         failover: world.longest_failover,
         recovery: recovery.unwrap_or(0),
-        bound: world.bound(),
+        bound: world.recovery_bound(),
         trace: world.trace.take_lines(),
-        planted: mutant.map(StoreMutant::as_str),
+        mutant: mutant.map(StoreMutant::as_str),
         store: Some(store.as_str()),
     }
 }

@@ -1,19 +1,19 @@
-//! A store of leases: rows with a holder, a token and an end, and sessions that some of them
-//! hang on. Everything is decided at the receipt, by the store's own clock.
+//! A model of a lease store: rows with a holder, a token and an expiry, optionally attached to
+//! sessions. Each operation is evaluated on receipt, using the store's own clock.
 
 use std::collections::BTreeMap;
 
 use core::time::Duration;
 use tenure_core::{
     ElectionName, Leader, Moment, Revision, SessionId, Token, WallTime,
-    backend::{Bid, Hold, Holding, Report, Step, StoreError},
+    backend::{Bid, Hold, Holding, StoreError, StoreOperation, StoreResponse},
 };
 
 use super::mutant::StoreMutant;
 
-/// Tokens after a failover begin this much higher than those before it could have got to: the
-/// epoch in the high bits that an adapter of such a store needs.
-const EPOCH: u64 = 1 << 32;
+/// Token distance between failover epochs. The adapter of such a store needs an epoch in the high
+/// bits, so that new tokens exceed any issued before the failover.
+const EPOCH_STRIDE: u64 = 1 << 32;
 
 /// The holder of an election, and until when it holds it.
 #[derive(Debug, Clone, Default)]
@@ -22,18 +22,23 @@ struct Row {
     revision: u64,
 }
 
-/// What a change did, for the invariants.
+/// A state change, reported to the invariant checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Change {
-    /// A tenure began, in the place of one whose lease had run out, if any.
-    Granted { election: ElectionName, token: Token, session: SessionId, after: Option<Token> },
-    /// A tenure ended by its holder's word.
+    /// A tenure began, possibly replacing an expired one.
+    Granted {
+        election: ElectionName,
+        token: Token,
+        session: SessionId,
+        expired_token: Option<Token>,
+    },
+    /// The holder released its tenure.
     Released { election: ElectionName, token: Token },
 }
 
 /// The rows and sessions of a store.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Model {
+pub(super) struct LeaseStore {
     rows: BTreeMap<ElectionName, Row>,
     sessions: BTreeMap<SessionId, (Duration, Moment)>,
     counter: u64,
@@ -43,7 +48,7 @@ pub(super) struct Model {
     changes: Vec<Change>,
 }
 
-impl Model {
+impl LeaseStore {
     pub(super) fn new(shared: bool, mutant: Option<StoreMutant>) -> Self {
         Self { shared, mutant, ..Self::default() }
     }
@@ -52,41 +57,47 @@ impl Model {
         std::mem::take(&mut self.changes)
     }
 
-    /// Carries out one step.
-    pub(super) fn run(&mut self, step: Step, now: Moment) -> Result<Report, StoreError> {
+    /// Executes one operation.
+    pub(super) fn run(
+        &mut self,
+        step: StoreOperation,
+        now: Moment,
+    ) -> Result<StoreResponse, StoreError> {
         match step {
-            Step::Open { session, ttl } => {
-                let end = now + self.length(ttl.get());
+            StoreOperation::Open { session, ttl } => {
+                let end = now + self.effective_ttl(ttl.get());
                 self.sessions.insert(session, (ttl.get(), end));
-                Ok(Report::Done)
+                Ok(StoreResponse::Done)
             }
-            Step::Close { session } => {
+            StoreOperation::Close { session } => {
                 self.sessions.remove(&session);
                 let held = self.held_by(session, now);
                 for election in held {
                     self.free(&election);
                 }
-                Ok(Report::Done)
+                Ok(StoreResponse::Done)
             }
-            Step::Acquire(bid) => {
-                self.acquire(bid, now).map(|holding| Report::Stood(vec![holding]))
+            StoreOperation::Acquire(bid) => {
+                self.acquire(bid, now).map(|holding| StoreResponse::Stood(vec![holding]))
             }
-            Step::Withdraw { .. } => Ok(Report::Done),
-            Step::Renew { session, holds } => {
+            StoreOperation::Withdraw { .. } => Ok(StoreResponse::Done),
+            StoreOperation::Renew { session, holds } => {
                 self.extend(session, now)?;
                 let holds = holds.into_iter();
                 let lapsed = holds.filter(|hold| !self.renew(hold, now));
-                Ok(Report::Lapsed(lapsed.map(|hold| hold.election).collect()))
+                Ok(StoreResponse::Lapsed(lapsed.map(|hold| hold.election).collect()))
             }
-            Step::Release { hold, .. } => Ok(Report::Released(self.release(&hold, now))),
-            Step::Look(elections) => {
+            StoreOperation::Release { hold, .. } => {
+                Ok(StoreResponse::Released(self.release(&hold, now)))
+            }
+            StoreOperation::Look(elections) => {
                 let look = |election: &ElectionName| self.holding(election, now);
-                Ok(Report::Stood(elections.iter().map(look).collect()))
+                Ok(StoreResponse::Stood(elections.iter().map(look).collect()))
             }
         }
     }
 
-    fn length(&self, ttl: Duration) -> Duration {
+    fn effective_ttl(&self, ttl: Duration) -> Duration {
         if self.mutant == Some(StoreMutant::ExpiresEarly) { ttl / 2 } else { ttl }
     }
 
@@ -94,24 +105,25 @@ impl Model {
         if !self.shared {
             return Ok(());
         }
-        let length = self.sessions.get(&session).filter(|(_, end)| *end > now);
-        let Some((ttl, _)) = length.copied() else { return Err(StoreError::NoSession { session }) };
-        let end = now + self.length(ttl);
+        let live = self.sessions.get(&session).filter(|(_, end)| *end > now);
+        let Some((ttl, _)) = live.copied() else { return Err(StoreError::NoSession { session }) };
+        let end = now + self.effective_ttl(ttl);
         self.sessions.insert(session, (ttl, end));
         Ok(())
     }
 
-    /// Until when the lease of a row lasts.
-    fn end(&self, session: SessionId, own: Moment) -> Moment {
-        match self.shared {
-            true => self.sessions.get(&session).map_or(Moment::default(), |(_, end)| *end),
-            false => own,
+    /// When a row's lease expires.
+    fn expiry(&self, session: SessionId, row_expiry: Moment) -> Moment {
+        if self.shared {
+            self.sessions.get(&session).map_or(Moment::default(), |(_, end)| *end)
+        } else {
+            row_expiry
         }
     }
 
     fn holder(&self, election: &ElectionName, now: Moment) -> Option<(&Bid, Token, Moment)> {
-        let (bid, token, own) = self.rows.get(election)?.holder.as_ref()?;
-        let end = self.end(bid.session, *own);
+        let (bid, token, row_expiry) = self.rows.get(election)?.holder.as_ref()?;
+        let end = self.expiry(bid.session, *row_expiry);
         (end > now).then_some((bid, *token, end))
     }
 
@@ -125,8 +137,9 @@ impl Model {
 
     fn acquire(&mut self, bid: Bid, now: Moment) -> Result<Holding, StoreError> {
         self.extend(bid.session, now)?;
-        let (election, session) = (bid.election.clone(), bid.session);
-        let end = now + self.length(bid.ttl.get());
+        let election = bid.election.clone();
+        let session = bid.session;
+        let end = now + self.effective_ttl(bid.ttl.get());
         match self.holder(&election, now) {
             Some((held, token, _)) if held.session == session => {
                 let row = self.rows.entry(election.clone()).or_default();
@@ -135,37 +148,38 @@ impl Model {
             Some(_) => {}
             None => {
                 self.counter += 1;
-                let (token, row) = (Token::new(self.counter), self.rows.entry(election.clone()));
+                let token = Token::new(self.counter);
+                let row = self.rows.entry(election.clone());
                 let row = row.or_default();
-                let after = row.holder.take().map(|(_, token, _)| token);
+                let expired_token = row.holder.take().map(|(_, token, _)| token);
                 row.holder = Some((bid, token, end));
                 row.revision = self.counter;
                 let election = election.clone();
-                self.changes.push(Change::Granted { election, token, session, after });
+                self.changes.push(Change::Granted { election, token, session, expired_token });
             }
         }
         Ok(self.holding(&election, now))
     }
 
     fn renew(&mut self, hold: &Hold, now: Moment) -> bool {
-        let end = now + self.length(hold.ttl.get());
+        let end = now + self.effective_ttl(hold.ttl.get());
         let held = self.holder(&hold.election, now);
-        let mine =
+        let is_holder =
             held.is_some_and(|(bid, token, _)| bid.session == hold.session && token == hold.token);
-        if mine && let Some(row) = self.rows.get_mut(&hold.election) {
+        if is_holder && let Some(row) = self.rows.get_mut(&hold.election) {
             row.holder = row.holder.take().map(|(bid, token, _)| (bid, token, end));
         }
-        mine || self.mutant == Some(StoreMutant::RenewsAnything)
+        is_holder || self.mutant == Some(StoreMutant::RenewsAnything)
     }
 
     fn release(&mut self, hold: &Hold, now: Moment) -> bool {
         let held = self.holder(&hold.election, now);
-        let mine =
+        let is_holder =
             held.is_some_and(|(bid, token, _)| bid.session == hold.session && token == hold.token);
-        if mine || self.mutant == Some(StoreMutant::ReleasesAnything) {
+        if is_holder || self.mutant == Some(StoreMutant::ReleasesAnything) {
             self.free(&hold.election);
         }
-        mine
+        is_holder
     }
 
     fn free(&mut self, election: &ElectionName) {
@@ -176,10 +190,10 @@ impl Model {
         self.changes.push(Change::Released { election: election.clone(), token });
     }
 
-    /// Ends what this session holds and its process does not contend for, if the session would keep
-    /// it: what an acquisition got that took effect after its election was left. The adapters of
-    /// such stores see to that.
-    pub(super) fn give_back(
+    /// Releases the session's holds on elections that its process no longer contends for. They come
+    /// from acquisitions that took effect after the election was left, and a shared session would
+    /// keep them alive. Real adapters of such stores do the same.
+    pub(super) fn release_orphans(
         &mut self,
         session: SessionId,
         now: Moment,
@@ -197,7 +211,7 @@ impl Model {
 
     pub(super) fn holding(&self, election: &ElectionName, now: Moment) -> Holding {
         let held = self.holder(election, now);
-        let again = held.as_ref().map(|(.., end)| end.since(now));
+        let remaining = held.as_ref().map(|(.., end)| end.since(now));
         let holder = held.map(|(bid, token, _)| {
             let leader = Leader {
                 id: bid.candidate.clone(),
@@ -209,14 +223,13 @@ impl Model {
             (bid.session, leader)
         });
         let revision = self.rows.get(election).map_or(0, |row| row.revision);
-        Holding { holder, revision: Revision::new(revision), position: 1, again }
+        Holding { holder, revision: Revision::new(revision), position: 1, again: remaining }
     }
 
-    /// Another machine takes over with this state, by a clock of its own: every lease that it
-    /// knows begins again in full.
-    /// `epoch` counts the machines that may have forgotten something; it is what such a store's
-    /// adapter must keep safe, or tokens would be given out twice.
-    pub(super) fn take_over(&mut self, now: Moment, epoch: Option<u64>) {
+    /// Another host takes over with this state and its own clock, and restarts every known lease in
+    /// full. `epoch` counts the failovers that may have lost data. The adapter of such a store must
+    /// persist it, or tokens would be issued twice.
+    pub(super) fn fail_over(&mut self, now: Moment, epoch: Option<u64>) {
         for (ttl, end) in self.sessions.values_mut() {
             *end = now + *ttl;
         }
@@ -230,9 +243,9 @@ impl Model {
             self.sessions.values_mut().for_each(|(_, end)| *end = Moment::default());
         }
         if let Some(epoch) = epoch.filter(|_| self.mutant != Some(StoreMutant::TokensRestart)) {
-            self.counter = epoch * EPOCH;
+            self.counter = epoch * EPOCH_STRIDE;
             for row in self.rows.values_mut() {
-                // What is known of a row may be older than what was told of it.
+                // The row may be older than what clients have already seen.
                 self.counter += 1;
                 row.revision = self.counter;
             }

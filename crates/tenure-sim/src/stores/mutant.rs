@@ -1,52 +1,52 @@
-//! Known bugs of the shell around the registrar, or of a store's adapter.
+//! Mutants of the shell around the store adapter, and of the stores themselves.
 
 use super::Store;
 use crate::mutant::mutants;
 
 mutants! {
-    /// A bug planted in a modelled store or in the shell that talks to it.
+    /// A bug injected in a modelled store or in the shell that talks to it.
     StoreMutant:
     /// The lease counts from the receipt of the acknowledgement.
     CountsFromReceipt = "counts-from-receipt" by "one_holder" | "lease_respected",
-    /// An acknowledgement is taken for that of the latest renewal, whichever it answers.
+    /// Any acknowledgement is attributed to the latest renewal.
     AnswerForAnother = "answer-for-another" by "one_holder" | "lease_respected",
-    /// A renewal without an answer is taken for done.
+    /// A renewal without a response is treated as successful.
     SilenceIsRenewal = "silence-is-renewal" by "one_holder" | "lease_respected",
     /// The holder does not allow for clocks that run at different rates.
     NoDrift = "no-drift" by "one_holder" | "lease_respected",
-    /// The holder allows for its own clock's drift only, though the store adds nothing.
+    /// The holder allows only for its own clock's drift, although the store adds no margin.
     DriftOfOneSide = "drift-of-one-side" by "one_holder" | "lease_respected",
-    /// The store ends leases after half of their length.
+    /// The store expires leases after half their TTL.
     ExpiresEarly = "expires-early" by "one_holder" | "lease_respected",
-    /// A renewal is acknowledged for a tenure that another process has by now.
+    /// A renewal is acknowledged although another process now holds the election.
     RenewsAnything = "renews-anything" by "one_holder" | "lease_respected" | "liveness",
-    /// A release ends the tenure of the present holder.
+    /// A release ends the tenure of whoever is the current holder.
     ReleasesAnything = "releases-anything" by
         "one_holder" | "lease_respected" | "work_stopped",
-    /// Tokens are counted afresh after a failover.
+    /// Token numbering restarts after a failover.
     TokensRestart = "tokens-restart" by "tokens_rise" | "fence",
-    /// A failover hands out what was held before it at once.
+    /// A failover immediately frees all held elections.
     FailoverFreesAll = "failover-frees-all" by "one_holder" | "lease_respected",
-    /// Nothing is asked as long as no hint comes.
+    /// The store is never polled; only hints trigger reads.
     WaitsForHints = "waits-for-hints" by "liveness",
-    /// A write does not name the version on which it rests.
+    /// A write has no version precondition.
     WritesBlindly = "writes-blindly" by "one_holder" | "lease_respected" | "tokens_rise" | "work_stopped",
-    /// A renewal writes the same time as the one before, as by a clock that was set back.
+    /// A renewal writes the same timestamp as the previous one, as if the clock had been set back.
     SameStamp = "same-stamp" by "one_holder" | "lease_respected",
-    /// A judge counts from when it asked, not from when it was answered.
+    /// The expiry tracker counts from when it sent the request instead of when it got the response.
     JudgesFromAsking = "judges-from-asking" by "one_holder" | "lease_respected",
-    /// A renewal is served by a write that left before it was asked for.
+    /// A renewal is satisfied by a write that was sent before the renewal was requested.
     RidesOnOlderWrite = "rides-on-older-write" by "one_holder" | "lease_respected",
-    /// A judge that finds no lease forgets that there was one.
+    /// An expiry tracker that finds no lease forgets that there was one.
     ForgetsDeleted = "forgets-deleted" by "one_holder" | "lease_respected",
-    /// Versions are counted afresh for a lease that is made again.
+    /// Version numbering restarts when a lease is recreated.
     VersionsRestart = "versions-restart" by "tokens_rise" | "fence",
     /// The resource accepts every write.
     GateOpen = "gate-open" by "fence",
 }
 
 impl StoreMutant {
-    /// The store whose weakness brings it to light.
+    /// The store whose weakness exposes this mutant.
     #[must_use]
     pub fn store(self) -> Store {
         match self {

@@ -1,11 +1,11 @@
-//! A process: a real contender, a real registrar, and a shell that feeds them as the facade's
-//! keeper does.
+//! A simulated process: a real contender and store adapter, driven by a shell that mirrors the
+//! library's lease worker.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, Token, View,
-    backend::{Effect, News, Registrar, Report, Step, StoreError},
+    backend::{AdapterEffect, StoreAdapter, StoreError, StoreEvent, StoreOperation, StoreResponse},
     candidate::{Action, Contender, Phase},
     timing::{Drift, Ttl, holder_deadline},
 };
@@ -13,67 +13,67 @@ use tenure_world::Clock;
 
 use super::{
     Store, StoreMutant,
-    swaps::Court,
-    world::{Event, MS, Mail, Request, World},
+    cas::CasClient,
+    world::{Event, MS, ProcessInput, StoreRequest, World},
 };
 use crate::{faults::Kind, trace::hash_bytes};
 
 pub(super) struct Process {
     pub(super) candidate: CandidateId,
     pub(super) clock: Clock,
-    pub(super) life: u32,
+    pub(super) generation: u32,
     pub(super) up: bool,
     pub(super) incarnation: Incarnation,
     pub(super) contender: Contender,
-    pub(super) registrar: Registrar,
-    pub(super) court: Court,
-    /// What the application was granted and has not let go of; true while it leads.
+    pub(super) adapter: StoreAdapter,
+    pub(super) cas: CasClient,
+    /// Tenures granted to the application and not yet released. The flag is true while it leads.
     pub(super) holds: BTreeMap<ElectionName, (Token, bool)>,
     pub(super) working: BTreeMap<ElectionName, Token>,
-    pub(super) follows: BTreeSet<ElectionName>,
+    pub(super) subscriptions: BTreeSet<ElectionName>,
     /// What an observer of this process sees.
     pub(super) views: BTreeMap<ElectionName, Option<Token>>,
     pub(super) paused_until: u64,
     pub(super) cut_until: u64,
-    inbox: VecDeque<Mail>,
+    inbox: VecDeque<ProcessInput>,
     wakes_at: u64,
-    /// Steps without an answer: renewals are told from others.
-    running: BTreeMap<u64, bool>,
+    /// Operations awaiting a response. The value is true for renewals.
+    in_flight: BTreeMap<u64, bool>,
     last_renewal: u64,
-    /// What a shell that counts its lease from the acknowledgement takes for its deadline.
-    careless_until: Moment,
+    /// The deadline used by the mutant that counts the lease from the acknowledgement.
+    mutant_deadline: Moment,
 }
 
 impl Process {
-    pub(super) fn new(at: usize, clock: Clock, ttl: Ttl, drift: Drift) -> Self {
+    pub(super) fn new(index: usize, clock: Clock, ttl: Ttl, drift: Drift) -> Self {
         let incarnation = Incarnation::from_random(0);
         Self {
-            candidate: CandidateId::new(format!("p{at}")).expect("a name of letters"),
+            candidate: CandidateId::new(format!("p{index}")).expect("a name of letters"),
             clock,
-            life: 0,
+            generation: 0,
             up: false,
             incarnation,
             contender: Contender::new(incarnation, ttl, drift),
-            registrar: Registrar::new(ttl),
-            court: Court::default(),
+            adapter: StoreAdapter::new(ttl),
+            cas: CasClient::default(),
             holds: BTreeMap::new(),
             working: BTreeMap::new(),
-            follows: BTreeSet::new(),
+            subscriptions: BTreeSet::new(),
             views: BTreeMap::new(),
             paused_until: 0,
             cut_until: 0,
             inbox: VecDeque::new(),
             wakes_at: u64::MAX,
-            running: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             last_renewal: 0,
-            careless_until: Moment::default(),
+            mutant_deadline: Moment::default(),
         }
     }
 }
 
 impl World {
-    pub(super) fn start(&mut self, at: usize) {
-        if self.processes[at].up {
+    pub(super) fn start(&mut self, index: usize) {
+        if self.processes[index].up {
             return;
         }
         self.incarnations += 1;
@@ -83,255 +83,260 @@ impl World {
             _ => self.drift.of_both_sides(),
         };
         let incarnation = Incarnation::from_random(self.incarnations << 32);
-        let old = &self.processes[at];
-        let (clock, life) = (old.clock, old.life + 1);
-        self.processes[at] = Process {
-            life,
+        let old = &self.processes[index];
+        let clock = old.clock;
+        let generation = old.generation + 1;
+        self.processes[index] = Process {
+            generation,
             up: true,
             incarnation,
             contender: Contender::new(incarnation, self.ttl, drift),
-            ..Process::new(at, clock, self.ttl, drift)
+            ..Process::new(index, clock, self.ttl, drift)
         };
-        self.trace.line(self.now, || format!("p{at} starts as {incarnation}"));
-        self.begin_application(at);
-        self.follow_on(at);
+        self.trace.line(self.now, || format!("p{index} starts as {incarnation}"));
+        self.start_application(index);
+        self.drive(index);
     }
 
-    /// The process ends without a word of its own.
-    pub(super) fn kill(&mut self, at: usize) {
-        let held: Vec<ElectionName> = self.processes[at].holds.keys().cloned().collect();
+    /// Kills the process without a graceful shutdown.
+    pub(super) fn kill(&mut self, index: usize) {
+        let held: Vec<ElectionName> = self.processes[index].holds.keys().cloned().collect();
         for election in held {
-            if self.believes(at, &election) {
+            if self.acts_as_leader(index, &election) {
                 self.vacated.insert(election, self.now);
             }
         }
-        let process = &mut self.processes[at];
+        let process = &mut self.processes[index];
         process.up = false;
-        process.life += 1;
+        process.generation += 1;
         process.paused_until = 0;
         process.holds.clear();
         process.working.clear();
-        process.follows.clear();
-        self.trace.line(self.now, || format!("p{at} dies"));
+        process.subscriptions.clear();
+        self.trace.line(self.now, || format!("p{index} dies"));
     }
 
-    pub(super) fn deliver(&mut self, at: usize, life: u32, mail: Mail) {
-        let process = &mut self.processes[at];
-        if process.life != life || !process.up {
+    pub(super) fn deliver(&mut self, index: usize, generation: u32, input: ProcessInput) {
+        let process = &mut self.processes[index];
+        if process.generation != generation || !process.up {
             return;
         }
         if process.paused_until > self.now {
-            process.inbox.push_back(mail);
+            process.inbox.push_back(input);
             return;
         }
-        self.read(at, mail);
-        self.follow_on(at);
+        self.handle_input(index, input);
+        self.drive(index);
     }
 
-    fn read(&mut self, at: usize, mail: Mail) {
-        let now = self.moment(at);
-        match mail {
-            Mail::Answer(number, result) => {
-                // What was given up on is not read any more.
-                if self.processes[at].running.remove(&number).is_some() {
-                    self.processes[at].registrar.done(number, result, now);
+    fn handle_input(&mut self, index: usize, input: ProcessInput) {
+        let now = self.moment(index);
+        match input {
+            ProcessInput::Response(number, result) => {
+                // Ignore responses to requests that have timed out.
+                if self.processes[index].in_flight.remove(&number).is_some() {
+                    self.processes[index].adapter.done(number, result, now);
                 } else {
                     self.counts.add(Kind::AnswerTooLate);
                 }
             }
-            Mail::TooSlow(number) => {
-                self.processes[at].court.give_up(number);
-                let Some(renewal) = self.processes[at].running.remove(&number) else { return };
-                let lost = StoreError::Unavailable { why: String::from("nothing came in time") };
-                let result = match renewal && self.mutated(StoreMutant::SilenceIsRenewal) {
-                    true => Ok(Report::Lapsed(Vec::new())),
-                    false => Err(lost),
+            ProcessInput::Timeout(number) => {
+                self.processes[index].cas.cancel(number);
+                let Some(renewal) = self.processes[index].in_flight.remove(&number) else { return };
+                let lost = StoreError::Unavailable { why: String::from("the request timed out") };
+                let result = if renewal && self.has_mutant(StoreMutant::SilenceIsRenewal) {
+                    Ok(StoreResponse::Lapsed(Vec::new()))
+                } else {
+                    Err(lost)
                 };
-                self.processes[at].registrar.done(number, result, now);
+                self.processes[index].adapter.done(number, result, now);
             }
-            Mail::Hint(change) => self.processes[at].registrar.changed(change, now),
-            Mail::Swap(tidings) => self.hear_of_swap(at, *tidings),
-            Mail::Act(act) => self.act(at, act),
+            ProcessInput::Hint(change) => self.processes[index].adapter.changed(change, now),
+            ProcessInput::Cas(message) => self.on_cas_message(index, *message),
+            ProcessInput::AppAction(act) => self.act(index, act),
         }
     }
 
-    pub(super) fn resume(&mut self, at: usize, life: u32) {
-        let process = &self.processes[at];
-        if process.life != life || !process.up || process.paused_until > self.now {
+    pub(super) fn resume(&mut self, index: usize, generation: u32) {
+        let process = &self.processes[index];
+        if process.generation != generation || !process.up || process.paused_until > self.now {
             return;
         }
-        self.trace.line(self.now, || format!("p{at} goes on"));
-        let inbox = std::mem::take(&mut self.processes[at].inbox);
-        // Whether a timer or the mail comes first is left to chance.
-        if self.chance.percent(50) {
-            self.follow_on(at);
+        self.trace.line(self.now, || format!("p{index} resumes"));
+        let inbox = std::mem::take(&mut self.processes[index].inbox);
+        // Randomise whether timers or queued inputs are handled first.
+        if self.rng.percent(50) {
+            self.drive(index);
         }
-        for mail in inbox {
-            if self.processes[at].life == life && self.processes[at].up {
-                self.read(at, mail);
-                self.follow_on(at);
+        for input in inbox {
+            if self.processes[index].generation == generation && self.processes[index].up {
+                self.handle_input(index, input);
+                self.drive(index);
             }
         }
-        self.follow_on(at);
+        self.drive(index);
     }
 
-    pub(super) fn wake(&mut self, at: usize, life: u32) {
-        let process = &mut self.processes[at];
-        if process.life != life || !process.up || process.wakes_at != self.now {
+    pub(super) fn wake(&mut self, index: usize, generation: u32) {
+        let process = &mut self.processes[index];
+        if process.generation != generation || !process.up || process.wakes_at != self.now {
             return;
         }
         process.wakes_at = u64::MAX;
         if process.paused_until <= self.now {
-            self.follow_on(at);
+            self.drive(index);
         }
     }
 
-    /// Lets time pass, and does what the two machines ask for until they ask for nothing.
-    pub(super) fn follow_on(&mut self, at: usize) {
-        let now = self.moment(at);
-        let careless = self.processes[at].careless_until;
-        let process = &mut self.processes[at];
+    /// Ticks both state machines and handles their outputs until none are left.
+    pub(super) fn drive(&mut self, index: usize) {
+        let now = self.moment(index);
+        let mutant_deadline = self.processes[index].mutant_deadline;
+        let process = &mut self.processes[index];
         if !process.up {
             return;
         }
-        process.registrar.tick(now);
+        process.adapter.tick(now);
         let expired = process.contender.validity().is_some_and(|(_, until)| until <= now);
-        if !expired || now >= careless {
+        if !expired || now >= mutant_deadline {
             process.contender.tick(now);
         }
         loop {
-            let process = &mut self.processes[at];
+            let process = &mut self.processes[index];
             if let Some(action) = process.contender.poll() {
                 match action {
                     Action::Ask { request, command } => {
-                        process.registrar.ask(request, command, now);
+                        process.adapter.ask(request, command, now);
                     }
                     Action::Renew { session, renewal } => {
                         process.last_renewal = renewal;
-                        process.registrar.renew(session, renewal);
+                        process.adapter.renew(session, renewal);
                     }
-                    Action::Tell(notice) => self.told(at, notice),
+                    Action::Tell(notice) => self.on_notice(index, notice),
                 }
                 continue;
             }
-            let Some(effect) = process.registrar.poll() else { break };
-            self.carry_out(at, effect, now);
+            let Some(effect) = process.adapter.poll() else { break };
+            self.handle_effect(index, effect, now);
         }
         self.check_one_holder();
-        self.arm(at);
+        self.arm_timer(index);
     }
 
-    fn carry_out(&mut self, at: usize, effect: Effect, now: Moment) {
-        let process = &mut self.processes[at];
+    fn handle_effect(&mut self, index: usize, effect: AdapterEffect, now: Moment) {
+        let process = &mut self.processes[index];
         match effect {
-            Effect::Run { number, step } => {
-                let mute = self.mutant == Some(StoreMutant::WaitsForHints);
-                if mute && matches!(step, Step::Look(_)) {
+            AdapterEffect::Run { number, step } => {
+                let skips_polls = self.mutant == Some(StoreMutant::WaitsForHints);
+                if skips_polls && matches!(step, StoreOperation::Look(_)) {
                     return;
                 }
-                process.running.insert(number, matches!(step, Step::Renew { .. }));
-                let life = process.life;
-                let hasty = self.mutant == Some(StoreMutant::SilenceIsRenewal);
-                let patience = if hasty { self.ttl.get() / 8 } else { self.ttl.get() };
-                let timeout = process.clock.when(now + patience) - self.now;
-                let mail = Mail::TooSlow(number);
-                self.after(timeout, Event::Mail { to: at, life, mail });
+                process.in_flight.insert(number, matches!(step, StoreOperation::Renew { .. }));
+                let generation = process.generation;
+                let short_timeout = self.mutant == Some(StoreMutant::SilenceIsRenewal);
+                let request_timeout =
+                    if short_timeout { self.ttl.get() / 8 } else { self.ttl.get() };
+                let timeout = process.clock.when(now + request_timeout) - self.now;
+                let input = ProcessInput::Timeout(number);
+                self.schedule(timeout, Event::Deliver { to: index, generation, input });
                 match self.store {
-                    Store::Swaps => self.begin_errands(at, number, step),
-                    _ => self.send(at, number, Request::Step(step)),
+                    Store::Swaps => self.start_cas_step(index, number, step),
+                    _ => self.send(index, number, StoreRequest::Step(step)),
                 }
             }
-            Effect::Follow(election) => _ = process.follows.insert(election),
-            Effect::Unfollow(election) => _ = process.follows.remove(&election),
-            Effect::Say(news) => self.hear(at, news, now),
+            AdapterEffect::Follow(election) => _ = process.subscriptions.insert(election),
+            AdapterEffect::Unfollow(election) => _ = process.subscriptions.remove(&election),
+            AdapterEffect::Say(event) => self.on_adapter_event(index, event, now),
         }
     }
 
-    fn hear(&mut self, at: usize, news: News, now: Moment) {
-        let latest = self.processes[at].last_renewal;
-        let process = &mut self.processes[at];
-        match news {
-            News::Outcome(request, outcome) => {
-                self.trace.line(self.now, || format!("p{at} is told {outcome:?} on {request}"));
+    fn on_adapter_event(&mut self, index: usize, event: StoreEvent, now: Moment) {
+        let latest = self.processes[index].last_renewal;
+        let process = &mut self.processes[index];
+        match event {
+            StoreEvent::Outcome(request, outcome) => {
+                self.trace
+                    .line(self.now, || format!("p{index} receives {outcome:?} for {request}"));
                 process.contender.answered(request, &outcome, now);
             }
-            News::Renewed(session, renewal) => {
-                let careless = self.mutant == Some(StoreMutant::AnswerForAnother);
-                let renewal = if careless { latest } else { renewal };
+            StoreEvent::Renewed(session, renewal) => {
+                let uses_latest = self.mutant == Some(StoreMutant::AnswerForAnother);
+                let renewal = if uses_latest { latest } else { renewal };
                 process.contender.renewed(session, renewal, now);
                 if self.mutant == Some(StoreMutant::CountsFromReceipt) {
                     let drift = self.drift.of_both_sides();
-                    process.careless_until = holder_deadline(now, self.ttl, drift);
+                    process.mutant_deadline = holder_deadline(now, self.ttl, drift);
                 }
             }
-            News::Gone(session) => process.contender.session_gone(session, now),
-            News::Seen(word) => {
-                let shown = match &word.sighting.view {
+            StoreEvent::Gone(session) => process.contender.session_gone(session, now),
+            StoreEvent::Seen(update) => {
+                let shown = match &update.sighting.view {
                     View::Led(leader) => Some(leader.token),
                     View::Vacant | View::Unknown => None,
                 };
-                process.views.insert(word.election.clone(), shown);
-                let (who, seen_at) = ((at, process.life), word.sighting.revision);
-                self.law.views.saw(self.now, who, &word.election, seen_at);
-                if let Some(seen) = &word.seen {
-                    process.contender.seen(&word.election, seen, now);
+                process.views.insert(update.election.clone(), shown);
+                let observer = (index, process.generation);
+                let seen_at = update.sighting.revision;
+                self.invariants.views.on_observed(self.now, observer, &update.election, seen_at);
+                if let Some(seen) = &update.seen {
+                    process.contender.seen(&update.election, seen, now);
                 }
-                let name = hash_bytes(word.election.as_str().as_bytes());
-                let revision = word.sighting.revision.get();
-                self.trace.note(&[2, self.now, at as u64, name, revision]);
+                let name = hash_bytes(update.election.as_str().as_bytes());
+                let revision = update.sighting.revision.get();
+                self.trace.mix(&[2, self.now, index as u64, name, revision]);
             }
         }
     }
 
-    fn arm(&mut self, at: usize) {
-        let now = self.moment(at);
-        let process = &self.processes[at];
+    fn arm_timer(&mut self, index: usize) {
+        let now = self.moment(index);
+        let process = &self.processes[index];
         let deadlines = process.contender.next_deadline().into_iter();
-        let deadlines = deadlines.chain(process.registrar.next_deadline());
+        let deadlines = deadlines.chain(process.adapter.next_deadline());
         let Some(next) = deadlines.min() else { return };
         let next = next.max(now);
         let expired = process.contender.validity().is_some_and(|(_, until)| until <= next);
-        let next = if expired { next.max(process.careless_until) } else { next };
+        let next = if expired { next.max(process.mutant_deadline) } else { next };
         let due = process.clock.when(next).max(self.now + 1);
         if due < process.wakes_at {
-            self.processes[at].wakes_at = due;
-            let life = self.processes[at].life;
-            self.after(due - self.now, Event::Wake { who: at, life });
+            self.processes[index].wakes_at = due;
+            let generation = self.processes[index].generation;
+            self.schedule(due - self.now, Event::Wake { process: index, generation });
         }
     }
 
-    /// The clock was set to another rate: a process that lives by it wakes at another time.
-    pub(super) fn re_arm(&mut self, at: usize) {
-        self.processes[at].wakes_at = self.now + MS;
-        let life = self.processes[at].life;
-        self.after(MS, Event::Wake { who: at, life });
+    /// Resets the timer after the process's clock changed its rate.
+    pub(super) fn rearm_timer(&mut self, index: usize) {
+        self.processes[index].wakes_at = self.now + MS;
+        let generation = self.processes[index].generation;
+        self.schedule(MS, Event::Wake { process: index, generation });
     }
 
-    pub(super) fn believes(&self, at: usize, election: &ElectionName) -> bool {
-        let process = &self.processes[at];
+    pub(super) fn acts_as_leader(&self, index: usize, election: &ElectionName) -> bool {
+        let process = &self.processes[index];
         let until = process.contender.validity().map_or(Moment::default(), |(_, until)| until);
         process.up
             && process.contender.phase(election) == Phase::Leading
-            && self.moment(at) < until.max(process.careless_until)
+            && self.moment(index) < until.max(process.mutant_deadline)
     }
 
-    /// The processes that may act as leaders now, by true time and their own deadlines.
-    pub(super) fn believers(&self) -> Vec<(ElectionName, usize, Token)> {
-        let mut believers = Vec::new();
-        for (at, process) in self.processes.iter().enumerate() {
+    /// The processes whose lease is valid locally at the current true time.
+    pub(super) fn active_leaders(&self) -> Vec<(ElectionName, usize, Token)> {
+        let mut active_leaders = Vec::new();
+        for (index, process) in self.processes.iter().enumerate() {
             for (election, (token, _)) in &process.holds {
-                if self.believes(at, election) {
-                    believers.push((election.clone(), at, *token));
+                if self.acts_as_leader(index, election) {
+                    active_leaders.push((election.clone(), index, *token));
                 }
             }
         }
-        believers
+        active_leaders
     }
 
     fn check_one_holder(&mut self) {
-        let believers = self.believers();
-        if !self.is_excused() {
-            self.law.holder.check(self.now, &believers);
+        let active_leaders = self.active_leaders();
+        if !self.in_rollback_grace() {
+            self.invariants.one_holder.check(self.now, &active_leaders);
         }
     }
 }

@@ -1,112 +1,112 @@
-//! True time, one store, and the processes that contend over it.
+//! The simulation of one modelled store and the processes that contend on it.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use tenure_core::{
     ElectionName, Moment, Token,
-    backend::{Change as Hint, Report, Step, StoreError},
+    backend::{Change as Hint, StoreError, StoreOperation, StoreResponse},
     candidate::Phase,
     ledger::EndReason,
     timing::{Drift, Ttl},
 };
-use tenure_world::{Chance, Clock, Schedule};
+use tenure_world::{Clock, Rng, Schedule};
 
 use super::{
     Store, StoreMutant,
-    model::{Change, Model},
+    cas::{CasMessage, CasRequest, CasStore},
+    model::{Change, LeaseStore},
     process::Process,
-    swaps::{Objects, Question, Tidings},
 };
 use crate::{
     event::Write,
-    faults::{Counts, Kind},
-    invariants::{Law, Violation},
+    faults::{FaultCounts, Kind},
+    invariants::{Invariants, Violation},
     trace::Trace,
 };
 
 pub(super) const MS: u64 = 1_000_000;
-/// A run has some thousand events; one with more than this goes in circles.
-const MOST_EVENTS: u64 = 500_000;
-/// How much of the past a failover may go back to, in states.
-const REMEMBERED: usize = 64;
+/// A normal run has a few thousand events; one that exceeds this limit is livelocked.
+const MAX_EVENTS: u64 = 500_000;
+/// Number of past states kept for a failover to roll back to.
+const MAX_ROLLBACK_STATES: usize = 64;
 
-/// What happens at a process; while it is paused these wait in the order they came.
+/// An input to a process. Inputs queue in arrival order while the process is paused.
 #[derive(Debug)]
-pub(super) enum Mail {
-    Answer(u64, Result<Report, StoreError>),
-    TooSlow(u64),
+pub(super) enum ProcessInput {
+    Response(u64, Result<StoreResponse, StoreError>),
+    Timeout(u64),
     Hint(Hint),
-    Swap(Box<Tidings>),
-    Act(Act),
+    Cas(Box<CasMessage>),
+    AppAction(AppAction),
 }
 
-/// What an application does.
+/// An action of the simulated application.
 #[derive(Debug)]
-pub(super) enum Act {
+pub(super) enum AppAction {
     Campaign(ElectionName),
     Finish(ElectionName, Token),
     Write(ElectionName, Token),
 }
 
-/// What a store is asked.
+/// A request to the store.
 #[derive(Debug, Clone)]
-pub(super) enum Request {
-    Step(Step),
-    Swap(Question),
+pub(super) enum StoreRequest {
+    Step(StoreOperation),
+    Cas(CasRequest),
 }
 
 #[derive(Debug)]
 pub(super) enum Event {
-    Ask { from: usize, life: u32, number: u64, step: Request },
-    Mail { to: usize, life: u32, mail: Mail },
-    Wake { who: usize, life: u32 },
-    Resume { who: usize, life: u32 },
+    Request { from: usize, generation: u32, number: u64, step: StoreRequest },
+    Deliver { to: usize, generation: u32, input: ProcessInput },
+    Wake { process: usize, generation: u32 },
+    Resume { process: usize, generation: u32 },
     Start(usize),
     Write(Write),
     Failover,
     StoreBack,
-    Trouble,
+    InjectFault,
 }
 
-/// How bad this run's store and network are.
+/// Fault probabilities and delays for this run's store and network.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Odds {
+pub(super) struct StoreFaultConfig {
     pub(super) latency: u64,
     pub(super) late: u32,
     pub(super) lost: u32,
-    pub(super) twice: u32,
+    pub(super) duplicated: u32,
     pub(super) resigns: u32,
     pub(super) late_stop: u64,
     pub(super) late_write: u64,
-    pub(super) trouble_every: u64,
+    pub(super) fault_interval: u64,
 }
 
 pub(super) struct World {
     pub(super) store: Store,
     pub(super) mutant: Option<StoreMutant>,
-    pub(super) chance: Chance,
+    pub(super) rng: Rng,
     pub(super) now: u64,
     queue: Schedule<Event>,
     pub(super) elections: Vec<ElectionName>,
     pub(super) ttl: Ttl,
     pub(super) drift: Drift,
     pub(super) drift_ppm: i64,
-    pub(super) odds: Odds,
-    pub(super) calm: bool,
-    model: Model,
-    pub(super) objects: Objects,
-    past: VecDeque<Model>,
+    pub(super) faults: StoreFaultConfig,
+    pub(super) faults_stopped: bool,
+    model: LeaseStore,
+    pub(super) objects: CasStore,
+    history: VecDeque<LeaseStore>,
     epoch: u64,
     pub(super) clock: Clock,
     pub(super) store_up: bool,
-    /// When the store last went back to an older state.
-    pub(super) forgot_at: Option<u64>,
+    /// When the store last rolled back to an older state.
+    pub(super) rolled_back_at: Option<u64>,
     /// Until when hints are lost.
     pub(super) gap_until: u64,
     pub(super) processes: Vec<Process>,
     pub(super) resources: BTreeMap<ElectionName, Token>,
-    pub(super) law: Law,
-    pub(super) counts: Counts,
+    pub(super) invariants: Invariants,
+    pub(super) counts: FaultCounts,
     pub(super) trace: Trace,
     pub(super) incarnations: u64,
     pub(super) vacated: BTreeMap<ElectionName, u64>,
@@ -118,27 +118,27 @@ impl World {
         store: Store,
         seed: u64,
         mutant: Option<StoreMutant>,
-        readable: bool,
+        keep_trace: bool,
     ) -> Self {
-        let mut chance = Chance::new(seed ^ 0x7374_6f72_6573);
-        let ttl_ms = chance.pick(&[100, 300, 1000, 1000, 3000]);
-        let drift_ppm = chance.pick(&[1_000, 10_000, 10_000, 50_000]);
-        let late = if store.has(Store::LateAnswers) { chance.pick(&[100, 300]) } else { 0 };
+        let mut rng = Rng::new(seed ^ 0x7374_6f72_6573);
+        let ttl_ms = rng.pick(&[100, 300, 1000, 1000, 3000]);
+        let drift_ppm = rng.pick(&[1_000, 10_000, 10_000, 50_000]);
+        let late = if store.has(Store::LateAnswers) { rng.pick(&[100, 300]) } else { 0 };
         let lossy = store.has(Store::LostAnswers);
-        let odds = Odds {
-            latency: chance.pick(&[200_000, MS, 10 * MS]),
+        let faults = StoreFaultConfig {
+            latency: rng.pick(&[200_000, MS, 10 * MS]),
             late,
-            lost: if lossy { chance.pick(&[50, 200]) } else { 2 },
-            twice: if lossy { chance.pick(&[50, 200]) } else { 0 },
-            resigns: chance.pick(&[0, 300, 700]),
-            late_stop: chance.pick(&[1, 50, 500, 3000]) * MS,
-            late_write: chance.pick(&[1, 50, 500, 5000]) * MS,
-            trouble_every: chance.pick(&[300, 1000, 2000]) * MS,
+            lost: if lossy { rng.pick(&[50, 200]) } else { 2 },
+            duplicated: if lossy { rng.pick(&[50, 200]) } else { 0 },
+            resigns: rng.pick(&[0, 300, 700]),
+            late_stop: rng.pick(&[1, 50, 500, 3000]) * MS,
+            late_write: rng.pick(&[1, 50, 500, 5000]) * MS,
+            fault_interval: rng.pick(&[300, 1000, 2000]) * MS,
         };
-        let names = ["x", "y"].into_iter().take(chance.pick(&[1, 2]));
+        let names = ["x", "y"].into_iter().take(rng.pick(&[1, 2]));
         let elections: Vec<ElectionName> =
             names.map(|name| ElectionName::new(name).expect("a name of letters")).collect();
-        let model = Model::new(store.has(Store::SharedLease), mutant);
+        let model = LeaseStore::new(store.has(Store::SharedLease), mutant);
         let mut world = Self {
             store,
             mutant,
@@ -148,52 +148,53 @@ impl World {
             ttl: Ttl::try_from(ttl_ms).expect("a ttl in range"),
             drift: Drift::from_ppm(drift_ppm),
             drift_ppm: i64::from(drift_ppm),
-            odds,
-            calm: false,
+            faults,
+            faults_stopped: false,
             model,
-            objects: Objects::default(),
-            past: VecDeque::new(),
+            objects: CasStore::default(),
+            history: VecDeque::new(),
             epoch: 0,
             clock: Clock::new(0, 0, 0),
             store_up: true,
-            forgot_at: None,
+            rolled_back_at: None,
             gap_until: 0,
             processes: Vec::new(),
             resources: BTreeMap::new(),
-            law: Law::new(false),
-            counts: Counts::default(),
-            trace: Trace::new(readable),
+            invariants: Invariants::new(false),
+            counts: FaultCounts::default(),
+            trace: Trace::new(keep_trace),
             incarnations: 0,
             vacated: BTreeMap::new(),
             longest_failover: 0,
-            chance,
+            rng,
         };
-        world.law.tokens.is_per_election = store == Store::Swaps;
-        world.clock = world.drawn_clock();
-        for at in 0..world.chance.pick(&[2, 3, 3]) {
-            let clock = world.drawn_clock();
-            world.processes.push(Process::new(at, clock, world.ttl, world.drift));
-            let wait = world.chance.below(200 * MS);
-            world.after(wait, Event::Start(at));
+        world.invariants.tokens.is_per_election = store == Store::Swaps;
+        world.clock = world.random_clock();
+        for index in 0..world.rng.pick(&[2, 3, 3]) {
+            let clock = world.random_clock();
+            world.processes.push(Process::new(index, clock, world.ttl, world.drift));
+            let delay = world.rng.below(200 * MS);
+            world.schedule(delay, Event::Start(index));
         }
-        let first = world.odds.trouble_every;
-        world.after(first, Event::Trouble);
+        let first = world.faults.fault_interval;
+        world.schedule(first, Event::InjectFault);
         world
     }
 
-    pub(super) fn drawn_clock(&mut self) -> Clock {
+    pub(super) fn random_clock(&mut self) -> Clock {
         let worst = self.drift_ppm - 50;
         let at_the_edge = self.store.has(Store::OtherClock);
-        let ppm = match at_the_edge {
-            true => self.chance.pick(&[-worst, worst]),
-            false => self.chance.pick(&[-worst, 0, worst]),
+        let ppm = if at_the_edge {
+            self.rng.pick(&[-worst, worst])
+        } else {
+            self.rng.pick(&[-worst, 0, worst])
         };
-        let mut clock = Clock::new(0, self.chance.below(1 << 40), 0);
+        let mut clock = Clock::new(0, self.rng.below(1 << 40), 0);
         clock.set_rate(self.now, ppm);
         clock
     }
 
-    pub(super) fn mutated(&self, mutant: StoreMutant) -> bool {
+    pub(super) fn has_mutant(&self, mutant: StoreMutant) -> bool {
         self.mutant == Some(mutant)
     }
 
@@ -201,235 +202,248 @@ impl World {
         u64::try_from(self.ttl.get().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Time within which every election is led after the faults: a lease that nobody renews
-    /// and its sessions, the slowest stop of work, and a few questions that wait for their
-    /// time-outs.
-    pub(super) fn bound(&self) -> u64 {
+    /// Deadline for every election to have a leader once faults stop. It allows for an unrenewed
+    /// lease and its sessions to expire, the slowest stop of work, and a few request timeouts.
+    pub(super) fn recovery_bound(&self) -> u64 {
         8 * self.ttl_ns() + 3000 * MS + 3000 * MS
     }
 
-    pub(super) fn after(&mut self, wait: u64, event: Event) {
-        self.queue.plan(self.now + wait, event);
+    pub(super) fn schedule(&mut self, delay: u64, event: Event) {
+        self.queue.plan(self.now + delay, event);
     }
 
-    /// Faults for a while, then none. Gives the time until everybody was served.
+    /// Injects faults for a while, then stops. Returns the time until all clients were served.
     pub(super) fn run(&mut self) -> Result<u64, Violation> {
-        let rounds = self.chance.between(10, 20);
+        let rounds = self.rng.between(10, 20);
         self.run_until(self.now + rounds * self.ttl_ns().max(1000 * MS))?;
-        self.calm_down();
+        self.stop_faults();
         let start = self.now;
-        while let Some(why) = self.unserved() {
-            if self.now > start + self.bound() {
-                let why = format!("not served within {} ms: {why}", self.bound() / MS);
-                self.law.liveness.broken(self.now, why);
+        while let Some(message) = self.unserved_reason() {
+            if self.now > start + self.recovery_bound() {
+                let message =
+                    format!("not served within {} ms: {message}", self.recovery_bound() / MS);
+                self.invariants.liveness.record(self.now, message);
             }
             self.run_until(self.now + 20 * MS)?;
         }
-        let took = self.now - start;
+        let elapsed = self.now - start;
         self.run_until(self.now + 4 * self.ttl_ns() + 4000 * MS)?;
         let before = self.leaders();
-        if let Some(why) = self.unserved() {
-            self.law.liveness.unstable(self.now, format!("no longer served: {why}"));
+        if let Some(message) = self.unserved_reason() {
+            self.invariants
+                .liveness
+                .record_unstable(self.now, format!("no longer served: {message}"));
         }
         self.run_until(self.now + 4 * self.ttl_ns())?;
         if before != self.leaders() {
-            let why = format!("{before:?} led, then {:?}, without a fault", self.leaders());
-            self.law.liveness.unstable(self.now, why);
+            let message = format!("{before:?} led, then {:?}, without a fault", self.leaders());
+            self.invariants.liveness.record_unstable(self.now, message);
         }
-        self.law.broken().map_or(Ok(took), Err)
+        self.invariants.first_violation().map_or(Ok(elapsed), Err)
     }
 
     fn run_until(&mut self, end: u64) -> Result<(), Violation> {
-        while let Some((at, event)) = self.queue.next(end) {
-            self.now = at;
-            self.trace.count();
+        while let Some((time, event)) = self.queue.next(end) {
+            self.now = time;
+            self.trace.count_event();
             self.dispatch(event);
-            if self.trace.events() > MOST_EVENTS {
-                self.law.stops.broken(at, format!("no end after {MOST_EVENTS} events"));
+            if self.trace.events() > MAX_EVENTS {
+                self.invariants
+                    .machine_runs
+                    .record(time, format!("still running after {MAX_EVENTS} events"));
             }
-            if let Some(violation) = self.law.broken() {
+            if let Some(violation) = self.invariants.first_violation() {
                 return Err(violation);
             }
         }
         self.now = end;
-        self.law.broken().map_or(Ok(()), Err)
+        self.invariants.first_violation().map_or(Ok(()), Err)
     }
 
     fn dispatch(&mut self, event: Event) {
         match event {
-            Event::Ask { from, life, number, step } => self.asked(from, life, number, step),
-            Event::Mail { to, life, mail } => self.deliver(to, life, mail),
-            Event::Wake { who, life } => self.wake(who, life),
-            Event::Resume { who, life } => self.resume(who, life),
-            Event::Start(who) => self.start(who),
-            Event::Write(write) => self.write_arrives(&write),
+            Event::Request { from, generation, number, step } => {
+                self.handle_request(from, generation, number, step);
+            }
+            Event::Deliver { to, generation, input } => self.deliver(to, generation, input),
+            Event::Wake { process, generation } => self.wake(process, generation),
+            Event::Resume { process, generation } => self.resume(process, generation),
+            Event::Start(process) => self.start(process),
+            Event::Write(write) => self.on_resource_write(&write),
             Event::Failover => self.failover(),
             Event::StoreBack => self.store_up = true,
-            Event::Trouble => self.trouble(),
+            Event::InjectFault => self.inject_fault(),
         }
     }
 
     // The store
 
     pub(super) fn latency(&mut self) -> u64 {
-        let latency = 50_000 + self.chance.below(self.odds.latency);
-        if !self.calm && self.chance.permille(self.odds.late) {
+        let latency = 50_000 + self.rng.below(self.faults.latency);
+        if !self.faults_stopped && self.rng.permille(self.faults.late) {
             self.counts.add(Kind::AnswerLate);
-            return latency + self.chance.below(self.ttl_ns() * 3 / 2);
+            return latency + self.rng.below(self.ttl_ns() * 3 / 2);
         }
         latency
     }
 
-    /// A question leaves a process.
-    pub(super) fn send(&mut self, from: usize, number: u64, step: Request) {
-        let life = self.processes[from].life;
-        if !self.calm && self.chance.permille(self.odds.twice) {
+    /// Sends a request from a process to the store.
+    pub(super) fn send(&mut self, from: usize, number: u64, step: StoreRequest) {
+        let generation = self.processes[from].generation;
+        if !self.faults_stopped && self.rng.permille(self.faults.duplicated) {
             self.counts.add(Kind::AskedTwice);
-            let wait = self.latency() + self.chance.below(2 * self.ttl_ns());
-            self.after(wait, Event::Ask { from, life, number, step: step.clone() });
+            let delay = self.latency() + self.rng.below(2 * self.ttl_ns());
+            self.schedule(delay, Event::Request { from, generation, number, step: step.clone() });
         }
-        if !self.calm && self.chance.permille(self.odds.lost) {
+        if !self.faults_stopped && self.rng.permille(self.faults.lost) {
             self.counts.add(Kind::QuestionLost);
             return;
         }
-        let wait = self.latency();
-        self.after(wait, Event::Ask { from, life, number, step });
+        let delay = self.latency();
+        self.schedule(delay, Event::Request { from, generation, number, step });
     }
 
-    fn asked(&mut self, from: usize, life: u32, number: u64, step: Request) {
+    fn handle_request(&mut self, from: usize, generation: u32, number: u64, step: StoreRequest) {
         if !self.store_up || self.processes[from].cut_until > self.now {
             return;
         }
         let moment = self.clock.at(self.now);
-        self.trace.line(self.now, || format!("the store hears p{from}: {step:?}"));
-        let renews = matches!(step, Request::Step(Step::Renew { .. }));
-        let mail = match step {
-            Request::Step(step) => Mail::Answer(number, self.model.run(step, moment)),
-            Request::Swap(question) => Mail::Swap(self.swap(from, number, question).into()),
+        self.trace.line(self.now, || format!("the store receives from p{from}: {step:?}"));
+        let renews = matches!(step, StoreRequest::Step(StoreOperation::Renew { .. }));
+        let input = match step {
+            StoreRequest::Step(step) => {
+                ProcessInput::Response(number, self.model.run(step, moment))
+            }
+            StoreRequest::Cas(cas_request) => {
+                ProcessInput::Cas(self.handle_cas_request(from, number, cas_request).into())
+            }
         };
         if renews {
-            self.give_back_strays(from, moment);
+            self.release_orphaned_holds(from, moment);
         }
-        self.trace.note(&[1, self.now, from as u64, number]);
-        self.judge();
-        if !self.calm && self.chance.permille(self.odds.lost) {
+        self.trace.mix(&[1, self.now, from as u64, number]);
+        self.process_changes();
+        if !self.faults_stopped && self.rng.permille(self.faults.lost) {
             self.counts.add(Kind::AnswerLost);
             return;
         }
-        let wait = self.latency();
-        self.after(wait, Event::Mail { to: from, life, mail });
+        let delay = self.latency();
+        self.schedule(delay, Event::Deliver { to: from, generation, input });
     }
 
-    /// A process whose session lives looks after what it left behind in the store.
-    fn give_back_strays(&mut self, from: usize, moment: Moment) {
+    /// A process with a live session releases the holds that it no longer wants.
+    fn release_orphaned_holds(&mut self, from: usize, moment: Moment) {
         let process = &self.processes[from];
         let Some((session, _)) = process.contender.validity().filter(|_| process.up) else {
             return;
         };
         let contends =
             |election: &ElectionName| process.contender.phase(election) != Phase::Observing;
-        self.model.give_back(session, moment, contends);
+        self.model.release_orphans(session, moment, contends);
     }
 
-    /// Looks at what the store has done, and sends hints.
-    fn judge(&mut self) {
+    /// Checks the store's changes against the invariants, and sends hints.
+    fn process_changes(&mut self) {
         for change in self.model.take_changes() {
             self.trace.line(self.now, || format!("the store: {change:?}"));
             let election = match change {
-                Change::Granted { election, token, session, after } => {
-                    self.law.granted(self.now, &election, token, session);
+                Change::Granted { election, token, session, expired_token: after } => {
+                    self.invariants.on_grant(self.now, &election, token, session);
                     if let Some(after) = after {
-                        self.ended(&election, after, false);
+                        self.check_ended(&election, after, false);
                     }
                     election
                 }
                 Change::Released { election, token } => {
-                    self.ended(&election, token, true);
+                    self.check_ended(&election, token, true);
                     election
                 }
             };
-            self.hint(&election, || Mail::Hint(Hint::Elections(vec![election.clone()])));
+            self.send_hints(&election, || {
+                ProcessInput::Hint(Hint::Elections(vec![election.clone()]))
+            });
         }
-        if self.past.len() >= REMEMBERED {
-            self.past.pop_front();
+        if self.history.len() >= MAX_ROLLBACK_STATES {
+            self.history.pop_front();
         }
         if self.store == Store::Forgets {
-            self.past.push_back(self.model.clone());
+            self.history.push_back(self.model.clone());
         }
     }
 
-    /// For a lease after a failover that forgot, what it forgot is still believed in.
-    pub(super) fn is_excused(&self) -> bool {
+    /// Whether a rollback happened so recently that lost grants may still be valid locally.
+    pub(super) fn in_rollback_grace(&self) -> bool {
         let grace = 2 * self.ttl_ns() + 100 * MS;
-        self.forgot_at.is_some_and(|at| self.now < at + grace)
+        self.rolled_back_at.is_some_and(|time| self.now < time + grace)
     }
 
-    pub(super) fn ended(&mut self, election: &ElectionName, token: Token, own_word: bool) {
-        for at in 0..self.processes.len() {
-            let process = &self.processes[at];
+    pub(super) fn check_ended(&mut self, election: &ElectionName, token: Token, voluntary: bool) {
+        for index in 0..self.processes.len() {
+            let process = &self.processes[index];
             let held = process.holds.get(election).is_some_and(|(held, _)| *held == token);
-            let reason = if own_word { EndReason::Resigned } else { EndReason::Expired };
-            if held && self.believes(at, election) && !self.is_excused() {
-                self.law.respected.broken(self.now, at, election, token, reason);
+            let reason = if voluntary { EndReason::Resigned } else { EndReason::Expired };
+            if held && self.acts_as_leader(index, election) && !self.in_rollback_grace() {
+                self.invariants.lease_respected.record(self.now, index, election, token, reason);
             }
-            if own_word && process.up && process.working.get(election) == Some(&token) {
-                self.law.stopped.broken(self.now, at, election, token, reason);
+            if voluntary && process.up && process.working.get(election) == Some(&token) {
+                self.invariants.work_stopped.record(self.now, index, election, token, reason);
             }
         }
     }
 
-    pub(super) fn hint(&mut self, election: &ElectionName, mail: impl Fn() -> Mail) {
+    pub(super) fn send_hints(&mut self, election: &ElectionName, input: impl Fn() -> ProcessInput) {
         for to in 0..self.processes.len() {
-            if !self.processes[to].follows.contains(election) {
+            if !self.processes[to].subscriptions.contains(election) {
                 continue;
             }
             if self.gap_until > self.now {
                 self.counts.add(Kind::HintLost);
                 continue;
             }
-            let (wait, life) = (self.latency(), self.processes[to].life);
-            self.after(wait, Event::Mail { to, life, mail: mail() });
+            let delay = self.latency();
+            let generation = self.processes[to].generation;
+            self.schedule(delay, Event::Deliver { to, generation, input: input() });
         }
     }
 
-    /// Another machine takes the store over, by its own clock, perhaps with an older state.
+    /// Fails the store over to a host with its own clock and possibly an older state.
     fn failover(&mut self) {
         self.counts.add(Kind::StoreFailedOver);
         let forgets = self.store == Store::Forgets;
-        if forgets && let Some(back) = self.past.len().checked_sub(1) {
-            let back = self.chance.index(back.min(8) + 1);
-            let older = self.past.len() - 1 - back;
+        if forgets && let Some(back) = self.history.len().checked_sub(1) {
+            let back = self.rng.index(back.min(8) + 1);
+            let older = self.history.len() - 1 - back;
             if back > 0 {
                 self.counts.add(Kind::StoreForgot);
-                self.forgot_at = Some(self.now);
+                self.rolled_back_at = Some(self.now);
             }
-            self.model = self.past[older].clone();
-            self.past.truncate(older + 1);
+            self.model = self.history[older].clone();
+            self.history.truncate(older + 1);
         }
-        self.clock = self.drawn_clock();
+        self.clock = self.random_clock();
         let moment = self.clock.at(self.now);
         self.epoch += 1;
-        self.model.take_over(moment, forgets.then_some(self.epoch));
+        self.model.fail_over(moment, forgets.then_some(self.epoch));
         self.model.take_changes();
-        self.trace.line(self.now, || String::from("another machine takes the store over"));
+        self.trace.line(self.now, || String::from("the store fails over"));
         self.store_up = false;
-        let away = self.chance.below(500 * MS);
-        self.after(away, Event::StoreBack);
+        let downtime = self.rng.below(500 * MS);
+        self.schedule(downtime, Event::StoreBack);
     }
 
     pub(super) fn set_store_rate(&mut self) {
-        let ppm = self.chance.pick(&[-1, 1]) * (self.drift_ppm - 50);
+        let ppm = self.rng.pick(&[-1, 1]) * (self.drift_ppm - 50);
         self.clock.set_rate(self.now, ppm);
     }
 
-    // The end
+    // Liveness checks
 
     pub(super) fn leaders(&self) -> BTreeMap<ElectionName, (usize, Token)> {
-        let believers = self.believers().into_iter();
-        believers.map(|(election, at, token)| (election, (at, token))).collect()
+        let active = self.active_leaders().into_iter();
+        active.map(|(election, index, token)| (election, (index, token))).collect()
     }
 
-    fn unserved(&self) -> Option<String> {
+    fn unserved_reason(&self) -> Option<String> {
         let leaders = self.leaders();
         for election in &self.elections {
             let Some((leader, token)) = leaders.get(election) else {
@@ -441,17 +455,17 @@ impl World {
             if held != Some(*token) {
                 return Some(format!("p{leader} leads {election} with {token}, not {held:?}"));
             }
-            for (at, process) in self.processes.iter().enumerate() {
+            for (index, process) in self.processes.iter().enumerate() {
                 let seen = process.views.get(election).copied().flatten();
                 if seen != Some(*token) {
-                    return Some(format!("p{at} sees {seen:?} for {election}, not {token}"));
+                    return Some(format!("p{index} sees {seen:?} for {election}, not {token}"));
                 }
             }
         }
         None
     }
 
-    pub(super) fn moment(&self, at: usize) -> Moment {
-        self.processes[at].clock.at(self.now)
+    pub(super) fn moment(&self, index: usize) -> Moment {
+        self.processes[index].clock.at(self.now)
     }
 }

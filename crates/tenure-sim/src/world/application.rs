@@ -1,82 +1,83 @@
-//! What the applications of the candidates do, and when they do it late.
+//! The candidates' simulated applications, including their delays.
 
 use tenure_core::{
     ElectionName, Token, Value,
     candidate::{Notice, Phase},
     ledger::{EndReason, Standing},
 };
-use tenure_protocol::wire::{Interest, Question};
+use tenure_protocol::wire::{ClientRequest, Interest};
 
 use super::{
     MS, World,
-    process::{Hold, Role, candidate},
+    process::{HoldState, Role, candidate},
 };
-use crate::{event::Act, faults::Kind, mutant::Mutant};
+use crate::{event::AppAction, faults::Kind, mutant::Mutant};
 
 impl World {
-    pub(crate) fn begin_application(&mut self, at: usize) {
-        match self.processes[at].role {
+    pub(crate) fn start_application(&mut self, index: usize) {
+        match self.processes[index].role {
             Role::Candidate => {
                 for election in self.setup.elections.clone() {
-                    let wait = self.chance.below(200 * MS);
-                    self.plan_act(at, wait, Act::Campaign(election));
+                    let delay = self.rng.below(200 * MS);
+                    self.schedule_action(index, delay, AppAction::Campaign(election));
                 }
             }
             Role::Observer => {
                 for election in self.setup.elections.clone() {
-                    let interest = self.chance.pick(&[Interest::Observes, Interest::Records]);
-                    self.processes[at].line.follow(&election, interest);
+                    let interest = self.rng.pick(&[Interest::Observes, Interest::Records]);
+                    self.processes[index].client.follow(&election, interest);
                 }
-                self.plan_act(at, 300 * MS, Act::Confirm);
+                self.schedule_action(index, 300 * MS, AppAction::Confirm);
             }
             Role::Operator | Role::Relay => {}
         }
     }
 
-    pub(crate) fn act(&mut self, at: usize, act: Act) {
-        let now = self.moment(at);
+    pub(crate) fn act(&mut self, index: usize, act: AppAction) {
+        let now = self.moment(index);
         match act {
-            Act::Campaign(election) if !self.processes[at].closing => {
-                let process = &mut self.processes[at];
+            AppAction::Campaign(election) if !self.processes[index].closing => {
+                let process = &mut self.processes[index];
                 // A program may observe what it contends for.
-                let observes = self.chance.percent(20);
-                process.line.follow(
+                let observes = self.rng.percent(20);
+                process.client.follow(
                     &election,
                     if observes { Interest::Observes } else { Interest::Contends },
                 );
-                let (id, value) = (process.candidate.clone(), Value::default());
+                let id = process.candidate.clone();
+                let value = Value::default();
                 process.contender.campaign(election, id, value, Standing::default(), now);
             }
-            Act::Campaign(_) => {}
-            Act::Finish(election, token, to) => self.finish(at, &election, token, to),
-            Act::Withdraw(election) => {
-                if self.processes[at].contender.phase(&election) == Phase::Waiting {
+            AppAction::Campaign(_) => {}
+            AppAction::Finish(election, token, to) => self.finish_work(index, &election, token, to),
+            AppAction::Withdraw(election) => {
+                if self.processes[index].contender.phase(&election) == Phase::Waiting {
                     self.counts.add(Kind::Withdrew);
-                    self.processes[at].contender.resign(&election, None);
+                    self.processes[index].contender.resign(&election, None);
                 }
             }
-            Act::Write(election, token) => self.write(at, election, token),
-            Act::Close => self.close_application(at),
-            Act::SetTtl(range) => self.set_ttl(at, range),
-            Act::Confirm => {
-                self.ask_once(at, Question::Confirm);
-                let wait = 100 * MS + self.chance.below(500 * MS);
-                self.plan_act(at, wait, Act::Confirm);
+            AppAction::Write(election, token) => self.write(index, election, token),
+            AppAction::Close => self.close_application(index),
+            AppAction::SetTtl(range) => self.set_ttl(index, range),
+            AppAction::Confirm => {
+                self.send_once(index, ClientRequest::Confirm);
+                let delay = 100 * MS + self.rng.below(500 * MS);
+                self.schedule_action(index, delay, AppAction::Confirm);
             }
         }
     }
 
     /// The work of a tenure has stopped.
-    fn finish(
+    fn finish_work(
         &mut self,
-        at: usize,
+        index: usize,
         election: &ElectionName,
         token: Token,
         to: Option<tenure_core::CandidateId>,
     ) {
-        let now = self.moment(at);
-        let early = self.mutated(Mutant::ResignsWhileWorking);
-        let process = &mut self.processes[at];
+        let now = self.moment(index);
+        let early = self.has_mutant(Mutant::ResignsWhileWorking);
+        let process = &mut self.processes[index];
         if process.holds.get(election).is_none_or(|(held, _)| *held != token) {
             return;
         }
@@ -85,93 +86,97 @@ impl World {
             process.working.remove(election);
         }
         match hold {
-            Hold::Leading => {
+            HoldState::Leading => {
                 self.counts.add(if to.is_some() { Kind::Transferred } else { Kind::Resigned });
                 process.contender.resign(election, to);
             }
-            Hold::Stopping => process.contender.stopped(election, now),
+            HoldState::Stopping => process.contender.stopped(election, now),
         }
         if early {
-            self.plan_act(at, 100 * MS, Act::Write(election.clone(), token));
+            self.schedule_action(index, 100 * MS, AppAction::Write(election.clone(), token));
         }
     }
 
-    fn close_application(&mut self, at: usize) {
-        let process = &mut self.processes[at];
+    fn close_application(&mut self, index: usize) {
+        let process = &mut self.processes[index];
         if process.closing {
             return;
         }
-        // Everything stops, then the farewell.
+        // Stop all work before closing the session.
         process.holds.clear();
         process.working.clear();
         process.closing = true;
         process.contender.close();
-        self.trace.line(self.now, || format!("p{at} says farewell"));
+        self.trace.line(self.now, || format!("p{index} shuts down"));
     }
 
-    pub(crate) fn told(&mut self, at: usize, notice: Notice) {
-        self.trace.line(self.now, || format!("p{at}: {notice:?}"));
+    pub(crate) fn on_notice(&mut self, index: usize, notice: Notice) {
+        self.trace.line(self.now, || format!("p{index}: {notice:?}"));
         match notice {
-            Notice::Elected { election, token } => self.elected(at, election, token),
+            Notice::Elected { election, token } => self.on_elected(index, election, token),
             Notice::Waiting { election, .. } => {
-                if self.chance.permille(self.faults.withdraws) {
-                    let wait = self.chance.below(2 * self.setup.ttl_ns());
-                    self.plan_act(at, wait, Act::Withdraw(election));
+                if self.rng.permille(self.faults.withdraws) {
+                    let delay = self.rng.below(2 * self.setup.ttl_ns());
+                    self.schedule_action(index, delay, AppAction::Withdraw(election));
                 }
             }
             Notice::HandoverAsked { election, token } | Notice::Lost { election, token, .. } => {
-                if let Some((_, hold)) = self.processes[at].holds.get_mut(&election) {
-                    *hold = Hold::Stopping;
+                if let Some((_, hold)) = self.processes[index].holds.get_mut(&election) {
+                    *hold = HoldState::Stopping;
                 }
-                let wait = self.chance.below(self.faults.late_stop_ms * MS);
-                if wait > 100 * MS {
+                let delay = self.rng.below(self.faults.late_stop_ms * MS);
+                if delay > 100 * MS {
                     self.counts.add(Kind::LateStop);
                 }
-                self.plan_act(at, wait, Act::Finish(election, token, None));
+                self.schedule_action(index, delay, AppAction::Finish(election, token, None));
             }
             Notice::Left { election } | Notice::Refused { election, .. } => {
-                self.processes[at].line.unfollow(&election);
-                let wait = self.chance.below(self.setup.ttl_ns());
-                self.plan_act(at, wait, Act::Campaign(election));
+                self.processes[index].client.unfollow(&election);
+                let delay = self.rng.below(self.setup.ttl_ns());
+                self.schedule_action(index, delay, AppAction::Campaign(election));
             }
         }
     }
 
-    fn elected(&mut self, at: usize, election: ElectionName, token: Token) {
-        let process = &mut self.processes[at];
+    fn on_elected(&mut self, index: usize, election: ElectionName, token: Token) {
+        let process = &mut self.processes[index];
         if process.moved.is_some_and(|(moved, _)| moved == token) && !process.holds.is_empty() {
             return;
         }
-        process.holds.insert(election.clone(), (token, Hold::Leading));
+        process.holds.insert(election.clone(), (token, HoldState::Leading));
         process.working.insert(election.clone(), token);
         let incarnation = process.incarnation;
         if let Some(since) = self.vacated.remove(&election) {
             self.longest_failover = self.longest_failover.max(self.now - since);
         }
-        self.law.tokens.led(self.now, &election, token, incarnation);
-        self.plan_act(at, self.chance.clone().below(50 * MS), Act::Write(election.clone(), token));
-        if !self.calm && self.chance.permille(self.faults.resigns) {
-            let to = self.chance.percent(50);
-            let to = to.then(|| candidate(self.chance.index(self.setup.candidates)));
-            let wait = self.chance.below(3 * self.setup.ttl_ns());
-            self.plan_act(at, wait, Act::Finish(election, token, to));
+        self.invariants.tokens.on_elected(self.now, &election, token, incarnation);
+        self.schedule_action(
+            index,
+            self.rng.clone().below(50 * MS),
+            AppAction::Write(election.clone(), token),
+        );
+        if !self.faults_stopped && self.rng.permille(self.faults.resigns) {
+            let to = self.rng.percent(50);
+            let to = to.then(|| candidate(self.rng.index(self.setup.candidates)));
+            let delay = self.rng.below(3 * self.setup.ttl_ns());
+            self.schedule_action(index, delay, AppAction::Finish(election, token, to));
         }
     }
 
-    /// A tenure has ended in the ledger: nobody may believe in it, and what its holder said
-    /// about its work must be true.
+    /// Checks a tenure that ended in the ledger: its lease must not be valid locally anywhere, and
+    /// if it ended voluntarily, its work must have stopped.
     pub(crate) fn check_ended(&mut self, election: &ElectionName, token: Token, reason: EndReason) {
-        for at in 0..self.processes.len() {
-            let process = &self.processes[at];
+        for index in 0..self.processes.len() {
+            let process = &self.processes[index];
             if process.holds.get(election).is_some_and(|(held, _)| *held == token)
-                && self.believes(at, election)
+                && self.acts_as_leader(index, election)
             {
-                self.law.respected.broken(self.now, at, election, token, reason);
+                self.invariants.lease_respected.record(self.now, index, election, token, reason);
             }
-            let own_word =
+            let voluntary =
                 matches!(reason, EndReason::Resigned | EndReason::Transferred | EndReason::Closed);
-            if own_word && process.up && process.working.get(election) == Some(&token) {
-                self.law.stopped.broken(self.now, at, election, token, reason);
+            if voluntary && process.up && process.working.get(election) == Some(&token) {
+                self.invariants.work_stopped.record(self.now, index, election, token, reason);
             }
         }
     }

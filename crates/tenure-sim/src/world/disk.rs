@@ -1,18 +1,18 @@
-//! What a node's disk keeps: batches, all of one or nothing of it.
+//! A node's disk. Each batch is written atomically.
 
 use std::collections::VecDeque;
 
 use tenure_replica::{Persist, Restored};
 
-/// A disk behind a thread that gathers what waits into one flush.
+/// A disk with a writer thread that groups waiting writes into one fsync.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
     pub(crate) durable: Restored,
     waiting: VecDeque<Persist>,
     writing: Vec<Persist>,
     pub(crate) slow: bool,
-    /// A flush takes at least this long, in nanoseconds.
-    pub(crate) least: u64,
+    /// Minimum duration of an fsync, in nanoseconds.
+    pub(crate) min_latency: u64,
 }
 
 impl Disk {
@@ -20,39 +20,41 @@ impl Disk {
         self.writing.is_empty()
     }
 
-    /// Takes work in. True when a flush must be started for it.
-    pub(crate) fn write(&mut self, unit: Persist) -> bool {
-        self.waiting.push_back(unit);
+    /// Queues a write. Returns true if the disk is idle, so the caller must start it.
+    pub(crate) fn write(&mut self, batch: Persist) -> bool {
+        self.waiting.push_back(batch);
         self.writing.is_empty()
     }
 
-    /// Begins to write what waits; false when nothing does. Gives whether it needs a flush.
+    /// Starts the waiting writes and returns whether they need an fsync. Returns `None` if the disk
+    /// is busy or nothing is waiting.
     pub(crate) fn begin(&mut self) -> Option<bool> {
         if !self.writing.is_empty() || self.waiting.is_empty() {
             return None;
         }
         self.writing.extend(self.waiting.drain(..));
-        Some(self.writing.iter().any(|unit| unit.must_sync))
+        Some(self.writing.iter().any(|batch| batch.must_sync))
     }
 
-    /// The flush is done. Gives the number of the last unit.
+    /// Completes the in-flight writes and returns the number of the last one.
     pub(crate) fn finish(&mut self) -> Option<u64> {
         let last = self.writing.last()?.number;
-        for unit in std::mem::take(&mut self.writing) {
-            self.durable.apply(unit);
+        for batch in std::mem::take(&mut self.writing) {
+            self.durable.apply(batch);
         }
         Some(last)
     }
 
-    /// The machine is gone. Whether the batch under way is whole on the disk is for `kept` to
-    /// say; what waited behind it was never begun. Gives whether anything was at stake.
+    /// Simulates a crash. The in-flight batch survives if `kept`; waiting writes are lost. Returns
+    /// whether a batch was in flight.
     pub(crate) fn crash(&mut self, kept: bool) -> bool {
         self.waiting.clear();
-        let at_stake = !self.writing.is_empty();
-        match kept {
-            true => _ = self.finish(),
-            false => self.writing.clear(),
+        let was_writing = !self.writing.is_empty();
+        if kept {
+            _ = self.finish();
+        } else {
+            self.writing.clear();
         }
-        at_stake
+        was_writing
     }
 }

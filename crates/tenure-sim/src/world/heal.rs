@@ -1,4 +1,4 @@
-//! Safety first, then liveness: the faults stop, and everybody must be served within a bound.
+//! The liveness phase of a run: faults stop, and all clients must be served within a bound.
 
 use std::collections::BTreeMap;
 
@@ -6,315 +6,332 @@ use tenure_core::{
     ElectionName, NodeName, Token,
     ledger::{Command, Ledger, Role as Vote},
 };
-use tenure_replica::{MemberWish, Wish};
+use tenure_replica::{MemberRequest, WriteRequest};
 
 use super::{MS, World, process::Role};
 use crate::{
     event::{Actor, Event},
-    faults::{Faults, Kind},
+    faults::{FaultConfig, Kind},
     invariants::Violation,
 };
 
-/// How a run ended well.
+/// Recovery time of a successful run, and its bound.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ending {
-    /// Time from the end of the faults until everybody was served, in nanoseconds.
+pub(crate) struct RecoveryStats {
+    /// Time from the end of the faults until all clients were served, in nanoseconds.
     pub(crate) recovered_in: u64,
     pub(crate) bound: u64,
 }
 
 impl World {
-    /// Faults for a while, then none: everybody must be served, and stay so.
-    pub(crate) fn run(&mut self) -> Result<Ending, Violation> {
-        let end = self.now + self.setup.storm;
+    /// Injects faults for a while, then stops. All clients must then be served, and stay served.
+    pub(crate) fn run(&mut self) -> Result<RecoveryStats, Violation> {
+        let end = self.now + self.setup.fault_duration;
         self.run_until(end)?;
-        self.calm_down();
-        let ending = self.recover()?;
-        self.stay_so()?;
-        self.rejoin_quietly()?;
-        self.last_look();
-        match self.law.broken() {
+        self.stop_faults();
+        let stats = self.recover()?;
+        self.check_stability()?;
+        self.check_nondisruptive_rejoin()?;
+        self.check_final_state();
+        match self.invariants.first_violation() {
             Some(violation) => Err(violation),
-            None => Ok(ending),
+            None => Ok(stats),
         }
     }
 
-    /// Time within which everybody is served after the faults: a quorum leader within ten
-    /// election timeouts; connections that are given up and made anew; a lease that the new
-    /// leader lets run in full, an eviction and a ban of two leases; and one repetition of
-    /// whatever was lost.
-    pub(crate) fn bound(&self) -> u64 {
+    /// Deadline for all clients to be served once faults stop. It allows ten election timeouts to
+    /// elect a quorum leader; time for connections to time out and reconnect; a full lease under
+    /// the new leader, an eviction and a ban of two leases; and one retry of any lost request.
+    pub(crate) fn recovery_bound(&self) -> u64 {
         let setup = &self.setup;
-        let patience = u64::try_from(setup.patience.as_nanos()).unwrap_or(u64::MAX);
-        10 * setup.election_ns() + 6 * setup.limit() + 6 * setup.ttl_ns() + patience + 4000 * MS
+        let request_timeout = u64::try_from(setup.request_timeout.as_nanos()).unwrap_or(u64::MAX);
+        10 * setup.election_ns()
+            + 6 * setup.idle_timeout_ns()
+            + 6 * setup.ttl_ns()
+            + request_timeout
+            + 4000 * MS
     }
 
-    pub(crate) fn calm_down(&mut self) {
-        self.calm = true;
-        self.faults = Faults::none();
+    pub(crate) fn stop_faults(&mut self) {
+        self.faults_stopped = true;
+        self.faults = FaultConfig::none();
         self.trace.line(self.now, || String::from("the faults stop"));
         for cut in self.net.cuts.keys().copied().collect::<Vec<_>>() {
             self.net.remove_cut(cut);
         }
         for host in 0..self.net.hosts.len() {
             let asleep = self.net.hosts[host].suspended_until.saturating_sub(self.now);
-            self.net.hosts[host].slept -= asleep;
+            self.net.hosts[host].total_suspended -= asleep;
             self.net.hosts[host].suspended_until = 0;
-            let ppm = self.drawn_rate();
+            let ppm = self.random_rate();
             self.set_rate(host, ppm);
         }
         let nodes = (0..self.nodes.len()).map(Actor::Node);
         let all: Vec<Actor> = nodes.chain((0..self.processes.len()).map(Actor::Process)).collect();
-        for who in all {
-            match who {
-                Actor::Node(at) => {
-                    self.nodes[at].paused_until = 0;
-                    self.nodes[at].disk.slow = false;
-                    self.nodes[at].disk.least = 0;
+        for actor in all {
+            match actor {
+                Actor::Node(index) => {
+                    self.nodes[index].paused_until = 0;
+                    self.nodes[index].disk.slow = false;
+                    self.nodes[index].disk.min_latency = 0;
                 }
-                Actor::Process(at) => self.processes[at].paused_until = 0,
+                Actor::Process(index) => self.processes[index].paused_until = 0,
             }
-            let life = self.life(who);
-            self.after(MS, Event::Resume { who, life });
-            let wait = self.chance.below(50 * MS);
-            self.after(wait, Event::Start(who));
+            let generation = self.generation(actor);
+            self.schedule(MS, Event::Resume { actor, generation });
+            let delay = self.rng.below(50 * MS);
+            self.schedule(delay, Event::Start(actor));
         }
-        self.stop_retiming();
+        self.stop_ttl_changes();
         self.unstall();
     }
 
-    /// What operators do when the storm is over: elections are resumed, members whose disks are
-    /// gone leave, and nodes that were removed without hearing of it are stopped.
-    fn tidy_up(&mut self) {
-        let Some(ledger) = self.best_ledger() else { return };
-        let mut orders = Vec::new();
+    /// Does what an operator would do after the faults: resumes elections, removes members that
+    /// lost their disks, and stops nodes that never learned of their removal.
+    fn run_operator_cleanup(&mut self) {
+        let Some(ledger) = self.newest_ledger() else { return };
+        let mut writes = Vec::new();
         for (election, state) in ledger.elections("") {
             if state.is_paused() {
-                orders.push(Wish::Command(Command::Resume { election: election.clone() }));
+                writes.push(WriteRequest::Command(Command::Resume { election: election.clone() }));
             }
         }
         for name in self.lost_members() {
-            orders.push(Wish::Member(MemberWish::Remove { name }));
+            writes.push(WriteRequest::Member(MemberRequest::Remove { name }));
         }
-        for at in 0..self.nodes.len() {
-            let node = &self.nodes[at];
-            if node.replica.is_some() && self.law.was_removed(node.id) {
-                self.nodes[at].retired = true;
-                self.node_dies(at, false);
+        for index in 0..self.nodes.len() {
+            let node = &self.nodes[index];
+            if node.replica.is_some() && self.invariants.was_removed(node.id) {
+                self.nodes[index].retired = true;
+                self.crash_node(index, false);
             }
         }
         if self.operator_is_idle() {
-            for wish in orders {
-                self.order(wish);
+            for write in writes {
+                self.submit_as_operator(write);
             }
         }
     }
 
-    fn tidy_for_a_moment(&mut self) -> Result<(), Violation> {
-        self.tidy_up();
+    fn cleanup_step(&mut self) -> Result<(), Violation> {
+        self.run_operator_cleanup();
         self.run_until(self.now + 20 * MS)
     }
 
-    /// Members whose disks are gone. Until they have left, the quorum counts on their votes.
+    /// Members that lost their disks. They count towards the quorum until they are removed.
     fn lost_members(&self) -> Vec<NodeName> {
-        let Some(ledger) = self.best_ledger() else { return Vec::new() };
-        let lost = |id| self.node_with(id).is_some_and(|at| self.nodes[at].retired);
+        let Some(ledger) = self.newest_ledger() else { return Vec::new() };
+        let lost = |id| self.node_with(id).is_some_and(|index| self.nodes[index].retired);
         let members = ledger.members().iter().filter(|(id, _)| lost(*id));
         members.map(|(_, member)| member.name.clone()).collect()
     }
 
-    pub(crate) fn recover(&mut self) -> Result<Ending, Violation> {
-        let (start, bound) = (self.now, self.bound());
+    pub(crate) fn recover(&mut self) -> Result<RecoveryStats, Violation> {
+        let start = self.now;
+        let bound = self.recovery_bound();
         loop {
-            self.tidy_for_a_moment()?;
-            match self.unserved() {
+            self.cleanup_step()?;
+            match self.unserved_reason() {
                 None => break,
-                Some(why) if self.now > start + bound => {
-                    let why = format!("not served within {} ms: {why}", bound / MS);
-                    self.law.liveness.broken(self.now, why);
+                Some(message) if self.now > start + bound => {
+                    let message = format!("not served within {} ms: {message}", bound / MS);
+                    self.invariants.liveness.record(self.now, message);
                 }
                 Some(_) => {}
             }
         }
         let recovered_in = self.now - start;
         self.trace.line(self.now, || format!("served after {} ms", recovered_in / MS));
-        Ok(Ending { recovered_in, bound })
+        Ok(RecoveryStats { recovered_in, bound })
     }
 
     /// Live members of the quorum.
     pub(crate) fn live_members(&self) -> Vec<usize> {
-        let Some(ledger) = self.best_ledger() else { return Vec::new() };
+        let Some(ledger) = self.newest_ledger() else { return Vec::new() };
         let members = ledger.members();
         let nodes = 0..self.nodes.len();
         nodes
-            .filter(|at| {
-                self.nodes[*at].replica.is_some() && members.get(self.nodes[*at].id).is_some()
+            .filter(|index| {
+                self.nodes[*index].replica.is_some() && members.get(self.nodes[*index].id).is_some()
             })
             .collect()
     }
 
-    fn leaders(&self) -> BTreeMap<ElectionName, Token> {
-        let believers = self.believers().into_iter();
-        believers.map(|(election, _, token)| (election.clone(), token)).collect()
+    fn leader_tokens(&self) -> BTreeMap<ElectionName, Token> {
+        let active = self.leaders().into_iter();
+        active.map(|(election, _, token)| (election.clone(), token)).collect()
     }
 
-    /// What is missing until everybody is served.
-    pub(crate) fn unserved(&self) -> Option<String> {
+    /// Returns why some client is not served yet, or `None` if all are.
+    pub(crate) fn unserved_reason(&self) -> Option<String> {
         let down = |node: &super::Node| node.replica.is_none() && !node.retired;
-        if let Some(at) = self.nodes.iter().position(down) {
-            return Some(format!("n{} is down", at + 1));
+        if let Some(index) = self.nodes.iter().position(down) {
+            return Some(format!("n{} is down", index + 1));
         }
         if !self.operator_is_idle() {
-            return Some(String::from("an operator waits for an answer"));
+            return Some(String::from("an operator is waiting for a response"));
         }
         let paused = |ledger: &Ledger| ledger.elections("").any(|(_, state)| state.is_paused());
-        if self.best_ledger().is_some_and(paused) {
+        if self.newest_ledger().is_some_and(paused) {
             return Some(String::from("an election is paused"));
         }
         if let Some(name) = self.lost_members().first() {
             return Some(format!("{name} is a member without a disk"));
         }
-        let leaders = self.leaders();
+        let leaders = self.leader_tokens();
         for election in &self.setup.elections {
             let Some(token) = leaders.get(election) else {
                 let phases: Vec<_> = self
                     .candidates()
-                    .map(|at| self.processes[at].contender.phase(election))
+                    .map(|index| self.processes[index].contender.phase(election))
                     .collect();
                 return Some(format!("nobody leads {election}: {phases:?}"));
             };
-            for at in self.live_members() {
-                let shown = self.token_shown(at, election);
+            for index in self.live_members() {
+                let shown = self.token_shown(index, election);
                 if shown != Some(*token) {
                     return Some(format!(
                         "n{} shows {shown:?} for {election}, not {token}",
-                        at + 1
+                        index + 1
                     ));
                 }
             }
-            for (at, process) in self.processes.iter().enumerate() {
-                let sees = process.views.get(election);
-                let sees = sees.filter(|(_, _, known)| *known).and_then(|(_, token, _)| *token);
-                if process.role == Role::Observer && sees != Some(*token) {
-                    return Some(format!("p{at} sees {sees:?} for {election}, not {token}"));
+            for (index, process) in self.processes.iter().enumerate() {
+                let view = process.views.get(election);
+                let view = view.filter(|(_, _, known)| *known).and_then(|(_, token, _)| *token);
+                if process.role == Role::Observer && view != Some(*token) {
+                    return Some(format!("p{index} sees {view:?} for {election}, not {token}"));
                 }
             }
         }
         None
     }
 
-    /// Where everybody stands, for readers of the trace of a failure.
-    pub(crate) fn show_all(&mut self) {
-        for at in 0..self.nodes.len() {
-            let node = &self.nodes[at];
-            let moment = self.node_moment(at);
-            let links: Vec<_> = node.peers.iter().map(|(id, peer)| peer.shown(*id)).collect();
+    /// Appends the state of every actor to the trace of a failed run.
+    pub(crate) fn trace_final_state(&mut self) {
+        for index in 0..self.nodes.len() {
+            let node = &self.nodes[index];
+            let moment = self.node_moment(index);
+            let links: Vec<_> = node.peers.iter().map(|(id, peer)| peer.describe(*id)).collect();
             let status = node.replica.as_ref().map(|replica| replica.status(moment));
             self.trace.line(self.now, || {
-                format!("at the end: n{} to {} is {status:?}", at + 1, links.join(" "))
+                format!("at the end: n{} to {} is {status:?}", index + 1, links.join(" "))
             });
         }
-        for (at, process) in self.processes.iter().enumerate() {
-            let (up, conn) = (process.up, process.link.conn);
-            let node = conn.and_then(|conn| self.net.other(conn, Actor::Process(at)));
-            let (node, open) = (node.map(|end| end.who), process.line.open_requests());
+        for (index, process) in self.processes.iter().enumerate() {
+            let up = process.up;
+            let conn = process.link.conn;
+            let node = conn.and_then(|conn| self.net.remote_end(conn, Actor::Process(index)));
+            let node = node.map(|end| end.actor);
+            let open = process.client.open_requests();
             self.trace.line(self.now, || {
-                format!("at the end: p{at} up: {up}, on {node:?}, {open} open requests")
+                format!("at the end: p{index} up: {up}, on {node:?}, {open} open requests")
             });
         }
     }
 
     fn terms(&self) -> Vec<u64> {
         let members = self.live_members().into_iter();
-        let replicas = members.filter_map(|at| self.nodes[at].replica.as_ref());
+        let replicas = members.filter_map(|index| self.nodes[index].replica.as_ref());
         replicas.map(|replica| replica.position().term).collect()
     }
 
-    /// Nothing happens any more: no leader changes without a cause.
-    pub(crate) fn stay_so(&mut self) -> Result<(), Violation> {
-        // Orders and slow stops from before are still carried out: a node repeats what it was asked,
-        // also when the operator has died since.
+    /// Checks that no leader or term changes in the absence of faults.
+    pub(crate) fn check_stability(&mut self) -> Result<(), Violation> {
+        // Earlier operator commands and slow stops may still take effect: a node keeps retrying a
+        // request even after the operator has died.
         let settled = self.now + 4000 * MS + 3 * self.setup.ttl_ns();
         while self.now < settled {
-            self.tidy_for_a_moment()?;
+            self.cleanup_step()?;
         }
-        let (before, terms) = (self.leaders(), self.terms());
-        if let Some(why) = self.unserved() {
-            self.law.liveness.unstable(self.now, format!("no longer served: {why}"));
+        let before = self.leader_tokens();
+        let terms = self.terms();
+        if let Some(message) = self.unserved_reason() {
+            self.invariants
+                .liveness
+                .record_unstable(self.now, format!("no longer served: {message}"));
         }
         let watch = 2 * self.setup.ttl_ns() + 4 * self.setup.election_ns();
         self.run_until(self.now + watch)?;
-        let (after, terms_after) = (self.leaders(), self.terms());
+        let after = self.leader_tokens();
+        let terms_after = self.terms();
         if before != after {
-            let why = format!("leaders changed without a fault: {before:?}, then {after:?}");
-            self.law.liveness.unstable(self.now, why);
+            let message = format!("leaders changed without a fault: {before:?}, then {after:?}");
+            self.invariants.liveness.record_unstable(self.now, message);
         }
         if terms != terms_after {
-            let why = format!("terms changed without a fault: {terms:?}, then {terms_after:?}");
-            self.law.liveness.unstable(self.now, why);
+            let message = format!("terms changed without a fault: {terms:?}, then {terms_after:?}");
+            self.invariants.liveness.record_unstable(self.now, message);
         }
         Ok(())
     }
 
-    /// A follower that was cut off for a while comes back without deposing anybody: it asked
-    /// for votes only where it would have got them. Source: faults.md, invariant I7.
-    fn rejoin_quietly(&mut self) -> Result<(), Violation> {
+    /// Checks that a follower that was isolated for a while rejoins without deposing the leader,
+    /// which pre-vote ensures.
+    fn check_nondisruptive_rejoin(&mut self) -> Result<(), Violation> {
         let Some((leader, follower)) = self.spare_follower() else { return Ok(()) };
-        let (host, before) = (self.nodes[follower].host, self.terms());
-        let others = self.live_members().into_iter().map(|at| self.nodes[at].host);
+        let host = self.nodes[follower].host;
+        let before = self.terms();
+        let others = self.live_members().into_iter().map(|index| self.nodes[index].host);
         let mut hosts: Vec<usize> = others.filter(|other| *other != host).collect();
         hosts.sort_unstable();
         hosts.dedup();
         hosts.insert(0, host);
         self.counts.add(Kind::Rejoined);
         let cut = self.cut(super::shape::isolated(&hosts));
-        self.run_until(self.now + 2 * self.setup.limit() + 4 * self.setup.election_ns())?;
-        self.mend(cut);
-        self.run_until(self.now + 2 * self.setup.limit() + 4 * self.setup.election_ns())?;
+        self.run_until(self.now + 2 * self.setup.idle_timeout_ns() + 4 * self.setup.election_ns())?;
+        self.heal_cut(cut);
+        self.run_until(self.now + 2 * self.setup.idle_timeout_ns() + 4 * self.setup.election_ns())?;
         let after = self.terms();
         if before != after || !self.nodes[leader].leads {
-            let why = format!(
+            let message = format!(
                 "n{} came back from a cut and deposed n{}: terms {before:?}, then {after:?}",
                 follower + 1,
                 leader + 1
             );
-            self.law.liveness.unstable(self.now, why);
+            self.invariants.liveness.record_unstable(self.now, message);
         }
-        self.law.broken().map_or(Ok(()), Err)
+        self.invariants.first_violation().map_or(Ok(()), Err)
     }
 
-    /// The quorum leader and a voter that the others can do without, on another machine.
+    /// Returns the quorum leader and a voter on another host that the quorum does not need.
     fn spare_follower(&self) -> Option<(usize, usize)> {
         let members = self.live_members();
-        let votes = |at: &usize| {
-            let replica = self.nodes[*at].replica.as_ref()?;
-            replica.ledger().members().get(self.nodes[*at].id).map(|it| it.role == Vote::Voter)
+        let votes = |index: &usize| {
+            let replica = self.nodes[*index].replica.as_ref()?;
+            replica
+                .ledger()
+                .members()
+                .get(self.nodes[*index].id)
+                .map(|member| member.role == Vote::Voter)
         };
-        let voters: Vec<usize> = members.into_iter().filter(|at| votes(at) == Some(true)).collect();
-        let leader = voters.iter().copied().find(|at| self.nodes[*at].leads)?;
+        let voters: Vec<usize> =
+            members.into_iter().filter(|index| votes(index) == Some(true)).collect();
+        let leader = voters.iter().copied().find(|index| self.nodes[*index].leads)?;
         let host = self.nodes[leader].host;
-        let here = |host| voters.iter().filter(|at| self.nodes[**at].host == host).count();
-        let apart = |at: &usize| {
-            let its = self.nodes[*at].host;
-            *at != leader && its != host && here(its) == 1
+        let voters_on =
+            |host| voters.iter().filter(|index| self.nodes[**index].host == host).count();
+        let is_alone_on_host = |index: &usize| {
+            let own_host = self.nodes[*index].host;
+            *index != leader && own_host != host && voters_on(own_host) == 1
         };
-        let follower = voters.iter().copied().find(apart)?;
+        let follower = voters.iter().copied().find(is_alone_on_host)?;
         // Voters that are down count, too.
-        let all = self.best_ledger()?.members().voters();
-        (voters.len() - 1 > all / 2).then_some((leader, follower))
+        let voter_count = self.newest_ledger()?.members().voters();
+        (voters.len() - 1 > voter_count / 2).then_some((leader, follower))
     }
 
-    /// Everything that was acknowledged is everywhere, and everywhere the same.
-    pub(crate) fn last_look(&mut self) {
-        for at in self.live_members() {
-            self.law.node_installed(self.now, &self.nodes[at]);
-            let Some(replica) = &self.nodes[at].replica else { continue };
+    /// Checks that all members have the same state, including everything that was acknowledged.
+    pub(crate) fn check_final_state(&mut self) {
+        for index in self.live_members() {
+            self.invariants.node_installed(self.now, &self.nodes[index]);
+            let Some(replica) = &self.nodes[index].replica else { continue };
             let revision = replica.ledger().revision();
-            self.law.acknowledged.survives(self.now, at, revision);
-            if let Some(replica) = &self.nodes[at].replica {
-                self.law.records.survives(self.now, at, replica.ledger());
+            self.invariants.acknowledged.check_durable(self.now, index, revision);
+            if let Some(replica) = &self.nodes[index].replica {
+                self.invariants.records.check_durable(self.now, index, replica.ledger());
             }
-            self.trace.note(&[6, at as u64, revision.get()]);
+            self.trace.mix(&[6, index as u64, revision.get()]);
         }
     }
 }
@@ -323,55 +340,61 @@ impl World {
 mod tests {
     use super::*;
     use crate::{
-        event::{Act, Happening},
+        event::{ActorInput, AppAction},
         world::Setup,
     };
-    use tenure_world::Chance;
+    use tenure_world::Rng;
 
-    /// An observer read that a node does not know after it had read who leads.
+    /// Regression: an observer handled an older "unknown" view after a newer view with a leader.
     #[test]
-    fn what_came_in_a_pause_is_read_before_what_comes_when_the_faults_have_stopped() {
-        let (chance, setup) = (Chance::new(1), Setup::plain(3, 3));
-        let mut world = World::build(chance, setup, Faults::none(), None, false);
+    fn inputs_queued_during_pause_are_handled_before_later_inputs() {
+        let rng = Rng::new(1);
+        let setup = Setup::basic(3, 3);
+        let mut world = World::build(rng, setup, FaultConfig::none(), None, false);
         world.recover().expect("everybody is served");
-        let who = Actor::Process(0);
-        let life = world.life(who);
+        let actor = Actor::Process(0);
+        let generation = world.generation(actor);
         world.processes[0].paused_until = u64::MAX;
-        world.happen(who, life, Happening::Act(Act::Confirm));
-        world.calm_down();
-        world.happen(who, life, Happening::Act(Act::Confirm));
+        world.deliver(actor, generation, ActorInput::AppAction(AppAction::Confirm));
+        world.stop_faults();
+        world.deliver(actor, generation, ActorInput::AppAction(AppAction::Confirm));
         assert_eq!(world.processes[0].inbox.len(), 2);
         world.run_until(world.now + 2 * MS).expect("nothing is broken");
         assert!(world.processes[0].inbox.is_empty());
     }
 
-    /// A node had the order, and there was no quorum until everybody was served.
+    /// Regression: a node had the command pending, and there was no quorum until all clients were
+    /// served.
     #[test]
-    fn what_an_operator_ordered_before_it_died_is_tidied_up_when_it_takes_effect() {
-        let (chance, setup) = (Chance::new(1), Setup::plain(3, 3));
-        let mut world = World::build(chance, setup, Faults::none(), None, false);
+    fn late_command_from_dead_operator_is_cleaned_up() {
+        let rng = Rng::new(1);
+        let setup = Setup::basic(3, 3);
+        let mut world = World::build(rng, setup, FaultConfig::none(), None, false);
         world.recover().expect("everybody is served");
         let election = world.setup.elections[0].clone();
-        world.wish_as_node(0, Command::Pause { election });
-        world.node_follow(0);
-        world.stay_so().expect("the election is resumed");
+        world.propose_on_node(0, Command::Pause { election });
+        world.drive_node(0);
+        world.check_stability().expect("the election is resumed");
     }
 
-    /// Where one of four voters is gone, the other three need each other: to cut one off ends the
-    /// quorum leader's term, whatever the one that comes back does.
+    /// With one of four voters lost, the quorum needs all three others. Isolating one ends the
+    /// leader's term, however it behaves on rejoining.
     #[test]
-    fn nobody_is_cut_off_before_the_voters_without_a_disk_have_left() {
-        let (chance, setup) = (Chance::new(1), Setup::plain(4, 3));
-        let mut world = World::build(chance, setup, Faults::none(), None, false);
+    fn no_voter_is_isolated_until_diskless_voters_are_removed() {
+        let rng = Rng::new(1);
+        let setup = Setup::basic(4, 3);
+        let mut world = World::build(rng, setup, FaultConfig::none(), None, false);
         world.recover().expect("everybody is served");
         let (_, lost) = world.spare_follower().expect("three others are a quorum");
-        world.node_dies(lost, false);
+        world.crash_node(lost, false);
         world.nodes[lost].retired = true;
         assert_eq!(world.spare_follower(), None);
-        // The operator is busy when there is something to tidy up.
-        world.order(Wish::Command(Command::Resume { election: world.setup.elections[0].clone() }));
+        // Keep the operator busy at the moment when cleanup is due.
+        world.submit_as_operator(WriteRequest::Command(Command::Resume {
+            election: world.setup.elections[0].clone(),
+        }));
         world.recover().expect("everybody is served");
         assert!(world.spare_follower().is_some());
-        world.rejoin_quietly().expect("it deposes nobody");
+        world.check_nondisruptive_rejoin().expect("it deposes nobody");
     }
 }

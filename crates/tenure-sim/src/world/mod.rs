@@ -1,12 +1,14 @@
-//! The world: true time, hosts, networks, disks, processes, and trouble.
+//! The simulated world: true time, hosts, network, disks, processes and faults.
 //!
-//! The files here, the invariants and the planted bugs import each other: a fault may reach into any part
-//! of a world, and an invariant looks at the nodes as they truly are. `stores/` is built in the same way.
+//! These modules, the invariants and the mutants import each other on purpose: a fault may touch
+//! any part of the world, and an invariant inspects the nodes' real state. The same goes for
+//! `stores/`.
 
 mod application;
-mod by_key;
 pub(crate) mod disk;
+mod etcd_client;
 mod heal;
+mod inject;
 mod link;
 pub(crate) mod moves;
 mod net;
@@ -20,25 +22,24 @@ mod records;
 mod relay;
 mod resource;
 mod restarts;
-mod retime;
 mod scenario;
 mod serve;
 mod setup;
 mod shape;
 mod stalls;
 mod survivor;
-mod trouble;
+mod ttl_changes;
 mod versions;
 
 use std::collections::BTreeMap;
 
 use tenure_core::ElectionName;
-use tenure_world::{Chance, Schedule};
+use tenure_world::{Rng, Schedule};
 
 use crate::{
-    event::{Actor, Event, Happening},
-    faults::{Counts, Faults},
-    invariants::{Law, Violation},
+    event::{Actor, ActorInput, Event},
+    faults::{FaultConfig, FaultCounts},
+    invariants::{Invariants, Violation},
     mutant::Mutant,
     trace::Trace,
 };
@@ -50,39 +51,38 @@ pub use scenario::Scenario;
 pub(crate) use setup::{Setup, node_name};
 
 pub(crate) const MS: u64 = 1_000_000;
-/// A run has some ten thousand events; one with more than this goes in circles.
-const MOST_EVENTS: u64 = 2_000_000;
+/// A normal run has tens of thousands of events; one that exceeds this limit is livelocked.
+const MAX_EVENTS: u64 = 2_000_000;
 
-/// One cluster with everything around it.
+/// One cluster with its clients and environment.
 pub(crate) struct World {
-    pub(crate) chance: Chance,
+    pub(crate) rng: Rng,
     pub(crate) now: u64,
     queue: Schedule<Event>,
     pub(crate) setup: Setup,
-    pub(crate) faults: Faults,
-    pub(crate) counts: Counts,
+    pub(crate) faults: FaultConfig,
+    pub(crate) counts: FaultCounts,
     /// The faults have stopped.
-    pub(crate) calm: bool,
-    /// Draws how leases change, in the runs in which they do.
-    retimer: Option<Chance>,
-    /// In runs in which tenures move to another contender.
-    mover: Option<Chance>,
+    pub(crate) faults_stopped: bool,
+    /// RNG for TTL changes, in runs that have them.
+    ttl_rng: Option<Rng>,
+    /// RNG for moving tenures to another contender, in runs that do so.
+    move_rng: Option<Rng>,
     /// The clients that write records, in the runs that have some.
     records: Option<records::RecordClients>,
-    /// Draws the nodes that are killed and start again at once, in the runs in which that is
-    /// common.
-    restarter: Option<Chance>,
-    /// Draws when a node gets a newer program, in the runs that begin with older ones.
-    upgrader: Option<Chance>,
-    /// Draws which disk is very slow, in the runs in which one is.
+    /// RNG for immediate node restarts, in runs that have them.
+    restart_rng: Option<Rng>,
+    /// RNG for node upgrades, in runs that start with older versions.
+    upgrade_rng: Option<Rng>,
+    /// State of the disk stalls, in runs that have them.
     stalls: Option<stalls::Stalls>,
-    /// Whether founders ask each other.
-    founders_ask: bool,
+    /// Whether founders check with each other that the cluster is new.
+    founder_check: bool,
     pub(crate) net: Net,
     pub(crate) nodes: Vec<Node>,
     pub(crate) processes: Vec<Process>,
     resources: BTreeMap<ElectionName, Resource>,
-    pub(crate) law: Law,
+    pub(crate) invariants: Invariants,
     pub(crate) mutant: Option<Mutant>,
     pub(crate) trace: Trace,
     incarnations: u64,
@@ -93,53 +93,55 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn life(&self, who: Actor) -> u32 {
-        match who {
-            Actor::Node(at) => self.nodes[at].life,
-            Actor::Process(at) => self.processes[at].life,
+    pub(crate) fn generation(&self, actor: Actor) -> u32 {
+        match actor {
+            Actor::Node(index) => self.nodes[index].generation,
+            Actor::Process(index) => self.processes[index].generation,
         }
     }
 
-    pub(crate) fn host(&self, who: Actor) -> usize {
-        match who {
-            Actor::Node(at) => self.nodes[at].host,
-            Actor::Process(at) => self.processes[at].host,
+    pub(crate) fn host(&self, actor: Actor) -> usize {
+        match actor {
+            Actor::Node(index) => self.nodes[index].host,
+            Actor::Process(index) => self.processes[index].host,
         }
     }
 
-    pub(crate) fn is_paused(&self, who: Actor) -> bool {
-        let until = match who {
-            Actor::Node(at) => self.nodes[at].paused_until,
-            Actor::Process(at) => self.processes[at].paused_until,
+    pub(crate) fn is_paused(&self, actor: Actor) -> bool {
+        let until = match actor {
+            Actor::Node(index) => self.nodes[index].paused_until,
+            Actor::Process(index) => self.processes[index].paused_until,
         };
-        until.max(self.net.hosts[self.host(who)].suspended_until) > self.now
+        until.max(self.net.hosts[self.host(actor)].suspended_until) > self.now
     }
 
-    pub(crate) fn is_up(&self, who: Actor) -> bool {
-        match who {
-            Actor::Node(at) => self.nodes[at].replica.is_some(),
-            Actor::Process(at) => self.processes[at].up,
+    pub(crate) fn is_up(&self, actor: Actor) -> bool {
+        match actor {
+            Actor::Node(index) => self.nodes[index].replica.is_some(),
+            Actor::Process(index) => self.processes[index].up,
         }
     }
 
-    pub(crate) fn mutated(&self, mutant: Mutant) -> bool {
+    pub(crate) fn has_mutant(&self, mutant: Mutant) -> bool {
         self.mutant == Some(mutant)
     }
 
-    pub(crate) fn after(&mut self, wait: u64, event: Event) {
-        self.queue.plan(self.now + wait, event);
+    pub(crate) fn schedule(&mut self, delay: u64, event: Event) {
+        self.queue.plan(self.now + delay, event);
     }
 
-    /// Runs until a true time, or until a promise is broken.
+    /// Runs until true time `end`, or until an invariant is violated.
     pub(crate) fn run_until(&mut self, end: u64) -> Result<(), Violation> {
-        while let Some((at, event)) = self.queue.next(end) {
-            self.now = at;
-            self.trace.count();
+        while let Some((time, event)) = self.queue.next(end) {
+            self.now = time;
+            self.trace.count_event();
             self.dispatch(event);
-            if self.trace.events() > MOST_EVENTS {
-                self.law.stops.broken(at, format!("no end after {MOST_EVENTS} events"));
+            if self.trace.events() > MAX_EVENTS {
+                self.invariants
+                    .machine_runs
+                    .record(time, format!("still running after {MAX_EVENTS} events"));
             }
-            if let Some(violation) = self.law.broken() {
+            if let Some(violation) = self.invariants.first_violation() {
                 return Err(violation);
             }
         }
@@ -150,154 +152,155 @@ impl World {
     fn dispatch(&mut self, event: Event) {
         match event {
             Event::Arrive { conn, side } => self.arrive(conn, side),
-            Event::At { who, life, what } => self.happen(who, life, *what),
-            Event::Wake { who, life } => self.wake(who, life),
-            Event::Flushed { node, life } => self.flushed(node, life),
-            Event::Resume { who, life } => self.resume(who, life),
-            Event::Write(write) => self.write_arrives(&write),
-            Event::Mend(cut) => self.mend(cut),
-            Event::Severed { cut, nodes } => self.severed(cut, nodes),
+            Event::Deliver { actor, generation, input } => self.deliver(actor, generation, *input),
+            Event::Wake { actor, generation } => self.wake(actor, generation),
+            Event::Flushed { node, generation } => self.flushed(node, generation),
+            Event::Resume { actor, generation } => self.resume(actor, generation),
+            Event::Write(write) => self.on_resource_write(&write),
+            Event::HealCut(cut) => self.heal_cut(cut),
+            Event::Severed { cut, nodes } => self.heal_and_reset(cut, nodes),
             Event::Flap(cut) => self.flap(cut),
-            Event::Start(who) => self.start(who),
+            Event::Start(actor) => self.start(actor),
             Event::FastDisk(node) => self.nodes[node].disk.slow = false,
             Event::Release(conn) => self.release(conn),
-            Event::Audit => self.audit(),
-            Event::Trouble => self.trouble(),
-            Event::Retime => self.retime(),
-            Event::Move => self.move_tenure(),
-            Event::Records => self.act_on_records(),
+            Event::CheckTimeouts => self.check_timeouts(),
+            Event::InjectFault => self.inject_fault(),
+            Event::ChangeTtl => self.change_random_ttl(),
+            Event::MoveTenure => self.move_tenure(),
+            Event::Records => self.step_record_clients(),
             Event::Restart => self.restart_node(),
             Event::Stall => self.stall(),
         }
     }
 
-    /// Something happens at a node or process: now, or when it goes on.
-    pub(crate) fn happen(&mut self, who: Actor, life: u32, what: Happening) {
-        if self.life(who) != life || !self.is_up(who) {
+    /// Delivers an input to an actor, or queues it if the actor is paused.
+    pub(crate) fn deliver(&mut self, actor: Actor, generation: u32, input: ActorInput) {
+        if self.generation(actor) != generation || !self.is_up(actor) {
             return;
         }
-        let is_paused = self.is_paused(who);
-        let inbox = match who {
-            Actor::Node(at) => &mut self.nodes[at].inbox,
-            Actor::Process(at) => &mut self.processes[at].inbox,
+        let is_paused = self.is_paused(actor);
+        let inbox = match actor {
+            Actor::Node(index) => &mut self.nodes[index].inbox,
+            Actor::Process(index) => &mut self.processes[index].inbox,
         };
-        // Also behind what came in a pause that is over and was not read yet.
+        // Preserve order: also queue behind unread inputs from a pause that has already ended.
         if is_paused || !inbox.is_empty() {
-            return inbox.push_back(what);
+            return inbox.push_back(input);
         }
-        match who {
-            Actor::Node(at) => {
-                self.at_node(at, what);
-                self.node_follow(at);
+        match actor {
+            Actor::Node(index) => {
+                self.handle_node_input(index, input);
+                self.drive_node(index);
             }
-            Actor::Process(at) => {
-                self.at_process(at, what);
-                self.process_follow(at);
+            Actor::Process(index) => {
+                self.handle_process_input(index, input);
+                self.drive_process(index);
             }
         }
     }
 
-    /// A pause may be over: what came meanwhile is read in bursts.
-    fn resume(&mut self, who: Actor, life: u32) {
-        if self.life(who) != life || !self.is_up(who) || self.is_paused(who) {
+    /// If the pause is over, handles the queued inputs in batches.
+    fn resume(&mut self, actor: Actor, generation: u32) {
+        if self.generation(actor) != generation || !self.is_up(actor) || self.is_paused(actor) {
             return;
         }
-        self.trace.line(self.now, || format!("{who:?} goes on"));
-        // Whether a timer or the mail comes first is left to chance.
-        let timer_first = self.chance.percent(50);
-        match who {
-            Actor::Node(at) => {
-                let mut inbox = std::mem::take(&mut self.nodes[at].inbox);
+        self.trace.line(self.now, || format!("{actor:?} resumes"));
+        // Randomise whether timers or queued inputs are handled first.
+        let timer_first = self.rng.percent(50);
+        match actor {
+            Actor::Node(index) => {
+                let mut inbox = std::mem::take(&mut self.nodes[index].inbox);
                 if timer_first {
-                    self.node_tick(at);
-                    self.node_follow(at);
+                    self.node_tick(index);
+                    self.drive_node(index);
                 }
-                while !inbox.is_empty() && self.life(who) == life && self.is_up(who) {
-                    for what in inbox.drain(..inbox.len().min(64)) {
-                        // What stands before it may have ended the process.
-                        if self.life(who) == life && self.is_up(who) {
-                            self.at_node(at, what);
+                while !inbox.is_empty() && self.generation(actor) == generation && self.is_up(actor)
+                {
+                    for input in inbox.drain(..inbox.len().min(64)) {
+                        // An earlier input may have ended the process.
+                        if self.generation(actor) == generation && self.is_up(actor) {
+                            self.handle_node_input(index, input);
                         }
                     }
-                    self.node_follow(at);
+                    self.drive_node(index);
                 }
-                self.node_tick(at);
-                self.node_follow(at);
+                self.node_tick(index);
+                self.drive_node(index);
             }
-            Actor::Process(at) => {
-                let inbox = std::mem::take(&mut self.processes[at].inbox);
+            Actor::Process(index) => {
+                let inbox = std::mem::take(&mut self.processes[index].inbox);
                 if timer_first {
-                    self.process_follow(at);
+                    self.drive_process(index);
                 }
-                for what in inbox {
-                    if self.life(who) == life && self.is_up(who) {
-                        self.at_process(at, what);
-                        self.process_follow(at);
+                for input in inbox {
+                    if self.generation(actor) == generation && self.is_up(actor) {
+                        self.handle_process_input(index, input);
+                        self.drive_process(index);
                     }
                 }
-                self.process_follow(at);
+                self.drive_process(index);
             }
         }
     }
 
-    fn wake(&mut self, who: Actor, life: u32) {
-        if self.life(who) != life || !self.is_up(who) {
+    fn wake(&mut self, actor: Actor, generation: u32) {
+        if self.generation(actor) != generation || !self.is_up(actor) {
             return;
         }
-        let wakes_at = match who {
-            Actor::Node(at) => &mut self.nodes[at].wakes_at,
-            Actor::Process(at) => &mut self.processes[at].wakes_at,
+        let wakes_at = match actor {
+            Actor::Node(index) => &mut self.nodes[index].wakes_at,
+            Actor::Process(index) => &mut self.processes[index].wakes_at,
         };
         if *wakes_at != self.now {
             return;
         }
         *wakes_at = u64::MAX;
-        if self.is_paused(who) {
+        if self.is_paused(actor) {
             return;
         }
-        match who {
-            Actor::Node(at) => {
-                self.node_tick(at);
-                self.node_follow(at);
+        match actor {
+            Actor::Node(index) => {
+                self.node_tick(index);
+                self.drive_node(index);
             }
-            Actor::Process(at) => self.process_follow(at),
+            Actor::Process(index) => self.drive_process(index),
         }
     }
 
-    /// A node or process wants to be woken at a true time; perhaps it rings a little late.
-    pub(crate) fn alarm(&mut self, who: Actor, due: u64) {
+    /// Sets an actor's timer to true time `due`. As a fault, it may fire slightly late.
+    pub(crate) fn set_timer(&mut self, actor: Actor, due: u64) {
         let mut due = due.max(self.now + 1);
-        let wakes_at = match who {
-            Actor::Node(at) => self.nodes[at].wakes_at,
-            Actor::Process(at) => self.processes[at].wakes_at,
+        let wakes_at = match actor {
+            Actor::Node(index) => self.nodes[index].wakes_at,
+            Actor::Process(index) => self.processes[index].wakes_at,
         };
         if due >= wakes_at {
             return;
         }
-        if self.chance.permille(self.faults.late_timers) {
+        if self.rng.permille(self.faults.late_timers) {
             self.counts.add(crate::faults::Kind::LateTimer);
-            due += self.chance.below(200 * MS);
+            due += self.rng.below(200 * MS);
         }
-        match who {
-            Actor::Node(at) => self.nodes[at].wakes_at = due,
-            Actor::Process(at) => self.processes[at].wakes_at = due,
+        match actor {
+            Actor::Node(index) => self.nodes[index].wakes_at = due,
+            Actor::Process(index) => self.processes[index].wakes_at = due,
         }
-        let life = self.life(who);
-        self.queue.plan(due, Event::Wake { who, life });
+        let generation = self.generation(actor);
+        self.queue.plan(due, Event::Wake { actor, generation });
     }
 
-    fn start(&mut self, who: Actor) {
-        if self.is_up(who) {
+    fn start(&mut self, actor: Actor) {
+        if self.is_up(actor) {
             return;
         }
-        let host = self.host(who);
+        let host = self.host(actor);
         if self.net.hosts[host].down {
             self.net.hosts[host].down = false;
             self.unstall();
         }
-        match who {
-            Actor::Node(at) => self.start_node(at),
-            Actor::Process(at) => self.start_process(at),
+        match actor {
+            Actor::Node(index) => self.start_node(index),
+            Actor::Process(index) => self.start_process(index),
         }
     }
 
@@ -307,6 +310,6 @@ impl World {
     }
 
     pub(crate) fn candidates(&self) -> impl Iterator<Item = usize> {
-        (0..self.processes.len()).filter(|at| self.processes[*at].role == Role::Candidate)
+        (0..self.processes.len()).filter(|index| self.processes[*index].role == Role::Candidate)
     }
 }

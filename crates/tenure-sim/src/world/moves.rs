@@ -1,8 +1,8 @@
-//! Tenures that go on in another contender, as those of programs that lead over HTTP do.
+//! Moves tenures to another contender, as happens when an HTTP client switches ports.
 //!
-//! The program keeps what its first port has promised, while a new contender with a new line takes the
-//! session over. Tickets are for one election and a fixed lease, so only such runs have moves; what is
-//! drawn for them comes from a stream of its own.
+//! The client keeps the deadline from its first port while a new contender takes over the session
+//! on a new connection. Tickets cover one election and a fixed TTL, so only such runs have moves.
+//! Moves use their own RNG stream.
 
 use tenure_core::{
     RequestId, Value,
@@ -10,69 +10,73 @@ use tenure_core::{
     ledger::{Command, Standing},
     timing::holder_deadline,
 };
-use tenure_protocol::{line::Line, wire::Interest};
-use tenure_replica::Wish;
-use tenure_world::Chance;
+use tenure_protocol::{line::ClientConnection, wire::Interest};
+use tenure_replica::WriteRequest;
+use tenure_world::Rng;
 
-use super::{World, net::Close, process::Hold};
+use super::{World, net::CloseMode, process::HoldState};
 use crate::{
     event::{Actor, Event},
     faults::Kind,
     mutant::Mutant,
 };
 
-/// Apart from every other stream of the same seed.
-const STREAM: u64 = 0x71c4_e700_0000_0000;
-/// Share of the runs that could have moves and do, in percent.
-const SHARE: u32 = 70;
+/// Separates this RNG stream from the others of the same seed.
+const RNG_STREAM: u64 = 0x71c4_e700_0000_0000;
+/// Percentage of eligible runs that have moves.
+const RUN_PERCENT: u32 = 70;
 
 impl World {
-    pub(crate) fn begin_moves(&mut self, seed: u64) {
-        let mut chance = Chance::new(seed ^ STREAM);
-        if self.setup.elections.len() == 1 && self.retimer.is_none() && chance.percent(SHARE) {
-            self.mover = Some(chance);
-            self.after(self.setup.ttl_ns(), Event::Move);
+    pub(crate) fn init_moves(&mut self, seed: u64) {
+        let mut rng = Rng::new(seed ^ RNG_STREAM);
+        if self.setup.elections.len() == 1 && self.ttl_rng.is_none() && rng.percent(RUN_PERCENT) {
+            self.move_rng = Some(rng);
+            self.schedule(self.setup.ttl_ns(), Event::MoveTenure);
         }
     }
 
     pub(crate) fn move_tenure(&mut self) {
-        let Some(chance) = self.mover.as_mut().filter(|_| !self.calm) else { return };
-        let wait = chance.below(self.setup.ttl_ns() * 2);
-        let how = if chance.percent(50) { Close::Silent } else { Close::Finish };
-        let delay = if chance.percent(25) { chance.below(self.setup.ttl_ns() * 2) } else { 0 };
-        let random = chance.below(u64::MAX);
-        self.after(wait, Event::Move);
+        let Some(rng) = self.move_rng.as_mut().filter(|_| !self.faults_stopped) else { return };
+        let interval = rng.below(self.setup.ttl_ns() * 2);
+        let close_mode = if rng.percent(50) { CloseMode::Silent } else { CloseMode::Finish };
+        let delay = if rng.percent(25) { rng.below(self.setup.ttl_ns() * 2) } else { 0 };
+        let random = rng.below(u64::MAX);
+        self.schedule(interval, Event::MoveTenure);
         let election = self.setup.elections[0].clone();
-        let leads = self.candidates().find_map(|at| {
-            let process = &self.processes[at];
-            let (token, Hold::Leading) = *process.holds.get(&election)? else { return None };
+        let leads = self.candidates().find_map(|index| {
+            let process = &self.processes[index];
+            let (token, HoldState::Leading) = *process.holds.get(&election)? else { return None };
             let (session, until) = process.contender.validity()?;
-            let is_awake = !self.is_paused(Actor::Process(at));
+            let is_awake = !self.is_paused(Actor::Process(index));
             let leads = process.contender.phase(&election) == Phase::Leading;
-            (is_awake && leads).then_some((at, session, token, until))
+            (is_awake && leads).then_some((index, session, token, until))
         });
-        let Some((at, session, token, until)) = leads else { return };
+        let Some((index, session, token, until)) = leads else { return };
         self.counts.add(Kind::Moved);
-        self.trace.line(self.now, || format!("p{at} takes token {token} to another port"));
-        let (now, ttl, drift) = (self.moment(at), self.setup.ttl, self.setup.drift());
-        let promised = match self.mutated(Mutant::ResumesWithoutRenewal) {
-            true => holder_deadline(now, ttl, drift),
-            false => until,
+        self.trace.line(self.now, || format!("p{index} moves token {token} to another port"));
+        let now = self.moment(index);
+        let ttl = self.setup.ttl;
+        let drift = self.setup.drift();
+        let promised = if self.has_mutant(Mutant::ResumesWithoutRenewal) {
+            holder_deadline(now, ttl, drift)
+        } else {
+            until
         };
-        self.link_down(at, how, delay);
-        let process = &mut self.processes[at];
+        self.link_down(index, close_mode, delay);
+        let process = &mut self.processes[index];
         process.moved = Some((token, promised));
-        process.line = Line::default();
-        process.line.follow(&election, Interest::Contends);
-        process.contender = Contender::new(session.process, ttl, drift).asking_on();
+        process.client = ClientConnection::default();
+        process.client.follow(&election, Interest::Contends);
+        process.contender =
+            Contender::new(session.process, ttl, drift).keep_session_while_waiting();
         let names = (election.clone(), process.candidate.clone());
-        let how = (Value::default(), Standing::default());
-        process.contender.resume(Ticket { session, token, ttl }, names, how, random, now);
-        if self.mutated(Mutant::FormerPortResigns) {
+        let campaign = (Value::default(), Standing::default());
+        process.contender.resume(Ticket { session, token, ttl }, names, campaign, random, now);
+        if self.has_mutant(Mutant::FormerPortResigns) {
             let request = RequestId { process: session.process, number: random | 1 << 63 };
             let resign = Command::Resign { session, election, token };
-            self.ask(at, request, Wish::Command(resign), until.since(now));
+            self.submit_write(index, request, WriteRequest::Command(resign), until.since(now));
         }
-        self.process_follow(at);
+        self.drive_process(index);
     }
 }

@@ -1,8 +1,8 @@
 //! Hosts and the connections between them.
 //!
-//! A connection is two ordered ways. Like TCP it never loses, doubles or swaps what it carries
-//! while it lives: a lost packet comes late, a cut only stalls. What is lost is lost with the
-//! connection, and words can be swapped only between an old connection and its successor.
+//! A connection is two ordered streams. Like TCP, it never loses, duplicates or reorders data while
+//! it is open: a lost packet arrives late, and a cut only stalls. Data is lost only with the
+//! connection, and reordered only between an old connection and its successor.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,60 +10,60 @@ use tenure_world::Clock;
 
 use super::World;
 use crate::{
-    event::{Actor, Event, Happening, Item},
+    event::{Actor, ActorInput, Event, Packet},
     faults::Kind,
     world::MS,
 };
 
 pub(crate) struct Host {
     pub(crate) clock: Clock,
-    /// Without power: its ends of connections are gone without a word.
+    /// Powered off: its connection ends vanish without notifying the peers.
     pub(crate) down: bool,
     pub(crate) suspended_until: u64,
-    /// For how long it was suspended in all: what a clock that stands still meanwhile misses.
-    pub(crate) slept: u64,
+    /// Total time suspended, which a clock that stops during suspend would miss.
+    pub(crate) total_suspended: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Line {
+pub(crate) enum ConnKind {
     Peers,
     Client,
 }
 
 #[derive(Debug)]
-pub(crate) struct End {
-    pub(crate) who: Actor,
-    pub(crate) life: u32,
+pub(crate) struct Endpoint {
+    pub(crate) actor: Actor,
+    pub(crate) generation: u32,
     pub(crate) host: usize,
     pub(crate) open: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Direction {
-    queue: VecDeque<(u64, u64, Item)>,
+    queue: VecDeque<(u64, u64, Packet)>,
     last_due: u64,
     armed: bool,
-    heard: u64,
+    last_received: u64,
 }
 
-/// One connection; the first end dialled.
+/// A connection. The first endpoint is the one that dialled.
 #[derive(Debug)]
 pub(crate) struct Conn {
-    pub(crate) line: Line,
-    pub(crate) ends: [End; 2],
-    ways: [Direction; 2],
-    /// The last words of an end that has closed lie in a buffer and are read later.
+    pub(crate) kind: ConnKind,
+    pub(crate) ends: [Endpoint; 2],
+    directions: [Direction; 2],
+    /// The last packets from a closed endpoint are held in a buffer and delivered later.
     held: bool,
 }
 
 /// How an end is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Close {
-    /// What was sent still arrives, then the end.
+pub(crate) enum CloseMode {
+    /// Data already sent is delivered, followed by EOF.
     Finish,
-    /// What was sent is lost; the end arrives.
+    /// Data in flight is lost; the peer gets EOF.
     Reset,
-    /// Nobody is told.
+    /// The peer is not notified.
     Silent,
 }
 
@@ -73,9 +73,9 @@ pub(crate) struct Net {
     pub(crate) hosts: Vec<Host>,
     pub(crate) conns: BTreeMap<u64, Conn>,
     next: u64,
-    /// Cuts under way, by number: ordered pairs of hosts between which nothing passes.
+    /// Active cuts by id. Each is a list of (from, to) host pairs that are blocked.
     pub(crate) cuts: BTreeMap<u64, Vec<(usize, usize)>>,
-    /// How many cuts lie on each way.
+    /// Number of cuts that block each direction.
     blocked: BTreeMap<(usize, usize), u32>,
 }
 
@@ -102,187 +102,198 @@ impl Net {
         }
     }
 
-    pub(crate) fn other(&self, conn: u64, who: Actor) -> Option<&End> {
+    pub(crate) fn remote_end(&self, conn: u64, actor: Actor) -> Option<&Endpoint> {
         let conn = self.conns.get(&conn)?;
-        conn.ends.iter().find(|end| end.who != who)
+        conn.ends.iter().find(|end| end.actor != actor)
     }
 
-    pub(crate) fn side(&self, conn: u64, who: Actor) -> Option<usize> {
-        self.conns.get(&conn)?.ends.iter().position(|end| end.who == who)
+    pub(crate) fn side(&self, conn: u64, actor: Actor) -> Option<usize> {
+        self.conns.get(&conn)?.ends.iter().position(|end| end.actor == actor)
     }
 }
 
 impl World {
     fn latency(&mut self, from: usize, to: usize) -> u64 {
         if from == to {
-            return 20_000 + self.chance.below(40_000);
+            return 20_000 + self.rng.below(40_000);
         }
-        let (base, jitter) = (self.faults.latency_us, self.faults.jitter_us);
-        let mut latency = base * 1000 + self.chance.below(jitter * 1000);
-        if self.chance.permille(self.faults.loss) {
+        let base = self.faults.latency_us;
+        let jitter = self.faults.jitter_us;
+        let mut latency = base * 1000 + self.rng.below(jitter * 1000);
+        if self.rng.permille(self.faults.loss) {
             self.counts.add(Kind::Loss);
             latency += 200 * MS;
         }
-        if self.chance.permille(self.faults.spikes) {
+        if self.rng.permille(self.faults.spikes) {
             self.counts.add(Kind::Jitter);
-            latency += self.chance.below(1500 * MS);
+            latency += self.rng.below(1500 * MS);
         }
         latency
     }
 
-    /// Time for a question and its answer between two hosts.
+    /// A random round-trip time between two hosts.
     pub(crate) fn round_trip(&mut self, from: usize, to: usize) -> u64 {
         self.latency(from, to) + self.latency(to, from)
     }
 
-    pub(crate) fn connect(&mut self, line: Line, dialler: Actor, listener: Actor) -> u64 {
+    pub(crate) fn connect(&mut self, kind: ConnKind, dialer: Actor, listener: Actor) -> u64 {
         self.net.next += 1;
         let id = self.net.next;
-        let end = |who: Actor| End { who, life: self.life(who), host: self.host(who), open: true };
-        let ends = [end(dialler), end(listener)];
-        let way = || Direction { heard: self.now, ..Direction::default() };
-        let conn = Conn { line, ends, ways: [way(), way()], held: false };
+        let end = |actor: Actor| Endpoint {
+            actor,
+            generation: self.generation(actor),
+            host: self.host(actor),
+            open: true,
+        };
+        let ends = [end(dialer), end(listener)];
+        let direction = || Direction { last_received: self.now, ..Direction::default() };
+        let conn = Conn { kind, ends, directions: [direction(), direction()], held: false };
         self.net.conns.insert(id, conn);
-        for who in [listener, dialler] {
-            self.happen(who, self.life(who), Happening::Up { conn: id });
+        for actor in [listener, dialer] {
+            self.deliver(actor, self.generation(actor), ActorInput::Up { conn: id });
         }
         id
     }
 
-    pub(crate) fn transmit(&mut self, from: Actor, conn: u64, item: Item) {
+    pub(crate) fn transmit(&mut self, from: Actor, conn: u64, packet: Packet) {
         let Some(side) = self.net.side(conn, from) else { return };
-        let Some(it) = self.net.conns.get(&conn) else { return };
-        if !it.ends[side].open {
+        let Some(state) = self.net.conns.get(&conn) else { return };
+        if !state.ends[side].open {
             return;
         }
-        let (a, b) = (it.ends[side].host, it.ends[1 - side].host);
+        let a = state.ends[side].host;
+        let b = state.ends[1 - side].host;
         let due = self.now + self.latency(a, b);
-        self.enqueue(conn, side, due, item);
+        self.enqueue(conn, side, due, packet);
     }
 
-    fn enqueue(&mut self, conn: u64, side: usize, due: u64, item: Item) {
+    fn enqueue(&mut self, conn: u64, side: usize, due: u64, packet: Packet) {
         let now = self.now;
-        let Some(it) = self.net.conns.get_mut(&conn) else { return };
-        let way = &mut it.ways[side];
-        // Strictly later than what was sent before: one after the other.
-        let due = due.max(way.last_due + 1);
-        way.last_due = due;
-        way.queue.push_back((now, due, item));
-        if !way.armed {
-            way.armed = true;
+        let Some(state) = self.net.conns.get_mut(&conn) else { return };
+        let direction = &mut state.directions[side];
+        // Deliver strictly after the previous packet, to keep the order.
+        let due = due.max(direction.last_due + 1);
+        direction.last_due = due;
+        direction.queue.push_back((now, due, packet));
+        if !direction.armed {
+            direction.armed = true;
             self.queue.plan(due, Event::Arrive { conn, side });
         }
     }
 
     pub(crate) fn arrive(&mut self, conn: u64, side: usize) {
         let now = self.now;
-        let Some(it) = self.net.conns.get_mut(&conn) else { return };
-        it.ways[side].armed = false;
-        let Some((_, due, _)) = it.ways[side].queue.front() else { return };
-        if it.held {
+        let Some(state) = self.net.conns.get_mut(&conn) else { return };
+        state.directions[side].armed = false;
+        let Some((_, due, _)) = state.directions[side].queue.front() else { return };
+        if state.held {
             return;
         }
         if *due > now {
-            it.ways[side].armed = true;
+            state.directions[side].armed = true;
             self.queue.plan(*due, Event::Arrive { conn, side });
             return;
         }
-        let (from, to) = (it.ends[side].host, it.ends[1 - side].host);
+        let from = state.ends[side].host;
+        let to = state.ends[1 - side].host;
         if self.net.blocked(from, to) || self.net.hosts[to].down {
             return;
         }
-        let Some(it) = self.net.conns.get_mut(&conn) else { return };
-        if !it.ends[1 - side].open {
-            // Nobody listens there: the kernel says so.
-            it.ways[side].queue.clear();
-            if it.ends[side].open {
-                self.end_way(conn, 1 - side);
+        let Some(state) = self.net.conns.get_mut(&conn) else { return };
+        if !state.ends[1 - side].open {
+            // The remote end is closed, so its kernel resets the connection.
+            state.directions[side].queue.clear();
+            if state.ends[side].open {
+                self.send_eof(conn, 1 - side);
             } else {
                 self.net.conns.remove(&conn);
             }
             return;
         }
-        let Some((_, _, item)) = it.ways[side].queue.pop_front() else { return };
-        it.ways[side].heard = now;
-        let (who, life) = (it.ends[1 - side].who, it.ends[1 - side].life);
-        let what = match item {
-            Item::End => {
-                it.ends[1 - side].open = false;
-                it.ways[1 - side].queue.clear();
-                if !it.ends[side].open {
+        let Some((_, _, packet)) = state.directions[side].queue.pop_front() else { return };
+        state.directions[side].last_received = now;
+        let actor = state.ends[1 - side].actor;
+        let generation = state.ends[1 - side].generation;
+        let input = match packet {
+            Packet::End => {
+                state.ends[1 - side].open = false;
+                state.directions[1 - side].queue.clear();
+                if !state.ends[side].open {
                     self.net.conns.remove(&conn);
                 }
-                Happening::Down { conn }
+                ActorInput::Down { conn }
             }
-            item => Happening::Heard { conn, item },
+            packet => ActorInput::Received { conn, packet },
         };
         self.rearm(conn, side);
-        self.happen(who, life, what);
+        self.deliver(actor, generation, input);
     }
 
     fn rearm(&mut self, conn: u64, side: usize) {
         let now = self.now;
-        let Some(it) = self.net.conns.get_mut(&conn) else { return };
-        let way = &mut it.ways[side];
-        if let Some((_, due, _)) = way.queue.front()
-            && !way.armed
+        let Some(state) = self.net.conns.get_mut(&conn) else { return };
+        let direction = &mut state.directions[side];
+        if let Some((_, due, _)) = direction.queue.front()
+            && !direction.armed
         {
-            way.armed = true;
+            direction.armed = true;
             self.queue.plan((*due).max(now), Event::Arrive { conn, side });
         }
     }
 
-    fn end_way(&mut self, conn: u64, side: usize) {
-        let Some(it) = self.net.conns.get(&conn) else { return };
-        let ended = |(_, _, item): &(u64, u64, Item)| matches!(item, Item::End);
-        if it.ways[side].queue.back().is_some_and(ended) {
+    fn send_eof(&mut self, conn: u64, side: usize) {
+        let Some(state) = self.net.conns.get(&conn) else { return };
+        let ended = |(_, _, packet): &(u64, u64, Packet)| matches!(packet, Packet::End);
+        if state.directions[side].queue.back().is_some_and(ended) {
             return;
         }
-        let (a, b) = (it.ends[side].host, it.ends[1 - side].host);
+        let a = state.ends[side].host;
+        let b = state.ends[1 - side].host;
         let due = self.now + self.latency(a, b);
-        self.enqueue(conn, side, due, Item::End);
+        self.enqueue(conn, side, due, Packet::End);
     }
 
-    /// One end closes. It is not told, since it knows.
-    pub(crate) fn close(&mut self, who: Actor, conn: u64, how: Close) {
-        let Some(side) = self.net.side(conn, who) else { return };
-        let Some(it) = self.net.conns.get_mut(&conn) else { return };
-        if !it.ends[side].open {
+    /// Closes one endpoint. The closing actor gets no notification.
+    pub(crate) fn close(&mut self, actor: Actor, conn: u64, mode: CloseMode) {
+        let Some(side) = self.net.side(conn, actor) else { return };
+        let Some(state) = self.net.conns.get_mut(&conn) else { return };
+        if !state.ends[side].open {
             return;
         }
-        it.ends[side].open = false;
-        it.ways[1 - side].queue.clear();
-        if !it.ends[1 - side].open {
+        state.ends[side].open = false;
+        state.directions[1 - side].queue.clear();
+        if !state.ends[1 - side].open {
             self.net.conns.remove(&conn);
             return;
         }
-        let waiting = it.ways[side].queue.len();
-        if how != Close::Finish {
-            it.ways[side].queue.clear();
+        let waiting = state.directions[side].queue.len();
+        if mode != CloseMode::Finish {
+            state.directions[side].queue.clear();
         }
-        if how == Close::Silent {
+        if mode == CloseMode::Silent {
             return;
         }
-        self.end_way(conn, side);
-        if how == Close::Finish && waiting > 0 && !self.calm && self.chance.percent(30) {
+        self.send_eof(conn, side);
+        if mode == CloseMode::Finish && waiting > 0 && !self.faults_stopped && self.rng.percent(30)
+        {
             self.counts.add(Kind::Overtaken);
-            if let Some(it) = self.net.conns.get_mut(&conn) {
-                it.held = true;
+            if let Some(state) = self.net.conns.get_mut(&conn) {
+                state.held = true;
             }
-            let later = self.now + self.chance.below(1000 * MS);
+            let later = self.now + self.rng.below(1000 * MS);
             self.queue.plan(later, Event::Release(conn));
         }
     }
 
     pub(crate) fn release(&mut self, conn: u64) {
-        if let Some(it) = self.net.conns.get_mut(&conn) {
-            it.held = false;
+        if let Some(state) = self.net.conns.get_mut(&conn) {
+            state.held = false;
         }
         self.rearm(conn, 0);
         self.rearm(conn, 1);
     }
 
-    /// Everything that was stalled moves again, after the sender's kernel has noticed.
+    /// Resumes delivery on all stalled connections.
     pub(crate) fn unstall(&mut self) {
         let conns: Vec<u64> = self.net.conns.keys().copied().collect();
         for conn in conns {
@@ -292,40 +303,45 @@ impl World {
         }
     }
 
-    /// Gives up connections whose other end has been silent for too long.
-    pub(crate) fn audit(&mut self) {
-        let limit = 2 * self.setup.limit();
-        let mut given_up = Vec::new();
+    /// Closes connections whose peer has been idle for too long.
+    pub(crate) fn check_timeouts(&mut self) {
+        let timeout = 2 * self.setup.idle_timeout_ns();
+        let mut timed_out = Vec::new();
         let conns: Vec<u64> = self.net.conns.keys().copied().collect();
         for id in conns {
-            let Some(it) = self.net.conns.get(&id) else { continue };
-            let (a, b) = (&it.ends[0], &it.ends[1]);
-            let through = !self.net.blocked(a.host, b.host) && !self.net.blocked(b.host, a.host);
-            let speaks = |end: &End| end.open && !self.is_paused(end.who);
-            let talks = through && !it.held && speaks(a) && speaks(b);
-            if talks && let Some(it) = self.net.conns.get_mut(&id) {
-                // Both ends ask each other now and then whether they are there.
-                (it.ways[0].heard, it.ways[1].heard) = (self.now, self.now);
+            let Some(state) = self.net.conns.get(&id) else { continue };
+            let a = &state.ends[0];
+            let b = &state.ends[1];
+            let reachable = !self.net.blocked(a.host, b.host) && !self.net.blocked(b.host, a.host);
+            let is_active = |end: &Endpoint| end.open && !self.is_paused(end.actor);
+            let is_healthy = reachable && !state.held && is_active(a) && is_active(b);
+            if is_healthy && let Some(state) = self.net.conns.get_mut(&id) {
+                // Models keepalive pings in both directions.
+                (state.directions[0].last_received, state.directions[1].last_received) =
+                    (self.now, self.now);
             }
-            let Some(it) = self.net.conns.get(&id) else { continue };
+            let Some(state) = self.net.conns.get(&id) else { continue };
             for side in [0, 1] {
-                let end = &it.ends[side];
-                if !end.open || self.is_paused(end.who) {
+                let end = &state.ends[side];
+                if !end.open || self.is_paused(end.actor) {
                     continue;
                 }
-                let listens = (it.line == Line::Peers) == (side == 1);
-                let silent = listens && it.ways[1 - side].heard + limit < self.now;
-                let stuck =
-                    it.ways[side].queue.front().is_some_and(|(sent, ..)| sent + limit < self.now);
+                let listens = (state.kind == ConnKind::Peers) == (side == 1);
+                let silent =
+                    listens && state.directions[1 - side].last_received + timeout < self.now;
+                let stuck = state.directions[side]
+                    .queue
+                    .front()
+                    .is_some_and(|(sent, ..)| sent + timeout < self.now);
                 if silent || stuck {
-                    given_up.push((id, end.who, end.life));
+                    timed_out.push((id, end.actor, end.generation));
                 }
             }
         }
-        for (conn, who, life) in given_up {
-            self.close(who, conn, Close::Reset);
-            self.happen(who, life, Happening::Down { conn });
+        for (conn, actor, generation) in timed_out {
+            self.close(actor, conn, CloseMode::Reset);
+            self.deliver(actor, generation, ActorInput::Down { conn });
         }
-        self.queue.plan(self.now + self.setup.limit() / 2, Event::Audit);
+        self.queue.plan(self.now + self.setup.idle_timeout_ns() / 2, Event::CheckTimeouts);
     }
 }

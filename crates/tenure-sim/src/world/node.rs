@@ -1,4 +1,4 @@
-//! A node that keeps the log: a real replica and voter, and a shell that feeds them as the driver does.
+//! A node with a log: a real replica and voter, driven by a shell that mirrors the real driver.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -6,18 +6,18 @@ use tenure_core::{
     ElectionName, Incarnation, Moment, NodeId, NodeName, Revision, WallTime,
     ledger::{Ledger, Members, Versions},
 };
-use tenure_protocol::server::{Audience, Voter};
-use tenure_replica::{Config, Draft, Input, Now, Parcel, PeerFrame, Replica};
+use tenure_protocol::server::{ClientRegistry, Voter};
+use tenure_replica::{Config, Input, Now, PeerFrame, PendingSnapshot, Replica, SnapshotTransfer};
 
 use super::{
     World,
     disk::Disk,
-    net::{Close, Line},
+    net::{CloseMode, ConnKind},
     peers::Peer,
-    serve::Mail,
+    serve::Outbox,
 };
 use crate::{
-    event::{Act, Actor, Event, Happening, Item},
+    event::{Actor, ActorInput, AppAction, Event, Packet},
     faults::Kind,
     mutant::{self, Mutant},
     world::MS,
@@ -29,43 +29,44 @@ pub(crate) struct Node {
     pub(crate) host: usize,
     pub(crate) directory: u64,
     pub(crate) founding: Option<Ledger>,
-    /// The nodes that a node that joins was told about.
-    pub(crate) acquaintances: BTreeSet<NodeId>,
-    /// The versions that its program speaks.
-    pub(crate) speaks: Versions,
+    /// The peers that a joining node was configured with.
+    pub(crate) seed_peers: BTreeSet<NodeId>,
+    /// The protocol versions that its binary supports.
+    pub(crate) versions: Versions,
     /// The founders of the cluster, once it knows them.
     pub(crate) founders: Option<BTreeMap<NodeId, u64>>,
-    /// The number of its first question to the quorum leader, for a mutant.
-    pub(crate) first_question: Option<u64>,
-    /// The answer to that question, for the same.
-    pub(crate) first_answer: Option<PeerFrame>,
-    pub(crate) life: u32,
+    /// For a mutant: the number of its first request to the quorum leader.
+    pub(crate) first_request: Option<u64>,
+    /// For the same mutant: the response to that request.
+    pub(crate) first_response: Option<PeerFrame>,
+    pub(crate) generation: u32,
     pub(crate) replica: Option<Replica>,
     pub(crate) incarnation: Incarnation,
     pub(crate) disk: Disk,
     pub(crate) paused_until: u64,
-    pub(crate) inbox: VecDeque<Happening>,
+    pub(crate) inbox: VecDeque<ActorInput>,
     pub(crate) wakes_at: u64,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     pub(crate) members: Option<Members>,
-    pub(crate) voter: Voter<Mail>,
+    pub(crate) voter: Voter<Outbox>,
     /// The connections of its clients.
     pub(crate) clients: BTreeSet<u64>,
-    /// Up to which revision a planted bug keeps a client from hearing of a contest.
+    /// For mutants: the revision up to which a client's notifications for an election are
+    /// suppressed.
     pub(crate) muted: BTreeMap<(u64, ElectionName), Revision>,
-    /// The node was removed, or its disk is gone: it does not come back.
+    /// The node was removed or lost its disk, and never restarts.
     pub(crate) retired: bool,
-    pub(crate) stop: Option<String>,
-    /// How often in a row it wanted to be woken at once and then applied nothing.
+    pub(crate) stop_reason: Option<String>,
+    /// Consecutive immediate wakeups in which nothing was applied.
     pub(crate) spins: u32,
-    /// Up to where it had applied the log when it was last looked at.
+    /// The applied index at the last check.
     pub(crate) applied: u64,
     pub(crate) leads: bool,
 }
 
 impl World {
-    pub(crate) fn node_moment(&self, at: usize) -> Moment {
-        let clock = self.net.hosts[self.nodes[at].host].clock;
+    pub(crate) fn node_moment(&self, index: usize) -> Moment {
+        let clock = self.net.hosts[self.nodes[index].host].clock;
         let moment = clock.at(self.now);
         match self.mutant {
             Some(Mutant::FastExpiry) => Moment::from_nanos(moment.as_nanos() / 2 * 3),
@@ -76,8 +77,8 @@ impl World {
         }
     }
 
-    fn node_when(&self, at: usize, moment: Moment) -> u64 {
-        let clock = self.net.hosts[self.nodes[at].host].clock;
+    fn node_true_time(&self, index: usize, moment: Moment) -> u64 {
+        let clock = self.net.hosts[self.nodes[index].host].clock;
         match self.mutant {
             Some(Mutant::FastExpiry) => {
                 clock.when(Moment::from_nanos(moment.as_nanos().div_ceil(3) * 2 + 2))
@@ -90,309 +91,340 @@ impl World {
         }
     }
 
-    pub(crate) fn node_wall(&self, at: usize) -> WallTime {
-        self.net.hosts[self.nodes[at].host].clock.wall(self.now)
+    pub(crate) fn node_wall(&self, index: usize) -> WallTime {
+        self.net.hosts[self.nodes[index].host].clock.wall(self.now)
     }
 
-    pub(crate) fn node_now(&self, at: usize) -> Now {
-        Now { moment: self.node_moment(at), wall: self.node_wall(at) }
+    pub(crate) fn node_now(&self, index: usize) -> Now {
+        Now { moment: self.node_moment(index), wall: self.node_wall(index) }
     }
 
-    pub(crate) fn give(&mut self, at: usize, input: Input) {
-        let now = self.node_now(at);
-        if let Some(replica) = &mut self.nodes[at].replica {
+    pub(crate) fn feed_replica(&mut self, index: usize, input: Input) {
+        let now = self.node_now(index);
+        if let Some(replica) = &mut self.nodes[index].replica {
             replica.handle(input, now);
         }
     }
 
-    pub(crate) fn node_tick(&mut self, at: usize) {
-        self.give(at, Input::Tick);
+    pub(crate) fn node_tick(&mut self, index: usize) {
+        self.feed_replica(index, Input::Tick);
     }
 
-    pub(crate) fn start_node(&mut self, at: usize) {
-        if self.nodes[at].retired {
+    pub(crate) fn start_node(&mut self, index: usize) {
+        if self.nodes[index].retired {
             return;
         }
-        self.upgrade(at);
+        self.maybe_upgrade(index);
         let incarnation = self.new_incarnation();
-        let mutant_drift = self.mutated(Mutant::NoDrift);
-        let seed = self.chance.draw();
-        let now = self.node_now(at);
+        let mutant_drift = self.has_mutant(Mutant::NoDrift);
+        let seed = self.rng.draw();
+        let now = self.node_now(index);
         let setup = &self.setup;
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         let drift =
             if mutant_drift { tenure_core::timing::Drift::from_ppm(0) } else { setup.drift() };
         let config = Config {
             heartbeat: setup.heartbeat,
             election_timeout: setup.election_timeout,
-            // In some worlds the pulse follows what is measured.
+            // Some runs use an adaptive election timeout.
             election_timeout_least: (setup.snapshot_every == 100)
                 .then_some(setup.election_timeout / 8),
             drift,
-            patience: setup.patience,
+            patience: setup.request_timeout,
             snapshot_every: setup.snapshot_every,
             log_tail: setup.log_tail,
-            // In some worlds every larger change is applied in pieces.
+            // Some runs apply every large change in chunks.
             changes_at_once: if setup.snapshot_every == 5 { 8 } else { 2048 },
-            asks_founders: self.founders_ask,
+            asks_founders: self.founder_check,
             founders: node.founders.clone(),
-            speaks: node.speaks,
-            // In some worlds a snapshot is many pieces.
+            speaks: node.versions,
+            // Some runs split a snapshot into many chunks.
             piece: if setup.log_tail == 0 { 500 } else { 64 << 10 },
-            // Every node of a world keeps the log.
+            // Every simulated node keeps the log.
             keepers: usize::MAX,
             ..Config::new(node.id, node.directory)
         };
-        node.life += 1;
+        node.generation += 1;
         node.incarnation = incarnation;
         let mut restored = node.disk.durable.clone();
-        self.law.node_restored(node.id, &restored);
-        let removals = self.counts.of(Kind::MemberRemoved) + self.counts.of(Kind::DiskLost);
+        self.invariants.node_restored(node.id, &restored);
+        let removals = self.counts.get(Kind::MemberRemoved) + self.counts.get(Kind::DiskLost);
         if self.mutant == Some(Mutant::TwoChangesAtOnce) && removals > 0 {
-            mutant::change_two_at_once(node.id, &mut restored);
+            mutant::remove_two_voters(node.id, &mut restored);
         }
-        let begun = match self.mutant {
+        let start = match self.mutant {
             Some(Mutant::ForgetsWhomItHeard) => now.moment - self.setup.ttl.get() * 2,
             _ => now.moment,
         };
-        let begun = Now { moment: begun, ..now };
-        match Replica::start(config, restored, node.founding.clone(), seed, begun) {
+        let start = Now { moment: start, ..now };
+        match Replica::start(config, restored, node.founding.clone(), seed, start) {
             Ok(replica) => node.replica = Some(replica),
             Err(error) => {
-                let why = format!("node {} cannot start again: {error}", node.id);
-                self.law.stops.broken(self.now, why);
+                let message = format!("node {} cannot restart: {error}", node.id);
+                self.invariants.machine_runs.record(self.now, message);
                 return;
             }
         }
         node.wakes_at = u64::MAX;
-        (node.leads, node.spins, node.stop) = (false, 0, None);
-        node.voter = Voter::new(Audience::new(Mail::default()), setup.election_timeout);
-        node.first_question = None;
+        (node.leads, node.spins, node.stop_reason) = (false, 0, None);
+        node.voter = Voter::new(ClientRegistry::new(Outbox::default()), setup.election_timeout);
+        node.first_request = None;
         node.members = None;
         node.inbox.clear();
-        self.trace.line(self.now, || format!("n{} starts", at + 1));
-        self.law.node_started(self.now, &self.nodes[at]);
-        self.meet_members(at);
-        self.node_follow(at);
+        self.trace.line(self.now, || format!("n{} starts", index + 1));
+        self.invariants.node_started(self.now, &self.nodes[index]);
+        self.sync_peers(index);
+        self.drive_node(index);
     }
 
-    pub(crate) fn at_node(&mut self, at: usize, what: Happening) {
-        self.nodes[at].spins = 0;
-        match what {
-            Happening::Up { conn } => self.peer_or_client_up(at, conn),
-            Happening::Down { conn } => self.peer_or_client_down(at, conn),
-            Happening::Heard { conn, item } => self.node_hears(at, conn, item),
-            Happening::Persisted(number) => {
-                self.give(at, Input::Persisted(number));
+    pub(crate) fn handle_node_input(&mut self, index: usize, input: ActorInput) {
+        self.nodes[index].spins = 0;
+        match input {
+            ActorInput::Up { conn } => self.peer_or_client_up(index, conn),
+            ActorInput::Down { conn } => self.peer_or_client_down(index, conn),
+            ActorInput::Received { conn, packet } => self.on_node_packet(index, conn, packet),
+            ActorInput::Persisted(number) => {
+                self.feed_replica(index, Input::Persisted(number));
             }
-            Happening::Encoded(snapshot) => self.give(at, Input::Encoded(snapshot)),
-            Happening::Opened(opened) => self.give(at, Input::Opened(opened)),
-            Happening::Died { process, node, who } => self.on_death(at, process, node, who),
-            Happening::Dial(peer) => self.dial(at, peer),
-            Happening::Act(Act::Close) => self.give(at, Input::HandOver),
-            Happening::Connect(_) | Happening::ConnectTimeout(_) | Happening::Act(_) => {}
+            ActorInput::Encoded(snapshot) => self.feed_replica(index, Input::Encoded(snapshot)),
+            ActorInput::Opened(opened) => self.feed_replica(index, Input::Opened(opened)),
+            ActorInput::Died { process, node, actor } => self.on_death(index, process, node, actor),
+            ActorInput::Dial(peer) => self.dial(index, peer),
+            ActorInput::AppAction(AppAction::Close) => self.feed_replica(index, Input::HandOver),
+            ActorInput::Connect(_) | ActorInput::ConnectTimeout(_) | ActorInput::AppAction(_) => {}
         }
     }
 
-    fn node_hears(&mut self, at: usize, conn: u64, item: Item) {
-        match item {
-            Item::Frame(mut frame) => {
-                let Some(peer) = self.peer_of(at, conn) else { return };
-                if self.mutated(Mutant::AnswersFormerStart) {
-                    mutant::count_as_asked(&mut self.nodes[at], &mut frame);
+    fn on_node_packet(&mut self, index: usize, conn: u64, packet: Packet) {
+        match packet {
+            Packet::Frame(mut frame) => {
+                let Some(peer) = self.peer_of(index, conn) else { return };
+                if self.has_mutant(Mutant::AnswersFormerStart) {
+                    mutant::renumber_incoming(&mut self.nodes[index], &mut frame);
                 }
-                self.trace.note(&[1, self.now, at as u64, frame.from.get(), frame.to.get()]);
-                self.give(at, Input::Peer { link: peer, frame: *frame });
+                self.trace.mix(&[1, self.now, index as u64, frame.from.get(), frame.to.get()]);
+                self.feed_replica(index, Input::Peer { link: peer, frame: *frame });
             }
-            Item::FromClient(frame) => self.on_question(at, conn, *frame),
-            Item::ToClient(_) | Item::End => {}
+            Packet::FromClient(frame) => self.on_client_request(index, conn, *frame),
+            Packet::ToClient(_) | Packet::End => {}
         }
     }
 
-    fn on_death(&mut self, at: usize, mut process: Incarnation, node: Option<NodeId>, dead: Actor) {
+    fn on_death(
+        &mut self,
+        index: usize,
+        mut process: Incarnation,
+        node: Option<NodeId>,
+        dead: Actor,
+    ) {
         if let Actor::Process(candidate) = dead
-            && self.mutated(Mutant::DeathNamesCandidate)
+            && self.has_mutant(Mutant::DeathNamesCandidate)
         {
             process = self.processes[candidate].incarnation;
         }
-        self.trace.line(self.now, || format!("n{} holds proof that {process} is dead", at + 1));
+        self.trace.line(self.now, || format!("n{} holds proof that {process} is dead", index + 1));
         if let Some(peer) = node {
-            self.give(at, Input::PeerLost { peer, proven: true });
+            self.feed_replica(index, Input::PeerLost { peer, proven: true });
         }
-        let observed = self.node_wall(at);
-        self.give(at, Input::Died { process, observed });
+        let observed = self.node_wall(index);
+        self.feed_replica(index, Input::Died { process, observed });
     }
 
-    /// Wakes the node when its replica wants it.
-    pub(crate) fn arm_node(&mut self, at: usize) {
-        let Some(replica) = &self.nodes[at].replica else { return };
-        let (next, applied) = (replica.next_deadline(), replica.position().applied);
-        let now = self.node_moment(at);
-        let next = self.nodes[at].voter.next_deadline(replica, now).map_or(next, |it| it.min(next));
-        // What is committed is applied in pieces, and the next one is wanted at once.
-        let gets_on = std::mem::replace(&mut self.nodes[at].applied, applied) != applied;
-        if next <= now && !gets_on {
-            self.nodes[at].spins += 1;
-            if self.nodes[at].spins > 100 {
-                let why =
-                    format!("n{} wanted to be woken at once a hundred times in a row", at + 1);
-                self.law.stops.broken(self.now, why);
+    /// Sets the node's timer to its next deadline.
+    pub(crate) fn arm_node(&mut self, index: usize) {
+        let Some(replica) = &self.nodes[index].replica else { return };
+        let next = replica.next_deadline();
+        let applied = replica.position().applied;
+        let now = self.node_moment(index);
+        let next = self.nodes[index]
+            .voter
+            .next_deadline(replica, now)
+            .map_or(next, |deadline| deadline.min(next));
+        // Committed entries are applied in chunks, each of which requests an immediate wakeup.
+        let made_progress = std::mem::replace(&mut self.nodes[index].applied, applied) != applied;
+        if next <= now && !made_progress {
+            self.nodes[index].spins += 1;
+            if self.nodes[index].spins > 100 {
+                let message =
+                    format!("n{} is busy-looping: 100 immediate wakeups in a row", index + 1);
+                self.invariants.machine_runs.record(self.now, message);
             }
         } else {
-            self.nodes[at].spins = 0;
+            self.nodes[index].spins = 0;
         }
-        let due = self.node_when(at, next);
-        self.alarm(Actor::Node(at), due);
+        let due = self.node_true_time(index, next);
+        self.set_timer(Actor::Node(index), due);
     }
 
     // The disk
 
-    pub(crate) fn persist(&mut self, at: usize, mut unit: tenure_replica::Persist) {
-        self.law.node_appends(self.now, &self.nodes[at], &unit);
-        self.check_readable(at, &unit);
+    pub(crate) fn persist(&mut self, index: usize, mut batch: tenure_replica::Persist) {
+        self.invariants.node_appends(self.now, &self.nodes[index], &batch);
+        self.check_readable(index, &batch);
         if let Some(mutant) = self.mutant {
-            mutant.alter_unit(&mut unit);
+            mutant.alter_batch(&mut batch);
         }
-        let number = unit.number;
-        let node = &self.nodes[at];
-        let (life, idle) = (node.life, node.disk.is_idle());
-        let early = self.mutant.is_some_and(|it| it.says_written(node.id, &unit, idle));
-        if self.nodes[at].disk.write(unit) {
-            self.flush(at);
+        let number = batch.number;
+        let node = &self.nodes[index];
+        let generation = node.generation;
+        let idle = node.disk.is_idle();
+        let early =
+            self.mutant.is_some_and(|mutant| mutant.acks_write_early(node.id, &batch, idle));
+        if self.nodes[index].disk.write(batch) {
+            self.flush(index);
         }
         if early {
-            let what = Happening::Persisted(number);
-            self.after(0, Event::at(Actor::Node(at), life, what));
+            let input = ActorInput::Persisted(number);
+            self.schedule(0, Event::deliver(Actor::Node(index), generation, input));
         }
     }
 
-    fn flush(&mut self, at: usize) {
-        let Some(needs_flush) = self.nodes[at].disk.begin() else { return };
-        let mut took = match needs_flush {
-            true => {
-                self.faults.flush_us * 1000 / 2 + self.chance.below(self.faults.flush_us * 1000)
-            }
-            false => 1000,
+    fn flush(&mut self, index: usize) {
+        let Some(needs_flush) = self.nodes[index].disk.begin() else { return };
+        let mut latency = if needs_flush {
+            self.faults.flush_us * 1000 / 2 + self.rng.below(self.faults.flush_us * 1000)
+        } else {
+            1000
         };
-        if self.nodes[at].disk.slow {
-            took += self.chance.below(1000 * MS);
+        if self.nodes[index].disk.slow {
+            latency += self.rng.below(1000 * MS);
         }
-        took = took.max(self.nodes[at].disk.least);
-        let life = self.nodes[at].life;
-        self.after(took, Event::Flushed { node: at, life });
+        latency = latency.max(self.nodes[index].disk.min_latency);
+        let generation = self.nodes[index].generation;
+        self.schedule(latency, Event::Flushed { node: index, generation });
     }
 
-    pub(crate) fn flushed(&mut self, at: usize, life: u32) {
-        if self.nodes[at].life != life || self.nodes[at].replica.is_none() {
+    pub(crate) fn flushed(&mut self, index: usize, generation: u32) {
+        if self.nodes[index].generation != generation || self.nodes[index].replica.is_none() {
             return;
         }
-        let Some(number) = self.nodes[at].disk.finish() else { return };
-        self.flush(at);
-        if !self.mutated(Mutant::PersistedEarly) {
-            self.happen(Actor::Node(at), life, Happening::Persisted(number));
+        let Some(number) = self.nodes[index].disk.finish() else { return };
+        self.flush(index);
+        if !self.has_mutant(Mutant::PersistedEarly) {
+            self.deliver(Actor::Node(index), generation, ActorInput::Persisted(number));
         }
     }
 
-    /// Beside the node's own work, so that much may have happened by the time it is done.
-    pub(crate) fn encode(&mut self, at: usize, draft: Draft) {
-        let slow = self.chance.percent(20);
-        let took = self.chance.below(if slow { 1000 * MS } else { MS });
-        let what = Happening::Encoded(draft.encode());
-        self.after(took, Event::at(Actor::Node(at), self.nodes[at].life, what));
+    /// Encodes in the background, so the node may have moved on considerably when it completes.
+    pub(crate) fn encode_snapshot(&mut self, index: usize, draft: PendingSnapshot) {
+        let slow = self.rng.percent(20);
+        let latency = self.rng.below(if slow { 1000 * MS } else { MS });
+        let input = ActorInput::Encoded(draft.encode());
+        self.schedule(
+            latency,
+            Event::deliver(Actor::Node(index), self.nodes[index].generation, input),
+        );
     }
 
-    pub(crate) fn open(&mut self, at: usize, parcel: Parcel) {
-        let slow = self.chance.percent(20);
-        let took = self.chance.below(if slow { 1000 * MS } else { MS });
-        let what = Happening::Opened(Box::new(parcel.open()));
-        self.after(took, Event::at(Actor::Node(at), self.nodes[at].life, what));
+    pub(crate) fn decode_snapshot(&mut self, index: usize, transfer: SnapshotTransfer) {
+        let slow = self.rng.percent(20);
+        let latency = self.rng.below(if slow { 1000 * MS } else { MS });
+        let input = ActorInput::Opened(Box::new(transfer.open()));
+        self.schedule(
+            latency,
+            Event::deliver(Actor::Node(index), self.nodes[index].generation, input),
+        );
     }
 
-    // The end of a life
+    // Crashes
 
-    /// The process of the node ends. With its machine, nobody is told.
-    pub(crate) fn node_dies(&mut self, at: usize, power: bool) {
-        if self.nodes[at].replica.take().is_none() {
+    /// Ends the node's process. On power loss, peers are not notified.
+    pub(crate) fn crash_node(&mut self, index: usize, power_loss: bool) {
+        if self.nodes[index].replica.take().is_none() {
             return;
         }
-        let kept = self.chance.percent(50);
-        if self.nodes[at].disk.crash(kept) {
-            // A batch of which a part was written is cut back at the next start: on the disk as
-            // the replica sees it, it is as lost as one of which nothing was.
-            let torn = !kept && self.chance.percent(50);
+        let kept = self.rng.percent(50);
+        if self.nodes[index].disk.crash(kept) {
+            // A partly written batch is truncated at the next start, so to the replica it looks the
+            // same as one that was never written.
+            let torn = !kept && self.rng.percent(50);
             let lost = if torn { Kind::TornTail } else { Kind::WriteLost };
             self.counts.add(if kept { Kind::WriteKept } else { lost });
         }
-        self.trace.line(self.now, || format!("n{} dies (power lost: {power})", at + 1));
-        let how = match power {
-            true => Close::Silent,
-            false if self.chance.percent(50) => Close::Finish,
-            false => Close::Reset,
+        self.trace.line(self.now, || format!("n{} dies (power lost: {power_loss})", index + 1));
+        let mode = match power_loss {
+            true => CloseMode::Silent,
+            false if self.rng.percent(50) => CloseMode::Finish,
+            false => CloseMode::Reset,
         };
-        self.leave_conns(Actor::Node(at), how);
-        self.law.node_gone(&self.nodes[at]);
-        let node = &mut self.nodes[at];
-        let (id, process) = (node.id, node.incarnation);
-        node.life += 1;
+        self.close_all_conns(Actor::Node(index), mode);
+        self.invariants.node_stopped(&self.nodes[index]);
+        let node = &mut self.nodes[index];
+        let id = node.id;
+        let process = node.incarnation;
+        node.generation += 1;
         node.paused_until = 0;
         node.inbox.clear();
         node.peers.clear();
         node.clients.clear();
         node.muted.clear();
-        if !power {
-            self.report_death(Actor::Node(at), process, Some(id));
+        if !power_loss {
+            self.report_death(Actor::Node(index), process, Some(id));
         }
     }
 
-    pub(crate) fn leave_conns(&mut self, who: Actor, how: Close) {
-        let of = |conn: &super::net::Conn| conn.ends.iter().any(|end| end.who == who && end.open);
-        let conns: Vec<u64> =
-            self.net.conns.iter().filter(|(_, conn)| of(conn)).map(|(id, _)| *id).collect();
+    pub(crate) fn close_all_conns(&mut self, actor: Actor, mode: CloseMode) {
+        let is_open_end =
+            |conn: &super::net::Conn| conn.ends.iter().any(|end| end.actor == actor && end.open);
+        let conns: Vec<u64> = self
+            .net
+            .conns
+            .iter()
+            .filter(|(_, conn)| is_open_end(conn))
+            .map(|(id, _)| *id)
+            .collect();
         for conn in conns {
-            self.close(who, conn, how);
+            self.close(actor, conn, mode);
         }
     }
 
-    /// Nodes and relays on the same machine held a connection with the process, and so hold its pidfd.
-    pub(crate) fn report_death(&mut self, who: Actor, process: Incarnation, node: Option<NodeId>) {
-        let host = self.host(who);
+    /// Reports a death to the nodes and relays on the same host, which were connected to the
+    /// process and so hold its pidfd.
+    pub(crate) fn report_death(
+        &mut self,
+        actor: Actor,
+        process: Incarnation,
+        node: Option<NodeId>,
+    ) {
+        let host = self.host(actor);
         let all = (0..self.nodes.len()).map(Actor::Node).chain(self.relays().map(Actor::Process));
-        let witnesses = all.filter(|it| *it != who && self.host(*it) == host && self.is_up(*it));
-        let witnesses: Vec<Actor> = witnesses.collect();
-        if witnesses.len() > 1 {
+        let observers =
+            all.filter(|other| *other != actor && self.host(*other) == host && self.is_up(*other));
+        let observers: Vec<Actor> = observers.collect();
+        if observers.len() > 1 {
             self.counts.add(Kind::DeathWitnessed);
         }
-        for witness in witnesses {
-            let mut wait = 20_000 + self.chance.below(MS);
-            if self.chance.permille(self.faults.death_late) {
+        for observer in observers {
+            let mut delay = 20_000 + self.rng.below(MS);
+            if self.rng.permille(self.faults.death_late) {
                 self.counts.add(Kind::DeathLate);
-                wait += self.chance.below(3000 * MS);
+                delay += self.rng.below(3000 * MS);
             }
-            let life = self.life(witness);
-            let what = || Happening::Died { process, node, who };
-            let event = || Event::at(witness, life, what());
-            self.after(wait, event());
-            if self.chance.permille(self.faults.death_again) {
+            let generation = self.generation(observer);
+            let input = || ActorInput::Died { process, node, actor };
+            let event = || Event::deliver(observer, generation, input());
+            self.schedule(delay, event());
+            if self.rng.permille(self.faults.death_duplicated) {
                 self.counts.add(Kind::DeathAgain);
-                let again = wait + self.chance.below(2000 * MS);
-                self.after(again, event());
+                let repeat_delay = delay + self.rng.below(2000 * MS);
+                self.schedule(repeat_delay, event());
             }
         }
     }
 
-    pub(crate) fn stop_if_told(&mut self, at: usize) {
-        let Some(why) = self.nodes[at].stop.take() else { return };
-        let id = self.nodes[at].id;
-        self.trace.line(self.now, || format!("n{} stops: {why}", at + 1));
-        let removed = self.law.was_removed(id);
-        if !removed && !self.law.expects_fork() {
-            self.law.stops.broken(self.now, format!("node {id} stopped: {why}"));
+    pub(crate) fn stop_if_requested(&mut self, index: usize) {
+        let Some(message) = self.nodes[index].stop_reason.take() else { return };
+        let id = self.nodes[index].id;
+        self.trace.line(self.now, || format!("n{} stops: {message}", index + 1));
+        let removed = self.invariants.was_removed(id);
+        if !removed && !self.invariants.expects_fork() {
+            self.invariants.machine_runs.record(self.now, format!("node {id} stopped: {message}"));
         }
-        self.nodes[at].retired = true;
-        self.node_dies(at, false);
+        self.nodes[index].retired = true;
+        self.crash_node(index, false);
     }
 
     pub(crate) fn is_peer_conn(&self, conn: u64) -> bool {
-        self.net.conns.get(&conn).is_some_and(|conn| conn.line == Line::Peers)
+        self.net.conns.get(&conn).is_some_and(|conn| conn.kind == ConnKind::Peers)
     }
 }

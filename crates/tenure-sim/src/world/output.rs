@@ -1,102 +1,119 @@
-//! Carries out what a replica wants, in its order.
+//! Handles a replica's outputs, in order.
 
 use tenure_core::NodeId;
 use tenure_core::ledger::{Event as Change, EventKind};
 use tenure_replica::{Input, Output, PeerBody, PeerFrame, RaftRole, Replica};
 
-use super::{World, records::CLIENT};
+use super::{World, records::RECORD_CLIENT_ID};
 use crate::{
-    event::{Actor, Item},
+    event::{Actor, Packet},
     faults::Kind,
     mutant::{self, Mutant},
 };
 
 impl World {
-    pub(crate) fn node_follow(&mut self, at: usize) {
+    pub(crate) fn drive_node(&mut self, index: usize) {
         let mut quiet = true;
-        while let Some(output) = self.nodes[at].replica.as_mut().and_then(Replica::poll) {
+        while let Some(output) = self.nodes[index].replica.as_mut().and_then(Replica::poll) {
             quiet = false;
-            self.carry_out(at, output);
+            self.handle_output(index, output);
         }
-        if self.nodes[at].replica.is_none() {
+        if self.nodes[index].replica.is_none() {
             return;
         }
-        self.serve(at, |voter, replica, now| voter.flush(replica, now.moment));
+        self.with_voter(index, |voter, replica, now| voter.flush(replica, now.moment));
         if !quiet {
-            self.law.node_stands(self.now, &self.nodes[at]);
+            self.invariants.check_node_position(self.now, &self.nodes[index]);
         }
-        self.stop_if_told(at);
-        self.arm_node(at);
+        self.stop_if_requested(index);
+        self.arm_node(index);
     }
 
-    fn carry_out(&mut self, at: usize, output: Output) {
+    fn handle_output(&mut self, index: usize, output: Output) {
         match output {
-            Output::Persist(unit) => {
-                self.trace.note(&[2, self.now, at as u64, unit.number, unit.entries.len() as u64]);
-                self.persist(at, unit);
+            Output::Persist(batch) => {
+                self.trace.mix(&[
+                    2,
+                    self.now,
+                    index as u64,
+                    batch.number,
+                    batch.entries.len() as u64,
+                ]);
+                self.persist(index, batch);
             }
-            Output::Encode(draft) => self.encode(at, *draft),
-            Output::Open(parcel) => {
+            Output::Encode(draft) => self.encode_snapshot(index, *draft),
+            Output::Open(transfer) => {
                 self.counts.add(Kind::InPieces);
-                self.open(at, *parcel);
+                self.decode_snapshot(index, *transfer);
             }
-            Output::Founded(founders) => self.nodes[at].founders = Some(founders),
+            Output::Founded(founders) => self.nodes[index].founders = Some(founders),
             Output::Send { to, frame } => {
-                let Some(frame) = self.altered_frame(at, to, frame) else { return };
-                let out = self.nodes[at].peers.get(&to).and_then(|peer| peer.out);
+                let Some(frame) = self.mutate_peer_frame(index, to, frame) else { return };
+                let out = self.nodes[index].peers.get(&to).and_then(|peer| peer.out);
                 if let Some(conn) = out {
-                    self.transmit(Actor::Node(at), conn, Item::Frame(Box::new(frame)));
+                    self.transmit(Actor::Node(index), conn, Packet::Frame(Box::new(frame)));
                 }
             }
-            Output::Reply { client: CLIENT, number, answer } => {
-                self.records_answered(number, &answer);
+            Output::Reply { client: RECORD_CLIENT_ID, number, answer: response } => {
+                self.on_record_response(number, &response);
             }
-            Output::Reply { client, number, answer } => self.serve(at, |voter, replica, now| {
-                voter.answered(replica, (client, number), answer, now.moment);
-            }),
-            Output::Publish(changes) => self.publish(at, &changes),
-            Output::Role { role, term, leader } => {
-                self.trace.note(&[3, self.now, at as u64, role as u64, term]);
-                self.trace.line(self.now, || {
-                    format!("n{} is {role:?} in term {term} (leader {leader:?})", at + 1)
+            Output::Reply { client, number, answer: response } => {
+                self.with_voter(index, |voter, replica, now| {
+                    voter.on_replica_response(replica, (client, number), response, now.moment);
                 });
-                let (node, now) = (&self.nodes[at], self.now);
+            }
+            Output::Publish(changes) => self.publish(index, &changes),
+            Output::Role { role, term, leader } => {
+                self.trace.mix(&[3, self.now, index as u64, role as u64, term]);
+                self.trace.line(self.now, || {
+                    format!("n{} is {role:?} in term {term} (leader {leader:?})", index + 1)
+                });
+                let node = &self.nodes[index];
+                let now = self.now;
                 if role == RaftRole::Leader {
-                    self.law.node_leads(now, node, term);
-                    // Of other bugs, what follows from them is looked for.
-                    if self.mutant.is_none_or(|it| it == Mutant::VotesCountedEarly) {
-                        self.law.node_won(now, node, term);
+                    self.invariants.node_leads(now, node, term);
+                    // Skip this check for other mutants, which should be caught by their
+                    // consequences.
+                    if self.mutant.is_none_or(|mutant| mutant == Mutant::VotesCountedEarly) {
+                        self.invariants.node_won(now, node, term);
                     }
                 }
-                let led = std::mem::replace(&mut self.nodes[at].leads, role == RaftRole::Leader);
-                if led && role != RaftRole::Leader && self.mutated(Mutant::DeposedExpires) {
-                    self.expire_as_deposed(at);
+                let was_leader =
+                    std::mem::replace(&mut self.nodes[index].leads, role == RaftRole::Leader);
+                if was_leader && role != RaftRole::Leader && self.has_mutant(Mutant::DeposedExpires)
+                {
+                    self.expire_as_deposed(index);
                 }
             }
-            Output::HandedOver => self.node_ends(at),
-            Output::Stop { why, .. } => self.nodes[at].stop = Some(why),
+            Output::HandedOver => self.finish_node_shutdown(index),
+            Output::Stop { why: reason, .. } => self.nodes[index].stop_reason = Some(reason),
         }
     }
 
-    /// What a shell with a bug does with a frame instead of sending it.
-    fn altered_frame(&mut self, at: usize, to: NodeId, mut frame: PeerFrame) -> Option<PeerFrame> {
+    /// Lets the active mutant alter or drop an outgoing frame.
+    fn mutate_peer_frame(
+        &mut self,
+        index: usize,
+        to: NodeId,
+        mut frame: PeerFrame,
+    ) -> Option<PeerFrame> {
         match self.mutant {
             Some(Mutant::AnswersFormerStart) => {
-                mutant::count_from_one(&mut self.nodes[at], &mut frame);
-                if let Some(frame) = mutant::late_answer(&mut self.nodes[at], &frame) {
-                    self.give(at, Input::Peer { link: to, frame });
+                mutant::renumber_outgoing(&mut self.nodes[index], &mut frame);
+                if let Some(frame) = mutant::stale_response(&mut self.nodes[index], &frame) {
+                    self.feed_replica(index, Input::Peer { link: to, frame });
                 }
             }
             Some(Mutant::PreVoteOff) => {
                 if let Some(grant) = mutant::granted_pre_vote(&frame) {
-                    self.give(at, Input::Peer { link: to, frame: grant });
+                    self.feed_replica(index, Input::Peer { link: to, frame: grant });
                     return None;
                 }
             }
             Some(Mutant::ChecksumsIgnored) if frame.body == PeerBody::Diverged => return None,
             Some(Mutant::ChecksumsIgnored) => frame.checkpoint = None,
             Some(Mutant::StrangersUnanswered) => {
-                let members = self.nodes[at].replica.as_ref()?.ledger().members();
+                let members = self.nodes[index].replica.as_ref()?.ledger().members();
                 members.get(frame.to)?;
             }
             _ => {}
@@ -104,8 +121,8 @@ impl World {
         Some(frame)
     }
 
-    fn publish(&mut self, at: usize, changes: &[Change]) {
-        let members = |change: &Change| {
+    fn publish(&mut self, index: usize, changes: &[Change]) {
+        let is_membership_change = |change: &Change| {
             matches!(
                 change.kind,
                 EventKind::MemberAdded { .. }
@@ -114,46 +131,48 @@ impl World {
             )
         };
         if changes.is_empty() {
-            self.law.node_installed(self.now, &self.nodes[at]);
+            self.invariants.node_installed(self.now, &self.nodes[index]);
         }
         for change in changes {
-            self.new_change(at, change);
+            self.on_change_applied(index, change);
         }
-        if changes.is_empty() || changes.iter().any(members) {
-            self.meet_members(at);
+        if changes.is_empty() || changes.iter().any(is_membership_change) {
+            self.sync_peers(index);
         }
-        if !(changes.is_empty() && self.mutated(Mutant::InstallUntold)) {
-            self.serve(at, |voter, replica, now| voter.published(replica, changes, now));
+        if !(changes.is_empty() && self.has_mutant(Mutant::InstallUntold)) {
+            self.with_voter(index, |voter, replica, now| voter.published(replica, changes, now));
         }
         for change in changes {
             if let EventKind::CandidateLeft { election, .. } = &change.kind
-                && self.mutated(Mutant::ForgottenUntold)
+                && self.has_mutant(Mutant::ForgottenUntold)
             {
-                self.forget_as_bug(at, election);
+                self.mute_election(index, election);
             }
         }
     }
 
-    /// A change as this node applied it: perhaps the first to do so.
-    fn new_change(&mut self, at: usize, change: &Change) {
-        self.trace.note(&[4, self.now, at as u64, change.revision.get()]);
-        if !self.law.node_applies(self.now, self.nodes[at].id, change) {
+    /// Checks a change that this node applied, possibly as the first node.
+    fn on_change_applied(&mut self, index: usize, change: &Change) {
+        self.trace.mix(&[4, self.now, index as u64, change.revision.get()]);
+        if !self.invariants.node_applies(self.now, self.nodes[index].id, change) {
             return;
         }
-        if let Some(replica) = &self.nodes[at].replica {
-            self.law.records.happened(self.now, replica.ledger(), change);
+        if let Some(replica) = &self.nodes[index].replica {
+            self.invariants.records.on_applied(self.now, replica.ledger(), change);
         }
-        self.trace.line(self.now, || format!("n{} first to apply {:?}", at + 1, change));
+        self.trace.line(self.now, || format!("n{} first to apply {:?}", index + 1, change));
         match &change.kind {
             EventKind::Elected { election, leader, session, .. } => {
-                self.law.granted(self.now, election, leader.token, *session);
-                self.evict_unanswered(at, election, *session);
+                self.invariants.on_grant(self.now, election, leader.token, *session);
+                self.maybe_evict_before_grant(index, election, *session);
             }
             EventKind::Ended { election, token, reason, .. } => {
                 self.check_ended(election, *token, *reason);
             }
-            EventKind::Revoked { election, token, .. } if self.mutated(Mutant::EvictionAtOnce) => {
-                self.finish_eviction_at_once(at, election, *token);
+            EventKind::Revoked { election, token, .. }
+                if self.has_mutant(Mutant::EvictionAtOnce) =>
+            {
+                self.finish_eviction_at_once(index, election, *token);
             }
             _ => {}
         }

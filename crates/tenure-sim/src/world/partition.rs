@@ -4,54 +4,59 @@ use tenure_core::ledger::Command;
 
 use super::{
     MS, World,
-    shape::{chain, deaf, isolated, star},
+    shape::{chain, inbound_blocked, isolated, star},
 };
 use crate::{
     invariants::Violation,
-    partition::{Partition, Recovery},
+    partition::{Partition, PartitionRecovery},
 };
 
 /// Longest wait for a commit, in milliseconds.
-const LONGEST: u64 = 20_000;
+const COMMIT_TIMEOUT_MS: u64 = 20_000;
 
 impl World {
-    pub(crate) fn go_through(&mut self, shape: Partition) -> Result<Recovery, Violation> {
-        self.settle_down()?;
+    pub(crate) fn run_partition(
+        &mut self,
+        shape: Partition,
+    ) -> Result<PartitionRecovery, Violation> {
+        self.wait_until_served()?;
         let leader = self.quorum_leader();
-        let others: Vec<usize> = (0..self.nodes.len()).filter(|at| *at != leader).collect();
-        let hub = others[self.chance.index(others.len())];
-        let held = self.believers().first().map(|(_, _, token)| *token);
+        let others: Vec<usize> = (0..self.nodes.len()).filter(|index| *index != leader).collect();
+        let hub = others[self.rng.index(others.len())];
+        let held = self.leaders().first().map(|(_, _, token)| *token);
         if shape == Partition::Constrained5 {
-            self.let_lag(hub)?;
+            self.make_lag(hub)?;
         }
-        let (number, before, start) =
-            (self.cut_as(shape, leader, hub), self.law.committed(), self.now);
-        while self.law.committed() == before {
-            if self.now > start + LONGEST * MS {
-                let why = format!("nothing was committed within {LONGEST} ms of {shape:?}");
-                self.law.liveness.broken(self.now, why);
+        let number = self.cut_shape(shape, leader, hub);
+        let before = self.invariants.committed();
+        let start = self.now;
+        while self.invariants.committed() == before {
+            if self.now > start + COMMIT_TIMEOUT_MS * MS {
+                let message =
+                    format!("nothing was committed within {COMMIT_TIMEOUT_MS} ms of {shape:?}");
+                self.invariants.liveness.record(self.now, message);
             }
-            self.everybody_wishes();
+            self.propose_on_all_nodes();
             self.run_until(self.now + 5 * MS)?;
         }
         let commit_ms = (self.now - start) / MS;
         self.run_until(self.now + 3000 * MS)?;
-        let kept = self.believers().first().map(|(_, _, token)| *token) == held;
+        let kept = self.leaders().first().map(|(_, _, token)| *token) == held;
         let moved = self.quorum_leader() != leader;
-        self.mend(number);
+        self.heal_cut(number);
         let healed = self.now;
-        self.settle_down()?;
-        Ok(Recovery { commit_ms, moved, kept, healed_ms: (self.now - healed) / MS })
+        self.wait_until_served()?;
+        Ok(PartitionRecovery { commit_ms, moved, kept, healed_ms: (self.now - healed) / MS })
     }
 
-    fn settle_down(&mut self) -> Result<(), Violation> {
+    fn wait_until_served(&mut self) -> Result<(), Violation> {
         let start = self.now;
         loop {
             self.run_until(self.now + 20 * MS)?;
-            match self.unserved() {
+            match self.unserved_reason() {
                 None => return Ok(()),
-                Some(why) if self.now > start + self.bound() => {
-                    self.law.liveness.broken(self.now, why);
+                Some(message) if self.now > start + self.recovery_bound() => {
+                    self.invariants.liveness.record(self.now, message);
                 }
                 Some(_) => {}
             }
@@ -59,32 +64,32 @@ impl World {
     }
 
     fn quorum_leader(&self) -> usize {
-        let leads = |at: &usize| self.nodes[*at].leads;
-        let terms = |at: &usize| {
-            let replica = self.nodes[*at].replica.as_ref();
+        let leads = |index: &usize| self.nodes[*index].leads;
+        let terms = |index: &usize| {
+            let replica = self.nodes[*index].replica.as_ref();
             replica.map_or(0, |replica| replica.position().term)
         };
         (0..self.nodes.len()).filter(leads).max_by_key(terms).unwrap_or(0)
     }
 
-    /// Twelve entries that this node does not get.
-    fn let_lag(&mut self, hub: usize) -> Result<(), Violation> {
+    /// Makes this node miss twelve entries.
+    fn make_lag(&mut self, hub: usize) -> Result<(), Violation> {
         let number = self.cut(isolated(&self.hosts_from(&[hub])));
         for _ in 0..12 {
-            self.everybody_wishes();
+            self.propose_on_all_nodes();
             self.run_until(self.now + 10 * MS)?;
         }
         self.net.remove_cut(number);
         Ok(())
     }
 
-    /// All nodes' hosts, these nodes' first.
+    /// The hosts of all nodes, starting with those of `first`.
     fn hosts_from(&self, first: &[usize]) -> Vec<usize> {
-        let rest = (0..self.nodes.len()).filter(|at| !first.contains(at));
-        first.iter().copied().chain(rest).map(|at| self.nodes[at].host).collect()
+        let rest = (0..self.nodes.len()).filter(|index| !first.contains(index));
+        first.iter().copied().chain(rest).map(|index| self.nodes[index].host).collect()
     }
 
-    fn cut_as(&mut self, shape: Partition, leader: usize, hub: usize) -> u64 {
+    fn cut_shape(&mut self, shape: Partition, leader: usize, hub: usize) -> u64 {
         let pairs = match shape {
             Partition::QuorumLoss5 => star(&self.hosts_from(&[hub])),
             Partition::Chained3 => {
@@ -97,18 +102,18 @@ impl World {
                 pairs.extend(star(&rest[1..]));
                 pairs
             }
-            Partition::DeafLeader3 => deaf(&self.hosts_from(&[leader])),
+            Partition::DeafLeader3 => inbound_blocked(&self.hosts_from(&[leader])),
             Partition::Cloudflare3 => vec![(self.nodes[leader].host, self.nodes[hub].host)],
         };
         self.cut(pairs)
     }
 
-    /// Each node is asked for something that changes nothing but makes an entry.
-    fn everybody_wishes(&mut self) {
+    /// Submits a no-op command to every node, to produce a log entry.
+    fn propose_on_all_nodes(&mut self) {
         let election = self.setup.elections[0].clone();
-        for at in 0..self.nodes.len() {
-            self.wish_as_node(at, Command::CancelReserve { election: election.clone() });
-            self.node_follow(at);
+        for index in 0..self.nodes.len() {
+            self.propose_on_node(index, Command::CancelReserve { election: election.clone() });
+            self.drive_node(index);
         }
     }
 }

@@ -1,5 +1,4 @@
-//! A process beside the quorum: a real contender with the shell that keeps it, an observer, an
-//! operator or a relay.
+//! A process without a log: a real contender with its shell, an observer, an operator or a relay.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -11,14 +10,16 @@ use tenure_core::{
     timing::{Drift, Ttl, holder_deadline},
 };
 use tenure_protocol::{
-    line::{Line, Verdict},
+    line::{ClientConnection, ContenderUpdate},
     wire::{NodeFrame, Push},
 };
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 
-use super::{MS, World, link::Link, net::Close, relay::RelayNode, retime::Early};
+use super::{
+    MS, World, link::Link, net::CloseMode, relay::RelayNode, ttl_changes::EarlyTtlChanges,
+};
 use crate::{
-    event::{Act, Actor, Event, Happening, Item},
+    event::{Actor, ActorInput, AppAction, Event, Packet},
     mutant::Mutant,
 };
 
@@ -30,11 +31,11 @@ pub(crate) enum Role {
     Relay,
 }
 
-/// How the application stands with a tenure.
+/// The application's state for one tenure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Hold {
+pub(crate) enum HoldState {
     Leading,
-    /// Asked to hand over, or lost: its work must stop.
+    /// A handover was requested or the tenure was lost, so the work must stop.
     Stopping,
 }
 
@@ -42,49 +43,49 @@ pub(crate) struct Process {
     pub(crate) role: Role,
     pub(crate) candidate: CandidateId,
     pub(crate) host: usize,
-    pub(crate) life: u32,
+    pub(crate) generation: u32,
     pub(crate) up: bool,
     pub(crate) incarnation: Incarnation,
     pub(crate) contender: Contender,
-    pub(crate) line: Line,
+    pub(crate) client: ClientConnection,
     pub(crate) link: Link,
     /// Set while a relay is up.
     pub(crate) relay: Option<RelayNode>,
-    /// Elections that the application was granted and has not let go of.
-    pub(crate) holds: BTreeMap<ElectionName, (Token, Hold)>,
-    /// Elections whose work runs, with the token it runs under.
+    /// Tenures granted to the application and not yet released.
+    pub(crate) holds: BTreeMap<ElectionName, (Token, HoldState)>,
+    /// Elections whose work is running, with the token that it uses.
     pub(crate) working: BTreeMap<ElectionName, Token>,
     pub(crate) paused_until: u64,
-    pub(crate) inbox: VecDeque<Happening>,
+    pub(crate) inbox: VecDeque<ActorInput>,
     pub(crate) wakes_at: u64,
-    /// What an observer knew last: revision and token, and whether it still knows.
+    /// An observer's last view: revision, token, and whether it is still known.
     pub(crate) views: BTreeMap<ElectionName, (Revision, Option<Token>, bool)>,
-    /// What a shell that counts its lease from the acknowledgement takes for its deadline.
-    pub(crate) careless_until: Moment,
-    /// The tenure that it took to another contender, and what the one before had promised.
+    /// The deadline used by the mutant that counts the lease from the acknowledgement.
+    pub(crate) mutant_deadline: Moment,
+    /// The tenure that it moved to another contender, and the deadline given by the previous one.
     pub(crate) moved: Option<(Token, Moment)>,
-    /// Requests of an operator.
+    /// Number of requests sent as an operator.
     pub(crate) requests: u64,
     pub(crate) closing: bool,
-    /// Changes of its lease that a shell with a bug adds to those of its contender.
-    pub(crate) early: Early,
+    /// Extra TTL changes that a mutant adds to those of the contender.
+    pub(crate) early: EarlyTtlChanges,
     last_session: Option<tenure_core::SessionId>,
-    /// How long this life's machine had slept when it began.
+    /// The host's total suspended time when this process started.
     slept_before: u64,
 }
 
 impl Process {
-    pub(crate) fn new(at: usize, role: Role, host: usize, ttl: Ttl, drift: Drift) -> Self {
+    pub(crate) fn new(index: usize, role: Role, host: usize, ttl: Ttl, drift: Drift) -> Self {
         let incarnation = Incarnation::from_random(0);
         Self {
             role,
-            candidate: candidate(at),
+            candidate: candidate(index),
             host,
-            life: 0,
+            generation: 0,
             up: false,
             incarnation,
-            contender: Contender::new(incarnation, ttl, drift).asking_on(),
-            line: Line::default(),
+            contender: Contender::new(incarnation, ttl, drift).keep_session_while_waiting(),
+            client: ClientConnection::default(),
             link: Link::default(),
             relay: None,
             holds: BTreeMap::new(),
@@ -93,123 +94,132 @@ impl Process {
             inbox: VecDeque::new(),
             wakes_at: u64::MAX,
             views: BTreeMap::new(),
-            careless_until: Moment::default(),
+            mutant_deadline: Moment::default(),
             moved: None,
             requests: 0,
             closing: false,
-            early: Early::default(),
+            early: EarlyTtlChanges::default(),
             last_session: None,
             slept_before: 0,
         }
     }
 }
 
-pub(crate) fn candidate(at: usize) -> CandidateId {
-    CandidateId::new(format!("p{at}")).expect("a name of letters")
+pub(crate) fn candidate(index: usize) -> CandidateId {
+    CandidateId::new(format!("p{index}")).expect("a name of letters")
 }
 
 impl World {
-    pub(crate) fn moment(&self, at: usize) -> Moment {
-        let moment = self.net.hosts[self.processes[at].host].clock.at(self.now);
-        moment - self.missed(at)
+    pub(crate) fn moment(&self, index: usize) -> Moment {
+        let moment = self.net.hosts[self.processes[index].host].clock.at(self.now);
+        moment - self.missed_during_suspend(index)
     }
 
-    pub(crate) fn process_when(&self, at: usize, moment: Moment) -> u64 {
-        self.net.hosts[self.processes[at].host].clock.when(moment + self.missed(at))
+    pub(crate) fn process_true_time(&self, index: usize, moment: Moment) -> u64 {
+        self.net.hosts[self.processes[index].host]
+            .clock
+            .when(moment + self.missed_during_suspend(index))
     }
 
-    /// What a clock that stands still in a suspended machine has missed.
-    fn missed(&self, at: usize) -> Duration {
-        let process = &self.processes[at];
+    /// The time missed by a clock that stops during suspend. Zero without that mutant.
+    fn missed_during_suspend(&self, index: usize) -> Duration {
+        let process = &self.processes[index];
         let host = &self.net.hosts[process.host];
         let asleep = host.suspended_until.saturating_sub(self.now);
-        let slept = host.slept.saturating_sub(process.slept_before).saturating_sub(asleep);
+        let slept =
+            host.total_suspended.saturating_sub(process.slept_before).saturating_sub(asleep);
         match self.mutant {
             Some(Mutant::ClockStandsStill) => Duration::from_nanos(slept),
             _ => Duration::ZERO,
         }
     }
 
-    pub(crate) fn start_process(&mut self, at: usize) {
+    pub(crate) fn start_process(&mut self, index: usize) {
         let fresh = self.new_incarnation();
-        let again = self.mutated(Mutant::SameIncarnation) && self.processes[at].life > 0;
-        let incarnation = if again { self.processes[at].incarnation } else { fresh };
+        let reuses_incarnation =
+            self.has_mutant(Mutant::SameIncarnation) && self.processes[index].generation > 0;
+        let incarnation =
+            if reuses_incarnation { self.processes[index].incarnation } else { fresh };
         let drift = match self.mutant {
             Some(Mutant::NoDrift) => Drift::from_ppm(0),
             _ => self.setup.drift(),
         };
         let ttl = self.setup.ttl;
-        let slept = self.net.hosts[self.processes[at].host].slept;
-        let relay = (self.processes[at].role == Role::Relay).then(|| self.new_relay());
-        let process = &mut self.processes[at];
-        let (role, host, life) = (process.role, process.host, process.life + 1);
+        let slept = self.net.hosts[self.processes[index].host].total_suspended;
+        let relay = (self.processes[index].role == Role::Relay).then(|| self.new_relay());
+        let process = &mut self.processes[index];
+        let role = process.role;
+        let host = process.host;
+        let generation = process.generation + 1;
         *process = Process {
-            life,
+            generation,
             up: true,
             incarnation,
-            contender: Contender::new(incarnation, ttl, drift).asking_on(),
+            contender: Contender::new(incarnation, ttl, drift).keep_session_while_waiting(),
             relay,
             slept_before: slept,
-            ..Process::new(at, role, host, ttl, drift)
+            ..Process::new(index, role, host, ttl, drift)
         };
-        self.trace.line(self.now, || format!("p{at} starts as {incarnation}"));
-        self.start_link(at);
-        self.begin_application(at);
-        self.process_follow(at);
+        self.trace.line(self.now, || format!("p{index} starts as {incarnation}"));
+        self.start_link(index);
+        self.start_application(index);
+        self.drive_process(index);
     }
 
-    /// The process ends without a word of its own.
-    pub(crate) fn process_dies(&mut self, at: usize, power: bool) {
-        let how = if power { Close::Silent } else { Close::Finish };
-        let process = &mut self.processes[at];
+    /// Kills the process without a graceful shutdown.
+    pub(crate) fn crash_process(&mut self, index: usize, power_loss: bool) {
+        let mode = if power_loss { CloseMode::Silent } else { CloseMode::Finish };
+        let process = &mut self.processes[index];
         if !process.up {
             return;
         }
-        let held: Vec<ElectionName> = self.processes[at].holds.keys().cloned().collect();
+        let held: Vec<ElectionName> = self.processes[index].holds.keys().cloned().collect();
         for election in held {
-            if self.believes(at, &election) {
+            if self.acts_as_leader(index, &election) {
                 self.vacated.insert(election, self.now);
             }
         }
-        let process = &mut self.processes[at];
+        let process = &mut self.processes[index];
         (process.up, process.relay) = (false, None);
-        process.life += 1;
+        process.generation += 1;
         process.paused_until = 0;
         process.inbox.clear();
         process.holds.clear();
         process.working.clear();
         let incarnation = process.incarnation;
-        self.trace.line(self.now, || format!("p{at} dies (power lost: {power})"));
-        self.leave_conns(Actor::Process(at), how);
-        if !power {
-            self.report_death(Actor::Process(at), incarnation, None);
+        self.trace.line(self.now, || format!("p{index} dies (power lost: {power_loss})"));
+        self.close_all_conns(Actor::Process(index), mode);
+        if !power_loss {
+            self.report_death(Actor::Process(index), incarnation, None);
         }
     }
 
-    pub(crate) fn at_process(&mut self, at: usize, what: Happening) {
-        let Some(what) = self.at_link(at, what) else { return };
-        match what {
-            _ if self.processes[at].role == Role::Relay => self.at_relay(at, what),
-            Happening::Heard { item: Item::ToClient(frame), .. } => self.process_hears(at, *frame),
-            Happening::Act(act) => self.act(at, act),
+    pub(crate) fn handle_process_input(&mut self, index: usize, input: ActorInput) {
+        let Some(input) = self.handle_link_input(index, input) else { return };
+        match input {
+            _ if self.processes[index].role == Role::Relay => self.handle_relay_input(index, input),
+            ActorInput::Received { packet: Packet::ToClient(frame), .. } => {
+                self.on_node_frame(index, *frame);
+            }
+            ActorInput::AppAction(action) => self.act(index, action),
             _ => {}
         }
     }
 
-    fn process_hears(&mut self, at: usize, frame: NodeFrame) {
-        let now = self.moment(at);
+    fn on_node_frame(&mut self, index: usize, frame: NodeFrame) {
+        let now = self.moment(index);
         let contests = match frame {
             NodeFrame::Answer { number, reply } => {
-                let process = &mut self.processes[at];
-                let awaited = process.line.awaits_quorum();
-                let verdict = process.line.answered(number, reply, now);
-                if awaited && !process.line.awaits_quorum() {
+                let process = &mut self.processes[index];
+                let awaited = process.client.awaits_quorum();
+                let event = process.client.on_response(number, reply, now);
+                if awaited && !process.client.awaits_quorum() {
                     process.link.finder.answered();
                 }
-                return verdict.into_iter().for_each(|verdict| self.on_verdict(at, verdict));
+                return event.into_iter().for_each(|event| self.on_client_event(index, event));
             }
-            NodeFrame::Push(push) if self.processes[at].role == Role::Observer => {
-                return self.observer_sees(at, &push);
+            NodeFrame::Push(push) if self.processes[index].role == Role::Observer => {
+                return self.on_observer_push(index, &push);
             }
             NodeFrame::Push(push) => Vec::from_iter(push.seen().map(|seen| (push.election, seen))),
             NodeFrame::Contests(contests) => contests,
@@ -217,43 +227,44 @@ impl World {
         };
         for (election, mut seen) in contests {
             if let Some((_, token)) = &mut seen.holder {
-                *token = self.altered_token(at, *token);
+                *token = self.mutate_token(index, *token);
             }
-            self.processes[at].contender.seen(&election, &seen, now);
+            self.processes[index].contender.seen(&election, &seen, now);
         }
     }
 
-    fn on_verdict(&mut self, at: usize, verdict: Verdict) {
-        let now = self.moment(at);
-        let process = &mut self.processes[at];
-        match verdict {
-            Verdict::Outcome(request, wish, mut outcome) => {
-                self.trace.line(self.now, || format!("p{at} is told {outcome:?} on {request}"));
-                self.law.acknowledged.outcome(self.now, request, &wish, &outcome);
-                if self.processes[at].role == Role::Operator {
-                    return self.operator_told(at, &wish, &outcome);
+    fn on_client_event(&mut self, index: usize, event: ContenderUpdate) {
+        let now = self.moment(index);
+        let process = &mut self.processes[index];
+        match event {
+            ContenderUpdate::Outcome(request, write, mut outcome) => {
+                self.trace
+                    .line(self.now, || format!("p{index} receives {outcome:?} for {request}"));
+                self.invariants.acknowledged.outcome(self.now, request, &write, &outcome);
+                if self.processes[index].role == Role::Operator {
+                    return self.on_operator_outcome(index, &write, &outcome);
                 }
                 if let Outcome::Leading { token } = &mut outcome {
-                    *token = self.altered_token(at, *token);
+                    *token = self.mutate_token(index, *token);
                 }
-                self.processes[at].contender.answered(request, &outcome, now);
+                self.processes[index].contender.answered(request, &outcome, now);
             }
-            Verdict::Renewed(session, renewal) => {
+            ContenderUpdate::Renewed(session, renewal) => {
                 process.contender.renewed(session, renewal, now);
                 if self.mutant == Some(Mutant::CountsFromReceipt) {
                     let ttl = process.contender.ttl();
-                    process.careless_until = holder_deadline(now, ttl, self.setup.drift());
+                    process.mutant_deadline = holder_deadline(now, ttl, self.setup.drift());
                 }
             }
-            Verdict::Gone(session) => process.contender.session_gone(session, now),
+            ContenderUpdate::Gone(session) => process.contender.session_gone(session, now),
         }
     }
 
-    fn observer_sees(&mut self, at: usize, push: &Push) {
-        let view = self.processes[at].views.entry(push.election.clone()).or_default();
+    fn on_observer_push(&mut self, index: usize, push: &Push) {
+        let view = self.processes[index].views.entry(push.election.clone()).or_default();
         let (seen, token, known) = view;
-        // A node that lags behind one heard before may say that it does not know, but not what
-        // was true earlier, unless it still is.
+        // From a node that lags behind the previous one, accept "unknown", but accept an older view
+        // only if it matches the current one.
         if push.sighting.view == View::Unknown {
             *known = false;
         } else if push.sighting.revision >= *seen {
@@ -263,122 +274,129 @@ impl World {
         }
     }
 
-    fn altered_token(&mut self, at: usize, token: Token) -> Token {
-        match self.mutated(Mutant::TokensCountFromStart) {
-            true => self.law.tokens.recount(at, self.processes[at].life, token),
-            false => token,
+    fn mutate_token(&mut self, index: usize, token: Token) -> Token {
+        if self.has_mutant(Mutant::TokensCountFromStart) {
+            self.invariants.tokens.renumber(index, self.processes[index].generation, token)
+        } else {
+            token
         }
     }
 
-    /// Lets time pass and does what the contender asks for.
-    pub(crate) fn process_follow(&mut self, at: usize) {
-        if !self.processes[at].up {
+    /// Ticks the contender and handles its actions.
+    pub(crate) fn drive_process(&mut self, index: usize) {
+        if !self.processes[index].up {
             return;
         }
-        if self.processes[at].role == Role::Relay {
-            return self.relay_follow(at);
+        if self.processes[index].role == Role::Relay {
+            return self.drive_relay(index);
         }
-        let now = self.moment(at);
-        let careless = self.processes[at].careless_until;
+        let now = self.moment(index);
+        let mutant_deadline = self.processes[index].mutant_deadline;
         let expired =
-            self.processes[at].contender.validity().is_some_and(|(_, until)| until <= now);
-        if !expired || now >= careless {
-            self.processes[at].contender.tick(now);
+            self.processes[index].contender.validity().is_some_and(|(_, until)| until <= now);
+        if !expired || now >= mutant_deadline {
+            self.processes[index].contender.tick(now);
         }
-        while let Some(action) = self.processes[at].contender.poll() {
+        while let Some(action) = self.processes[index].contender.poll() {
             match action {
                 Action::Ask { request, command } => {
-                    let wait = self.believed_early(at, request, &command);
-                    let command = self.altered_command(at, command);
-                    self.ask(at, request, Wish::Command(command), wait);
+                    let delay = self.lengthen_early(index, request, &command);
+                    let command = self.mutate_command(index, command);
+                    self.submit_write(index, request, WriteRequest::Command(command), delay);
                 }
                 Action::Renew { session, renewal } => {
-                    self.processes[at].line.renew(session, renewal, now);
+                    self.processes[index].client.renew(session, renewal, now);
                 }
-                Action::Tell(notice) => self.told(at, notice),
+                Action::Tell(notice) => self.on_notice(index, notice),
             }
         }
-        self.send_due(at);
-        self.advance_finder(at);
+        self.send_due(index);
+        self.advance_finder(index);
         self.check_one_holder();
-        self.arm_process(at);
-        self.leave_if_done(at);
+        self.arm_process(index);
+        self.exit_if_closed(index);
     }
 
-    fn altered_command(&mut self, at: usize, command: Command) -> Command {
-        let command = self.processes[at].early.after_all(command);
+    fn mutate_command(&mut self, index: usize, command: Command) -> Command {
+        let command = self.processes[index].early.renumber(command);
         let Command::OpenSession { session, ttl, supersedes } = command else { return command };
-        let old = self.processes[at].last_session.replace(session);
-        let careless = self.mutated(Mutant::SupersedesWhileWorking);
-        Command::OpenSession { session, ttl, supersedes: if careless { old } else { supersedes } }
+        let old = self.processes[index].last_session.replace(session);
+        let always_supersedes = self.has_mutant(Mutant::SupersedesWhileWorking);
+        Command::OpenSession {
+            session,
+            ttl,
+            supersedes: if always_supersedes { old } else { supersedes },
+        }
     }
 
-    fn arm_process(&mut self, at: usize) {
-        let process = &self.processes[at];
+    fn arm_process(&mut self, index: usize) {
+        let process = &self.processes[index];
         let deadlines = process.contender.next_deadline().into_iter();
-        let deadlines = deadlines.chain(process.line.next_deadline());
+        let deadlines = deadlines.chain(process.client.next_deadline());
         let Some(next) = deadlines.min() else { return };
-        let next = next.max(self.moment(at));
+        let next = next.max(self.moment(index));
         let expired = process.contender.validity().is_some_and(|(_, until)| until <= next);
-        let next = if expired { next.max(process.careless_until) } else { next };
-        let due = self.process_when(at, next);
-        self.alarm(Actor::Process(at), due);
+        let next = if expired { next.max(process.mutant_deadline) } else { next };
+        let due = self.process_true_time(index, next);
+        self.set_timer(Actor::Process(index), due);
     }
 
-    /// A process that has said farewell ends, and comes back later.
-    fn leave_if_done(&mut self, at: usize) {
-        let process = &self.processes[at];
-        if process.up && process.closing && process.line.open_requests() == 0 {
-            self.process_dies(at, false);
-            let wait = self.chance.below(3000 * MS);
-            self.after(wait, Event::Start(Actor::Process(at)));
+    /// Ends a process that has finished its graceful shutdown, and schedules its restart.
+    fn exit_if_closed(&mut self, index: usize) {
+        let process = &self.processes[index];
+        if process.up && process.closing && process.client.open_requests() == 0 {
+            self.crash_process(index, false);
+            let delay = self.rng.below(3000 * MS);
+            self.schedule(delay, Event::Start(Actor::Process(index)));
         }
     }
 
     pub(super) fn check_one_holder(&mut self) {
-        let mut believers = self.believers();
-        believers.extend(self.believer_by_key().map(|(name, key)| (name, usize::MAX, key)));
-        if believers.len() > 1 {
-            let believers: Vec<_> =
-                believers.into_iter().map(|(e, at, token)| (e.clone(), at, token)).collect();
-            self.law.holder.check(self.now, &believers);
+        let mut leaders = self.leaders();
+        leaders.extend(self.etcd_leader().map(|(name, key)| (name, usize::MAX, key)));
+        if leaders.len() > 1 {
+            let leaders: Vec<_> =
+                leaders.into_iter().map(|(e, index, token)| (e.clone(), index, token)).collect();
+            self.invariants.one_holder.check(self.now, &leaders);
         }
     }
 
-    /// The processes that may act as leaders now, by true time and their own deadlines.
-    pub(crate) fn believers(&self) -> Vec<(&ElectionName, usize, Token)> {
-        let mut believers = Vec::new();
-        for at in self.candidates() {
-            for (election, (token, _)) in &self.processes[at].holds {
-                if self.believes(at, election) {
-                    believers.push((election, at, *token));
+    /// The processes whose lease is valid locally at the current true time.
+    pub(crate) fn leaders(&self) -> Vec<(&ElectionName, usize, Token)> {
+        let mut leaders = Vec::new();
+        for index in self.candidates() {
+            for (election, (token, _)) in &self.processes[index].holds {
+                if self.acts_as_leader(index, election) {
+                    leaders.push((election, index, *token));
                 }
             }
         }
-        believers
+        leaders
     }
 
-    pub(crate) fn believes(&self, at: usize, election: &ElectionName) -> bool {
-        let process = &self.processes[at];
+    pub(crate) fn acts_as_leader(&self, index: usize, election: &ElectionName) -> bool {
+        let process = &self.processes[index];
         let validity = process.contender.validity();
         let until = validity.map_or(Moment::default(), |(_, until)| until);
         let leads = process.contender.phase(election) == Phase::Leading
-            && self.moment(at) < until.max(process.careless_until);
+            && self.moment(index) < until.max(process.mutant_deadline);
         let was_promised = process.moved.is_some_and(|(token, until)| {
-            process.holds.get(election) == Some(&(token, Hold::Leading)) && self.moment(at) < until
+            process.holds.get(election) == Some(&(token, HoldState::Leading))
+                && self.moment(index) < until
         });
         process.up && (leads || was_promised)
     }
 
-    pub(crate) fn plan_act(&mut self, at: usize, wait: u64, act: Act) {
-        let (who, life) = (Actor::Process(at), self.processes[at].life);
-        self.after(wait, Event::at(who, life, Happening::Act(act)));
+    pub(crate) fn schedule_action(&mut self, index: usize, delay: u64, action: AppAction) {
+        let actor = Actor::Process(index);
+        let generation = self.processes[index].generation;
+        self.schedule(delay, Event::deliver(actor, generation, ActorInput::AppAction(action)));
     }
 
     pub(crate) fn token_shown(&self, node: usize, election: &ElectionName) -> Option<Token> {
         let replica = self.nodes[node].replica.as_ref()?;
         match replica.ledger().view(election).0 {
-            View::Led(leader) if self.knows(node) => Some(leader.token),
+            View::Led(leader) if self.has_quorum_contact(node) => Some(leader.token),
             _ => None,
         }
     }

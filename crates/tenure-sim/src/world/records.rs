@@ -1,8 +1,7 @@
-//! Clients that write records, hold leases and follow changes, in some of the runs.
+//! Clients that write records, hold leases and watch changes, in some of the runs.
 //!
-//! What is drawn for it comes from a stream of its own, so that the other runs stay what they were.
-//! These clients speak with a node directly: the contenders already show what networks do to
-//! requests.
+//! They use their own RNG stream, so that other runs are unaffected. They call a node directly,
+//! because the contenders already cover network faults.
 
 use std::collections::BTreeMap;
 
@@ -11,196 +10,215 @@ use tenure_core::{
     ledger::{
         Command,
         records::{
-            Blob, Bound, Condition, Keys, Operation, Property, Put, Relation, Since, Transaction,
+            Blob, Condition, KeyRange, Operation, Property, Put, Relation, SessionBinding, Since,
+            Transaction,
         },
     },
 };
-use tenure_replica::{Answer, Ask, Input, Wish};
-use tenure_world::Chance;
+use tenure_replica::{Input, ReplicaRequest, ReplicaResponse, WriteRequest};
+use tenure_world::Rng;
 
-use super::{World, by_key::Holder};
+use super::{World, etcd_client::EtcdCandidate};
 use crate::{
     event::{Actor, Event},
     faults::Kind,
     mutant::{self, Mutant},
 };
 
-/// Apart from every other stream of the same seed.
-const STREAM: u64 = 0x7ec0_7d50_0000_0000;
-/// Share of the runs that have records, in percent.
-const SHARE: u32 = 30;
-/// Answers to these clients go to no connection.
-pub(super) const CLIENT: u64 = u64::MAX - 1;
-/// Keys that they write.
-const KEYS: usize = 4;
+/// Separates this RNG stream from the others of the same seed.
+const RNG_STREAM: u64 = 0x7ec0_7d50_0000_0000;
+/// Percentage of runs that have records.
+const RUN_PERCENT: u32 = 30;
+/// Client id for which responses bypass the network.
+pub(super) const RECORD_CLIENT_ID: u64 = u64::MAX - 1;
+/// Number of distinct keys written.
+const KEY_COUNT: usize = 4;
 
 #[derive(Debug)]
-enum OpenQuestion {
-    /// A wish, and when it was first sent.
-    Wish(RequestId, Wish, u64),
+enum PendingRequest {
+    /// A write request, and when it was first sent.
+    Write(RequestId, WriteRequest, u64),
     Renewal(SessionId, u64),
 }
 
-/// All of these clients.
+/// The state of all record clients.
 #[derive(Debug)]
 pub(crate) struct RecordClients {
-    chance: Chance,
+    rng: Rng,
     process: Incarnation,
-    numbers: u64,
-    /// What was not answered yet, perhaps never.
-    open: BTreeMap<u64, OpenQuestion>,
-    /// The lease of the moment.
+    last_number: u64,
+    /// Requests without a response yet. Some never get one.
+    pending: BTreeMap<u64, PendingRequest>,
+    /// The current lease.
     lease: SessionId,
-    /// Changes that the follower has heard of.
-    followed: u64,
-    /// The holder of the lease, which contends as clients of etcd do.
-    pub(super) holder: Holder,
+    /// Number of changes that the watcher has received.
+    watch_position: u64,
+    /// The lease holder, which campaigns like an etcd client.
+    pub(super) holder: EtcdCandidate,
 }
 
 impl World {
-    pub(crate) fn begin_records(&mut self, seed: u64) {
-        let mut chance = Chance::new(seed ^ STREAM);
-        if chance.percent(SHARE) {
+    pub(crate) fn init_records(&mut self, seed: u64) {
+        let mut rng = Rng::new(seed ^ RNG_STREAM);
+        if rng.percent(RUN_PERCENT) {
             self.records = Some(RecordClients {
-                chance,
+                rng,
                 process: Incarnation::from_random(u64::MAX),
-                numbers: 0,
-                open: BTreeMap::new(),
+                last_number: 0,
+                pending: BTreeMap::new(),
                 lease: SessionId::lease(1),
-                followed: 0,
-                holder: Holder::default(),
+                watch_position: 0,
+                holder: EtcdCandidate::default(),
             });
-            self.after(self.setup.election_ns(), Event::Records);
+            self.schedule(self.setup.election_ns(), Event::Records);
         }
     }
 
-    pub(crate) fn act_on_records(&mut self) {
+    pub(crate) fn step_record_clients(&mut self) {
         let Some(mut clients) = self.records.take() else { return };
-        let wait = clients.chance.below(self.setup.ttl_ns() / 4);
-        let at = clients.chance.index(self.nodes.len());
-        let is_there = self.nodes[at].replica.is_some() && !self.is_paused(Actor::Node(at));
-        let ask = is_there.then(|| self.next_question(at, &mut clients)).flatten();
-        let number = clients.numbers;
+        let delay = clients.rng.below(self.setup.ttl_ns() / 4);
+        let node = clients.rng.index(self.nodes.len());
+        let is_available = self.nodes[node].replica.is_some() && !self.is_paused(Actor::Node(node));
+        let request = is_available.then(|| self.next_record_request(node, &mut clients)).flatten();
+        let number = clients.last_number;
         self.records = Some(clients);
-        if let Some(mut ask) = ask {
+        if let Some(mut request) = request {
             self.counts.add(Kind::RecordsAsked);
-            if self.mutated(Mutant::RecordOutlivesSession) {
-                mutant::forget_session(&mut ask);
+            if self.has_mutant(Mutant::RecordOutlivesSession) {
+                mutant::strip_session(&mut request);
             }
-            if self.mutated(Mutant::RecordsNotShared)
-                && let Some(answer) = mutant::answered_alone(&self.nodes[at], &ask)
+            if self.has_mutant(Mutant::RecordsNotShared)
+                && let Some(response) = mutant::respond_without_quorum(&self.nodes[node], &request)
             {
-                self.records_answered(number, &answer);
+                self.on_record_response(number, &response);
             }
-            self.give(at, Input::Asked { client: CLIENT, number, ask });
-            self.node_follow(at);
+            self.feed_replica(
+                node,
+                Input::Asked { client: RECORD_CLIENT_ID, number, ask: request },
+            );
+            self.drive_node(node);
         }
-        if !self.calm {
-            self.after(wait, Event::Records);
+        if !self.faults_stopped {
+            self.schedule(delay, Event::Records);
         }
     }
 
-    fn next_question(&mut self, at: usize, clients: &mut RecordClients) -> Option<Ask> {
-        let ledger = self.nodes[at].replica.as_ref()?.ledger();
-        let chance = &mut clients.chance;
-        if chance.percent(30) {
-            let mut told = ledger.records().since(Since::Number(clients.followed));
-            if let Ok(told) = &mut told
+    fn next_record_request(
+        &mut self,
+        node: usize,
+        clients: &mut RecordClients,
+    ) -> Option<ReplicaRequest> {
+        let ledger = self.nodes[node].replica.as_ref()?.ledger();
+        let rng = &mut clients.rng;
+        if rng.percent(30) {
+            let mut batch = ledger.records().since(Since::Number(clients.watch_position));
+            if let Ok(batch) = &mut batch
                 && self.mutant == Some(Mutant::WatchSkipsChange)
             {
-                told.changes.pop();
+                batch.changes.pop();
             }
-            self.law.records.followed(self.now, ledger, &told);
-            clients.followed = told.map_or(clients.followed, |told| told.next);
+            self.invariants.records.check_watch(self.now, ledger, &batch);
+            clients.watch_position = batch.map_or(clients.watch_position, |batch| batch.next);
             return None;
         }
         let lease = clients.lease;
         let is_open = ledger.session(lease).is_some();
         let key = |index: usize| Blob::from(format!("k{index}"));
-        // A request without an answer comes once more, through another node.
-        let lost = clients.open.values().filter_map(|asked| match asked {
-            OpenQuestion::Wish(request, wish, sent) => Some((*request, wish.clone(), *sent)),
-            OpenQuestion::Renewal(..) => None,
+        // Retry a pending request, possibly through another node.
+        let lost = clients.pending.values().filter_map(|pending| match pending {
+            PendingRequest::Write(request, write, sent) => Some((*request, write.clone(), *sent)),
+            PendingRequest::Renewal(..) => None,
         });
         let lost: Vec<_> = lost.collect();
-        clients.numbers += 1;
-        let number = clients.numbers;
-        if !lost.is_empty() && chance.percent(20) {
-            let (request, wish, sent) = lost[chance.index(lost.len())].clone();
-            clients.open.insert(number, OpenQuestion::Wish(request, wish.clone(), sent));
-            return Some(Ask::Wish(request, wish));
+        clients.last_number += 1;
+        let number = clients.last_number;
+        if !lost.is_empty() && rng.percent(20) {
+            let (request, write, sent) = lost[rng.index(lost.len())].clone();
+            clients.pending.insert(number, PendingRequest::Write(request, write.clone(), sent));
+            return Some(ReplicaRequest::Wish(request, write));
         }
-        if is_open && chance.percent(40) {
-            clients.open.insert(number, OpenQuestion::Renewal(lease, self.now));
-            return Some(Ask::Confirm(vec![lease]));
+        if is_open && rng.percent(40) {
+            clients.pending.insert(number, PendingRequest::Renewal(lease, self.now));
+            return Some(ReplicaRequest::Confirm(vec![lease]));
         }
-        let command = match chance.below(14) {
+        let command = match rng.below(14) {
             10.. => {
                 let election = &self.setup.elections[0];
-                clients.holder.next(self.now, number, election, lease, chance.percent(30))
+                clients.holder.next_command(self.now, number, election, lease, rng.percent(30))
             }
             0 | 1 if !is_open => {
-                // The number of a lease may be taken again.
-                clients.lease = SessionId::lease(chance.between(1, 3));
-                clients.holder.begin_anew(0);
-                let (session, ttl) = (clients.lease, self.setup.ttl);
+                // Lease ids may be reused.
+                clients.lease = SessionId::lease(rng.between(1, 3));
+                clients.holder.reset_lease(0);
+                let session = clients.lease;
+                let ttl = self.setup.ttl;
                 Command::OpenSession { session, ttl, supersedes: None }
             }
             0 => Command::Transact(Transaction {
-                then: vec![Operation::Delete { keys: Keys::beginning_with(b"k"), tell: false }],
+                then: vec![Operation::Delete { keys: KeyRange::beginning_with(b"k"), tell: false }],
                 ..Transaction::default()
             }),
             _ => {
-                let session = if is_open { Bound::To(lease) } else { Bound::Nothing };
+                let session =
+                    if is_open { SessionBinding::To(lease) } else { SessionBinding::Nothing };
                 let value = Some(Blob::from(number.to_string()));
-                let put = Put { key: key(chance.index(KEYS)), value, session, tell: false };
+                let put = Put { key: key(rng.index(KEY_COUNT)), value, session, tell: false };
                 let free = Condition::Record {
-                    keys: Keys::one(key(chance.index(KEYS))),
+                    keys: KeyRange::one(key(rng.index(KEY_COUNT))),
                     with: Property::Created(Revision::default()),
                     is: Relation::Equal,
                 };
-                let conditions = if chance.percent(30) { vec![free] } else { Vec::new() };
+                let conditions = if rng.percent(30) { vec![free] } else { Vec::new() };
                 let then = vec![Operation::Put(put)];
                 Command::Transact(Transaction { conditions, then, otherwise: Vec::new() })
             }
         };
         let request = RequestId { process: clients.process, number };
-        let wish = Wish::Command(command);
-        clients.open.insert(number, OpenQuestion::Wish(request, wish.clone(), self.now));
-        Some(Ask::Wish(request, wish))
+        let write = WriteRequest::Command(command);
+        clients.pending.insert(number, PendingRequest::Write(request, write.clone(), self.now));
+        Some(ReplicaRequest::Wish(request, write))
     }
 
-    pub(super) fn records_answered(&mut self, number: u64, answer: &Answer) {
+    pub(super) fn on_record_response(&mut self, number: u64, response: &ReplicaResponse) {
         let clients = self.records.as_mut();
-        let Some(asked) = clients.and_then(|clients| clients.open.remove(&number)) else { return };
-        match (asked, answer) {
-            (OpenQuestion::Wish(request, wish, sent), Answer::Outcome(outcome)) => {
+        let Some(pending) = clients.and_then(|clients| clients.pending.remove(&number)) else {
+            return;
+        };
+        match (pending, response) {
+            (PendingRequest::Write(request, write, sent), ReplicaResponse::Outcome(outcome)) => {
                 if let Some(clients) = &mut self.records {
                     let until = sent + self.setup.ttl_ns();
-                    clients.holder.told(clients.lease, request.number, &wish, outcome, until);
+                    clients.holder.on_outcome(
+                        clients.lease,
+                        request.number,
+                        &write,
+                        outcome,
+                        until,
+                    );
                 }
-                if let Wish::Command(Command::Transact(_)) = &wish {
-                    self.law.acknowledged.outcome(self.now, request, &wish, outcome);
+                if let WriteRequest::Command(Command::Transact(_)) = &write {
+                    self.invariants.acknowledged.outcome(self.now, request, &write, outcome);
                 }
-                self.law.records.told(self.now, &wish, outcome);
+                self.invariants.records.on_outcome(self.now, &write, outcome);
                 self.check_one_holder();
             }
-            (OpenQuestion::Renewal(session, sent), Answer::Confirmed { gone })
+            (PendingRequest::Renewal(session, sent), ReplicaResponse::Confirmed { gone })
                 if gone.is_empty() =>
             {
                 let ttl = self.setup.ttl_ns();
-                self.law.records.renewed(session, sent, ttl);
-                if let Some(clients) = self.records.as_mut().filter(|it| it.lease == session) {
-                    clients.holder.renewed(self.now, sent + ttl);
+                self.invariants.records.on_renewed(session, sent, ttl);
+                if let Some(clients) = self.records.as_mut().filter(|state| state.lease == session)
+                {
+                    clients.holder.on_renewed(self.now, sent + ttl);
                 }
             }
-            // What became of it is not known: it may be asked again.
-            (asked @ OpenQuestion::Wish(..), _) => {
+            // The outcome is unknown, so the request may be retried.
+            (pending @ PendingRequest::Write(..), _) => {
                 if let Some(clients) = &mut self.records {
-                    clients.open.insert(number, asked);
+                    clients.pending.insert(number, pending);
                 }
             }
-            (OpenQuestion::Renewal(..), _) => {}
+            (PendingRequest::Renewal(..), _) => {}
         }
     }
 }

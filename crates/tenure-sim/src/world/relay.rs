@@ -1,77 +1,79 @@
-//! A node without a log: the shell around the [`Relay`] that ships.
+//! A node without a log: the shell around the real [`Relay`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::Revision;
 use tenure_protocol::{
-    server::{Effect, Pace, Relay},
-    wire::{NodeFrame, Question, Reply},
+    server::{Relay, RelayEffect, RelayTimeouts},
+    wire::{ClientRequest, NodeFrame, Reply},
 };
 
-use super::{World, net::Close, process::Role, serve::Mail};
+use super::{World, net::CloseMode, process::Role, serve::Outbox};
 use crate::{
-    event::{Actor, Happening, Item},
+    event::{Actor, ActorInput, Packet},
     faults::Kind,
     mutant::Mutant,
 };
 
 pub(crate) struct RelayNode {
-    pub(crate) machine: Relay<Mail>,
+    pub(crate) machine: Relay<Outbox>,
     clients: BTreeSet<u64>,
-    /// The latest change in the world when each open question was sent to the voter.
-    asked: BTreeMap<u64, u64>,
-    /// The latest change in the world when the latest question that a quorum has confirmed was
-    /// sent: the relay is sure of no more.
-    sure: Revision,
+    /// For each pending request to the voter, the latest revision on any node when it was sent.
+    pending: BTreeMap<u64, u64>,
+    /// The highest such revision among the requests that a quorum has confirmed. The relay can
+    /// confirm nothing newer.
+    confirmed: Revision,
 }
 
 impl World {
     pub(crate) fn relays(&self) -> impl Iterator<Item = usize> {
-        (0..self.processes.len()).filter(|at| self.processes[*at].role == Role::Relay)
+        (0..self.processes.len()).filter(|index| self.processes[*index].role == Role::Relay)
     }
 
     pub(crate) fn new_relay(&self) -> RelayNode {
-        let machine = Relay::new(Mail::default(), Pace::of(self.setup.election_timeout));
-        let (clients, asked, sure) = Default::default();
-        RelayNode { machine, clients, asked, sure }
+        let machine = Relay::new(Outbox::default(), RelayTimeouts::of(self.setup.election_timeout));
+        let (clients, pending, confirmed) = Default::default();
+        RelayNode { machine, clients, pending, confirmed }
     }
 
-    pub(crate) fn at_relay(&mut self, at: usize, what: Happening) {
-        let (me, now, mutant) = (Actor::Process(at), self.moment(at), self.mutant);
-        let observed = self.net.hosts[self.processes[at].host].clock.wall(self.now);
-        let dialler = if let Happening::Up { conn } = what { self.dialler(conn) } else { None };
-        let Some(relay) = &mut self.processes[at].relay else { return };
-        match what {
-            Happening::Up { conn } => {
-                // A relay that has dialled is this one itself.
+    pub(crate) fn handle_relay_input(&mut self, index: usize, input: ActorInput) {
+        let actor = Actor::Process(index);
+        let now = self.moment(index);
+        let mutant = self.mutant;
+        let observed = self.net.hosts[self.processes[index].host].clock.wall(self.now);
+        let dialler = if let ActorInput::Up { conn } = input { self.client_of(conn) } else { None };
+        let Some(relay) = &mut self.processes[index].relay else { return };
+        match input {
+            ActorInput::Up { conn } => {
+                // If the dialling end is a relay, it is this relay's own outbound connection.
                 if let Some((process, _)) = dialler.filter(|(_, role)| *role != Role::Relay) {
                     relay.clients.insert(conn);
                     relay.machine.client_up(conn, process);
                 }
             }
-            Happening::Down { conn } if relay.clients.remove(&conn) => {
+            ActorInput::Down { conn } if relay.clients.remove(&conn) => {
                 relay.machine.client_down(conn, now);
-                self.close(me, conn, Close::Finish);
+                self.close(actor, conn, CloseMode::Finish);
             }
-            Happening::Heard { conn, item: Item::FromClient(frame) } => {
-                let (number, renews) =
-                    (frame.number, matches!(frame.question, Question::Renew { .. }));
-                relay.machine.asked(conn, *frame, now);
+            ActorInput::Received { conn, packet: Packet::FromClient(frame) } => {
+                let number = frame.number;
+                let renews = matches!(frame.question, ClientRequest::Renew { .. });
+                relay.machine.on_request(conn, *frame, now);
                 if renews && mutant == Some(Mutant::RelayRenewsAlone) {
-                    let answer = NodeFrame::Answer { number, reply: Reply::Renewed };
-                    self.transmit(me, conn, Item::ToClient(Box::new(answer)));
+                    let response = NodeFrame::Answer { number, reply: Reply::Renewed };
+                    self.transmit(actor, conn, Packet::ToClient(Box::new(response)));
                 }
             }
-            Happening::Heard { item: Item::ToClient(frame), .. } => {
+            ActorInput::Received { packet: Packet::ToClient(frame), .. } => {
                 if let NodeFrame::Answer { number, reply } = &*frame
-                    && let Some(latest) = relay.asked.remove(number)
+                    && let Some(latest) = relay.pending.remove(number)
                     && matches!(reply, Reply::Alive { .. } | Reply::Renewed | Reply::Confirmed)
                 {
-                    relay.sure = relay.sure.max(Revision::new(latest));
+                    relay.confirmed = relay.confirmed.max(Revision::new(latest));
                 }
-                relay.machine.heard(*frame, now);
+                relay.machine.on_frame(*frame, now);
             }
-            Happening::Died { process, .. } => {
+            ActorInput::Died { process, .. } => {
                 self.counts.add(Kind::DeathRelayed);
                 relay.machine.died(process, observed, now);
             }
@@ -79,42 +81,46 @@ impl World {
         }
     }
 
-    /// Lets time pass and does what the relay asks for.
-    pub(crate) fn relay_follow(&mut self, at: usize) {
-        let (me, now) = (Actor::Process(at), self.moment(at));
-        let Some(relay) = &mut self.processes[at].relay else { return };
+    /// Ticks the relay and handles its effects.
+    pub(crate) fn drive_relay(&mut self, index: usize) {
+        let actor = Actor::Process(index);
+        let now = self.moment(index);
+        let Some(relay) = &mut self.processes[index].relay else { return };
         relay.machine.flush(now);
-        let (sure, mut posts, mut is_late) = (relay.sure, Vec::new(), None);
+        let confirmed = relay.confirmed;
+        let mut outgoing = Vec::new();
+        let mut is_late = None;
         while let Some(effect) = relay.machine.poll() {
             match effect {
-                Effect::Post(frame) => {
-                    relay.asked.insert(frame.number, self.law.latest());
-                    posts.push(frame);
+                RelayEffect::Post(frame) => {
+                    relay.pending.insert(frame.number, self.invariants.latest_revision());
+                    outgoing.push(frame);
                 }
-                Effect::Late(late) => is_late = Some(late),
-                Effect::Voters(_) | Effect::Role(_) => {}
+                RelayEffect::Late(late) => is_late = Some(late),
+                RelayEffect::Voters(_) | RelayEffect::Role(_) => {}
             }
         }
-        posts.into_iter().for_each(|frame| self.post(at, frame));
-        for (conn, mut frame) in self.collect(me) {
+        outgoing.into_iter().for_each(|frame| self.send_frame(index, frame));
+        for (conn, mut frame) in self.take_frames(actor) {
             match &mut frame {
-                NodeFrame::Contests(contests) if self.mutated(Mutant::RelayWithholds) => {
+                NodeFrame::Contests(contests) if self.has_mutant(Mutant::RelayWithholds) => {
                     contests.retain(|(_, seen)| !seen.revoked);
                 }
                 NodeFrame::Answer { reply: Reply::Renewed, .. } => self.counts.add(Kind::Relayed),
                 _ => {}
             }
-            self.send_to_client(me, conn, frame, sure);
+            self.send_to_client(actor, conn, frame, confirmed);
         }
         match is_late {
-            Some(true) => self.on_late(at),
-            Some(false) => _ = self.processes[at].link.finder.answered(),
+            Some(true) => self.on_late(index),
+            Some(false) => _ = self.processes[index].link.finder.answered(),
             None => {}
         }
-        self.advance_finder(at);
-        let next = self.processes[at].relay.as_ref().and_then(|it| it.machine.next_deadline());
+        self.advance_finder(index);
+        let next =
+            self.processes[index].relay.as_ref().and_then(|relay| relay.machine.next_deadline());
         if let Some(next) = next {
-            self.alarm(me, self.process_when(at, next.max(now)));
+            self.set_timer(actor, self.process_true_time(index, next.max(now)));
         }
     }
 }

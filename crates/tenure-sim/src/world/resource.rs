@@ -1,15 +1,15 @@
-//! A fenced resource for each election: leaders write to it, also late, also twice.
+//! One fenced resource per election. Leaders' writes to it may be delayed or duplicated.
 
 use tenure_core::{ElectionName, Token};
 
 use super::{MS, World};
 use crate::{
-    event::{Act, Event, Write},
+    event::{AppAction, Event, Write},
     faults::Kind,
     mutant::Mutant,
 };
 
-/// What a resource must remember to be safe: the highest token it has seen.
+/// A fenced resource, which only needs to remember the highest token it has seen.
 #[derive(Debug, Default)]
 pub(crate) struct Resource {
     highest: Token,
@@ -24,50 +24,50 @@ impl Resource {
 }
 
 impl World {
-    /// The application acts: it checks its leadership, then writes. Between the two, and on the
-    /// way, anything may pass.
-    pub(crate) fn write(&mut self, at: usize, election: ElectionName, token: Token) {
-        if self.processes[at].working.get(&election) != Some(&token) {
+    /// The application checks its leadership, then writes. Any delay is possible in between and in
+    /// transit.
+    pub(crate) fn write(&mut self, index: usize, election: ElectionName, token: Token) {
+        if self.processes[index].working.get(&election) != Some(&token) {
             return;
         }
-        if self.mutated(Mutant::ResignsWhileWorking)
-            && !self.processes[at].holds.contains_key(&election)
+        if self.has_mutant(Mutant::ResignsWhileWorking)
+            && !self.processes[index].holds.contains_key(&election)
         {
-            self.processes[at].working.remove(&election);
+            self.processes[index].working.remove(&election);
             return;
         }
-        let next = self.setup.ttl_ns() / 4 + self.chance.below(self.setup.ttl_ns() / 4);
-        self.plan_act(at, next, Act::Write(election.clone(), token));
-        if !self.believes(at, &election) {
+        let next = self.setup.ttl_ns() / 4 + self.rng.below(self.setup.ttl_ns() / 4);
+        self.schedule_action(index, next, AppAction::Write(election.clone(), token));
+        if !self.acts_as_leader(index, &election) {
             return;
         }
-        let process = self.processes[at].incarnation;
+        let process = self.processes[index].incarnation;
         let write = Write { election, token, process };
-        let late = self.chance.below(self.faults.late_write_ms * MS);
-        if late > 100 * MS {
+        let delay = self.rng.below(self.faults.late_write_ms * MS);
+        if delay > 100 * MS {
             self.counts.add(Kind::LateWrite);
         }
-        if self.chance.permille(self.faults.twice_written) {
+        if self.rng.permille(self.faults.duplicate_writes) {
             self.counts.add(Kind::TwiceWritten);
-            self.after(
-                late + MS + self.chance.clone().below(1000 * MS),
+            self.schedule(
+                delay + MS + self.rng.clone().below(1000 * MS),
                 Event::Write(Box::new(write.clone())),
             );
         }
-        self.after(MS + late, Event::Write(Box::new(write)));
+        self.schedule(MS + delay, Event::Write(Box::new(write)));
     }
 
-    pub(crate) fn write_arrives(&mut self, write: &Write) {
+    pub(crate) fn on_resource_write(&mut self, write: &Write) {
         let Some(resource) = self.resources.get_mut(&write.election) else { return };
         let mut accepted = resource.accepts(write.token);
         if self.mutant == Some(Mutant::GateOpen) {
             accepted = true;
         }
-        self.trace.note(&[5, self.now, write.token.get(), u64::from(accepted)]);
+        self.trace.mix(&[5, self.now, write.token.get(), u64::from(accepted)]);
         if accepted {
-            self.law.fence.accepted(self.now, write);
+            self.invariants.fence.on_accepted(self.now, write);
         } else {
-            self.law.fence.refused += 1;
+            self.invariants.fence.refused += 1;
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Nodes that are killed and start again at once while links are slow, in some of the runs:
-//! messages for the former process are still on their way then.
+//! In some runs, nodes are killed and restarted immediately while links are slow, so messages for
+//! the previous process are still in flight.
 //!
-//! What is drawn for it comes from a stream of its own, so that the other runs stay what they were.
+//! Restarts use their own RNG stream, so that other runs are unaffected.
 
-use tenure_world::Chance;
+use tenure_world::Rng;
 
 use super::{MS, World};
 use crate::{
@@ -12,36 +12,39 @@ use crate::{
     mutant::Mutant,
 };
 
-/// Apart from every other stream of the same seed.
-const STREAM: u64 = 0x4e57_a475_0000_0000;
-/// Share of the runs in which that happens, in percent.
-const SHARE: u32 = 15;
+/// Separates this RNG stream from the others of the same seed.
+const RNG_STREAM: u64 = 0x4e57_a475_0000_0000;
+/// Percentage of runs that have such restarts.
+const RUN_PERCENT: u32 = 15;
 
 impl World {
-    pub(crate) fn begin_restarts(&mut self, seed: u64) {
-        let mut chance = Chance::new(seed ^ STREAM);
-        // Only here can that bug show.
-        let planted = self.mutated(Mutant::AnswersFormerStart);
-        if chance.percent(SHARE) || planted {
+    pub(crate) fn init_restarts(&mut self, seed: u64) {
+        let mut rng = Rng::new(seed ^ RNG_STREAM);
+        // This mutant can be caught only in such runs.
+        let is_mutant = self.has_mutant(Mutant::AnswersFormerStart);
+        if rng.percent(RUN_PERCENT) || is_mutant {
             let faults = &mut self.faults;
-            faults.latency_us = faults.latency_us.max(chance.pick(&[1_000, 10_000, 40_000]));
-            faults.jitter_us = faults.jitter_us.max(chance.pick(&[5_000, 40_000]));
-            faults.loss = faults.loss.max(chance.pick(&[100, 300]));
-            self.restarter = Some(chance);
-            self.after(self.setup.election_ns(), Event::Restart);
+            faults.latency_us = faults.latency_us.max(rng.pick(&[1_000, 10_000, 40_000]));
+            faults.jitter_us = faults.jitter_us.max(rng.pick(&[5_000, 40_000]));
+            faults.loss = faults.loss.max(rng.pick(&[100, 300]));
+            self.restart_rng = Some(rng);
+            self.schedule(self.setup.election_ns(), Event::Restart);
         }
     }
 
     pub(crate) fn restart_node(&mut self) {
-        let (nodes, calm, every) = (self.nodes.len(), self.calm, self.setup.election_ns());
-        let Some(chance) = self.restarter.as_mut().filter(|_| !calm) else { return };
-        let (at, down) = (chance.index(nodes), chance.below(20 * MS));
-        let wait = every / 2 + chance.below(4 * every);
-        if self.nodes[at].replica.is_some() && !self.is_paused(Actor::Node(at)) {
+        let nodes = self.nodes.len();
+        let faults_stopped = self.faults_stopped;
+        let interval = self.setup.election_ns();
+        let Some(rng) = self.restart_rng.as_mut().filter(|_| !faults_stopped) else { return };
+        let index = rng.index(nodes);
+        let downtime = rng.below(20 * MS);
+        let delay = interval / 2 + rng.below(4 * interval);
+        if self.nodes[index].replica.is_some() && !self.is_paused(Actor::Node(index)) {
             self.counts.add(Kind::Restarted);
-            self.node_dies(at, false);
-            self.after(down, Event::Start(Actor::Node(at)));
+            self.crash_node(index, false);
+            self.schedule(downtime, Event::Start(Actor::Node(index)));
         }
-        self.after(wait, Event::Restart);
+        self.schedule(delay, Event::Restart);
     }
 }

@@ -3,12 +3,12 @@
 
 use tenure_core::{Revision, ledger::Command};
 use tenure_replica::Replica;
-use tenure_world::Chance;
+use tenure_world::Rng;
 
-use super::{MS, Setup, World, disk::Disk, heal::Ending, process::Role, shape::isolated};
+use super::{MS, Setup, World, disk::Disk, heal::RecoveryStats, process::Role, shape::isolated};
 use crate::{
     event::{Actor, Event},
-    faults::{Faults, Kind},
+    faults::{FaultConfig, Kind},
     invariants::Violation,
     mutant::Mutant,
 };
@@ -40,7 +40,7 @@ impl Scenario {
     }
 
     /// The scenario that a run plays instead of random faults, if any.
-    pub(crate) fn of(seed: u64, mutant: Option<Mutant>) -> Option<Self> {
+    pub(crate) fn for_run(seed: u64, mutant: Option<Mutant>) -> Option<Self> {
         match mutant {
             Some(Mutant::OnlyRenewalsAreLate | Mutant::OutageTakenForOverload) => {
                 Some(Self::Outage)
@@ -52,32 +52,32 @@ impl Scenario {
         }
     }
 
-    pub(crate) fn world(self, seed: u64, mutant: Option<Mutant>, readable: bool) -> World {
-        let mut chance = Chance::new(seed);
-        let voters = if self == Self::Outage { chance.pick(&[3, 3, 5]) } else { 3 };
+    pub(crate) fn world(self, seed: u64, mutant: Option<Mutant>, keep_trace: bool) -> World {
+        let mut rng = Rng::new(seed);
+        let voters = if self == Self::Outage { rng.pick(&[3, 3, 5]) } else { 3 };
         let setup = Setup {
-            relays: chance.pick(&[0, 0, 1]),
-            snapshot_every: chance.pick(&[5, 4096]),
-            ..Setup::plain(voters, 3)
+            relays: rng.pick(&[0, 0, 1]),
+            snapshot_every: rng.pick(&[5, 4096]),
+            ..Setup::basic(voters, 3)
         };
-        World::build(chance, setup, Faults::none(), mutant, readable)
+        World::build(rng, setup, FaultConfig::none(), mutant, keep_trace)
     }
 }
 
 impl World {
-    pub(crate) fn play(&mut self, scenario: Scenario) -> Result<Ending, Violation> {
+    pub(crate) fn run_scenario(&mut self, scenario: Scenario) -> Result<RecoveryStats, Violation> {
         self.recover()?;
         // Checksums and the founding id begin when the cluster raises its version.
-        self.wait_for(self.bound(), |world| {
-            let is_pinned = |at: usize| world.processes[at].link.finder.founding().is_some();
+        self.wait_for(self.recovery_bound(), |world| {
+            let is_pinned = |index: usize| world.processes[index].link.finder.founding().is_some();
             let is_ready =
-                world.mutated(Mutant::FoundingIgnored) || world.candidates().all(is_pinned);
+                world.has_mutant(Mutant::FoundingIgnored) || world.candidates().all(is_pinned);
             (!is_ready).then(|| String::from("a candidate knows no founding id"))
         })?;
         match scenario {
             Scenario::Outage => self.outage(),
             Scenario::RevertedDisk => self.revert_disk(),
-            Scenario::Refounding => self.found_again(),
+            Scenario::Refounding => self.refound_cluster(),
         }
     }
 
@@ -90,15 +90,17 @@ impl World {
         &mut self,
         bound: u64,
         missing: impl Fn(&Self) -> Option<String>,
-    ) -> Result<Ending, Violation> {
+    ) -> Result<RecoveryStats, Violation> {
         let start = self.now;
-        while let Some(why) = missing(self) {
+        while let Some(message) = missing(self) {
             if self.now > start + bound {
-                self.law.liveness.broken(self.now, format!("after {} ms: {why}", bound / MS));
+                self.invariants
+                    .liveness
+                    .record(self.now, format!("after {} ms: {message}", bound / MS));
             }
             self.run_for(10 * MS)?;
         }
-        Ok(Ending { recovered_in: self.now - start, bound })
+        Ok(RecoveryStats { recovered_in: self.now - start, bound })
     }
 
     fn confirmed_leader(&self) -> Option<usize> {
@@ -106,64 +108,66 @@ impl World {
     }
 
     fn wait_for_quorum(&mut self) -> Result<usize, Violation> {
-        self.wait_for(self.bound(), |world| {
+        self.wait_for(self.recovery_bound(), |world| {
             world.confirmed_leader().is_none().then(|| String::from("there is no quorum leader"))
         })?;
         Ok(self.confirmed_leader().unwrap_or_default())
     }
 
-    fn start_soon(&mut self, who: Actor) {
-        let wait = self.chance.below(100 * MS);
-        self.after(wait, Event::Start(who));
+    fn start_soon(&mut self, actor: Actor) {
+        let delay = self.rng.below(100 * MS);
+        self.schedule(delay, Event::Start(actor));
     }
 
-    fn outage(&mut self) -> Result<Ending, Violation> {
+    fn outage(&mut self) -> Result<RecoveryStats, Violation> {
         self.counts.add(Kind::Outage);
-        let stranded = self.chance.index(self.nodes.len());
-        let mut others: Vec<usize> = (0..self.nodes.len()).filter(|at| *at != stranded).collect();
-        for at in others.clone() {
-            let power = self.chance.percent(50);
-            self.node_dies(at, power);
-            self.net.hosts[self.nodes[at].host].down = power;
+        let stranded = self.rng.index(self.nodes.len());
+        let mut others: Vec<usize> =
+            (0..self.nodes.len()).filter(|index| *index != stranded).collect();
+        for index in others.clone() {
+            let power_loss = self.rng.percent(50);
+            self.crash_node(index, power_loss);
+            self.net.hosts[self.nodes[index].host].down = power_loss;
         }
         // A candidate that starts during the outage has no session, and so no renewal that is late.
-        let newcomer = self.chance.index(self.setup.candidates);
-        self.process_dies(newcomer, false);
+        let newcomer = self.rng.index(self.setup.candidates);
+        self.crash_process(newcomer, false);
         self.start_soon(Actor::Process(newcomer));
-        let length = self.chance.between(3, 60) * 1000 * MS + self.chance.below(1000 * MS);
-        self.run_for(length)?;
+        let duration = self.rng.between(3, 60) * 1000 * MS + self.rng.below(1000 * MS);
+        self.run_for(duration)?;
 
         let hosts = [stranded].into_iter().chain(others.iter().copied());
-        let hosts: Vec<usize> = hosts.map(|at| self.nodes[at].host).collect();
+        let hosts: Vec<usize> = hosts.map(|index| self.nodes[index].host).collect();
         self.cut(isolated(&hosts));
         // A bare majority returns.
         others.truncate(self.nodes.len() / 2 + 1);
-        for at in others {
-            self.start_soon(Actor::Node(at));
+        for index in others {
+            self.start_soon(Actor::Node(index));
         }
         self.wait_for_quorum()?;
         self.wait_for(RESUME_BOUND, Self::stranded_client)
     }
 
-    /// A client that does not work through the quorum.
+    /// Describes a client that is not being served by the quorum, if any.
     fn stranded_client(&self) -> Option<String> {
-        let Some((election, _, token)) = self.believers().first().copied() else {
+        let Some((election, _, token)) = self.leaders().first().copied() else {
             return Some(String::from("nobody leads"));
         };
-        let works = |at: usize| {
-            let process = &self.processes[at];
+        let works = |index: usize| {
+            let process = &self.processes[index];
             match process.role {
-                Role::Candidate => {
-                    process.contender.validity().is_some_and(|(_, until)| self.moment(at) < until)
-                }
+                Role::Candidate => process
+                    .contender
+                    .validity()
+                    .is_some_and(|(_, until)| self.moment(index) < until),
                 Role::Observer => process
                     .views
                     .get(election)
-                    .is_some_and(|(_, seen, knows)| *knows && *seen == Some(token)),
+                    .is_some_and(|(_, seen, is_known)| *is_known && *seen == Some(token)),
                 Role::Operator | Role::Relay => true,
             }
         };
-        let stranded = (0..self.processes.len()).find(|at| !works(*at))?;
+        let stranded = (0..self.processes.len()).find(|index| !works(*index))?;
         Some(format!("p{stranded} has not found the quorum"))
     }
 
@@ -172,84 +176,92 @@ impl World {
         for _ in 0..count {
             let leader = self.wait_for_quorum()?;
             let election = self.setup.elections[0].clone();
-            self.wish_as_node(leader, Command::Resume { election });
-            self.node_follow(leader);
+            self.propose_on_node(leader, Command::Resume { election });
+            self.drive_node(leader);
             self.run_for(20 * MS)?;
         }
         Ok(())
     }
 
-    fn revert_disk(&mut self) -> Result<Ending, Violation> {
+    fn revert_disk(&mut self) -> Result<RecoveryStats, Violation> {
         self.counts.add(Kind::DiskReverted);
-        if self.chance.percent(50) {
+        if self.rng.percent(50) {
             // Without clients, the second branch may be a mere prefix of the first.
-            (0..self.processes.len()).for_each(|at| self.process_dies(at, false));
+            (0..self.processes.len()).for_each(|index| self.crash_process(index, false));
             self.run_for(2 * self.setup.ttl_ns())?;
         }
         let absent = self.wait_for_quorum()?;
         let reverted = (absent + 1) % 3;
         let ahead = (absent + 2) % 3;
         let copy = self.nodes[reverted].disk.durable.clone();
-        self.node_dies(absent, false);
-        let lost = self.chance.between(1, 10);
+        self.crash_node(absent, false);
+        let lost = self.rng.between(1, 10);
         self.append_entries(lost)?;
 
-        self.node_dies(ahead, false);
-        self.node_dies(reverted, false);
+        self.crash_node(ahead, false);
+        self.crash_node(reverted, false);
         self.trace.line(self.now, || format!("the disk of n{} is reverted", reverted + 1));
         self.nodes[reverted].disk.durable = copy;
-        self.law.expect_fork();
+        self.invariants.expect_fork();
         self.start_soon(Actor::Node(reverted));
         self.start_soon(Actor::Node(absent));
         let leader = self.wait_for_quorum()?;
-        if self.chance.percent(30) {
+        if self.rng.percent(30) {
             // The second branch gets a term that the first has not had.
-            self.node_dies(leader, false);
+            self.crash_node(leader, false);
             self.start_soon(Actor::Node(leader));
             self.wait_for_quorum()?;
         }
-        let entries = self.chance.pick(&[0, 0, 3, 20]);
+        let entries = self.rng.pick(&[0, 0, 3, 20]);
         self.append_entries(entries)?;
         self.start_soon(Actor::Node(ahead));
         self.run_for(2000 * MS)?;
 
-        let ledger = |at: usize| self.nodes[at].replica.as_ref().map(Replica::ledger);
+        let ledger = |index: usize| self.nodes[index].replica.as_ref().map(Replica::ledger);
         if ledger(reverted).is_none() || ledger(absent).is_none() {
-            self.law.forked(self.now, String::from("a node of the majority has stopped"));
+            self.invariants.record_fork_violation(
+                self.now,
+                String::from("a node of the majority has stopped"),
+            );
         } else if ledger(ahead).is_some() && ledger(ahead) != ledger(absent) {
-            self.law.forked(self.now, format!("n{} goes on with another ledger", ahead + 1));
+            self.invariants.record_fork_violation(
+                self.now,
+                format!("n{} keeps running with a diverged ledger", ahead + 1),
+            );
         }
-        self.law.broken().map_or(Ok(Ending { recovered_in: 0, bound: self.bound() }), Err)
+        self.invariants
+            .first_violation()
+            .map_or(Ok(RecoveryStats { recovered_in: 0, bound: self.recovery_bound() }), Err)
     }
 
-    fn found_again(&mut self) -> Result<Ending, Violation> {
+    fn refound_cluster(&mut self) -> Result<RecoveryStats, Violation> {
         self.counts.add(Kind::Refounded);
         // Tokens of the first cluster are higher than those that the second begins with.
-        for at in 0..self.setup.candidates {
-            self.process_dies(at, false);
-            self.start_soon(Actor::Process(at));
+        for index in 0..self.setup.candidates {
+            self.crash_process(index, false);
+            self.start_soon(Actor::Process(index));
             self.run_for(200 * MS)?;
             self.recover()?;
         }
-        for at in 0..self.nodes.len() {
-            let power = self.chance.percent(50);
-            self.node_dies(at, power);
-            self.nodes[at].disk = Disk::default();
-            self.nodes[at].directory = self.chance.draw();
-            self.start_soon(Actor::Node(at));
+        for index in 0..self.nodes.len() {
+            let power_loss = self.rng.percent(50);
+            self.crash_node(index, power_loss);
+            self.nodes[index].disk = Disk::default();
+            self.nodes[index].directory = self.rng.draw();
+            self.start_soon(Actor::Node(index));
         }
         self.trace.line(self.now, || String::from("all disks are wiped"));
-        self.law.begin_anew(Revision::default());
+        self.invariants.reset_for_new_cluster(Revision::default());
         self.wait_for_quorum()?;
         // The invariants hold only if the running clients stay away from the new cluster.
         self.run_for(5 * self.setup.ttl_ns())?;
 
         // Clients that are started again use it. Their tokens start over, and so do the fences.
-        for at in 0..self.processes.len() {
-            self.process_dies(at, false);
-            self.start_soon(Actor::Process(at));
+        for index in 0..self.processes.len() {
+            self.crash_process(index, false);
+            self.start_soon(Actor::Process(index));
         }
-        self.law.forget_tokens();
+        self.invariants.reset_tokens();
         self.resources.values_mut().for_each(|resource| *resource = super::Resource::default());
         self.recover()
     }

@@ -1,4 +1,4 @@
-//! The shell around the [`Voter`] of a node, and the bugs that are planted between it and its clients.
+//! The shell around a node's [`Voter`], and the mutants injected between it and its clients.
 
 use std::collections::BTreeSet;
 
@@ -8,27 +8,27 @@ use tenure_core::{
     ledger::{Command, Outcome, Refusal, SessionEnd},
 };
 use tenure_protocol::{
-    server::{Outlet, Voter},
-    wire::{ClientFrame, NodeFrame, Question, Reply},
+    server::{FrameSink, Voter},
+    wire::{ClientFrame, ClientRequest, NodeFrame, Reply},
 };
-use tenure_replica::{Ask, Input, Now, Replica, Wish};
+use tenure_replica::{Input, Now, Replica, ReplicaRequest, WriteRequest};
 
-use super::{World, net::Close, process::Role};
+use super::{World, net::CloseMode, process::Role};
 use crate::{
-    event::{Actor, Item},
+    event::{Actor, Packet},
     faults::Kind,
     mutant::Mutant,
 };
 
-/// The frames of a voter or relay that have not left yet.
+/// The unsent frames of a voter or relay.
 #[derive(Debug, Default)]
-pub(crate) struct Mail {
+pub(crate) struct Outbox {
     frames: Vec<(u64, NodeFrame)>,
-    /// The connections whose clients have much left to read.
+    /// Connections whose clients have a read backlog.
     busy: BTreeSet<u64>,
 }
 
-impl Outlet for Mail {
+impl FrameSink for Outbox {
     fn send(&mut self, client: u64, frame: NodeFrame) {
         self.frames.push((client, frame));
     }
@@ -39,175 +39,206 @@ impl Outlet for Mail {
 }
 
 impl World {
-    /// Takes the frames that a voter or relay has put out. Now and then a client falls behind with them.
-    pub(crate) fn collect(&mut self, who: Actor) -> Vec<(u64, NodeFrame)> {
-        let mail = match who {
-            Actor::Node(at) => Some(self.nodes[at].voter.outlet()),
-            Actor::Process(at) => self.processes[at].relay.as_mut().map(|it| it.machine.outlet()),
+    /// Takes the outgoing frames of a voter or relay. Occasionally marks a client as backlogged.
+    pub(crate) fn take_frames(&mut self, actor: Actor) -> Vec<(u64, NodeFrame)> {
+        let outbox = match actor {
+            Actor::Node(index) => Some(self.nodes[index].voter.sink()),
+            Actor::Process(index) => {
+                self.processes[index].relay.as_mut().map(|relay| relay.machine.sink())
+            }
         };
-        let Some(mail) = mail else { return Vec::new() };
-        if !mail.busy.is_empty() && (self.calm || self.chance.percent(5)) {
-            mail.busy.clear();
+        let Some(outbox) = outbox else { return Vec::new() };
+        if !outbox.busy.is_empty() && (self.faults_stopped || self.rng.percent(5)) {
+            outbox.busy.clear();
         }
-        if let Some((conn, _)) = mail.frames.last()
-            && self.chance.permille(self.faults.slow_readers)
+        if let Some((conn, _)) = outbox.frames.last()
+            && self.rng.permille(self.faults.slow_readers)
         {
             self.counts.add(Kind::SlowReader);
-            mail.busy.insert(*conn);
+            outbox.busy.insert(*conn);
         }
-        std::mem::take(&mut mail.frames)
+        std::mem::take(&mut outbox.frames)
     }
 
-    /// Lets the voter of a node act, and sends what it says.
-    pub(crate) fn serve(
+    /// Calls `action` on a node's voter, then sends the resulting frames.
+    pub(crate) fn with_voter(
         &mut self,
-        at: usize,
-        act: impl FnOnce(&mut Voter<Mail>, &mut Replica, Now),
+        index: usize,
+        action: impl FnOnce(&mut Voter<Outbox>, &mut Replica, Now),
     ) {
-        let now = self.node_now(at);
-        let node = &mut self.nodes[at];
+        let now = self.node_now(index);
+        let node = &mut self.nodes[index];
         let Some(replica) = &mut node.replica else { return };
-        act(&mut node.voter, replica, now);
-        for (conn, frame) in self.collect(Actor::Node(at)) {
-            if let Some(frame) = self.altered_for_client(at, conn, frame) {
-                self.send_to_client(Actor::Node(at), conn, frame, self.revision(at));
+        action(&mut node.voter, replica, now);
+        for (conn, frame) in self.take_frames(Actor::Node(index)) {
+            if let Some(frame) = self.mutate_client_frame(index, conn, frame) {
+                self.send_to_client(Actor::Node(index), conn, frame, self.revision(index));
             }
         }
     }
 
     /// The process at the other end of a client's connection.
-    pub(crate) fn dialler(&self, conn: u64) -> Option<(Incarnation, Role)> {
-        let Actor::Process(at) = self.net.conns.get(&conn)?.ends[0].who else { return None };
-        Some((self.processes[at].incarnation, self.processes[at].role))
+    pub(crate) fn client_of(&self, conn: u64) -> Option<(Incarnation, Role)> {
+        let Actor::Process(index) = self.net.conns.get(&conn)?.ends[0].actor else { return None };
+        Some((self.processes[index].incarnation, self.processes[index].role))
     }
 
-    pub(crate) fn client_came(&mut self, at: usize, conn: u64) {
-        let Some((process, role)) = self.dialler(conn) else { return };
-        // No ledger lists the relays of a world, so none of them is ever given the log.
+    pub(crate) fn on_client_connected(&mut self, index: usize, conn: u64) {
+        let Some((process, role)) = self.client_of(conn) else { return };
+        // Simulated relays are not in the ledger, so they are never promoted to keep the log.
         let relay = tenure_core::NodeId::new(u64::MAX).filter(|_| role == Role::Relay);
-        self.nodes[at].clients.insert(conn);
-        self.nodes[at].voter.client_up(conn, process, relay);
+        self.nodes[index].clients.insert(conn);
+        self.nodes[index].voter.client_up(conn, process, relay);
     }
 
-    pub(crate) fn client_gone(&mut self, at: usize, conn: u64) {
-        self.nodes[at].clients.remove(&conn);
-        self.nodes[at].voter.client_down(conn);
-        self.close(Actor::Node(at), conn, Close::Finish);
-        if self.mutated(Mutant::EndOfFileIsDeath) {
+    pub(crate) fn on_client_disconnected(&mut self, index: usize, conn: u64) {
+        self.nodes[index].clients.remove(&conn);
+        self.nodes[index].voter.client_down(conn);
+        self.close(Actor::Node(index), conn, CloseMode::Finish);
+        if self.has_mutant(Mutant::EndOfFileIsDeath) {
             let dead = self.processes.iter().find(|process| process.link.last == Some(conn));
             if let Some(process) = dead.map(|process| process.incarnation) {
-                let observed = self.node_wall(at);
-                self.give(at, Input::Died { process, observed });
+                let observed = self.node_wall(index);
+                self.feed_replica(index, Input::Died { process, observed });
             }
         }
     }
 
-    pub(crate) fn on_question(&mut self, at: usize, conn: u64, frame: ClientFrame) {
-        if !self.nodes[at].clients.contains(&conn) || self.answered_by_bug(at, conn, &frame) {
+    pub(crate) fn on_client_request(&mut self, index: usize, conn: u64, frame: ClientFrame) {
+        if !self.nodes[index].clients.contains(&conn) || self.respond_as_mutant(index, conn, &frame)
+        {
             return;
         }
-        self.mute_as_bug(at, conn, &frame.question);
+        self.update_muted(index, conn, &frame.question);
         let mut has_work = false;
-        self.serve(at, |voter, replica, now| has_work = voter.asked(replica, conn, frame, now));
+        self.with_voter(index, |voter, replica, now| {
+            has_work = voter.on_request(replica, conn, frame, now);
+        });
         if has_work {
-            self.node_tick(at);
+            self.node_tick(index);
         }
     }
 
-    fn revision(&self, at: usize) -> Revision {
-        self.nodes[at].replica.as_ref().map_or(Revision::default(), |r| r.ledger().revision())
+    fn revision(&self, index: usize) -> Revision {
+        self.nodes[index].replica.as_ref().map_or(Revision::default(), |r| r.ledger().revision())
     }
 
-    /// A voter or relay says something, at a time when it is sure of all up to this revision.
+    /// Checks and sends a frame from a voter or relay whose state is confirmed up to revision
+    /// `confirmed`.
     pub(crate) fn send_to_client(
         &mut self,
         from: Actor,
         conn: u64,
         frame: NodeFrame,
-        sure: Revision,
+        confirmed: Revision,
     ) {
-        let (law, now) = (&mut self.law, self.now);
+        let invariants = &mut self.invariants;
+        let now = self.now;
         match &frame {
             NodeFrame::Answer { number, reply } => match reply {
                 Reply::Renewed | Reply::Alive { .. } => {
-                    law.renewed.answered(now, conn, *number, sure);
+                    invariants.confirmed_renewals.on_response(now, conn, *number, confirmed);
                 }
-                Reply::Confirmed => law.current.answered(now, conn, *number, sure),
-                Reply::Outcome(_) if matches!(from, Actor::Node(_)) => law.acknowledged.told(sure),
+                Reply::Confirmed => {
+                    invariants.linearizable_reads.on_response(now, conn, *number, confirmed);
+                }
+                Reply::Outcome(_) if matches!(from, Actor::Node(_)) => {
+                    invariants.acknowledged.on_response(confirmed);
+                }
                 _ => {}
             },
-            NodeFrame::Push(push) => law.views.pushed(now, conn, push),
+            NodeFrame::Push(push) => invariants.views.on_push(now, conn, push),
             NodeFrame::Contests(contests) => {
-                contests.iter().for_each(|(election, seen)| law.views.shown(now, election, seen));
+                contests.iter().for_each(|(election, seen)| {
+                    invariants.views.check_consistent(now, election, seen);
+                });
             }
             NodeFrame::Board { .. } => {}
         }
-        self.transmit(from, conn, Item::ToClient(Box::new(frame)));
+        self.transmit(from, conn, Packet::ToClient(Box::new(frame)));
     }
 
-    pub(crate) fn knows(&self, at: usize) -> bool {
-        let Some(replica) = &self.nodes[at].replica else { return false };
-        let age = replica.contact_age(self.node_moment(at));
+    pub(crate) fn has_quorum_contact(&self, index: usize) -> bool {
+        let Some(replica) = &self.nodes[index].replica else { return false };
+        let age = replica.contact_age(self.node_moment(index));
         age.is_some_and(|age| age <= self.setup.election_timeout)
     }
 
-    // Bugs
+    // Mutants
 
-    /// Whether a node with the planted bug answers this without its voter.
-    fn answered_by_bug(&mut self, at: usize, conn: u64, frame: &ClientFrame) -> bool {
+    /// Lets the active mutant respond without the voter. Returns whether it did.
+    fn respond_as_mutant(&mut self, index: usize, conn: u64, frame: &ClientFrame) -> bool {
         let number = frame.number;
         let reply = match (self.mutant, &frame.question) {
-            (Some(Mutant::AnsweredBeforeCommit), Question::Wish { .. })
-                if self.chance.percent(5) =>
+            (Some(Mutant::AnsweredBeforeCommit), ClientRequest::Wish { .. })
+                if self.rng.percent(5) =>
             {
                 Reply::Outcome(Outcome::Done)
             }
-            (Some(Mutant::RenewedWithoutRound), Question::Renew { session })
-                if self.nodes[at].leads =>
+            (Some(Mutant::RenewedWithoutRound), ClientRequest::Renew { session })
+                if self.nodes[index].leads =>
             {
-                let ask = Ask::Confirm(vec![*session]);
-                self.give(at, Input::Asked { client: u64::MAX, number, ask });
+                let replica_request = ReplicaRequest::Confirm(vec![*session]);
+                self.feed_replica(
+                    index,
+                    Input::Asked { client: u64::MAX, number, ask: replica_request },
+                );
                 Reply::Renewed
             }
-            (Some(Mutant::ConfirmedFromMemory), Question::Confirm) => {
-                self.law.current.answered(self.now, conn, number, self.revision(at));
+            (Some(Mutant::ConfirmedFromMemory), ClientRequest::Confirm) => {
+                self.invariants.linearizable_reads.on_response(
+                    self.now,
+                    conn,
+                    number,
+                    self.revision(index),
+                );
                 Reply::Confirmed
             }
             _ => return false,
         };
-        let answer = NodeFrame::Answer { number, reply };
-        self.transmit(Actor::Node(at), conn, Item::ToClient(Box::new(answer)));
+        let response = NodeFrame::Answer { number, reply };
+        self.transmit(Actor::Node(index), conn, Packet::ToClient(Box::new(response)));
         true
     }
 
-    /// A client that asks for an election hears of it again, unless the bug is that a node takes
-    /// whoever campaigns for one that has heard all until now.
-    fn mute_as_bug(&mut self, at: usize, conn: u64, question: &Question) {
-        let (is_planted, until) = (self.mutated(Mutant::CampaignUntold), self.revision(at));
-        let muted = &mut self.nodes[at].muted;
-        match question {
-            Question::Wish { wish: Wish::Command(Command::Campaign { election, .. }), .. } => {
-                match is_planted {
-                    true => muted.insert((conn, election.clone()), until),
-                    false => muted.remove(&(conn, election.clone())),
+    /// A campaign or subscription unmutes the election for that client. With the `CampaignUntold`
+    /// mutant, a campaign instead mutes everything up to the current revision.
+    fn update_muted(&mut self, index: usize, conn: u64, request: &ClientRequest) {
+        let is_mutant = self.has_mutant(Mutant::CampaignUntold);
+        let until = self.revision(index);
+        let muted = &mut self.nodes[index].muted;
+        match request {
+            ClientRequest::Wish {
+                wish: WriteRequest::Command(Command::Campaign { election, .. }),
+                ..
+            } => {
+                if is_mutant {
+                    muted.insert((conn, election.clone()), until)
+                } else {
+                    muted.remove(&(conn, election.clone()))
                 };
             }
-            Question::Subscribe { elections, .. } => {
+            ClientRequest::Subscribe { elections, .. } => {
                 muted.retain(|(to, election), _| *to != conn || !elections.contains(election));
             }
             _ => {}
         }
     }
 
-    /// The bug: no client hears of this contest any more.
-    pub(crate) fn forget_as_bug(&mut self, at: usize, election: &ElectionName) {
-        let node = &mut self.nodes[at];
+    /// Mutant: stops notifying all clients about this election.
+    pub(crate) fn mute_election(&mut self, index: usize, election: &ElectionName) {
+        let node = &mut self.nodes[index];
         let clients = node.clients.iter().map(|conn| (*conn, election.clone()));
         node.muted.extend(clients.map(|key| (key, Revision::new(u64::MAX))));
     }
 
-    /// What a node with the planted bug sends instead.
-    fn altered_for_client(&mut self, at: usize, conn: u64, frame: NodeFrame) -> Option<NodeFrame> {
+    /// Lets the active mutant alter or drop a frame for a client.
+    fn mutate_client_frame(
+        &mut self,
+        index: usize,
+        conn: u64,
+        frame: NodeFrame,
+    ) -> Option<NodeFrame> {
         let Some(mutant) = self.mutant else { return Some(frame) };
         match frame {
             NodeFrame::Answer { number, reply: Reply::Unavailable { .. } }
@@ -217,12 +248,12 @@ impl World {
                 Some(NodeFrame::Answer { number, reply: Reply::Outcome(Outcome::Refused(refusal)) })
             }
             NodeFrame::Contests(mut contests) => {
-                contests.retain(|(election, seen)| !self.withholds(at, conn, election, seen));
+                contests.retain(|(election, seen)| !self.withholds(index, conn, election, seen));
                 Some(NodeFrame::Contests(contests))
             }
             NodeFrame::Push(push) if mutant == Mutant::NewsWithheld && push.revoked => None,
             NodeFrame::Push(mut push) => {
-                if mutant == Mutant::WatchGoesBack && self.chance.percent(5) {
+                if mutant == Mutant::WatchGoesBack && self.rng.percent(5) {
                     push.sighting.revision = Revision::new(push.sighting.revision.get() / 2);
                 }
                 Some(NodeFrame::Push(push))
@@ -231,37 +262,40 @@ impl World {
         }
     }
 
-    fn withholds(&self, at: usize, conn: u64, election: &ElectionName, seen: &Seen) -> bool {
-        let muted = self.nodes[at].muted.get(&(conn, election.clone()));
+    fn withholds(&self, index: usize, conn: u64, election: &ElectionName, seen: &Seen) -> bool {
+        let muted = self.nodes[index].muted.get(&(conn, election.clone()));
         muted.is_some_and(|until| seen.revision <= *until)
-            || (self.mutated(Mutant::NewsWithheld) && seen.revoked)
-            || (self.mutated(Mutant::RenewedUntold) && !self.knows(at))
+            || (self.has_mutant(Mutant::NewsWithheld) && seen.revoked)
+            || (self.has_mutant(Mutant::RenewedUntold) && !self.has_quorum_contact(index))
     }
 
-    /// The bug: a node that led the quorum until now ends the sessions that it knew.
-    pub(crate) fn expire_as_deposed(&mut self, at: usize) {
-        let Some(replica) = &self.nodes[at].replica else { return };
+    /// Mutant: a deposed quorum leader expires all sessions that it knows.
+    pub(crate) fn expire_as_deposed(&mut self, index: usize) {
+        let Some(replica) = &self.nodes[index].replica else { return };
         let sessions: Vec<SessionId> = replica.ledger().sessions().map(|(id, _)| id).collect();
         for session in sessions {
             let reason = SessionEnd::Expired { silent: self.setup.ttl.get() };
-            self.wish_as_node(at, Command::CloseSession { session, reason });
+            self.propose_on_node(index, Command::CloseSession { session, reason });
         }
     }
 
-    /// The bug: the successor of an evicted leader does not wait.
+    /// Mutant: the successor of an evicted leader does not wait.
     pub(crate) fn finish_eviction_at_once(
         &mut self,
-        at: usize,
+        index: usize,
         election: &ElectionName,
         token: Token,
     ) {
-        self.wish_as_node(at, Command::FinishEviction { election: election.clone(), token });
+        self.propose_on_node(index, Command::FinishEviction { election: election.clone(), token });
     }
 
-    pub(crate) fn wish_as_node(&mut self, at: usize, command: Command) {
+    pub(crate) fn propose_on_node(&mut self, index: usize, command: Command) {
         let process = self.new_incarnation();
         let request = RequestId { process, number: 1 };
-        let ask = Ask::Wish(request, Wish::Command(command));
-        self.give(at, Input::Asked { client: u64::MAX, number: 0, ask });
+        let replica_request = ReplicaRequest::Wish(request, WriteRequest::Command(command));
+        self.feed_replica(
+            index,
+            Input::Asked { client: u64::MAX, number: 0, ask: replica_request },
+        );
     }
 }

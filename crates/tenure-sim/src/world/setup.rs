@@ -1,4 +1,4 @@
-//! How a world begins.
+//! The configuration and initial state of a world.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,8 +8,8 @@ use tenure_core::{
     ledger::{Ledger, Members, Versions},
     timing::{Drift, Ttl},
 };
-use tenure_protocol::server::{Audience, Voter};
-use tenure_world::{Chance, Clock, Schedule};
+use tenure_protocol::server::{ClientRegistry, Voter};
+use tenure_world::{Clock, Rng, Schedule};
 
 use super::{
     MS, World,
@@ -17,12 +17,12 @@ use super::{
     node::Node,
     process::{Process, Role},
     resource::Resource,
-    serve::Mail,
+    serve::Outbox,
 };
 use crate::{
     event::{Actor, Event},
-    faults::{Counts, Faults},
-    invariants::Law,
+    faults::{FaultConfig, FaultCounts},
+    invariants::Invariants,
     mutant::Mutant,
     trace::Trace,
 };
@@ -36,19 +36,19 @@ pub(crate) struct Setup {
     pub(crate) relays: usize,
     pub(crate) elections: Vec<ElectionName>,
     pub(crate) ttl: Ttl,
-    /// Bound on the clock rates, in parts per million, as everybody is told.
+    /// The configured drift bound, in parts per million.
     pub(crate) drift_ppm: u32,
     pub(crate) heartbeat: Duration,
     pub(crate) election_timeout: Duration,
-    pub(crate) patience: Duration,
+    pub(crate) request_timeout: Duration,
     pub(crate) snapshot_every: u64,
     pub(crate) log_tail: u64,
-    /// Share of processes that live on a node's host.
-    pub(crate) together: u32,
-    /// All nodes share one machine: no cuts between them, but proofs of death.
-    pub(crate) one_machine: bool,
-    /// For how long the faults last.
-    pub(crate) storm: u64,
+    /// Share of processes that run on a node's host, per mille.
+    pub(crate) colocated: u32,
+    /// All nodes share one host, so there are no cuts between them but there are proofs of death.
+    pub(crate) single_host: bool,
+    /// Duration of the fault phase.
+    pub(crate) fault_duration: u64,
 }
 
 fn nanos(duration: Duration) -> u64 {
@@ -64,34 +64,33 @@ pub(crate) fn node_name(number: usize) -> NodeName {
 }
 
 impl Setup {
-    pub(crate) fn draw(chance: &mut Chance) -> Self {
-        let heartbeat = Duration::from_millis(chance.pick(&[50, 50, 100]));
-        let election_timeout = heartbeat * chance.pick(&[5, 10, 10]);
-        let ttl_ms = chance.pick(&[100, 300, 1000, 1000, 3000]);
-        let elections =
-            ["x", "y"].into_iter().take(chance.pick(&[1, 2, 2])).map(election).collect();
-        let rounds = chance.between(8, 14);
+    pub(crate) fn random(rng: &mut Rng) -> Self {
+        let heartbeat = Duration::from_millis(rng.pick(&[50, 50, 100]));
+        let election_timeout = heartbeat * rng.pick(&[5, 10, 10]);
+        let ttl_ms = rng.pick(&[100, 300, 1000, 1000, 3000]);
+        let elections = ["x", "y"].into_iter().take(rng.pick(&[1, 2, 2])).map(election).collect();
+        let rounds = rng.between(8, 14);
         Self {
-            voters: chance.pick(&[1, 3, 3, 3, 3, 5, 5]),
-            candidates: chance.pick(&[2, 3, 3, 4]),
+            voters: rng.pick(&[1, 3, 3, 3, 3, 5, 5]),
+            candidates: rng.pick(&[2, 3, 3, 4]),
             observers: 1,
-            relays: chance.pick(&[0, 1, 2, 2]),
+            relays: rng.pick(&[0, 1, 2, 2]),
             elections,
             ttl: Ttl::try_from(ttl_ms).expect("a ttl in range"),
-            drift_ppm: chance.pick(&[1_000, 10_000, 10_000, 100_000]),
+            drift_ppm: rng.pick(&[1_000, 10_000, 10_000, 100_000]),
             heartbeat,
             election_timeout,
-            patience: Duration::from_secs(chance.pick(&[2, 5])),
-            snapshot_every: chance.pick(&[1, 5, 20, 100, 4096]),
-            log_tail: chance.pick(&[0, 3, 512]),
-            together: chance.pick(&[0, 500, 1000]),
-            one_machine: chance.percent(10),
-            storm: rounds * (ttl_ms * MS).max(1000 * MS),
+            request_timeout: Duration::from_secs(rng.pick(&[2, 5])),
+            snapshot_every: rng.pick(&[1, 5, 20, 100, 4096]),
+            log_tail: rng.pick(&[0, 3, 512]),
+            colocated: rng.pick(&[0, 500, 1000]),
+            single_host: rng.percent(10),
+            fault_duration: rounds * (ttl_ms * MS).max(1000 * MS),
         }
     }
 
-    /// Three or five voters and candidates, nothing wrong.
-    pub(crate) fn plain(voters: usize, candidates: usize) -> Self {
+    /// A fixed configuration with the given numbers of voters and candidates.
+    pub(crate) fn basic(voters: usize, candidates: usize) -> Self {
         Self {
             voters,
             candidates,
@@ -102,12 +101,12 @@ impl Setup {
             drift_ppm: 10_000,
             heartbeat: Duration::from_millis(50),
             election_timeout: Duration::from_millis(500),
-            patience: Duration::from_secs(5),
+            request_timeout: Duration::from_secs(5),
             snapshot_every: 4096,
             log_tail: 512,
-            together: 0,
-            one_machine: false,
-            storm: 0,
+            colocated: 0,
+            single_host: false,
+            fault_duration: 0,
         }
     }
 
@@ -115,8 +114,8 @@ impl Setup {
         Drift::from_ppm(self.drift_ppm)
     }
 
-    /// Silence after which the transport takes the other end for gone, in nanoseconds.
-    pub(crate) fn limit(&self) -> u64 {
+    /// Idle time after which the transport considers the peer gone, in nanoseconds.
+    pub(crate) fn idle_timeout_ns(&self) -> u64 {
         nanos(self.election_timeout.max(self.heartbeat * 10))
     }
 
@@ -134,56 +133,56 @@ impl Setup {
 }
 
 impl World {
-    /// A world whose whole future follows from the seed.
-    pub(crate) fn new(seed: u64, mutant: Option<Mutant>, readable: bool) -> Self {
-        let mut chance = Chance::new(seed);
-        let setup = Setup::draw(&mut chance);
-        let faults = Faults::draw(&mut chance);
-        let mut world = Self::build(chance, setup, faults, mutant, readable);
-        world.plan_trouble();
-        world.begin_retiming(seed);
-        world.begin_moves(seed);
-        world.begin_records(seed);
-        world.begin_restarts(seed);
-        world.begin_versions(seed);
-        world.begin_stalls(seed);
+    /// Creates a world that is fully determined by the seed.
+    pub(crate) fn new(seed: u64, mutant: Option<Mutant>, keep_trace: bool) -> Self {
+        let mut rng = Rng::new(seed);
+        let setup = Setup::random(&mut rng);
+        let faults = FaultConfig::random(&mut rng);
+        let mut world = Self::build(rng, setup, faults, mutant, keep_trace);
+        world.schedule_first_fault();
+        world.init_ttl_changes(seed);
+        world.init_moves(seed);
+        world.init_records(seed);
+        world.init_restarts(seed);
+        world.init_versions(seed);
+        world.init_stalls(seed);
         world
     }
 
-    pub(crate) fn plan_trouble(&mut self) {
-        self.after(self.setup.election_ns(), Event::Trouble);
+    pub(crate) fn schedule_first_fault(&mut self) {
+        self.schedule(self.setup.election_ns(), Event::InjectFault);
     }
 
     pub(crate) fn build(
-        chance: Chance,
+        rng: Rng,
         setup: Setup,
-        faults: Faults,
+        faults: FaultConfig,
         mutant: Option<Mutant>,
-        readable: bool,
+        keep_trace: bool,
     ) -> Self {
         let resources = setup.elections.iter().map(|name| (name.clone(), Resource::default()));
         let mut world = Self {
-            chance,
+            rng,
             now: 1_000 * MS,
             queue: Schedule::default(),
             resources: resources.collect(),
-            law: Law::new(faults.bad_clocks),
+            invariants: Invariants::new(faults.bad_clocks),
             setup,
             faults,
-            counts: Counts::default(),
-            calm: false,
-            retimer: None,
-            mover: None,
+            counts: FaultCounts::default(),
+            faults_stopped: false,
+            ttl_rng: None,
+            move_rng: None,
             records: None,
-            restarter: None,
-            upgrader: None,
+            restart_rng: None,
+            upgrade_rng: None,
             stalls: None,
-            founders_ask: false,
+            founder_check: false,
             net: Net::default(),
             nodes: Vec::new(),
             processes: Vec::new(),
             mutant,
-            trace: Trace::new(readable),
+            trace: Trace::new(keep_trace),
             incarnations: 0,
             cuts: 0,
             vacated: BTreeMap::new(),
@@ -206,35 +205,36 @@ impl World {
                 world.add_process(role);
             }
         }
-        world.after(world.setup.limit() / 2, Event::Audit);
+        world.schedule(world.setup.idle_timeout_ns() / 2, Event::CheckTimeouts);
         world
     }
 
-    pub(crate) fn drawn_rate(&mut self) -> i64 {
-        // The worst clocks are the likeliest; a little is left for rounding.
+    pub(crate) fn random_rate(&mut self) -> i64 {
+        // Favour the extreme rates, leaving a small margin for rounding.
         let worst = i64::from(self.setup.drift_ppm) - 50;
-        let any = i64::try_from(self.chance.below(self.setup.drift_ppm.into())).unwrap_or(0);
-        self.chance.pick(&[-worst, worst, 0, any, -any])
+        let any = i64::try_from(self.rng.below(self.setup.drift_ppm.into())).unwrap_or(0);
+        self.rng.pick(&[-worst, worst, 0, any, -any])
     }
 
     pub(crate) fn add_host(&mut self) -> usize {
-        let ppm = self.drawn_rate();
-        let offset = self.chance.below(1 << 40);
-        let wall = i64::try_from(self.chance.below(1 << 40)).unwrap_or(0);
+        let ppm = self.random_rate();
+        let offset = self.rng.below(1 << 40);
+        let wall = i64::try_from(self.rng.below(1 << 40)).unwrap_or(0);
         let clock = Clock::new(ppm.clamp(-900_000, 900_000), offset, wall);
-        self.net.hosts.push(Host { clock, down: false, suspended_until: 0, slept: 0 });
+        self.net.hosts.push(Host { clock, down: false, suspended_until: 0, total_suspended: 0 });
         self.net.hosts.len() - 1
     }
 
-    /// A new machine with an empty disk and a node on it. Without a founding ledger it joins.
+    /// Adds a node with an empty disk, normally on a new host. Without a founding ledger, it joins
+    /// the cluster.
     pub(crate) fn add_node(&mut self, id: NodeId, name: NodeName, founding: Option<Ledger>) {
-        let shared = self.setup.one_machine && !self.nodes.is_empty();
+        let shared = self.setup.single_host && !self.nodes.is_empty();
         let host = if shared { self.nodes[0].host } else { self.add_host() };
-        let directory = self.chance.draw();
-        self.place_node(id, name, founding, host, directory);
+        let directory = self.rng.draw();
+        self.add_node_on_host(id, name, founding, host, directory);
     }
 
-    pub(crate) fn place_node(
+    pub(crate) fn add_node_on_host(
         &mut self,
         id: NodeId,
         name: NodeName,
@@ -242,27 +242,27 @@ impl World {
         host: usize,
         directory: u64,
     ) {
-        let at = self.nodes.len();
+        let index = self.nodes.len();
         let known: BTreeSet<NodeId> = self.nodes.iter().map(|node| node.id).collect();
         self.nodes.push(Node::new(id, name, host, directory, founding, known));
         (0..self.processes.len()).for_each(|process| self.learn_voters(process));
-        let wait = self.chance.below(100 * MS);
-        self.after(wait, Event::Start(Actor::Node(at)));
+        let delay = self.rng.below(100 * MS);
+        self.schedule(delay, Event::Start(Actor::Node(index)));
     }
 
     fn add_process(&mut self, role: Role) {
-        let shared = self.chance.permille(self.setup.together);
+        let shared = self.rng.permille(self.setup.colocated);
         let host = match shared {
             true if role == Role::Relay => {
-                self.processes[self.chance.index(self.setup.candidates)].host
+                self.processes[self.rng.index(self.setup.candidates)].host
             }
-            true => self.nodes[self.chance.index(self.nodes.len())].host,
+            true => self.nodes[self.rng.index(self.nodes.len())].host,
             false => self.add_host(),
         };
-        let at = self.processes.len();
-        self.processes.push(Process::new(at, role, host, self.setup.ttl, self.setup.drift()));
-        let wait = self.chance.below(500 * MS);
-        self.after(wait, Event::Start(Actor::Process(at)));
+        let index = self.processes.len();
+        self.processes.push(Process::new(index, role, host, self.setup.ttl, self.setup.drift()));
+        let delay = self.rng.below(500 * MS);
+        self.schedule(delay, Event::Start(Actor::Process(index)));
     }
 }
 
@@ -273,7 +273,7 @@ impl Node {
         host: usize,
         directory: u64,
         founding: Option<Ledger>,
-        acquaintances: BTreeSet<NodeId>,
+        seed_peers: BTreeSet<NodeId>,
     ) -> Self {
         Self {
             id,
@@ -281,12 +281,12 @@ impl Node {
             host,
             directory,
             founding,
-            acquaintances,
-            speaks: Versions::HERE,
+            seed_peers,
+            versions: Versions::SUPPORTED,
             founders: None,
-            first_question: None,
-            first_answer: None,
-            life: 0,
+            first_request: None,
+            first_response: None,
+            generation: 0,
             replica: None,
             incarnation: tenure_core::Incarnation::from_random(0),
             disk: super::disk::Disk::default(),
@@ -295,11 +295,11 @@ impl Node {
             wakes_at: u64::MAX,
             peers: BTreeMap::new(),
             members: None,
-            voter: Voter::new(Audience::new(Mail::default()), Duration::ZERO),
+            voter: Voter::new(ClientRegistry::new(Outbox::default()), Duration::ZERO),
             clients: BTreeSet::new(),
             muted: BTreeMap::new(),
             retired: false,
-            stop: None,
+            stop_reason: None,
             spins: 0,
             applied: 0,
             leads: false,

@@ -1,14 +1,14 @@
-//! Shapes of partitions, as ordered pairs of hosts between which nothing passes.
+//! Partition shapes, as lists of blocked (from, to) host pairs.
 
 use super::{MS, World};
 use crate::{event::Event, faults::Kind};
 
-/// Added to a cut's number: the part of it that comes and goes.
-const FLAPPING: u64 = 1 << 32;
+/// Added to a cut's id to get the id of its flapping part.
+const FLAPPING_ID_OFFSET: u64 = 1 << 32;
 
 type Pairs = Vec<(usize, usize)>;
 
-fn both(pairs: impl IntoIterator<Item = (usize, usize)>) -> Pairs {
+fn bidirectional(pairs: impl IntoIterator<Item = (usize, usize)>) -> Pairs {
     pairs.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).collect()
 }
 
@@ -20,25 +20,25 @@ fn all_pairs(hosts: &[usize]) -> Pairs {
 
 /// Only neighbours in the order given reach each other.
 pub(crate) fn chain(hosts: &[usize]) -> Pairs {
-    let near = |a: &usize, b: &usize| {
-        let place = |host: &usize| hosts.iter().position(|h| h == host).unwrap_or(0);
-        place(a).abs_diff(place(b)) == 1
+    let adjacent = |a: &usize, b: &usize| {
+        let position = |host: &usize| hosts.iter().position(|h| h == host).unwrap_or(0);
+        position(a).abs_diff(position(b)) == 1
     };
-    both(all_pairs(hosts).into_iter().filter(|(a, b)| !near(a, b)))
+    bidirectional(all_pairs(hosts).into_iter().filter(|(a, b)| !adjacent(a, b)))
 }
 
 /// Only the first reaches the others.
 pub(crate) fn star(hosts: &[usize]) -> Pairs {
-    both(all_pairs(hosts).into_iter().filter(|(a, b)| *a != hosts[0] && *b != hosts[0]))
+    bidirectional(all_pairs(hosts).into_iter().filter(|(a, b)| *a != hosts[0] && *b != hosts[0]))
 }
 
 /// The first is cut off from the others.
 pub(crate) fn isolated(hosts: &[usize]) -> Pairs {
-    both(hosts[1..].iter().map(|other| (hosts[0], *other)))
+    bidirectional(hosts[1..].iter().map(|other| (hosts[0], *other)))
 }
 
-/// The first hears nobody.
-pub(crate) fn deaf(hosts: &[usize]) -> Pairs {
+/// The first host can send but not receive.
+pub(crate) fn inbound_blocked(hosts: &[usize]) -> Pairs {
     hosts[1..].iter().map(|other| (*other, hosts[0])).collect()
 }
 
@@ -51,33 +51,30 @@ impl World {
     }
 
     fn shuffled(&mut self, mut hosts: Vec<usize>) -> Vec<usize> {
-        for at in (1..hosts.len()).rev() {
-            let other = self.chance.index(at + 1);
-            hosts.swap(at, other);
+        for index in (1..hosts.len()).rev() {
+            let other = self.rng.index(index + 1);
+            hosts.swap(index, other);
         }
         hosts
     }
 
     pub(crate) fn partition(&mut self, kind: Kind) {
-        // Mostly between nodes; some shapes take the candidates' hosts in.
-        let everybody = self.chance.percent(30);
-        let hosts = match everybody {
-            true => (0..self.net.hosts.len()).collect(),
-            false => self.node_hosts(),
-        };
+        // Usually only between nodes; sometimes the candidates' hosts are included.
+        let all_hosts = self.rng.percent(30);
+        let hosts = if all_hosts { (0..self.net.hosts.len()).collect() } else { self.node_hosts() };
         let hosts = self.shuffled(hosts);
         if hosts.len() < 2 {
             return;
         }
         let pairs = match kind {
-            Kind::Cut => both([(hosts[0], hosts[1])]),
+            Kind::Cut => bidirectional([(hosts[0], hosts[1])]),
             Kind::OneWay | Kind::Flapping => vec![(hosts[0], hosts[1])],
-            Kind::Deaf => deaf(&hosts),
+            Kind::Deaf => inbound_blocked(&hosts),
             Kind::Isolated => isolated(&hosts),
             Kind::Halves => {
-                let at = 1 + self.chance.index(hosts.len() - 1);
-                let (one, other) = hosts.split_at(at);
-                both(one.iter().flat_map(|a| other.iter().map(|b| (*a, *b))))
+                let index = 1 + self.rng.index(hosts.len() - 1);
+                let (one, other) = hosts.split_at(index);
+                bidirectional(one.iter().flat_map(|a| other.iter().map(|b| (*a, *b))))
             }
             Kind::Chained => chain(&hosts),
             Kind::Star => star(&hosts),
@@ -88,11 +85,11 @@ impl World {
         }
         self.counts.add(kind);
         let number = self.cut(pairs);
-        let wait = 50 * MS + self.chance.pick(&[300, 1500, 5000]) * MS;
-        let lasts = 50 * MS + self.chance.below(wait);
-        self.after(lasts, Event::Mend(number));
+        let delay = 50 * MS + self.rng.pick(&[300, 1500, 5000]) * MS;
+        let duration = 50 * MS + self.rng.below(delay);
+        self.schedule(duration, Event::HealCut(number));
         if kind == Kind::Flapping {
-            self.after(30 * MS, Event::Flap(number));
+            self.schedule(30 * MS, Event::Flap(number));
         }
     }
 
@@ -104,26 +101,27 @@ impl World {
         number
     }
 
-    pub(crate) fn mend(&mut self, number: u64) {
-        self.trace.line(self.now, || format!("cut {number} is mended"));
+    pub(crate) fn heal_cut(&mut self, number: u64) {
+        self.trace.line(self.now, || format!("cut {number} is healed"));
         self.net.remove_cut(number);
-        self.net.remove_cut(number + FLAPPING);
+        self.net.remove_cut(number + FLAPPING_ID_OFFSET);
         self.unstall();
     }
 
     /// A flapping link goes down or up, in both directions.
     pub(crate) fn flap(&mut self, number: u64) {
         let Some(pairs) = self.net.cuts.get(&number).cloned() else { return };
-        let flapping = number + FLAPPING;
-        if self.calm {
+        let flapping = number + FLAPPING_ID_OFFSET;
+        if self.faults_stopped {
             return;
         }
-        match self.net.cuts.contains_key(&flapping) {
-            true => self.net.remove_cut(flapping),
-            false => self.net.add_cut(flapping, both(pairs)),
+        if self.net.cuts.contains_key(&flapping) {
+            self.net.remove_cut(flapping);
+        } else {
+            self.net.add_cut(flapping, bidirectional(pairs));
         }
         self.unstall();
-        let wait = 10 * MS + self.chance.below(100 * MS);
-        self.after(wait, Event::Flap(number));
+        let delay = 10 * MS + self.rng.below(100 * MS);
+        self.schedule(delay, Event::Flap(number));
     }
 }

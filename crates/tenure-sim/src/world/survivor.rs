@@ -1,64 +1,67 @@
-//! All nodes but one are gone for good, and a new quorum begins with what that one remembers: what
-//! `tenure cluster recover` does, step for step.
+//! Permanently loses all nodes but one and starts a new quorum from the survivor's state, with the
+//! same steps as `tenure cluster recover`.
 
 use tenure_core::ledger::{Member, Role as Vote};
-use tenure_replica::Remains;
+use tenure_replica::RecoveredState;
 
-use super::{MS, World, heal::Ending};
+use super::{MS, World, heal::RecoveryStats};
 use crate::invariants::Violation;
 
 impl World {
-    /// Faults for a while; then one node of any knowledge is left, and everybody must be served
-    /// again.
-    pub(crate) fn outlive(&mut self) -> Result<Ending, Violation> {
-        let end = self.now + self.setup.storm;
+    /// Injects faults for a while, then keeps one random node, however stale. All clients must be
+    /// served again.
+    pub(crate) fn run_survivor(&mut self) -> Result<RecoveryStats, Violation> {
+        let end = self.now + self.setup.fault_duration;
         self.run_until(end)?;
-        let survivors: Vec<usize> =
-            (0..self.nodes.len()).filter(|at| self.remains(*at).is_some()).collect();
-        let survivor = survivors[self.chance.index(survivors.len())];
-        for at in 0..self.nodes.len() {
-            let power = self.chance.percent(50);
-            self.node_dies(at, power);
-            self.nodes[at].retired = true;
+        let survivors: Vec<usize> = (0..self.nodes.len())
+            .filter(|index| self.recoverable_state(*index).is_some())
+            .collect();
+        let survivor = survivors[self.rng.index(survivors.len())];
+        for index in 0..self.nodes.len() {
+            let power_loss = self.rng.percent(50);
+            self.crash_node(index, power_loss);
+            self.nodes[index].retired = true;
         }
-        // Nor is anything done with what they answered: a node that was to join them is not set up.
+        // Kill the operator too, so that it does not act on the lost nodes' responses and set up a
+        // joining node.
         if let Some(operator) = self.operator() {
-            self.process_dies(operator, false);
+            self.crash_process(operator, false);
         }
-        self.trace.line(self.now, || format!("n{} is all that is left", survivor + 1));
-        // Nobody may believe in a lease any more.
+        self.trace.line(self.now, || format!("n{} is the only survivor", survivor + 1));
+        // Wait until all leases have expired locally.
         self.run_until(self.now + self.setup.ttl_ns() * 5 / 4)?;
-        self.begin_anew(survivor);
+        self.recover_from(survivor);
         // A running client stays with the cluster that it knows, so all are restarted.
-        (0..self.processes.len()).for_each(|at| self.process_dies(at, false));
-        self.calm_down();
-        let ending = self.recover()?;
-        self.stay_so()?;
-        self.last_look();
-        self.law.broken().map_or(Ok(ending), Err)
+        (0..self.processes.len()).for_each(|index| self.crash_process(index, false));
+        self.stop_faults();
+        let stats = self.recover()?;
+        self.check_stability()?;
+        self.check_final_state();
+        self.invariants.first_violation().map_or(Ok(stats), Err)
     }
 
-    /// What a node remembers, if it can be the first of a new cluster.
-    fn remains(&self, at: usize) -> Option<Remains> {
-        let node = &self.nodes[at];
-        let remains = Remains::read(node.disk.durable.clone()).ok()?;
-        let is_member = remains.ledger().members().get(node.id).is_some();
-        (is_member && !node.retired).then_some(remains)
+    /// A node's recovered state, if a new cluster can be started from it.
+    fn recoverable_state(&self, index: usize) -> Option<RecoveredState> {
+        let node = &self.nodes[index];
+        let recovered = RecoveredState::read(node.disk.durable.clone()).ok()?;
+        let is_member = recovered.ledger().members().get(node.id).is_some();
+        (is_member && !node.retired).then_some(recovered)
     }
 
-    fn begin_anew(&mut self, at: usize) {
-        self.nodes[at].retired = false;
-        let Some(remains) = self.remains(at) else { return };
-        let (id, wall) = (self.nodes[at].id, self.node_wall(at));
-        let Some(member) = remains.ledger().members().get(id).cloned() else { return };
-        let above = remains.beyond_all(wall);
-        self.trace.line(self.now, || format!("n{} begins anew, above {above}", at + 1));
+    fn recover_from(&mut self, index: usize) {
+        self.nodes[index].retired = false;
+        let Some(recovered) = self.recoverable_state(index) else { return };
+        let id = self.nodes[index].id;
+        let wall = self.node_wall(index);
+        let Some(member) = recovered.ledger().members().get(id).cloned() else { return };
+        let above = recovered.safe_revision(wall);
+        self.trace.line(self.now, || format!("n{} starts a new cluster above {above}", index + 1));
         let member = Member { role: Vote::Voter, retiring: false, ..member };
-        let state = remains.begin_anew(id, member, above, wall);
-        let node = &mut self.nodes[at];
+        let state = recovered.force_new_cluster(id, member, above, wall);
+        let node = &mut self.nodes[index];
         node.disk.durable.apply(state);
         node.members = None;
-        self.law.begin_anew(above);
+        self.invariants.reset_for_new_cluster(above);
         self.now += MS;
     }
 }
@@ -66,22 +69,23 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{faults::Faults, world::Setup};
-    use tenure_world::Chance;
+    use crate::{faults::FaultConfig, world::Setup};
+    use tenure_world::Rng;
 
     /// Regression: the new cluster refused a node that was set up for the lost one, as if removed.
     #[test]
-    fn no_node_is_set_up_for_a_cluster_that_is_lost() {
-        let (chance, setup) = (Chance::new(1), Setup::plain(3, 3));
-        let mut world = World::build(chance, setup, Faults::none(), None, false);
+    fn pending_member_add_is_dropped_with_the_lost_cluster() {
+        let rng = Rng::new(1);
+        let setup = Setup::basic(3, 3);
+        let mut world = World::build(rng, setup, FaultConfig::none(), None, false);
         world.recover().expect("everybody is served");
         let operator = world.operator().expect("there is one");
-        // The operator reads the answer when the other nodes are gone.
+        // The operator reads the response only after the other nodes are gone.
         world.processes[operator].paused_until = u64::MAX;
         world.add_member();
         world.run_until(world.now + 500 * MS).expect("nothing is wrong");
         assert!(!world.processes[operator].inbox.is_empty());
-        world.outlive().expect("the survivor serves everybody");
+        world.run_survivor().expect("the survivor serves everybody");
         assert_eq!(world.nodes.len(), 3);
     }
 }

@@ -1,56 +1,58 @@
-//! Clusters whose nodes begin with programs of different versions and are upgraded one after the
-//! other, and founders that ask each other whether they are new, in some of the runs.
+//! In some runs, nodes start with mixed versions and are upgraded one by one. In some, founders
+//! check with each other that the cluster is new.
 //!
-//! What is drawn for it comes from a stream of its own, so that the other runs stay what they were.
+//! Both use their own RNG stream, so that other runs are unaffected.
 
 use tenure_core::ledger::Versions;
 use tenure_replica::Persist;
-use tenure_world::Chance;
+use tenure_world::Rng;
 
 use super::World;
 use crate::faults::Kind;
 
-/// Apart from every other stream of the same seed.
-const STREAM: u64 = 0x0e45_1045_0000_0000;
-/// Share of the runs with older programs, in percent.
-const MIXED: u32 = 25;
-/// Share of the runs in which founders ask each other.
-const ASK: u32 = 25;
+/// Separates this RNG stream from the others of the same seed.
+const RNG_STREAM: u64 = 0x0e45_1045_0000_0000;
+/// Percentage of runs with older versions.
+const MIXED_VERSION_PERCENT: u32 = 25;
+/// Percentage of runs in which founders check with each other.
+const FOUNDER_CHECK_PERCENT: u32 = 25;
 
 impl World {
-    pub(crate) fn begin_versions(&mut self, seed: u64) {
-        let mut chance = Chance::new(seed ^ STREAM);
-        self.founders_ask = chance.percent(ASK);
-        if chance.percent(MIXED) {
+    pub(crate) fn init_versions(&mut self, seed: u64) {
+        let mut rng = Rng::new(seed ^ RNG_STREAM);
+        self.founder_check = rng.percent(FOUNDER_CHECK_PERCENT);
+        if rng.percent(MIXED_VERSION_PERCENT) {
             for node in &mut self.nodes {
-                if chance.percent(60) {
-                    node.speaks = Versions::FIRST;
+                if rng.percent(60) {
+                    node.versions = Versions::FIRST;
                 }
             }
-            self.upgrader = Some(chance);
+            self.upgrade_rng = Some(rng);
         }
     }
 
-    /// A node that starts again may have a newer program by now.
-    pub(crate) fn upgrade(&mut self, at: usize) {
-        let Some(chance) = &mut self.upgrader else { return };
-        let node = &mut self.nodes[at];
-        if node.life > 0 && node.speaks != Versions::HERE && chance.percent(60) {
-            node.speaks = Versions::HERE;
+    /// Randomly upgrades a restarting node.
+    pub(crate) fn maybe_upgrade(&mut self, index: usize) {
+        let Some(rng) = &mut self.upgrade_rng else { return };
+        let node = &mut self.nodes[index];
+        if node.generation > 0 && node.versions != Versions::SUPPORTED && rng.percent(60) {
+            node.versions = Versions::SUPPORTED;
             self.counts.add(Kind::Upgraded);
         }
     }
 
-    /// The first byte of what is encoded says which version a reader must speak.
-    pub(crate) fn check_readable(&mut self, at: usize, unit: &Persist) {
-        let node = &self.nodes[at];
-        let most = node.speaks.most;
-        let entries = unit.entries.iter().filter_map(|entry| entry.data.first());
-        let snapshot = unit.snapshot.iter().filter_map(|snapshot| snapshot.data.first());
+    /// Checks that the node can decode what it persists. The first encoded byte is the minimum
+    /// reader version.
+    pub(crate) fn check_readable(&mut self, index: usize, batch: &Persist) {
+        let node = &self.nodes[index];
+        let max_version = node.versions.most;
+        let entries = batch.entries.iter().filter_map(|entry| entry.data.first());
+        let snapshot = batch.snapshot.iter().filter_map(|snapshot| snapshot.data.first());
         let needed = entries.chain(snapshot).copied().max().map_or(0, u16::from);
-        if needed > most {
-            let why = format!("node {} speaks up to {most}, and was given {needed}", node.id);
-            self.law.stops.broken(self.now, why);
+        if needed > max_version {
+            let why =
+                format!("node {} supports up to version {max_version}, but got {needed}", node.id);
+            self.invariants.machine_runs.record(self.now, why);
         }
     }
 }

@@ -1,9 +1,9 @@
-//! A gate in a process of its own: `testkit-gate FILE TOKEN [hold]`.
+//! Enters a file gate from a separate process: `testkit-gate FILE TOKEN [hold]`.
 //!
-//! Ends with 0 when the token is admitted and with 1 when it is not; with `hold` it says so and
-//! stays inside until it is killed.
+//! Exits with 0 if the token is admitted and 1 otherwise. With `hold`, it prints `entered` and
+//! holds the gate until it is killed.
 
-#![allow(clippy::print_stdout)] // its line is what it is for
+#![allow(clippy::print_stdout)] // progress is reported on stdout
 
 use tenure::{Token, fence::FileGate};
 
@@ -14,7 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     let gate = FileGate::open(file)?;
     let pass = gate.enter(Token::new(token.parse()?)).map_err(|error| error.to_string())?;
-    if rest.first().is_some_and(|word| word == "hold") {
+    if rest.first().is_some_and(|option| option == "hold") {
         println!("entered");
         loop {
             std::thread::park();

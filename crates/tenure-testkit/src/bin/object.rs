@@ -1,9 +1,9 @@
 //! A leader that writes an object: `testkit-object PLACE KEY TOKEN CONTENT`.
 //!
-//! It reads the object, says `ready`, waits for a line, and only then writes: between its last
-//! check and its effect it can be paused for any length of time. Ends with 0 when it has written.
+//! It reads the object, prints `ready`, and waits for a line on stdin before it writes. This lets a
+//! test pause it indefinitely between its last check and the write. Exits with 0 if it wrote.
 
-#![allow(clippy::print_stdout)] // its line is what it is for
+#![allow(clippy::print_stdout)] // progress is reported on stdout
 
 use std::{io, sync::Once};
 
@@ -16,10 +16,10 @@ use tenure::{
 };
 use tenure_testkit::servers::Bucket;
 
-/// Waits before its first write.
-struct LateBucket(Bucket, Once);
+/// A bucket that blocks on stdin before its first write.
+struct PausingBucket(Bucket, Once);
 
-impl ObjectStore for LateBucket {
+impl ObjectStore for PausingBucket {
     type Error = io::Error;
 
     async fn read(&self, key: &str) -> io::Result<Option<Object>> {
@@ -29,7 +29,7 @@ impl ObjectStore for LateBucket {
     async fn write(&self, key: &str, body: Vec<u8>, condition: Condition) -> io::Result<Written> {
         self.1.call_once(|| {
             println!("ready");
-            // At the end of the input it goes on as well.
+            // Also continue on EOF.
             let _ = io::stdin().read_line(&mut String::new());
         });
         self.0.write(key, body, condition).await
@@ -39,11 +39,11 @@ impl ObjectStore for LateBucket {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [place, key, token, content] = arguments.as_slice() else {
+    let [location, key, token, content] = arguments.as_slice() else {
         return Err("usage: testkit-object PLACE KEY TOKEN CONTENT".into());
     };
-    let bucket = Bucket::at(place).ok_or("a place is PORT/BUCKET")?;
-    let gate = ObjectGate::new(LateBucket(bucket, Once::new()));
+    let bucket = Bucket::from_location(location).ok_or("PLACE must be PORT/BUCKET")?;
+    let gate = ObjectGate::new(PausingBucket(bucket, Once::new()));
     let written = gate.put(key, Token::new(token.parse()?), content.as_bytes()).await;
     written.map_err(|error| error.to_string().into())
 }

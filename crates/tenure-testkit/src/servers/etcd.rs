@@ -1,4 +1,4 @@
-//! etcd, of one member or more.
+//! An etcd cluster with one or more members.
 
 use std::{
     io::{self, Read, Write},
@@ -12,52 +12,56 @@ use rustix::process::{Pid, Signal};
 
 use super::process::{Server, free_port};
 
-/// Heartbeat and election timeout in milliseconds: the lowest that showed no change of leaders by
-/// itself under load.
-const STEADY: (u32, u32) = (50, 500);
+/// Heartbeat interval and election timeout in milliseconds: the lowest values that caused no
+/// spurious elections under load.
+const STABLE_TIMING: (u32, u32) = (50, 500);
 
-/// Members of one cluster on this machine; killed when it is dropped.
+/// A local etcd cluster, killed on drop.
 #[derive(Debug)]
 pub struct Etcd {
     program: PathBuf,
     dir: PathBuf,
-    /// Heartbeat and election timeout in milliseconds, if not etcd's own.
+    /// Heartbeat interval and election timeout in milliseconds; `None` for etcd's defaults.
     timing: Option<(u32, u32)>,
     ports: Vec<(u16, u16)>,
     members: Vec<Option<Server>>,
 }
 
 impl Etcd {
-    /// Starts so many members, with their data in `dir`, and waits until they have a leader.
+    /// Starts `members` members with their data in `dir`, and waits until they have a leader.
     ///
     /// # Errors
-    /// When etcd is not installed or does not get ready.
+    /// When etcd is not installed or does not become ready.
     pub fn start(dir: &Path, members: usize) -> io::Result<Self> {
-        Self::timed(dir, members, Some(STEADY))
+        Self::start_with_timing(dir, members, Some(STABLE_TIMING))
     }
 
-    /// Like [`Etcd::start`], with this heartbeat and election timeout, in milliseconds; with none,
-    /// those that etcd has by itself.
+    /// Like [`Etcd::start`], with this heartbeat interval and election timeout in milliseconds.
+    /// `None` selects etcd's defaults.
     ///
     /// # Errors
     /// As [`Etcd::start`].
-    pub fn timed(dir: &Path, members: usize, timing: Option<(u32, u32)>) -> io::Result<Self> {
-        Self::of(Path::new("etcd"), dir, members, timing)
+    pub fn start_with_timing(
+        dir: &Path,
+        members: usize,
+        timing: Option<(u32, u32)>,
+    ) -> io::Result<Self> {
+        Self::start_cluster(Path::new("etcd"), dir, members, timing)
     }
 
-    /// One member of another version than Debian's, such as [`others`](super::others) finds.
+    /// Starts one member from another etcd binary, such as one from [`others`](super::others).
     ///
     /// # Errors
     /// As [`Etcd::start`].
-    pub fn start_other(program: &Path, dir: &Path) -> io::Result<Self> {
-        Self::of(program, dir, 1, Some(STEADY))
+    pub fn start_program(program: &Path, dir: &Path) -> io::Result<Self> {
+        Self::start_cluster(program, dir, 1, Some(STABLE_TIMING))
     }
 
-    /// As many members of any version, timed as [`Etcd::timed`] says.
+    /// Like [`Etcd::start_with_timing`], with the given etcd binary.
     ///
     /// # Errors
     /// As [`Etcd::start`].
-    pub fn of(
+    pub fn start_cluster(
         program: &Path,
         dir: &Path,
         members: usize,
@@ -66,44 +70,50 @@ impl Etcd {
         let port = |_| Ok((free_port()?, free_port()?));
         let ports = (0..members).map(port).collect::<io::Result<_>>()?;
         let members = (0..members).map(|_| None).collect();
-        let (program, dir) = (program.to_owned(), dir.to_owned());
+        let program = program.to_owned();
+        let dir = dir.to_owned();
         let mut etcd = Self { program, dir, timing, ports, members };
-        for at in 0..etcd.members.len() {
-            etcd.members[at] = Some(etcd.spawn(at, etcd.ports[at].0)?);
+        for index in 0..etcd.members.len() {
+            etcd.members[index] = Some(etcd.spawn(index, etcd.ports[index].0)?);
         }
-        for at in 0..etcd.members.len() {
-            etcd.wait(at, etcd.ports[at].0)?;
+        for index in 0..etcd.members.len() {
+            etcd.wait_ready(index, etcd.ports[index].0)?;
         }
         Ok(etcd)
     }
 
-    fn spawn(&self, at: usize, client: u16) -> io::Result<Server> {
-        let peer = |at: usize| format!("http://127.0.0.1:{}", self.ports[at].1);
+    fn spawn(&self, index: usize, client: u16) -> io::Result<Server> {
+        let peer = |index: usize| format!("http://127.0.0.1:{}", self.ports[index].1);
         let cluster: Vec<_> =
-            (0..self.ports.len()).map(|at| format!("n{at}={}", peer(at))).collect();
+            (0..self.ports.len()).map(|index| format!("n{index}={}", peer(index))).collect();
         let client = format!("http://127.0.0.1:{client}");
         let mut command = Command::new(&self.program);
         command
-            .args(["--name", &format!("n{at}")])
+            .args(["--name", &format!("n{index}")])
             .arg("--data-dir")
-            .arg(self.dir.join(format!("n{at}")))
+            .arg(self.dir.join(format!("n{index}")))
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer(at), "--initial-advertise-peer-urls", &peer(at)])
+            .args([
+                "--listen-peer-urls",
+                &peer(index),
+                "--initial-advertise-peer-urls",
+                &peer(index),
+            ])
             .args(["--initial-cluster", &cluster.join(",")])
             .args(["--logger", "zap", "--log-outputs", "stderr"]);
         if let Some((heartbeat, election)) = self.timing {
             command.args(["--heartbeat-interval", &heartbeat.to_string()]);
             command.args(["--election-timeout", &election.to_string()]);
         }
-        Server::start(&mut command, "etcd-server", &self.dir.join(format!("n{at}.log")))
+        Server::start(&mut command, "etcd-server", &self.dir.join(format!("n{index}.log")))
     }
 
-    fn wait(&mut self, at: usize, client: u16) -> io::Result<()> {
+    fn wait_ready(&mut self, index: usize, client: u16) -> io::Result<()> {
         let ready = || metric(client, "etcd_server_has_leader") == Some(1);
-        self.members[at].as_mut().map_or(Ok(()), |member| member.wait_until(ready))
+        self.members[index].as_mut().map_or(Ok(()), |member| member.wait_until(ready))
     }
 
-    /// Names all members.
+    /// A URL that lists all members.
     #[must_use]
     pub fn url(&self) -> String {
         let members: Vec<_> =
@@ -111,7 +121,7 @@ impl Etcd {
         format!("etcd://{}", members.join(","))
     }
 
-    /// The processes of all members.
+    /// The pids of the running members.
     #[must_use]
     pub fn pids(&self) -> Vec<Pid> {
         self.members.iter().flatten().filter_map(Server::pid).collect()
@@ -122,37 +132,38 @@ impl Etcd {
         self.members.iter().flatten().for_each(|member| member.signal(signal));
     }
 
-    /// Kills a member as a crash would.
-    pub fn kill(&mut self, at: usize) {
-        self.members[at] = None;
+    /// Kills a member with SIGKILL.
+    pub fn kill(&mut self, index: usize) {
+        self.members[index] = None;
     }
 
-    /// Starts a member that was killed, with its data.
+    /// Restarts a killed member with its data.
     ///
     /// # Errors
-    /// When it does not get ready.
-    pub fn restart(&mut self, at: usize) -> io::Result<()> {
-        self.restart_elsewhere(at, self.ports[at].0)
+    /// When it does not become ready.
+    pub fn restart(&mut self, index: usize) -> io::Result<()> {
+        self.restart_on_port(index, self.ports[index].0)
     }
 
-    /// Like [`Etcd::restart`], but on this port, where clients do not look for the member.
+    /// Like [`Etcd::restart`], but on a port that clients do not know.
     ///
     /// # Errors
-    /// When it does not get ready.
-    pub fn restart_elsewhere(&mut self, at: usize, port: u16) -> io::Result<()> {
-        self.members[at] = None;
-        self.members[at] = Some(self.spawn(at, port)?);
-        self.wait(at, port)
+    /// When it does not become ready.
+    pub fn restart_on_port(&mut self, index: usize, port: u16) -> io::Result<()> {
+        self.members[index] = None;
+        self.members[index] = Some(self.spawn(index, port)?);
+        self.wait_ready(index, port)
     }
 
-    /// The member that leads.
+    /// The index of the Raft leader.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
-        let leads = |at: &usize| metric(self.ports[*at].0, "etcd_server_is_leader") == Some(1);
-        (0..self.members.len()).filter(|at| self.members[*at].is_some()).find(leads)
+        let is_leader =
+            |index: &usize| metric(self.ports[*index].0, "etcd_server_is_leader") == Some(1);
+        (0..self.members.len()).filter(|index| self.members[*index].is_some()).find(is_leader)
     }
 
-    /// Asks a member with etcd's own command; `port` as it listens now.
+    /// Runs `etcdctl` against the member that currently listens on `port`.
     ///
     /// # Errors
     /// When the command cannot be started or fails.
@@ -166,27 +177,28 @@ impl Etcd {
                 let hint = format!("cannot start etcdctl: {error}; apt-get install etcd-client");
                 io::Error::new(error.kind(), hint)
             })?;
-        match status.success() {
-            true => Ok(String::from_utf8_lossy(&stdout).into_owned()),
-            false => Err(io::Error::other(String::from_utf8_lossy(&stderr).into_owned())),
+        if status.success() {
+            Ok(String::from_utf8_lossy(&stdout).into_owned())
+        } else {
+            Err(io::Error::other(String::from_utf8_lossy(&stderr).into_owned()))
         }
     }
 
-    /// Where the first member listens for clients.
+    /// The first member's client port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.ports[0].0
     }
 }
 
-/// A number that a member tells about itself.
+/// Reads one of a member's metrics.
 fn metric(port: u16, name: &str) -> Option<u64> {
     let text = metrics(port)?;
     let line = text.lines().find(|line| line.split(' ').next() == Some(name))?;
     line.split(' ').nth(1)?.parse().ok()
 }
 
-/// Everything that it tells about itself.
+/// Fetches a member's `/metrics` page.
 fn metrics(port: u16) -> Option<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(1))).ok()?;

@@ -1,5 +1,5 @@
-//! A whole kube-apiserver, with roles and service accounts. It keeps its objects in a node of
-//! Tenure, through the port that `tenure node --etcd` opens.
+//! A real kube-apiserver with RBAC and service accounts. Its storage is a Tenure node, reached
+//! through the etcd API (`tenure node --etcd`).
 
 use std::{
     fs,
@@ -28,52 +28,56 @@ pub struct Kubernetes {
 }
 
 impl Kubernetes {
-    /// The token of a user who may do everything.
+    /// The token of a cluster administrator.
     pub const ADMIN: &str = "secret-of-admin";
     /// The token of the user `nobody`, who has no role yet.
     pub const NOBODY: &str = "secret-of-nobody";
 
-    /// Starts one, and waits until its namespace `default` is there.
+    /// Starts an API server and waits until the namespace `default` exists.
     ///
     /// # Errors
-    /// When it is not installed, or does not get ready.
+    /// When it is not installed or does not become ready.
     pub fn start() -> io::Result<Self> {
         let dir = tempfile::tempdir()?;
         let tokens = format!("{},admin,1,system:masters\n{},nobody,2\n", Self::ADMIN, Self::NOBODY);
         fs::write(dir.path().join("tokens.csv"), tokens)?;
-        // The issuer signs the tokens of service accounts, and the certificates of clients.
+        // The issuer signs service account tokens and client certificates.
         let mut issuer = Command::new("openssl");
         issuer.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=clients"]);
-        said(issuer.args(["-keyout", "issuer.key", "-out", "issuer.crt"]).current_dir(&dir), "")?;
-        let (port, storage) = (free_port()?, storage(dir.path().join("node"))?);
+        run_command(
+            issuer.args(["-keyout", "issuer.key", "-out", "issuer.crt"]).current_dir(&dir),
+            "",
+        )?;
+        let port = free_port()?;
+        let storage = start_storage(dir.path().join("node"))?;
         let mut this = Self { server: launch(dir.path(), port, &storage)?, port, storage, dir };
-        this.url_of("admin", port, &json!({"token": Self::ADMIN}))?;
-        this.wait()?;
+        this.write_kubeconfig("admin", port, &json!({"token": Self::ADMIN}))?;
+        this.wait_ready()?;
         Ok(this)
     }
 
-    /// Kills it and starts it again.
+    /// Kills the API server and restarts it.
     ///
     /// # Errors
-    /// When it does not get ready.
+    /// When it does not become ready.
     pub fn restart(&mut self) -> io::Result<()> {
         self.server.kill();
         self.server = launch(self.dir.path(), self.port, &self.storage)?;
-        self.wait()
+        self.wait_ready()
     }
 
-    fn wait(&mut self) -> io::Result<()> {
-        let answers = |path: &str| {
+    fn wait_ready(&mut self) -> io::Result<()> {
+        let responds = |path: &str| {
             let mut curl = self.curl(Self::ADMIN, path);
-            said(curl.args(["--fail", "--max-time", "5"]), "").is_ok()
+            run_command(curl.args(["--fail", "--max-time", "5"]), "").is_ok()
         };
-        // Among many tests its start takes longer than anything else may.
-        let begun = std::time::Instant::now();
-        while !(answers("/readyz") && answers("/api/v1/namespaces/default")) {
-            if begun.elapsed() > crate::PATIENCE * 4 {
-                let tail = self.server.last_words();
+        // Startup can exceed the normal test timeout when many tests run in parallel.
+        let started_at = std::time::Instant::now();
+        while !(responds("/readyz") && responds("/api/v1/namespaces/default")) {
+            if started_at.elapsed() > crate::TEST_TIMEOUT * 4 {
+                let tail = self.server.log_tail();
                 return Err(io::Error::other(format!(
-                    "it is not ready; last lines first:\n{tail}"
+                    "the API server is not ready; last lines first:\n{tail}"
                 )));
             }
             std::thread::sleep(std::time::Duration::from_millis(250));
@@ -81,43 +85,49 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// Where it listens, on this machine.
+    /// The local port that the API server listens on.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Where its files are: `certs/apiserver.crt` to trust it, `issuer.crt` and `issuer.key` to make
-    /// certificates that it trusts, and the kubeconfigs.
+    /// The directory with the server certificate (`certs/apiserver.crt`), the client CA
+    /// (`issuer.crt` and `issuer.key`) and the kubeconfigs.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// The namespace `default`, for a user who may do everything.
+    /// A URL for the namespace `default`, with administrator rights.
     #[must_use]
     pub fn url(&self) -> String {
         format!("k8s://?kubeconfig={}", self.dir().join("admin").display())
     }
 
-    /// Writes a kubeconfig of this name, for this user and a server at this port. Gives the URL with it.
+    /// Writes a kubeconfig called `name` for `user` and a server on `port`. Returns a URL that uses
+    /// it.
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn url_of(&self, name: &str, port: u16, user: &Value) -> io::Result<String> {
+    pub fn write_kubeconfig(&self, name: &str, port: u16, user: &Value) -> io::Result<String> {
         let server = format!("https://127.0.0.1:{port}");
-        self.url_at(
+        self.write_kubeconfig_with_cluster(
             name,
             &json!({"server": server, "certificate-authority": "certs/apiserver.crt"}),
             user,
         )
     }
 
-    /// Like [`Kubernetes::url_of`], with all that a kubeconfig says about the cluster.
+    /// Like [`Kubernetes::write_kubeconfig`], with an explicit `cluster` section.
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn url_at(&self, name: &str, cluster: &Value, user: &Value) -> io::Result<String> {
+    pub fn write_kubeconfig_with_cluster(
+        &self,
+        name: &str,
+        cluster: &Value,
+        user: &Value,
+    ) -> io::Result<String> {
         let config = json!({
             "current-context": "test",
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
@@ -128,17 +138,18 @@ impl Kubernetes {
         Ok(format!("k8s://?kubeconfig={}", self.dir().join(name).display()))
     }
 
-    /// What `kubectl` says to these words and this input, as the administrator.
+    /// Runs `kubectl` as the administrator, with space-separated arguments and `input` on stdin.
+    /// Returns its stdout.
     ///
     /// # Errors
-    /// With its complaint, when it fails.
-    pub fn kubectl(&self, words: &str, input: &str) -> io::Result<String> {
+    /// When it fails. The error includes its stderr.
+    pub fn kubectl(&self, args: &str, input: &str) -> io::Result<String> {
         let mut kubectl = Command::new(others::kubernetes("kubectl")?);
         kubectl.args(["--kubeconfig=admin", "--cache-dir=cache"]).current_dir(self.dir());
-        said(kubectl.args(words.split(' ')), input)
+        run_command(kubectl.args(args.split(' ')), input)
     }
 
-    /// A request with this token.
+    /// Builds a `curl` command that authenticates with `token`.
     #[must_use]
     pub fn curl(&self, token: &str, path: &str) -> Command {
         let mut curl = Command::new("curl");
@@ -148,12 +159,12 @@ impl Kubernetes {
         curl
     }
 
-    /// The object at this path, at a small part of what `kubectl` costs.
+    /// Fetches the object at `path`. Much cheaper than `kubectl`.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// When the request fails.
     pub fn get(&self, path: &str) -> io::Result<Value> {
-        Ok(serde_json::from_str(&said(&mut self.curl(Self::ADMIN, path), "")?)?)
+        Ok(serde_json::from_str(&run_command(&mut self.curl(Self::ADMIN, path), "")?)?)
     }
 }
 
@@ -163,7 +174,7 @@ fn launch(dir: &Path, port: u16, storage: &str) -> io::Result<Server> {
         &format!("--etcd-servers={storage}"),
         &format!("--secure-port={port}"),
         "--bind-address=127.0.0.1",
-        // Otherwise it looks for this machine's own address.
+        // Otherwise it tries to detect the host's external address.
         "--advertise-address=127.0.0.1",
         "--endpoint-reconciler-type=none",
         "--cert-dir=certs",
@@ -178,13 +189,13 @@ fn launch(dir: &Path, port: u16, storage: &str) -> io::Result<Server> {
     Server::start(&mut command, "micromamba", &dir.join("log"))
 }
 
-/// Runs a node on a thread of its own until the process ends. Gives the URL for clients of etcd.
-fn storage(data: PathBuf) -> io::Result<String> {
+/// Runs a Tenure node on a background thread until the process exits. Returns its etcd URL.
+fn start_storage(data: PathBuf) -> io::Result<String> {
     let name = NodeName::new("n1").map_err(io::Error::other)?;
     let listen = format!("127.0.0.1:{}", free_port()?);
     let start = Start::Found { peers: vec![(name.clone(), listen.clone())], cluster: None };
     let config = NodeConfig::new(name.clone(), data, listen, start);
-    let settings = etcd::Settings {
+    let settings = etcd::EtcdConfig {
         address: String::from("127.0.0.1:0"),
         advertised: Vec::new(),
         users: etcd::Users::default(),
@@ -193,28 +204,26 @@ fn storage(data: PathBuf) -> io::Result<String> {
         is_kept: false,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         runtime.block_on(async {
             let node = Node::start(config).await;
             let started = node.as_ref().map_err(|error| io::Error::other(error.to_string()));
-            let _ = tell.send(started.and_then(|node| etcd::open(settings, node, &name)));
+            let _ = sender.send(started.and_then(|node| etcd::open(settings, node, &name)));
             core::future::pending::<()>().await;
         });
     });
-    told.recv().map_err(io::Error::other)?
+    receiver.recv().map_err(io::Error::other)?
 }
 
-fn said(command: &mut Command, input: &str) -> io::Result<String> {
+fn run_command(command: &mut Command, input: &str) -> io::Result<String> {
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     child.stdin.take().map_or(Ok(()), |mut pipe| pipe.write_all(input.as_bytes()))?;
     let output = child.wait_with_output()?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
-        false => Err(io::Error::other(format!(
-            "{command:?}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        ))),
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    } else {
+        Err(io::Error::other(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr))))
     }
 }

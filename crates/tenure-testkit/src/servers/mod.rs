@@ -1,4 +1,4 @@
-//! Real servers, most of them from Debian's packages, each in a directory and on ports of its own.
+//! Real servers, mostly from Debian's packages, each with its own directory and ports.
 
 mod certificate;
 mod etcd;
@@ -14,9 +14,9 @@ mod zookeeper;
 pub use certificate::Certificate;
 pub use etcd::Etcd;
 pub use kubernetes::Kubernetes;
-pub use objects::{Bucket, Objects, python};
+pub use objects::{Bucket, S3Server, python};
 pub use postgres::Postgres;
 pub use process::{Server, free_port};
-pub use redis::{Redis, ask};
+pub use redis::{Redis, redis_cli};
 pub use sentinel::Sentinels;
 pub use zookeeper::ZooKeeper;

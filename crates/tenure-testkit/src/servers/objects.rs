@@ -1,4 +1,4 @@
-//! Moto, which speaks as S3 does, conditional writes included; and the thinnest client of it.
+//! Moto, an S3 mock that supports conditional writes, and a minimal client for it.
 
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
@@ -13,51 +13,51 @@ use tenure::fence::{
 };
 
 use super::process::{Server, free_port};
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
-/// One server on this machine; killed when it is dropped.
+/// A local Moto server, killed on drop.
 #[derive(Debug)]
-pub struct Objects {
+pub struct S3Server {
     _server: Server,
     port: u16,
 }
 
-/// One bucket of it. No secrets, no encryption: for tests.
+/// A bucket on that server. For tests only: no credentials and no TLS.
 #[derive(Debug, Clone)]
 pub struct Bucket {
     port: u16,
     name: String,
 }
 
-/// Where `cargo xtask test` puts Moto when the machine has none.
-fn installed() -> PathBuf {
+/// Where `cargo xtask test` installs Moto if the host does not have it.
+fn moto_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/moto")
 }
 
-/// Python, with Moto and the client of S3.
+/// A Python interpreter that can import Moto and boto3.
 fn interpreter() -> Command {
     let mut command = Command::new("python3");
-    // What one package of this machine thinks of another one's age is no word of a script.
+    // Keep version warnings from installed packages out of a script's output.
     command.env("PYTHONWARNINGS", "ignore");
-    if installed().is_dir() {
-        command.env("PYTHONPATH", installed());
+    if moto_dir().is_dir() {
+        command.env("PYTHONPATH", moto_dir());
     }
     command
 }
 
-/// Runs a script that may use the client of S3.
+/// Runs a Python script that may import boto3.
 ///
 /// # Errors
-/// When there is no Python.
+/// When Python is not installed.
 pub fn python(script: &str) -> io::Result<Output> {
     interpreter().args(["-c", script]).output()
 }
 
-impl Objects {
-    /// Starts one, and waits until it answers.
+impl S3Server {
+    /// Starts a server and waits until it accepts connections.
     ///
     /// # Errors
-    /// When Moto is not installed or does not get ready.
+    /// When Moto is not installed or does not become ready.
     pub fn start(dir: &Path) -> io::Result<Self> {
         let port = free_port()?;
         let mut command = interpreter();
@@ -68,88 +68,95 @@ impl Objects {
         Ok(Self { _server: server, port })
     }
 
-    /// Makes a bucket.
+    /// Creates a bucket.
     ///
     /// # Errors
-    /// When the server refuses it.
+    /// When the server rejects the request.
     pub fn bucket(&self, name: &str) -> io::Result<Bucket> {
         let bucket = Bucket { port: self.port, name: name.to_owned() };
-        let answer = bucket.ask("PUT", "", "", b"")?;
-        match answer.status {
+        let response = bucket.request("PUT", "", "", b"")?;
+        match response.status {
             200 => Ok(bucket),
-            _ => Err(answer.unexpected()),
+            _ => Err(response.unexpected()),
         }
     }
 }
 
 #[derive(Debug)]
-struct Answer {
+struct HttpResponse {
     status: u16,
     etag: Option<String>,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     fn unexpected(&self) -> io::Error {
-        let said = String::from_utf8_lossy(&self.body).into_owned();
-        io::Error::other(format!("the store answers {}: {said}", self.status))
+        let body_text = String::from_utf8_lossy(&self.body).into_owned();
+        io::Error::other(format!("the store responded with {}: {body_text}", self.status))
     }
 }
 
 impl Bucket {
-    /// A header: Moto asks for a signature and does not check it.
-    pub const ANYBODY: &str = "Authorization: AWS4-HMAC-SHA256 \
+    /// A dummy `Authorization` header. Moto requires a signature but does not verify it.
+    pub const DUMMY_AUTH_HEADER: &str = "Authorization: AWS4-HMAC-SHA256 \
                                Credential=a/20260101/us-east-1/s3/aws4_request, \
                                SignedHeaders=host, Signature=0";
 
-    /// Where it is: for another process.
+    /// The bucket's location as `PORT/NAME`, to pass to another process.
     #[must_use]
-    pub fn place(&self) -> String {
+    pub fn location(&self) -> String {
         format!("{}/{}", self.port, self.name)
     }
 
-    /// The bucket at a place.
+    /// Parses a location from [`Bucket::location`].
     #[must_use]
-    pub fn at(place: &str) -> Option<Self> {
-        let (port, name) = place.split_once('/')?;
+    pub fn from_location(location: &str) -> Option<Self> {
+        let (port, name) = location.split_once('/')?;
         Some(Self { port: port.parse().ok()?, name: name.to_owned() })
     }
 
-    /// Writes an object whatever is there.
+    /// Writes an object unconditionally.
     ///
     /// # Errors
-    /// When the server does not do it.
+    /// When the write fails.
     pub fn overwrite(&self, key: &str, body: &[u8]) -> io::Result<()> {
-        let answer = self.ask("PUT", key, "", body)?;
-        if answer.status == 200 { Ok(()) } else { Err(answer.unexpected()) }
+        let response = self.request("PUT", key, "", body)?;
+        if response.status == 200 { Ok(()) } else { Err(response.unexpected()) }
     }
 
-    fn ask(&self, method: &str, key: &str, headers: &str, body: &[u8]) -> io::Result<Answer> {
+    fn request(
+        &self,
+        method: &str,
+        key: &str,
+        headers: &str,
+        body: &[u8],
+    ) -> io::Result<HttpResponse> {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port))?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TEST_TIMEOUT))?;
         let head = format!(
             "{method} /{}/{key} HTTP/1.1\r\nHost: 127.0.0.1:{}\r\nConnection: close\r\n\
              {}\r\nContent-Length: {}\r\n{headers}\r\n",
             self.name,
             self.port,
-            Self::ANYBODY,
+            Self::DUMMY_AUTH_HEADER,
             body.len()
         );
         stream.write_all(&[head.as_bytes(), body].concat())?;
-        read_answer(&mut BufReader::new(stream))
+        read_response(&mut BufReader::new(stream))
     }
 }
 
-fn read_answer(reader: &mut impl BufRead) -> io::Result<Answer> {
-    let strange = || io::Error::new(io::ErrorKind::InvalidData, "no answer in HTTP");
+fn read_response(reader: &mut impl BufRead) -> io::Result<HttpResponse> {
+    let malformed = || io::Error::new(io::ErrorKind::InvalidData, "malformed HTTP response");
     let mut line = String::new();
     reader.read_line(&mut line)?;
-    let status = line.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or_else(strange)?;
-    let (mut etag, mut length) = (None, None);
+    let status = line.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or_else(malformed)?;
+    let mut etag = None;
+    let mut length = None;
     loop {
         line.clear();
         if reader.read_line(&mut line)? == 0 {
-            return Err(strange());
+            return Err(malformed());
         }
         let Some((name, value)) = line.trim_end().split_once(": ") else { break };
         match name.to_ascii_lowercase().as_str() {
@@ -160,20 +167,20 @@ fn read_answer(reader: &mut impl BufRead) -> io::Result<Answer> {
     }
     let mut body = Vec::new();
     reader.take(length.unwrap_or(u64::MAX)).read_to_end(&mut body)?;
-    Ok(Answer { status, etag, body })
+    Ok(HttpResponse { status, etag, body })
 }
 
 impl ObjectStore for Bucket {
     type Error = io::Error;
 
     async fn read(&self, key: &str) -> io::Result<Option<Object>> {
-        let answer = self.ask("GET", key, "", b"")?;
-        match (answer.status, &answer.etag) {
+        let response = self.request("GET", key, "", b"")?;
+        match (response.status, &response.etag) {
             (200, Some(version)) => {
-                Ok(Some(Object { version: version.clone(), body: answer.body }))
+                Ok(Some(Object { version: version.clone(), body: response.body }))
             }
             (404, _) => Ok(None),
-            _ => Err(answer.unexpected()),
+            _ => Err(response.unexpected()),
         }
     }
 
@@ -182,12 +189,12 @@ impl ObjectStore for Bucket {
             Condition::Absent => String::from("If-None-Match: *\r\n"),
             Condition::Version(etag) => format!("If-Match: {etag}\r\n"),
         };
-        let answer = self.ask("PUT", key, &header, &body)?;
-        match answer.status {
+        let response = self.request("PUT", key, &header, &body)?;
+        match response.status {
             200 => Ok(Written::Done),
-            // Another one was faster, is being fast, or has deleted it.
+            // Another writer has changed the object, is changing it, or has deleted it.
             412 | 409 | 404 => Ok(Written::Conflict),
-            _ => Err(answer.unexpected()),
+            _ => Err(response.unexpected()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! PostgreSQL from Debian's packages, with a data directory and a port of its own.
+//! PostgreSQL from Debian's packages, with its own data directory and port.
 
 use std::{
     fs, io,
@@ -10,36 +10,37 @@ use std::{
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use super::{Server, free_port};
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
 const PACKAGE: &str = "postgresql";
 
-/// A database server; gone with its directory when it is dropped.
+/// A database server. Dropping it stops the server and removes its directory.
 #[derive(Debug)]
 pub struct Postgres {
     server: Option<Server>,
     root: tempfile::TempDir,
-    programs: PathBuf,
+    bin_dir: PathBuf,
     port: u16,
     settings: Vec<String>,
     environment: Vec<(String, String)>,
 }
 
-/// The newest version that is installed.
-fn programs() -> io::Result<PathBuf> {
+/// The binary directory of the newest installed version.
+fn default_bin_dir() -> io::Result<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let number = |path: &Path| path.file_name()?.to_str()?.parse::<u32>().ok();
     let newest = versions
         .filter_map(|version| Some((number(&version.path())?, version.path().join("bin"))))
-        .filter(|(_, programs)| programs.join("postgres").is_file())
+        .filter(|(_, bin_dir)| bin_dir.join("postgres").is_file())
         .max();
-    newest.map(|(_, programs)| programs).ok_or_else(|| {
+    newest.map(|(_, bin_dir)| bin_dir).ok_or_else(|| {
         let hint = format!("PostgreSQL is not installed; apt-get install {PACKAGE}");
         io::Error::new(io::ErrorKind::NotFound, hint)
     })
 }
 
-/// A command that runs as the user `postgres` if we are root: the server refuses to run as that.
+/// Builds a command that runs as the user `postgres` if we are root. The server refuses to run as
+/// root.
 fn command(program: &Path) -> Command {
     if !geteuid().is_root() {
         return Command::new(program);
@@ -49,51 +50,52 @@ fn command(program: &Path) -> Command {
     command
 }
 
-fn done(command: &mut Command) -> io::Result<Output> {
+fn run_checked(command: &mut Command) -> io::Result<Output> {
     let output = command.output().map_err(|error| {
         let program = command.get_program().to_string_lossy().into_owned();
         io::Error::new(error.kind(), format!("{program}: {error}; apt-get install {PACKAGE}"))
     })?;
-    match output.status.success() {
-        true => Ok(output),
-        false => {
-            let said = String::from_utf8_lossy(&output.stderr).into_owned();
-            Err(io::Error::other(format!("{:?}: {said}", command.get_program())))
-        }
+    if output.status.success() {
+        Ok(output)
+    } else {
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        Err(io::Error::other(format!("{:?}: {stderr}", command.get_program())))
     }
 }
 
 impl Postgres {
-    /// Makes a cluster and starts its server. `settings` are `name=value` of its configuration.
+    /// Runs `initdb` and starts the server. `settings` are `name=value` configuration parameters.
     ///
     /// # Errors
-    /// When it cannot be made or started; what is not installed is named with its package.
+    /// When initialization or startup fails. If a program is missing, the error names its package.
     pub fn start(settings: &[&str]) -> io::Result<Self> {
-        Self::start_other(&programs()?, settings)
+        Self::start_program(&default_bin_dir()?, settings)
     }
 
-    /// Like [`Postgres::start`], with the programs in this directory and not Debian's, such as
-    /// [`others`](super::others) finds.
+    /// Like [`Postgres::start`], with the binaries in another directory, such as one from
+    /// [`others`](super::others).
     ///
     /// # Errors
     /// As [`Postgres::start`].
-    pub fn start_other(programs: &Path, settings: &[&str]) -> io::Result<Self> {
-        let postgres = Self::make(programs, settings)?;
-        done(command(&postgres.programs.join("initdb")).arg("-D").arg(postgres.data()).args([
-            "-U",
-            "postgres",
-            "-A",
-            "trust",
-            "--no-locale",
-            "-E",
-            "UTF8",
-            "-N",
-        ]))?;
-        postgres.up()
+    pub fn start_program(bin_dir: &Path, settings: &[&str]) -> io::Result<Self> {
+        let postgres = Self::prepare(bin_dir, settings)?;
+        run_checked(
+            command(&postgres.bin_dir.join("initdb")).arg("-D").arg(postgres.data()).args([
+                "-U",
+                "postgres",
+                "-A",
+                "trust",
+                "--no-locale",
+                "-E",
+                "UTF8",
+                "-N",
+            ]),
+        )?;
+        postgres.into_started()
     }
 
-    /// Like [`Postgres::start`], with a wall clock that [`Postgres::set_clock`] can set: by
-    /// Debian's libfaketime.
+    /// Like [`Postgres::start`], but under libfaketime, so that [`Postgres::set_clock`] can change
+    /// the server's wall clock.
     ///
     /// # Errors
     /// As [`Postgres::start`].
@@ -108,52 +110,54 @@ impl Postgres {
         postgres.stop();
         let file = postgres.root.path().join("clock");
         fs::write(&file, "+0s")?;
-        let set = [
+        let variables = [
             ("LD_PRELOAD", library.display().to_string()),
             ("FAKETIME_TIMESTAMP_FILE", file.display().to_string()),
             ("FAKETIME_NO_CACHE", String::from("1")),
             ("FAKETIME_DONT_FAKE_MONOTONIC", String::from("1")),
         ];
-        postgres.environment = set.map(|(name, value)| (name.to_owned(), value)).to_vec();
-        postgres.up()
+        postgres.environment = variables.map(|(name, value)| (name.to_owned(), value)).to_vec();
+        postgres.into_started()
     }
 
-    /// Sets the wall clock of a server that was started with one: `+10s`, `-1h`.
+    /// Sets the clock offset of a server from [`Postgres::start_with_clock`], such as `+10s` or
+    /// `-1h`.
     ///
     /// # Errors
     /// When the file cannot be written.
     pub fn set_clock(&self, offset: &str) -> io::Result<()> {
-        let (file, draft) = (self.root.path().join("clock"), self.root.path().join("clock.new"));
-        fs::write(&draft, offset)?;
-        fs::rename(draft, file)
+        let file = self.root.path().join("clock");
+        let temp_file = self.root.path().join("clock.new");
+        fs::write(&temp_file, offset)?;
+        fs::rename(temp_file, file)
     }
 
-    /// A standby that follows this server.
+    /// Starts a streaming standby of this server.
     ///
     /// # Errors
     /// As [`Postgres::start`].
     pub fn standby(&self) -> io::Result<Self> {
-        let standby = Self::make(&self.programs, &[])?;
+        let standby = Self::prepare(&self.bin_dir, &[])?;
         let source = format!("host=127.0.0.1 port={} user=postgres", self.port);
-        let mut backup = command(&self.programs.join("pg_basebackup"));
-        done(
+        let mut backup = command(&self.bin_dir.join("pg_basebackup"));
+        run_checked(
             backup
                 .arg("-D")
                 .arg(standby.data())
                 .args(["-R", "-X", "stream", "-c", "fast"])
                 .args(["-d", source.as_str()]),
         )?;
-        standby.up()
+        standby.into_started()
     }
 
-    fn make(programs: &Path, settings: &[&str]) -> io::Result<Self> {
+    fn prepare(bin_dir: &Path, settings: &[&str]) -> io::Result<Self> {
         let root = tempfile::Builder::new().prefix("tenure-postgres-").tempdir()?;
         if geteuid().is_root() {
-            done(Command::new("chown").arg("postgres:postgres").arg(root.path()))?;
+            run_checked(Command::new("chown").arg("postgres:postgres").arg(root.path()))?;
         }
         Ok(Self {
             server: None,
-            programs: programs.to_owned(),
+            bin_dir: bin_dir.to_owned(),
             port: free_port()?,
             settings: settings.iter().map(ToString::to_string).collect(),
             environment: Vec::new(),
@@ -161,7 +165,7 @@ impl Postgres {
         })
     }
 
-    fn up(mut self) -> io::Result<Self> {
+    fn into_started(mut self) -> io::Result<Self> {
         self.restart()?;
         Ok(self)
     }
@@ -170,13 +174,14 @@ impl Postgres {
         self.root.path().join("data")
     }
 
-    /// Starts it again, on the same port and with the same data.
+    /// Restarts the server with the same port and data.
     ///
     /// # Errors
     /// As [`Postgres::start`].
     pub fn restart(&mut self) -> io::Result<()> {
-        let program = self.programs.join("postgres");
-        // Set for the server alone: what starts it may run as somebody else.
+        let program = self.bin_dir.join("postgres");
+        // Use `env` so that the variables reach only the server, not the wrapper that switches
+        // users.
         let mut server = command(Path::new("env"));
         server.args(self.environment.iter().map(|(name, value)| format!("{name}={value}")));
         server.arg(program).arg("-D").arg(self.data()).args(["-p", &self.port.to_string()]);
@@ -185,7 +190,8 @@ impl Postgres {
             "unix_socket_directories=",
             "shared_buffers=8MB",
             "max_connections=60",
-            // In the data directory: the others outlive a server that is killed.
+            // `mmap` keeps the segments in the data directory. The other types leak when the server
+            // is killed.
             "dynamic_shared_memory_type=mmap",
         ];
         for setting in fixed.into_iter().chain(self.settings.iter().map(String::as_str)) {
@@ -197,7 +203,7 @@ impl Postgres {
         Ok(())
     }
 
-    /// The port of the loopback interface.
+    /// The server's loopback port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
@@ -209,48 +215,51 @@ impl Postgres {
         format!("postgres://postgres@127.0.0.1:{}/postgres?sslmode=disable", self.port)
     }
 
-    /// Runs SQL as the superuser and gives what comes of it, without headings.
+    /// Runs SQL as the superuser and returns the result without column headers.
     ///
     /// # Errors
-    /// What the server said.
+    /// When the statement fails. The error includes the server's message.
     pub fn sql(&self, statement: &str) -> io::Result<String> {
         let mut psql = Command::new("psql");
         psql.args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1"]);
         psql.args(["-p", &self.port.to_string(), "-U", "postgres", "-c", statement, "postgres"]);
-        let said = done(psql.env("PGCONNECT_TIMEOUT", "10").env_remove("PGPASSWORD"))?;
-        Ok(String::from_utf8_lossy(&said.stdout).trim().to_owned())
+        let output = run_checked(psql.env("PGCONNECT_TIMEOUT", "10").env_remove("PGPASSWORD"))?;
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
-    /// All its processes: each connection has one, in a process group of its own.
+    /// All of the server's processes. Each connection has one, in its own process group.
     fn processes(&self) -> Vec<Pid> {
-        let Some(main) = self.server.as_ref().and_then(Server::pid) else { return Vec::new() };
-        let pid = main.as_raw_nonzero();
+        let Some(postmaster) = self.server.as_ref().and_then(Server::pid) else {
+            return Vec::new();
+        };
+        let pid = postmaster.as_raw_nonzero();
         let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
         let children = children.unwrap_or_default();
         let children = children.split_whitespace().filter_map(|pid| pid.parse().ok());
-        core::iter::once(main).chain(children.filter_map(Pid::from_raw)).collect()
+        core::iter::once(postmaster).chain(children.filter_map(Pid::from_raw)).collect()
     }
 
     fn signal_all(&self, signal: Signal) {
         for process in self.processes() {
-            // A process that has ended needs no signal.
+            // The process may have exited already.
             let _ = kill_process(process, signal);
         }
     }
 
     /// Freezes all processes of the server.
     pub fn freeze(&self) {
-        // First the one that could start others.
+        // The first pass stops the postmaster. The second catches children that it forked
+        // meanwhile.
         self.signal_all(Signal::STOP);
         self.signal_all(Signal::STOP);
     }
 
-    /// Lets the frozen server go on.
+    /// Resumes a frozen server.
     pub fn thaw(&self) {
         self.signal_all(Signal::CONT);
     }
 
-    /// Kills all of it, as a crash of the machine would.
+    /// Kills all of the server's processes, like a host crash.
     pub fn crash(&mut self) {
         self.freeze();
         let processes = self.processes();
@@ -260,22 +269,22 @@ impl Postgres {
         if let Some(mut server) = self.server.take() {
             server.kill();
         }
-        // A process that survives its parent for a moment would be in the way of the next server.
-        let begun = Instant::now();
-        while processes.iter().any(|pid| is_alive(*pid)) && begun.elapsed() < PATIENCE {
+        // A child that briefly outlives the postmaster would block the next start.
+        let started = Instant::now();
+        while processes.iter().any(|pid| is_alive(*pid)) && started.elapsed() < TEST_TIMEOUT {
             std::thread::sleep(Duration::from_millis(2));
         }
     }
 
-    /// Ends it in good order, without waiting for its clients.
+    /// Shuts down cleanly without waiting for clients (fast shutdown).
     pub fn stop(&mut self) {
         if let Some(mut server) = self.server.take() {
-            server.end_with(Signal::INT);
+            server.stop_with(Signal::INT);
         }
     }
 }
 
-/// A zombie that nobody has buried yet is dead.
+/// An unreaped zombie counts as dead.
 fn is_alive(pid: Pid) -> bool {
     let state = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
     state.is_ok_and(|state| !state.rsplit(')').next().unwrap_or_default().starts_with(" Z"))
@@ -285,8 +294,8 @@ impl Drop for Postgres {
     fn drop(&mut self) {
         self.thaw();
         if let Some(mut server) = self.server.take() {
-            // At once, but not so fast that it leaves its shared memory behind.
-            server.end_with(Signal::QUIT);
+            // Immediate shutdown. Unlike SIGKILL, it does not leak shared memory.
+            server.stop_with(Signal::QUIT);
         }
     }
 }

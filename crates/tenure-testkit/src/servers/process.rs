@@ -11,9 +11,9 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
-/// A port of the loopback interface that nobody uses at the moment.
+/// Finds a loopback port that is currently unused.
 ///
 /// # Errors
 /// When there is none.
@@ -21,8 +21,7 @@ pub fn free_port() -> io::Result<u16> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
 }
 
-/// A running server; killed when it is dropped. What it says is in a file, for a test that
-/// fails.
+/// A running server, killed on drop. Its output goes to a log file, for diagnosing test failures.
 #[derive(Debug)]
 pub struct Server {
     child: Child,
@@ -33,7 +32,7 @@ impl Server {
     /// Starts a command whose output goes to `log`.
     ///
     /// # Errors
-    /// When it cannot be started; a program that is not installed is named with its package.
+    /// When it cannot be started. If the program is missing, the error names its package.
     pub fn start(command: &mut Command, package: &str, log: &Path) -> io::Result<Self> {
         let out = File::options().create(true).append(true).open(log)?;
         command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
@@ -45,40 +44,41 @@ impl Server {
         Ok(Self { child, log: log.to_owned() })
     }
 
-    /// Waits until something answers on a port.
+    /// Waits until `port` accepts connections.
     ///
     /// # Errors
-    /// With the end of its log, when it has ended or does not answer in time.
+    /// When the server exits or is not ready in time. The error includes the tail of its log.
     pub fn wait_for_port(&mut self, port: u16) -> io::Result<()> {
         self.wait_until(|| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok())
     }
 
-    /// Waits until it is ready in the way that `ready` tells.
+    /// Polls until `ready` returns true.
     ///
     /// # Errors
     /// As [`Server::wait_for_port`].
     pub fn wait_until(&mut self, ready: impl Fn() -> bool) -> io::Result<()> {
-        let begun = Instant::now();
+        let started = Instant::now();
         while !ready() {
-            let ended = self.child.try_wait()?;
-            if ended.is_some() || begun.elapsed() > PATIENCE {
-                let tail = self.last_words();
-                let why = format!("the server is not ready ({ended:?}); last lines first:\n{tail}");
-                return Err(io::Error::other(why));
+            let exit_status = self.child.try_wait()?;
+            if exit_status.is_some() || started.elapsed() > TEST_TIMEOUT {
+                let tail = self.log_tail();
+                let message =
+                    format!("the server is not ready ({exit_status:?}); last lines first:\n{tail}");
+                return Err(io::Error::other(message));
             }
             std::thread::sleep(Duration::from_millis(5));
         }
         Ok(())
     }
 
-    /// The end of its log, the last line first.
+    /// The last lines of the log, newest first.
     #[must_use]
-    pub fn last_words(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         log.lines().rev().take(20).collect::<Vec<_>>().join("\n")
     }
 
-    /// The id of the server's process.
+    /// The server's pid.
     #[must_use]
     pub fn pid(&self) -> Option<Pid> {
         i32::try_from(self.child.id()).ok().and_then(Pid::from_raw)
@@ -87,24 +87,24 @@ impl Server {
     /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         if let Some(pid) = self.pid() {
-            // A process that has ended needs no signal.
+            // The process may have exited already.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// Kills it as a crash would, and waits until it is gone.
+    /// Sends SIGKILL and waits for the server to exit.
     pub fn kill(&mut self) {
         self.signal(Signal::KILL);
         let _ = self.child.wait();
     }
 
-    /// Asks it to end, and waits until it has.
+    /// Sends SIGTERM and waits for the server to exit.
     pub fn stop(&mut self) {
-        self.end_with(Signal::TERM);
+        self.stop_with(Signal::TERM);
     }
 
-    /// Sends it the signal that it takes for an order to end, and waits until it has.
-    pub fn end_with(&mut self, signal: Signal) {
+    /// Sends `signal` and waits for the server to exit.
+    pub fn stop_with(&mut self, signal: Signal) {
         self.signal(signal);
         let _ = self.child.wait();
     }

@@ -1,4 +1,4 @@
-//! Redis, alone.
+//! A standalone Redis server.
 
 use std::{
     fs, io,
@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal};
 
 use super::process::{Server, free_port};
 
-/// One Redis on this machine; killed when it is dropped.
+/// A local Redis server, killed on drop.
 #[derive(Debug)]
 pub struct Redis {
     program: PathBuf,
@@ -22,53 +22,54 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Starts one with its data in `dir`, with options of `redis-server` without their dashes,
-    /// for example `["appendonly", "yes"]`, and waits until it answers.
+    /// Starts a server with its data in `dir` and waits until it responds. `options` are
+    /// `redis-server` options without the dashes, for example `["appendonly", "yes"]`.
     ///
     /// # Errors
-    /// When Redis is not installed or does not get ready.
+    /// When Redis is not installed or does not become ready.
     pub fn start(dir: &Path, options: &[&str]) -> io::Result<Self> {
-        Self::start_other(Path::new("redis-server"), dir, options)
+        Self::start_program(Path::new("redis-server"), dir, options)
     }
 
-    /// Like [`Redis::start`], with another program than Debian's, such as [`others`](super::others)
-    /// finds.
+    /// Like [`Redis::start`], with another binary, such as one from [`others`](super::others).
     ///
     /// # Errors
     /// As [`Redis::start`].
-    pub fn start_other(program: &Path, dir: &Path, options: &[&str]) -> io::Result<Self> {
+    pub fn start_program(program: &Path, dir: &Path, options: &[&str]) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let options = options.iter().map(ToString::to_string).collect();
-        let (program, dir, port) = (program.to_owned(), dir.to_owned(), free_port()?);
+        let program = program.to_owned();
+        let dir = dir.to_owned();
+        let port = free_port()?;
         let mut redis = Self { program, dir, port, options, server: None };
         redis.restart()?;
         Ok(redis)
     }
 
-    /// Starts it again, with whatever data it has, after it was killed or stopped.
+    /// Restarts a killed or stopped server with whatever data it has saved.
     ///
     /// # Errors
-    /// When it does not get ready.
+    /// When it does not become ready.
     pub fn restart(&mut self) -> io::Result<()> {
         self.restart_as(None)
     }
 
-    /// Like [`Redis::restart`], as a replica of the Redis on that port, if one is given.
+    /// Like [`Redis::restart`], optionally as a replica of the server on the port `replica_of`.
     ///
     /// # Errors
-    /// When it does not get ready.
+    /// When it does not become ready.
     pub fn restart_as(&mut self, replica_of: Option<u16>) -> io::Result<()> {
         self.spawn(replica_of)?;
         let port = self.port;
         let server = self.server.as_mut().ok_or_else(|| io::Error::other("not started"))?;
-        // A password makes it answer otherwise, but it answers.
+        // A server that requires a password replies `NOAUTH`, which also means that it is ready.
         server.wait_until(|| {
-            let answer = ask(port, &[], &["PING"]).unwrap_or_default();
-            answer.contains("PONG") || answer.contains("NOAUTH")
+            let reply = redis_cli(port, &[], &["PING"]).unwrap_or_default();
+            reply.contains("PONG") || reply.contains("NOAUTH")
         })
     }
 
-    /// Starts it without waiting until it is ready.
+    /// Starts the server without waiting for it to become ready.
     ///
     /// # Errors
     /// When it cannot be started.
@@ -87,34 +88,34 @@ impl Redis {
         Ok(())
     }
 
-    /// Where it listens.
+    /// The server's port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Names it.
+    /// The server's URL.
     #[must_use]
     pub fn url(&self) -> String {
         format!("redis://127.0.0.1:{}", self.port)
     }
 
-    /// Names it for candidates whose leases are at most so long: after a start or a loss of data
-    /// nobody waits for longer ones.
+    /// A URL for candidates whose leases are at most `max_ttl`. This bounds the wait after a
+    /// restart or data loss.
     #[must_use]
-    pub fn url_for(&self, longest: Duration) -> String {
-        format!("{}?longest={}ms", self.url(), longest.as_millis())
+    pub fn url_for(&self, max_ttl: Duration) -> String {
+        format!("{}?longest={}ms", self.url(), max_ttl.as_millis())
     }
 
-    /// Asks it with its own command line.
+    /// Runs a command with `redis-cli`.
     ///
     /// # Errors
     /// When the command cannot be started or fails.
-    pub fn ask(&self, words: &[&str]) -> io::Result<String> {
-        ask(self.port, &[], words)
+    pub fn cli(&self, args: &[&str]) -> io::Result<String> {
+        redis_cli(self.port, &[], args)
     }
 
-    /// The id of the server's process.
+    /// The server's pid.
     #[must_use]
     pub fn pid(&self) -> Option<Pid> {
         self.server.as_ref().and_then(Server::pid)
@@ -127,23 +128,23 @@ impl Redis {
         }
     }
 
-    /// Kills it as a crash would.
+    /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         self.server = None;
     }
 
-    /// Ends it in good order: it saves its data if it is set up so.
+    /// Shuts down cleanly. The server saves its data if configured to.
     pub fn stop(&mut self) {
         if let Some(mut server) = self.server.take() {
             server.stop();
         }
     }
 
-    /// Deletes what it has saved; to be done while it does not run.
+    /// Deletes the saved data. Call this only while the server is stopped.
     ///
     /// # Errors
     /// When a file cannot be deleted.
-    pub fn lose_data(&self) -> io::Result<()> {
+    pub fn delete_data(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.dir)? {
             let path = entry?.path();
             match path.is_dir() {
@@ -156,19 +157,20 @@ impl Redis {
     }
 }
 
-/// Asks the server on a port in the language of Redis.
+/// Runs a command with `redis-cli` against the server on `port`.
 ///
 /// # Errors
 /// When `redis-cli` cannot be started or fails.
-pub fn ask(port: u16, settings: &[&str], words: &[&str]) -> io::Result<String> {
+pub fn redis_cli(port: u16, cli_options: &[&str], args: &[&str]) -> io::Result<String> {
     let mut command = Command::new("redis-cli");
     command.args(["-h", "127.0.0.1", "-p", &port.to_string()]);
-    let asked = command.args(settings).args(words).output().map_err(|error| {
+    let output = command.args(cli_options).args(args).output().map_err(|error| {
         let hint = format!("cannot start redis-cli: {error}; apt-get install redis-tools");
         io::Error::new(error.kind(), hint)
     })?;
-    match asked.status.success() {
-        true => Ok(String::from_utf8_lossy(&asked.stdout).trim().to_owned()),
-        false => Err(io::Error::other(String::from_utf8_lossy(&asked.stderr).into_owned())),
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    } else {
+        Err(io::Error::other(String::from_utf8_lossy(&output.stderr).into_owned()))
     }
 }

@@ -1,4 +1,4 @@
-//! Redis with replicas, under three sentinels.
+//! A Redis primary and replica, monitored by three sentinels.
 
 use std::{
     fs, io,
@@ -9,25 +9,25 @@ use std::{
 
 use super::{
     process::{Server, free_port},
-    redis::{Redis, ask},
+    redis::{Redis, redis_cli},
 };
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
-/// By which name the sentinels know the primary.
-const NAME: &str = "mymaster";
-/// How long a primary must be silent to count as down, in milliseconds.
-const DOWN_AFTER: u32 = 500;
+/// The name under which the sentinels monitor the primary.
+const PRIMARY_NAME: &str = "mymaster";
+/// How long a primary must be unresponsive to be considered down, in milliseconds.
+const DOWN_AFTER_MS: u32 = 500;
 
-/// A sentinel that a busy machine did not run for 2 s watches only, for so long.
-const TILT: Duration = Duration::from_secs(30);
+/// A sentinel that is not scheduled for 2 s enters TILT mode and starts no failover for this long.
+const TILT_PERIOD: Duration = Duration::from_secs(30);
 
-/// A primary, a replica and three sentinels; killed when it is dropped.
+/// A primary, a replica and three sentinels, killed on drop.
 #[derive(Debug)]
 pub struct Sentinels {
-    /// All instances of Redis; the sentinels say which of them is the primary.
+    /// All Redis instances. The sentinels decide which one is the primary.
     pub servers: Vec<Redis>,
     sentinels: Vec<(u16, Server)>,
-    /// What sentinels and servers want to hear, when they want a password.
+    /// The password of the sentinels and servers, if they require one.
     password: Option<&'static str>,
 }
 
@@ -35,153 +35,160 @@ impl Sentinels {
     /// Starts them with their data in `dir`, and waits until the sentinels know each other and
     /// the replica.
     ///
-    /// # Errors
+    /// When a program is not installed or does not become ready.
     /// When something is not installed or does not get ready.
     pub fn start(dir: &Path) -> io::Result<Self> {
-        Self::begin(dir, None)
+        Self::start_group(dir, None)
     }
 
-    /// Like [`Sentinels::start`], with a password for all, as container images set it up; and the
-    /// sentinels do not say who they are, as before version 6.2.
+    /// Like [`Sentinels::start`], with one password for all, as container images configure it.
+    /// `SENTINEL MYID` is denied, to mimic versions before 6.2.
     ///
     /// # Errors
     /// As [`Sentinels::start`].
-    pub fn start_guarded(dir: &Path, password: &'static str) -> io::Result<Self> {
-        Self::begin(dir, Some(password))
+    pub fn start_with_password(dir: &Path, password: &'static str) -> io::Result<Self> {
+        Self::start_group(dir, Some(password))
     }
 
-    fn begin(dir: &Path, password: Option<&'static str>) -> io::Result<Self> {
+    fn start_group(dir: &Path, password: Option<&'static str>) -> io::Result<Self> {
         let mut options = vec!["save", "", "appendonly", "no", "repl-diskless-sync-delay", "0"];
-        let mut guard = String::new();
+        let mut acl_config = String::new();
         if let Some(password) = password {
             options.extend(["requirepass", password, "masterauth", password]);
-            guard = format!(
+            acl_config = format!(
                 "user default on >{password} ~* &* +@all -sentinel|myid\n\
                  sentinel sentinel-pass {password}\n"
             );
         }
-        let known = password
-            .map_or(String::new(), |password| format!("sentinel auth-pass {NAME} {password}\n"));
+        let auth_config = password.map_or(String::new(), |password| {
+            format!("sentinel auth-pass {PRIMARY_NAME} {password}\n")
+        });
         let primary = Redis::start(&dir.join("r0"), &options)?;
         let mut replica = Redis::start(&dir.join("r1"), &options)?;
         replica.kill();
         replica.restart_as(Some(primary.port()))?;
         let mut sentinels = Vec::new();
-        for at in 0..3 {
-            let (port, own) = (free_port()?, dir.join(format!("s{at}")));
-            fs::create_dir_all(&own)?;
+        for index in 0..3 {
+            let port = free_port()?;
+            let sentinel_dir = dir.join(format!("s{index}"));
+            fs::create_dir_all(&sentinel_dir)?;
             // Sentinel rewrites this file.
-            let file = own.join("sentinel.conf");
+            let file = sentinel_dir.join("sentinel.conf");
             fs::write(
                 &file,
                 format!(
-                    "port {port}\nbind 127.0.0.1\ndir {}\n{guard}\
-                     sentinel monitor {NAME} 127.0.0.1 {} 2\n{known}\
-                     sentinel down-after-milliseconds {NAME} {DOWN_AFTER}\n\
-                     sentinel failover-timeout {NAME} 2000\n",
-                    own.display(),
+                    "port {port}\nbind 127.0.0.1\ndir {}\n{acl_config}\
+                     sentinel monitor {PRIMARY_NAME} 127.0.0.1 {} 2\n{auth_config}\
+                     sentinel down-after-milliseconds {PRIMARY_NAME} {DOWN_AFTER_MS}\n\
+                     sentinel failover-timeout {PRIMARY_NAME} 2000\n",
+                    sentinel_dir.display(),
                     primary.port()
                 ),
             )?;
             let mut command = Command::new("redis-sentinel");
-            let log = own.join("log");
+            let log = sentinel_dir.join("log");
             let mut server = Server::start(command.arg(&file), "redis-sentinel", &log)?;
             server.wait_for_port(port)?;
             sentinels.push((port, server));
         }
         let group = Self { servers: vec![primary, replica], sentinels, password };
-        group.wait("three sentinels and a replica", || group.is_complete())?;
+        group.wait_until("three sentinels and a replica", || group.is_healthy())?;
         Ok(group)
     }
 
-    /// Names the sentinels.
+    /// A URL that lists the sentinels.
     #[must_use]
     pub fn url(&self) -> String {
-        let at: Vec<_> = self.ports().map(|port| format!("127.0.0.1:{port}")).collect();
-        format!("redis+sentinel://{}/{NAME}", at.join(","))
+        let addresses: Vec<_> = self.ports().map(|port| format!("127.0.0.1:{port}")).collect();
+        format!("redis+sentinel://{}/{PRIMARY_NAME}", addresses.join(","))
     }
 
-    /// Where the sentinels listen.
+    /// The sentinels' ports.
     pub fn ports(&self) -> impl Iterator<Item = u16> {
         self.sentinels.iter().map(|(port, _)| *port)
     }
 
-    /// From now on no sentinel reaches this server. Clients that are connected stay so; new ones
-    /// need [`Sentinels::PASSWORD`].
+    /// Cuts this server off from all sentinels. Existing clients stay connected; new ones need
+    /// [`Sentinels::PASSWORD`].
     ///
     /// # Errors
-    /// When the server cannot be told.
-    pub fn cut_off(&self, at: usize) -> io::Result<()> {
-        let server = &self.servers[at];
-        let clients = server.ask(&["CLIENT", "LIST"])?;
-        server.ask(&["CONFIG", "SET", "requirepass", Self::PASSWORD])?;
+    /// When a command to the server fails.
+    pub fn cut_off(&self, index: usize) -> io::Result<()> {
+        let server = &self.servers[index];
+        let clients = server.cli(&["CLIENT", "LIST"])?;
+        server.cli(&["CONFIG", "SET", "requirepass", Self::PASSWORD])?;
         for client in clients.lines().filter(|client| client.contains(" name=sentinel-")) {
             let id = client.split(['=', ' ']).nth(1).unwrap_or_default();
-            ask(server.port(), &["-a", Self::PASSWORD], &["CLIENT", "KILL", "ID", id])?;
+            redis_cli(server.port(), &["-a", Self::PASSWORD], &["CLIENT", "KILL", "ID", id])?;
         }
         Ok(())
     }
 
-    /// What a server wants to hear after it was cut off.
+    /// The password of a server that has been cut off.
     pub const PASSWORD: &str = "cut-off";
 
-    fn ask(&self, port: u16, words: &[&str]) -> io::Result<String> {
+    fn cli(&self, port: u16, args: &[&str]) -> io::Result<String> {
         match self.password {
-            Some(password) => ask(port, &["--no-auth-warning", "-a", password], words),
-            None => ask(port, &[], words),
+            Some(password) => redis_cli(port, &["--no-auth-warning", "-a", password], args),
+            None => redis_cli(port, &[], args),
         }
     }
 
-    fn is_complete(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.sentinels.iter().all(|(port, _)| {
-            let quorum = self.ask(*port, &["SENTINEL", "CKQUORUM", NAME]).unwrap_or_default();
-            let replicas = self.ask(*port, &["SENTINEL", "REPLICAS", NAME]).unwrap_or_default();
-            // Exactly that: a replica that is down has further flags.
+            let quorum =
+                self.cli(*port, &["SENTINEL", "CKQUORUM", PRIMARY_NAME]).unwrap_or_default();
+            let replicas =
+                self.cli(*port, &["SENTINEL", "REPLICAS", PRIMARY_NAME]).unwrap_or_default();
+            // Match exactly: a replica that is down has additional flags.
             let up = replicas.contains("\nflags\nslave\n");
             quorum.contains("3 usable") && up && replicas.contains("master-link-status\nok")
         })
     }
 
-    /// Which of the servers all sentinels name as the primary.
+    /// The index of the primary, if all sentinels agree on one.
     #[must_use]
     pub fn primary(&self) -> Option<usize> {
         let mut named = self.sentinels.iter().map(|(port, _)| {
-            let answer = self.ask(*port, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME]).ok()?;
-            answer.lines().nth(1)?.parse::<u16>().ok()
+            let reply =
+                self.cli(*port, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", PRIMARY_NAME]).ok()?;
+            reply.lines().nth(1)?.parse::<u16>().ok()
         });
         let first = named.next()??;
         named.all(|port| port == Some(first)).then_some(())?;
         self.servers.iter().position(|server| server.port() == first)
     }
 
-    /// Waits until all sentinels name another primary than this one.
+    /// Waits until all sentinels report a primary other than `old`.
     ///
     /// # Errors
-    /// When that does not come in time.
+    /// On timeout.
     pub fn wait_for_switch(&self, old: usize) -> io::Result<usize> {
-        self.wait("another primary", || self.primary().is_some_and(|now| now != old))?;
+        self.wait_until("another primary", || {
+            self.primary().is_some_and(|current| current != old)
+        })?;
         self.primary().ok_or_else(|| io::Error::other("the sentinels disagree again"))
     }
 
-    /// Starts a killed server again as a replica of the primary, and waits until every sentinel
-    /// would promote it.
+    /// Restarts a killed server as a replica, and waits until every sentinel would promote it.
     ///
     /// # Errors
-    /// When that does not come in time.
-    pub fn revive(&mut self, at: usize) -> io::Result<()> {
+    /// On timeout.
+    pub fn restart_as_replica(&mut self, index: usize) -> io::Result<()> {
         let primary = self.primary().map(|primary| self.servers[primary].port());
-        self.servers[at].restart_as(primary)?;
-        self.wait("the replica", || self.is_complete())
+        self.servers[index].restart_as(primary)?;
+        self.wait_until("the replica", || self.is_healthy())
     }
 
-    fn wait(&self, what: &str, ready: impl Fn() -> bool) -> io::Result<()> {
-        let begun = Instant::now();
+    fn wait_until(&self, description: &str, ready: impl Fn() -> bool) -> io::Result<()> {
+        let started = Instant::now();
         while !ready() {
-            if begun.elapsed() > PATIENCE + 2 * TILT {
-                let words = self.sentinels.iter().map(|(_, server)| server.last_words());
-                let words = words.collect::<Vec<_>>().join("\n\n");
-                let why = format!("the sentinels do not see {what}; last lines first:\n{words}");
-                return Err(io::Error::other(why));
+            if started.elapsed() > TEST_TIMEOUT + 2 * TILT_PERIOD {
+                let logs = self.sentinels.iter().map(|(_, server)| server.log_tail());
+                let logs = logs.collect::<Vec<_>>().join("\n\n");
+                let message =
+                    format!("the sentinels do not see {description}; last lines first:\n{logs}");
+                return Err(io::Error::other(message));
             }
             std::thread::sleep(Duration::from_millis(20));
         }

@@ -1,4 +1,4 @@
-//! ZooKeeper, alone or as an ensemble.
+//! ZooKeeper, standalone or as an ensemble.
 
 use std::{
     fs,
@@ -13,12 +13,12 @@ use rustix::process::{Pid, Signal};
 
 use super::process::{Server, free_port};
 
-/// Where Debian's package puts it; the archive names whatever else it needs.
-const ARCHIVE: &str = "/usr/share/java/zookeeper.jar";
-/// In milliseconds: sessions last 2 to 20 of them.
-const TICK: u32 = 200;
+/// The jar from Debian's package. Its manifest lists the rest of the classpath.
+const JAR: &str = "/usr/share/java/zookeeper.jar";
+/// Tick length in milliseconds. Session timeouts range from 2 to 20 ticks.
+const TICK_MS: u32 = 200;
 
-/// Servers of one ensemble on this machine; killed when it is dropped.
+/// A local ensemble, killed on drop.
 #[derive(Debug)]
 pub struct ZooKeeper {
     dir: PathBuf,
@@ -40,14 +40,14 @@ impl Ports {
 }
 
 impl ZooKeeper {
-    /// Starts so many servers, with their data in `dir`, and waits until they serve.
+    /// Starts `servers` servers with their data in `dir`, and waits until they serve clients.
     ///
     /// # Errors
-    /// When ZooKeeper or Java is not installed, or it does not get ready.
+    /// When ZooKeeper or Java is not installed, or a server does not become ready.
     pub fn start(dir: &Path, servers: usize) -> io::Result<Self> {
-        if !Path::new(ARCHIVE).is_file() {
-            let why = format!("there is no {ARCHIVE}; apt-get install zookeeper");
-            return Err(io::Error::new(io::ErrorKind::NotFound, why));
+        if !Path::new(JAR).is_file() {
+            let message = format!("there is no {JAR}; apt-get install zookeeper");
+            return Err(io::Error::new(io::ErrorKind::NotFound, message));
         }
         let ports = (0..servers).map(|_| Ports::free()).collect::<io::Result<_>>()?;
         let servers = (0..servers).map(|_| None).collect();
@@ -56,10 +56,10 @@ impl ZooKeeper {
         Ok(zookeeper)
     }
 
-    /// Starts all servers anew, with their data and with one more server.
+    /// Adds a server and restarts the others with their data.
     ///
     /// # Errors
-    /// When they do not get ready.
+    /// When a server does not become ready.
     pub fn add_server(&mut self) -> io::Result<()> {
         self.ports.push(Ports::free()?);
         self.servers.push(None);
@@ -68,34 +68,34 @@ impl ZooKeeper {
     }
 
     fn configure_all(&mut self) -> io::Result<()> {
-        for at in 0..self.servers.len() {
-            self.configure(at)?;
-            self.servers[at] = Some(self.spawn(at)?);
+        for index in 0..self.servers.len() {
+            self.configure(index)?;
+            self.servers[index] = Some(self.spawn(index)?);
         }
-        (0..self.servers.len()).try_for_each(|at| self.wait(at))
+        (0..self.servers.len()).try_for_each(|index| self.wait_ready(index))
     }
 
-    fn home(&self, at: usize) -> PathBuf {
-        self.dir.join(format!("zk{at}"))
+    fn home(&self, index: usize) -> PathBuf {
+        self.dir.join(format!("zk{index}"))
     }
 
-    fn configure(&self, at: usize) -> io::Result<()> {
-        let home = self.home(at);
+    fn configure(&self, index: usize) -> io::Result<()> {
+        let home = self.home(index);
         let data = home.join("data");
         fs::create_dir_all(&data)?;
         let mut settings = format!(
-            "tickTime={TICK}\ninitLimit=20\nsyncLimit=10\ndataDir={}\nclientPort={}\n\
+            "tickTime={TICK_MS}\ninitLimit=20\nsyncLimit=10\ndataDir={}\nclientPort={}\n\
              clientPortAddress=127.0.0.1\nadmin.enableServer=false\nmaxClientCnxns=0\n\
              4lw.commands.whitelist=srvr,mntr\n",
             data.display(),
-            self.ports[at].client
+            self.ports[index].client
         );
         if self.ports.len() > 1 {
             for (id, ports) in self.ports.iter().enumerate() {
                 let Ports { quorum, election, .. } = ports;
                 settings.push_str(&format!("server.{id}=127.0.0.1:{quorum}:{election}\n"));
             }
-            fs::write(data.join("myid"), at.to_string())?;
+            fs::write(data.join("myid"), index.to_string())?;
         }
         fs::write(home.join("zoo.cfg"), settings)?;
         let log = "log4j.rootLogger=INFO, out\nlog4j.appender.out=org.apache.log4j.ConsoleAppender\n\
@@ -104,30 +104,30 @@ impl ZooKeeper {
         fs::write(home.join("log4j.properties"), log)
     }
 
-    fn spawn(&self, at: usize) -> io::Result<Server> {
-        let home = self.home(at);
+    fn spawn(&self, index: usize) -> io::Result<Server> {
+        let home = self.home(index);
         let mut command = Command::new("java");
         command
             .args(["-Xmx256m", "-XX:+UseSerialGC", "-Dzookeeper.jmx.log4j.disable=true"])
             .arg(format!("-Dlog4j.configuration=file:{}/log4j.properties", home.display()))
-            .args(["-cp", ARCHIVE, "org.apache.zookeeper.server.quorum.QuorumPeerMain"])
+            .args(["-cp", JAR, "org.apache.zookeeper.server.quorum.QuorumPeerMain"])
             .arg(home.join("zoo.cfg"));
         Server::start(&mut command, "default-jre-headless", &home.join("log"))
     }
 
-    fn wait(&mut self, at: usize) -> io::Result<()> {
-        let port = self.ports[at].client;
+    fn wait_ready(&mut self, index: usize) -> io::Result<()> {
+        let port = self.ports[index].client;
         let ready = || mode(port).is_some();
-        self.servers[at].as_mut().map_or(Ok(()), |server| server.wait_until(ready))
+        self.servers[index].as_mut().map_or(Ok(()), |server| server.wait_until(ready))
     }
 
-    /// Names all servers.
+    /// A URL that lists all servers.
     #[must_use]
     pub fn url(&self) -> String {
         format!("zk://{}", self.hosts())
     }
 
-    /// All servers, without a scheme.
+    /// The servers' addresses, separated by commas.
     #[must_use]
     pub fn hosts(&self) -> String {
         let servers: Vec<_> =
@@ -135,13 +135,13 @@ impl ZooKeeper {
         servers.join(",")
     }
 
-    /// Where the first server listens for clients.
+    /// The first server's client port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.ports[0].client
     }
 
-    /// The ids of the servers' processes.
+    /// The pids of the running servers.
     #[must_use]
     pub fn pids(&self) -> Vec<Pid> {
         self.servers.iter().flatten().filter_map(Server::pid).collect()
@@ -152,40 +152,41 @@ impl ZooKeeper {
         self.servers.iter().flatten().for_each(|server| server.signal(signal));
     }
 
-    /// Kills a server as a crash would.
-    pub fn kill(&mut self, at: usize) {
-        self.servers[at] = None;
+    /// Kills a server with SIGKILL.
+    pub fn kill(&mut self, index: usize) {
+        self.servers[index] = None;
     }
 
-    /// Starts a server that was killed, with its data.
+    /// Restarts a killed server with its data.
     ///
     /// # Errors
-    /// When it does not get ready.
-    pub fn restart(&mut self, at: usize) -> io::Result<()> {
-        self.servers[at] = None;
-        self.servers[at] = Some(self.spawn(at)?);
-        self.wait(at)
+    /// When it does not become ready.
+    pub fn restart(&mut self, index: usize) -> io::Result<()> {
+        self.servers[index] = None;
+        self.servers[index] = Some(self.spawn(index)?);
+        self.wait_ready(index)
     }
 
-    /// The server that leads the ensemble.
+    /// The index of the ensemble's leader.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
-        let leads = |at: &usize| mode(self.ports[*at].client).as_deref() == Some("leader");
-        (0..self.servers.len()).filter(|at| self.servers[*at].is_some()).find(leads)
+        let is_leader =
+            |index: &usize| mode(self.ports[*index].client).as_deref() == Some("leader");
+        (0..self.servers.len()).filter(|index| self.servers[*index].is_some()).find(is_leader)
     }
 }
 
-/// What a server is; none while it serves nobody.
+/// A server's mode, such as `leader`; `None` while it is not serving.
 fn mode(port: u16) -> Option<String> {
-    let text = four_letters(port, "srvr").ok()?;
+    let text = four_letter_word(port, "srvr").ok()?;
     text.lines().find_map(|line| line.strip_prefix("Mode: ").map(str::to_owned))
 }
 
-/// Asks a server with one of its commands of four letters: `srvr` or `mntr`.
+/// Sends a four-letter-word command: `srvr` or `mntr`.
 ///
 /// # Errors
-/// When it does not answer.
-fn four_letters(port: u16, command: &str) -> io::Result<String> {
+/// When the server does not respond.
+fn four_letter_word(port: u16, command: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     stream.set_read_timeout(Some(Duration::from_secs(1)))?;
     stream.write_all(command.as_bytes())?;

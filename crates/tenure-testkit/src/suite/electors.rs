@@ -6,16 +6,16 @@ use tenure::{
     Campaign, CandidateId, Elector, Error, Leadership, Observer, Refusal, Taken, Token, View,
 };
 
-use super::Store;
-use crate::{PATIENCE, assert_safe, safety::VIOLATION};
+use super::StoreConfig;
+use crate::{TEST_TIMEOUT, assert_safe, safety::VIOLATION};
 
-/// An elector, as soon as the store has time for one more.
-pub(super) async fn elector(store: &Store) -> Elector {
-    let begun = Instant::now();
+/// Connects an elector, retrying while the store is busy.
+pub(super) async fn elector(store: &StoreConfig) -> Elector {
+    let started = Instant::now();
     loop {
         match Elector::builder().ttl(store.ttl).connect(&store.url).await {
             Ok(elector) => return elector,
-            Err(error) if error.is_retryable() && begun.elapsed() < PATIENCE => {
+            Err(error) if error.is_retryable() && started.elapsed() < TEST_TIMEOUT => {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             Err(error) => panic!("{}: {error}", store.url),
@@ -29,47 +29,48 @@ pub(super) fn campaign(elector: &Elector, election: &str, id: &str) -> Campaign 
 }
 
 pub(super) async fn elected(campaign: &mut Campaign) -> Leadership {
-    let elected = tokio::time::timeout(PATIENCE, campaign.elected()).await;
+    let elected = tokio::time::timeout(TEST_TIMEOUT, campaign.elected()).await;
     let elected = elected.unwrap_or_else(|_| panic!("{} stays vacant", campaign.election()));
     elected.unwrap_or_else(|error| panic!("{}: {error}", campaign.election()))
 }
 
-/// Waits until the observer sees what is wanted; its revisions never go back.
-pub(super) async fn sees(
+/// Waits until the observer's view matches, and asserts that revisions never decrease.
+pub(super) async fn wait_for_view(
     observer: &mut Observer,
-    what: &str,
-    wanted: impl Fn(&View) -> bool,
+    description: &str,
+    predicate: impl Fn(&View) -> bool,
 ) -> View {
     let mut last = None;
     loop {
-        let change = tokio::time::timeout(PATIENCE, observer.changed()).await;
-        let change = change.unwrap_or_else(|_| panic!("the observer never sees {what}: {last:?}"));
+        let change = tokio::time::timeout(TEST_TIMEOUT, observer.changed()).await;
+        let change =
+            change.unwrap_or_else(|_| panic!("the observer never sees {description}: {last:?}"));
         let sighting = change.unwrap_or_else(|| panic!("the observer has ended"));
-        assert!(last.is_none_or(|last| last <= sighting.revision), "a view went back");
+        assert!(last.is_none_or(|last| last <= sighting.revision), "the revision decreased");
         last = Some(sighting.revision);
-        if wanted(&sighting.view) {
+        if predicate(&sighting.view) {
             return sighting.view;
         }
     }
 }
 
-/// Of several candidates one leads, and goes on leading for many leases.
+/// Exactly one of several candidates leads, and keeps leading for several lease periods.
 ///
 /// # Panics
-/// When that is not so.
-pub async fn only_one_of_many_leads(store: &Store) {
+/// When the check fails.
+pub async fn only_one_of_many_leads(store: &StoreConfig) {
     let mut electors = Vec::new();
     for _ in 0..4 {
         electors.push(elector(store).await);
     }
     let campaigns = electors.iter().enumerate();
     let mut campaigns: Vec<_> = campaigns
-        .map(|(at, elector)| campaign(elector, "one-of-many", &format!("c{at}")))
+        .map(|(index, elector)| campaign(elector, "one-of-many", &format!("c{index}")))
         .collect();
     let (first, rest) = campaigns.split_at_mut(1);
     let mut leaders = Vec::new();
-    let begun = Instant::now();
-    while begun.elapsed() < store.ttl * 4 {
+    let started = Instant::now();
+    while started.elapsed() < store.ttl * 4 {
         for campaign in first.iter_mut().chain(rest.iter_mut()) {
             if let Ok(elected) = tokio::time::timeout(store.ttl / 16, campaign.elected()).await {
                 leaders.push(elected.unwrap_or_else(|error| panic!("{error}")));
@@ -82,11 +83,11 @@ pub async fn only_one_of_many_leads(store: &Store) {
     assert!(leaders[0].check().is_ok(), "the lease was not renewed: {:?}", leaders[0].check());
 }
 
-/// Each tenure has a higher token than all before, under any holder.
+/// Each tenure has a higher token than all earlier ones, whoever holds it.
 ///
 /// # Panics
-/// When that is not so.
-pub async fn tokens_rise_over_tenures(store: &Store) {
+/// When the check fails.
+pub async fn tokens_increase_across_tenures(store: &StoreConfig) {
     let mut last = Token::default();
     for round in 0..3 {
         let elector = elector(store).await;
@@ -97,71 +98,78 @@ pub async fn tokens_rise_over_tenures(store: &Store) {
             assert_safe!(token > last, "token {token} after {last} in round {round}, turn {turn}");
             last = token;
             leadership.resign();
-            campaign.withdraw(PATIENCE).await;
+            campaign.withdraw(TEST_TIMEOUT).await;
         }
         elector.close();
     }
 }
 
-/// A leader that resigns is succeeded long before its lease would end.
+/// A leader that resigns is replaced long before its lease would expire.
 ///
 /// # Panics
-/// When that is not so.
-pub async fn hand_over_by_resigning(store: &Store) {
-    let (first, second) = (elector(store).await, elector(store).await);
-    let mut best = Duration::MAX;
+/// When the check fails.
+pub async fn handover_by_resigning(store: &StoreConfig) {
+    let first = elector(store).await;
+    let second = elector(store).await;
+    let mut fastest = Duration::MAX;
     for round in 0..3 {
         let election = format!("resigning-{round}");
         let mut one = campaign(&first, &election, "one");
         let leadership = elected(&mut one).await;
         let mut two = campaign(&second, &election, "two");
-        let waits = tokio::time::timeout(store.ttl / 2, two.elected()).await;
-        assert_safe!(waits.is_err() || leadership.check().is_err(), "two leaders: {waits:?}");
-        assert!(waits.is_err(), "the leader lost its lease: {waits:?}");
-        let (token, begun) = (leadership.token(), Instant::now());
+        let outcome = tokio::time::timeout(store.ttl / 2, two.elected()).await;
+        assert_safe!(outcome.is_err() || leadership.check().is_err(), "two leaders: {outcome:?}");
+        assert!(outcome.is_err(), "the leader lost its lease: {outcome:?}");
+        let token = leadership.token();
+        let started = Instant::now();
         leadership.resign();
         let next = elected(&mut two).await;
-        best = best.min(begun.elapsed());
+        fastest = fastest.min(started.elapsed());
         assert_safe!(next.token() > token);
     }
-    assert!(best < store.ttl / 4, "the fastest hand-over took {best:?} of {:?}", store.ttl);
+    assert!(fastest < store.ttl / 4, "the fastest handover took {fastest:?} of {:?}", store.ttl);
 }
 
-/// Leadership goes to the candidate that the leader names, if the store can do that; otherwise
-/// to anybody, and the former leader stays in the queue.
+/// Leadership passes to the named candidate if the store supports transfers, and to any candidate
+/// otherwise. The former leader stays in the queue.
 ///
 /// # Panics
-/// When that is not so.
-pub async fn hand_over_to_a_named_candidate(store: &Store) {
-    let (first, second, third) = (elector(store).await, elector(store).await, elector(store).await);
+/// When the check fails.
+pub async fn handover_to_named_candidate(store: &StoreConfig) {
+    let first = elector(store).await;
+    let second = elector(store).await;
+    let third = elector(store).await;
     let mut one = campaign(&first, "named", "one");
     let leadership = elected(&mut one).await;
     let mut others = [campaign(&second, "named", "two"), campaign(&third, "named", "three")];
     let [two, three] = &mut others;
-    let (waits, too) = tokio::join!(
+    let (outcome, other_outcome) = tokio::join!(
         tokio::time::timeout(store.ttl / 4, two.elected()),
         tokio::time::timeout(store.ttl / 4, three.elected()),
     );
-    assert!(waits.is_err() && too.is_err(), "several leaders: {waits:?}, {too:?}");
+    assert!(
+        outcome.is_err() && other_outcome.is_err(),
+        "several leaders: {outcome:?}, {other_outcome:?}"
+    );
     let token = leadership.token();
-    let heir = CandidateId::new("three").unwrap_or_else(|error| panic!("{error}"));
-    leadership.transfer(heir.clone());
-    let waits = async {
+    let successor = CandidateId::new("three").unwrap_or_else(|error| panic!("{error}"));
+    leadership.transfer(successor.clone());
+    let outcome = async {
         loop {
             tokio::select! {
                 next = two.elected() => return ("two", next),
                 next = three.elected() => return ("three", next),
-                // Without a queue it stands back for a moment only. When the machine stood still
-                // for longer, nobody else has asked meanwhile.
-                again = one.elected(), if !first.capabilities().transfer => match again {
-                    Ok(again) => again.transfer(heir.clone()),
+                // Without a queue, the former leader only backs off briefly. If the host stalled
+                // for longer, it can win again before anybody else has tried.
+                reelected = one.elected(), if !first.capabilities().transfer => match reelected {
+                    Ok(reelected) => reelected.transfer(successor.clone()),
                     error => return ("one", error),
                 },
             }
         }
     };
-    let next = tokio::time::timeout(PATIENCE, waits).await;
-    let (id, next) = next.unwrap_or_else(|_| panic!("nobody leads after a hand-over"));
+    let next = tokio::time::timeout(TEST_TIMEOUT, outcome).await;
+    let (id, next) = next.unwrap_or_else(|_| panic!("nobody leads after a handover"));
     let next = next.unwrap_or_else(|error| panic!("{error}"));
     assert!(next.token() > token || first.capabilities().queue, "{} after {token}", next.token());
     assert!(id == "three" || !first.capabilities().transfer, "{id} leads, three was named");
@@ -171,13 +179,14 @@ pub async fn hand_over_to_a_named_candidate(store: &Store) {
     assert!(elected(&mut one).await.check().is_ok());
 }
 
-/// Two processes that contend under one id are two: the first leads, the second waits or is
-/// refused, and neither takes the other's tenure for its own.
+/// Two processes with the same candidate id stay distinct: the first leads, the second waits or is
+/// rejected, and neither mistakes the other's tenure for its own.
 ///
 /// # Panics
-/// When that is not so.
-pub async fn duplicates_never_lead_together(store: &Store) {
-    let (first, second) = (elector(store).await, elector(store).await);
+/// When the check fails.
+pub async fn duplicates_never_lead_together(store: &StoreConfig) {
+    let first = elector(store).await;
+    let second = elector(store).await;
     let mut one = campaign(&first, "twins", "same");
     let leadership = elected(&mut one).await;
     let mut two = campaign(&second, "twins", "same");
@@ -198,66 +207,69 @@ pub async fn duplicates_never_lead_together(store: &Store) {
     assert!(elected(&mut two).await.token() != token);
 }
 
-/// A candidate that withdraws is not elected any more, and holds nobody up.
+/// A candidate that withdraws is not elected and does not block others.
 ///
 /// # Panics
-/// When that is not so.
-pub async fn withdrawing_leaves_the_queue(store: &Store) {
-    let (first, second, third) = (elector(store).await, elector(store).await, elector(store).await);
+/// When the check fails.
+pub async fn withdrawing_leaves_the_queue(store: &StoreConfig) {
+    let first = elector(store).await;
+    let second = elector(store).await;
+    let third = elector(store).await;
     let mut one = campaign(&first, "withdrawing", "one");
     let leadership = elected(&mut one).await;
     let mut two = campaign(&second, "withdrawing", "two");
-    let waits = tokio::time::timeout(store.ttl / 4, two.elected()).await;
-    assert_safe!(waits.is_err() || leadership.check().is_err(), "two leaders: {waits:?}");
-    assert!(waits.is_err(), "the leader lost its lease: {waits:?}");
+    let outcome = tokio::time::timeout(store.ttl / 4, two.elected()).await;
+    assert_safe!(outcome.is_err() || leadership.check().is_err(), "two leaders: {outcome:?}");
+    assert!(outcome.is_err(), "the leader lost its lease: {outcome:?}");
     let mut three = campaign(&third, "withdrawing", "three");
-    two.withdraw(PATIENCE).await;
+    two.withdraw(TEST_TIMEOUT).await;
     leadership.resign();
     let next = elected(&mut three).await;
     assert!(next.check().is_ok());
 }
 
-/// An observer sees who leads, with its value and token, and that nobody does.
+/// An observer sees the leader with its value and token, and sees vacancies.
 ///
 /// # Panics
-/// When that is not so.
-pub async fn observers_follow(store: &Store) {
-    let (watching, contending) = (elector(store).await, elector(store).await);
+/// When the check fails.
+pub async fn observers_follow(store: &StoreConfig) {
+    let watching = elector(store).await;
+    let contending = elector(store).await;
     let mut observer = watching.observe("observed").await.unwrap_or_else(|error| panic!("{error}"));
-    sees(&mut observer, "a vacancy", |view| *view == View::Vacant).await;
+    wait_for_view(&mut observer, "a vacancy", |view| *view == View::Vacant).await;
     for _ in 0..2 {
         let mut campaign = campaign(&contending, "observed", "one");
         let leadership = elected(&mut campaign).await;
         let token = leadership.token();
-        let led = |view: &View| view.leader().is_some_and(|leader| leader.token == token);
-        let view = sees(&mut observer, "the leader", led).await;
+        let is_led = |view: &View| view.leader().is_some_and(|leader| leader.token == token);
+        let view = wait_for_view(&mut observer, "the leader", is_led).await;
         let leader = view.leader().unwrap_or_else(|| panic!("led without a leader"));
         assert_eq!((leader.id.as_str(), leader.value.as_str()), ("one", "value of one"));
         leadership.resign();
-        sees(&mut observer, "the vacancy", |view| *view == View::Vacant).await;
-        campaign.withdraw(PATIENCE).await;
+        wait_for_view(&mut observer, "the vacancy", |view| *view == View::Vacant).await;
+        campaign.withdraw(TEST_TIMEOUT).await;
     }
 }
 
 /// One session holds many elections, and keeps all of them.
 ///
 /// # Panics
-/// When that is not so.
-pub async fn many_elections(store: &Store) {
+/// When the check fails.
+pub async fn many_elections(store: &StoreConfig) {
     let elector = elector(store).await;
     let mut held = Vec::new();
-    for at in 0..50 {
-        let mut campaign = campaign(&elector, &format!("many/{at}"), "one");
+    for index in 0..50 {
+        let mut campaign = campaign(&elector, &format!("many/{index}"), "one");
         let leadership = elected(&mut campaign).await;
         held.push((campaign, leadership));
     }
     let listed = elector.elections("many/").await.unwrap_or_else(|error| panic!("{error}"));
-    let led = |view: &View| view.leader().is_some_and(|leader| leader.id.as_str() == "one");
-    assert!(listed.len() == 50 && listed.iter().all(|(_, seen)| led(&seen.view)), "{listed:?}");
+    let is_led = |view: &View| view.leader().is_some_and(|leader| leader.id.as_str() == "one");
+    assert!(listed.len() == 50 && listed.iter().all(|(_, seen)| is_led(&seen.view)), "{listed:?}");
     let listed = elector.elections("many/7").await.unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(listed.len(), 1, "{listed:?}");
-    let begun = Instant::now();
-    while begun.elapsed() < store.ttl * 3 {
+    let started = Instant::now();
+    while started.elapsed() < store.ttl * 3 {
         for (_, leadership) in &held {
             assert!(leadership.check().is_ok(), "{:?}", leadership.check());
         }
@@ -265,16 +277,16 @@ pub async fn many_elections(store: &Store) {
     }
 }
 
-/// A slot of an election's work is taken by one tenure, and an earlier one by none after it.
+/// Each slot is taken by only one tenure, and an earlier slot cannot be taken after a later one.
 ///
 /// # Panics
-/// When that is not so.
-pub async fn slots_are_taken_once(store: &Store) {
+/// When the check fails.
+pub async fn slots_are_taken_once(store: &StoreConfig) {
     let take = async |leadership: &Leadership, slot: &str| {
         let taken = leadership.take(slot).await;
         taken.unwrap_or_else(|error| panic!("slot {slot}: {error}"))
     };
-    // Slots outlive the scenario, so an attempt after a stall needs an election of its own.
+    // Slots outlive the scenario, so a retry after a stall needs a fresh election.
     let election = format!("slots-{}", crate::candidate::monotonic_nanos());
     let mut last: Option<(&str, Token)> = None;
     for (id, slots) in [("one", ["05", "05"]), ("two", ["06 x", "05"]), ("three", ["06", "10"])] {
@@ -298,7 +310,7 @@ pub async fn slots_are_taken_once(store: &Store) {
             }
         }
         leadership.resign();
-        campaign.withdraw(PATIENCE).await;
+        campaign.withdraw(TEST_TIMEOUT).await;
         elector.close();
     }
     assert_eq!(last.map(|(slot, _)| slot), Some("10"));

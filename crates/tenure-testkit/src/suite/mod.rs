@@ -1,12 +1,12 @@
-//! What every store must do, as functions that panic when it does not.
+//! Scenarios that every store must pass. Each is a function that panics on failure.
 //!
-//! Each takes the URL of a store and contends for elections of its own, so that they can share
-//! one server. [`conforms`] runs all of them.
+//! Each scenario takes the store's URL and uses its own elections, so they can share one server.
+//! [`check_conformance`] runs all of them.
 
-mod crowds;
 mod electors;
 mod families;
-mod lines;
+mod load;
+mod network_faults;
 mod processes;
 mod runs;
 mod servers;
@@ -14,41 +14,41 @@ mod views;
 
 use std::{path::Path, time::Duration};
 
-use crate::stall::{steadily, steadily_async};
+use crate::stall::{retry_on_stall, retry_on_stall_async};
 
-pub use crowds::{a_crowd_is_led_by_one, a_thousand_elections_on_one_session};
 pub use electors::{
-    duplicates_never_lead_together, hand_over_by_resigning, hand_over_to_a_named_candidate,
+    duplicates_never_lead_together, handover_by_resigning, handover_to_named_candidate,
     many_elections, observers_follow, only_one_of_many_leads, slots_are_taken_once,
-    tokens_rise_over_tenures, withdrawing_leaves_the_queue,
+    tokens_increase_across_tenures, withdrawing_leaves_the_queue,
 };
-pub use families::{a_family_is_divided_in_one_way, a_family_is_shared_evenly};
-pub use lines::a_bad_line_makes_no_second_leader;
+pub use families::{conflicting_partition_count_waits, partitions_are_balanced};
+pub use load::{a_thousand_elections_on_one_session, many_candidates_lead_one_at_a_time};
+pub use network_faults::network_faults_cause_no_second_leader;
 pub use processes::{
-    a_proved_death_is_succeeded_at_once, killed_holder_is_succeeded, paused_holder_notices_first,
-    resigns_on_request,
+    killed_holder_is_replaced, paused_holder_detects_loss_on_resume,
+    proof_of_death_skips_lease_wait, resigns_on_sigterm,
 };
 pub use runs::runs_are_recorded;
-pub use servers::{never_two_leaders_through, silent_store_costs_the_lease};
-pub use views::a_silent_store_has_no_known_leader;
+pub use servers::{never_two_leaders_during, unresponsive_store_expires_lease};
+pub use views::unresponsive_store_has_no_known_leader;
 
-/// What the suite needs to know about a store.
+/// Describes the store under test.
 #[derive(Debug, Clone)]
-pub struct Store {
-    /// Where it is.
+pub struct StoreConfig {
+    /// The store's URL.
     pub url: String,
-    /// A lease that it can keep; the shorter, the faster the suite.
+    /// A lease duration that the store supports. Shorter leases make the suite faster.
     pub ttl: Duration,
-    /// A holder that is only paused loses its lease. False for kernel locks.
+    /// Whether a paused holder loses its lease. False for kernel locks.
     pub expires: bool,
-    /// The store holds elections of several processes.
+    /// Whether several processes can share the store's elections.
     pub shared: bool,
 }
 
-/// Runs a scenario of the suite as often as the machine makes it necessary.
+/// Runs each scenario, retrying it if the host stalls.
 macro_rules! steady {
     ($store:expr; $($scenario:ident),+) => {
-        $(steadily_async($store.ttl, |_| {
+        $(retry_on_stall_async($store.ttl, |_| {
             let store = $store.clone();
             async move { $scenario(&store).await }
         })
@@ -60,50 +60,54 @@ macro_rules! steady {
 ///
 /// # Panics
 /// When the store does not conform.
-pub async fn conforms(store: &Store, program: &Path) {
-    conforms_with_many_at(store, program, store.ttl).await;
+pub async fn check_conformance(store: &StoreConfig, program: &Path) {
+    check_conformance_with_bulk_ttl(store, program, store.ttl).await;
 }
 
-/// Like [`conforms`], for a store that writes once for each election that it renews: the scenario
-/// with many elections holds them with the lease `ttl`.
+/// Like [`check_conformance`], for a store that needs one write per election to renew. The scenario
+/// with many elections uses the lease `ttl`.
 ///
 /// # Panics
 /// When the store does not conform.
-pub async fn conforms_with_many_at(store: &Store, program: &Path, ttl: Duration) {
-    let roomy = Store { ttl, ..store.clone() };
-    steady!(roomy; many_elections);
+pub async fn check_conformance_with_bulk_ttl(store: &StoreConfig, program: &Path, ttl: Duration) {
+    let long_lease_store = StoreConfig { ttl, ..store.clone() };
+    steady!(long_lease_store; many_elections);
     steady!(store;
-        only_one_of_many_leads, tokens_rise_over_tenures, hand_over_by_resigning,
-        hand_over_to_a_named_candidate, withdrawing_leaves_the_queue, observers_follow,
+        only_one_of_many_leads, tokens_increase_across_tenures, handover_by_resigning,
+        handover_to_named_candidate, withdrawing_leaves_the_queue, observers_follow,
         slots_are_taken_once, runs_are_recorded, duplicates_never_lead_together,
-        a_family_is_shared_evenly, a_family_is_divided_in_one_way
+        partitions_are_balanced, conflicting_partition_count_waits
     );
     if store.shared {
-        steadily(store.ttl, |attempt| killed_holder_is_succeeded(store, program, attempt));
-        steadily(store.ttl, |attempt| a_proved_death_is_succeeded_at_once(store, program, attempt));
-        steadily(store.ttl, |attempt| resigns_on_request(store, program, attempt));
-        steadily(store.ttl, |attempt| paused_holder_notices_first(store, program, attempt));
+        retry_on_stall(store.ttl, |attempt| killed_holder_is_replaced(store, program, attempt));
+        retry_on_stall(store.ttl, |attempt| {
+            proof_of_death_skips_lease_wait(store, program, attempt);
+        });
+        retry_on_stall(store.ttl, |attempt| resigns_on_sigterm(store, program, attempt));
+        retry_on_stall(store.ttl, |attempt| {
+            paused_holder_detects_loss_on_resume(store, program, attempt);
+        });
     }
 }
 
-/// Runs the part of the suite that needs a server with some room: so many candidates of one
-/// election. `store.ttl` is a lease that lasts while they all start.
+/// Runs the load scenario in which `candidates` candidates contend for one election. `store.ttl`
+/// must be long enough for all of them to start.
 ///
 /// # Panics
 /// When the store does not conform.
-pub async fn holds_a_crowd(store: &Store, candidates: usize) {
-    steadily_async(store.ttl, |_| {
+pub async fn check_many_candidates(store: &StoreConfig, candidates: usize) {
+    retry_on_stall_async(store.ttl, |_| {
         let store = store.clone();
-        async move { a_crowd_is_led_by_one(&store, candidates).await }
+        async move { many_candidates_lead_one_at_a_time(&store, candidates).await }
     })
     .await;
 }
 
-/// Like [`holds_a_crowd`], with a thousand elections of one candidate, for a store that grants them
-/// well within `store.ttl`.
+/// Like [`check_many_candidates`], with one candidate in a thousand elections. The store must grant
+/// them all well within `store.ttl`.
 ///
 /// # Panics
 /// When the store does not conform.
-pub async fn holds_a_thousand(store: &Store) {
+pub async fn check_thousand_elections(store: &StoreConfig) {
     steady!(store; a_thousand_elections_on_one_session);
 }

@@ -8,18 +8,18 @@ use tenure::{
 };
 
 use super::{
-    Store,
+    StoreConfig,
     electors::{campaign, elected, elector},
 };
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
 const EXPECT_EVERY: Option<Duration> = Some(Duration::from_secs(60));
 
 /// Runs outlive their tenures, the last success is kept, and a run without a result is lost.
 ///
 /// # Panics
-/// When that is not so.
-pub async fn runs_are_recorded(store: &Store) {
+/// When the check fails.
+pub async fn runs_are_recorded(store: &StoreConfig) {
     // A scenario may be repeated on the same server.
     let name = format!("runs/{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros());
     let reader = elector(store).await;
@@ -38,7 +38,7 @@ pub async fn runs_are_recorded(store: &Store) {
             report(&leadership, run.finish(result, WallTime::from_micros(2))).await;
         }
         leadership.resign();
-        campaign.withdraw(PATIENCE).await;
+        campaign.withdraw(TEST_TIMEOUT).await;
         elector.close();
     }
     wait_for(&reader, &name, &expected).await;
@@ -62,7 +62,7 @@ async fn results(reader: &Elector, name: &str) -> Vec<RunResult> {
 
 /// The reader may be connected to a server that lags.
 async fn wait_for(reader: &Elector, name: &str, expected: &[RunResult]) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         let actual = results(reader, name).await;
         if actual == expected {

@@ -1,14 +1,14 @@
-//! What must hold when the store itself fails: its servers are killed, restarted, frozen.
+//! Safety when the store's servers are killed, restarted or frozen.
 
 use std::{path::Path, time::Duration};
 
 use rustix::process::Signal;
 
-use super::Store;
+use super::StoreConfig;
 use crate::assert_safe;
-use crate::candidate::{Candidate, Line};
+use crate::candidate::{Candidate, CandidateEvent};
 
-/// One tenure as its holder told it: when it was told to lead, and when it last acted.
+/// A tenure as reported by its holder: when it was elected, and when it last acted.
 #[derive(Debug)]
 struct Tenure {
     id: String,
@@ -17,45 +17,46 @@ struct Tenure {
     to: Option<u64>,
 }
 
-/// Two candidates, and everything they said.
-struct Pair {
+/// Two candidates and the tenures they have reported.
+struct CandidatePair {
     candidates: [Candidate; 2],
     tenures: Vec<Tenure>,
 }
 
-impl Pair {
+impl CandidatePair {
     /// The first leads, the second waits.
-    fn start(store: &Store, program: &Path, election: &str, more: &[&str]) -> Self {
+    fn start(store: &StoreConfig, program: &Path, election: &str, extra_args: &[&str]) -> Self {
         let start = |id: &str| {
             let candidate =
-                Candidate::start_with(program, &store.url, election, id, store.ttl, more);
+                Candidate::start_with(program, &store.url, election, id, store.ttl, extra_args);
             candidate.unwrap_or_else(|error| panic!("{error}"))
         };
         let first = start("first");
-        let elected = first.says("elected");
+        let elected = first.wait_for("elected");
         let second = start("second");
-        second.says("campaigning");
+        second.wait_for("campaigning");
         let mut pair = Self { candidates: [first, second], tenures: Vec::new() };
-        pair.hear(0, &elected);
+        pair.record(0, &elected);
         pair
     }
 
-    fn hear(&mut self, at: usize, line: &Line) {
-        let id = self.candidates[at].id().to_owned();
-        if line.event == "elected" {
-            self.tenures.push(Tenure { id, token: line.token, from: line.mono_ns, to: None });
-        } else if line.event.starts_with("lost:") {
-            let tenure = self.tenures.iter_mut().find(|tenure| tenure.token == line.token);
-            let tenure = tenure.unwrap_or_else(|| panic!("{id} lost what it never had: {line:?}"));
-            tenure.to = Some(line.acted_ns);
+    fn record(&mut self, index: usize, event: &CandidateEvent) {
+        let id = self.candidates[index].id().to_owned();
+        if event.event == "elected" {
+            self.tenures.push(Tenure { id, token: event.token, from: event.mono_ns, to: None });
+        } else if event.event.starts_with("lost:") {
+            let tenure = self.tenures.iter_mut().find(|tenure| tenure.token == event.token);
+            let tenure =
+                tenure.unwrap_or_else(|| panic!("{id} lost a tenure it never held: {event:?}"));
+            tenure.to = Some(event.acted_ns);
         }
     }
 
-    /// Hears what was said until now.
+    /// Records all pending events.
     fn drain(&mut self) {
-        for at in 0..self.candidates.len() {
-            while let Some(line) = self.candidates[at].has_said() {
-                self.hear(at, &line);
+        for index in 0..self.candidates.len() {
+            while let Some(event) = self.candidates[index].try_next() {
+                self.record(index, &event);
             }
         }
     }
@@ -65,93 +66,100 @@ impl Pair {
         self.candidates.iter().position(|candidate| candidate.id() == held.id)
     }
 
-    /// Waits until one leads that goes on leading for a while.
-    fn settle(&mut self, store: &Store) -> usize {
+    /// Waits until one candidate has led for a full lease period. Returns its index.
+    fn wait_for_stable_leader(&mut self, store: &StoreConfig) -> usize {
         for _ in 0..100 {
             std::thread::sleep(store.ttl / 2);
             self.drain();
-            if let Some(at) = self.holder() {
+            if let Some(index) = self.holder() {
                 std::thread::sleep(store.ttl);
                 self.drain();
-                if self.holder() == Some(at) {
-                    return at;
+                if self.holder() == Some(index) {
+                    return index;
                 }
             }
         }
         panic!("nobody leads any more: {:?}", self.tenures)
     }
 
-    /// Tokens rise, and nobody acted when another had been told to lead.
-    fn judge(&mut self) {
+    /// Asserts that tokens increase, and that no leader acted after its successor was elected.
+    fn assert_safety(&mut self) {
         self.tenures.sort_by_key(|tenure| tenure.from);
         for pair in self.tenures.windows(2) {
-            let [one, next] = pair else { continue };
-            assert_safe!(next.token > one.token, "tokens fall: {:?}", self.tenures);
-            let over = one.to.is_some_and(|to| to <= next.from);
-            assert_safe!(over, "two leaders at once: {:?}", self.tenures);
+            let [previous, next] = pair else { continue };
+            assert_safe!(next.token > previous.token, "tokens decreased: {:?}", self.tenures);
+            let ended_in_time = previous.to.is_some_and(|to| to <= next.from);
+            assert_safe!(ended_in_time, "two leaders at once: {:?}", self.tenures);
         }
     }
 }
 
-/// Whatever happens to the servers while an election is held: leadership is kept or lost, there
-/// are never two leaders, tokens never fall, and afterwards the election goes on.
+/// Runs `inject_fault` while an election is held. Leadership may be kept or lost, but there are
+/// never two leaders, tokens never decrease, and the election recovers afterwards.
 ///
 /// # Panics
-/// When that is not so.
-pub fn never_two_leaders_through(
-    store: &Store,
+/// When the check fails.
+pub fn never_two_leaders_during(
+    store: &StoreConfig,
     program: &Path,
     election: &str,
-    trouble: impl FnOnce(),
+    inject_fault: impl FnOnce(),
 ) {
-    never_two_leaders(Pair::start(store, program, election, &[]), store, trouble);
+    never_two_leaders(CandidatePair::start(store, program, election, &[]), store, inject_fault);
 }
 
-/// Like [`never_two_leaders_through`], with candidates of which nothing but the lease tells that
-/// they are dead, and which reach the store only as its URL says, as from another machine.
-pub(super) fn never_two_leaders_afar_through(
-    store: &Store,
+/// Like [`never_two_leaders_during`], with candidates that behave as if on another host: their
+/// death is only detected by lease expiry, and they reach the store only through its URL.
+pub(super) fn never_two_remote_leaders_during(
+    store: &StoreConfig,
     program: &Path,
     election: &str,
-    trouble: impl FnOnce(),
+    inject_fault: impl FnOnce(),
 ) {
-    never_two_leaders(Pair::start(store, program, election, &["lease-only"]), store, trouble);
+    never_two_leaders(
+        CandidatePair::start(store, program, election, &["lease-only"]),
+        store,
+        inject_fault,
+    );
 }
 
-fn never_two_leaders(mut pair: Pair, store: &Store, trouble: impl FnOnce()) {
-    trouble();
-    let at = pair.settle(store);
-    let killed = pair.candidates[at].kill();
+fn never_two_leaders(mut pair: CandidatePair, store: &StoreConfig, inject_fault: impl FnOnce()) {
+    inject_fault();
+    let index = pair.wait_for_stable_leader(store);
+    let killed = pair.candidates[index].kill();
     if let Some(tenure) = pair.tenures.iter_mut().find(|tenure| tenure.to.is_none()) {
         tenure.to = Some(killed);
     }
-    let other = 1 - at;
-    let elected = pair.candidates[other].says("elected");
-    pair.hear(other, &elected);
-    pair.judge();
+    let other = 1 - index;
+    let elected = pair.candidates[other].wait_for("elected");
+    pair.record(other, &elected);
+    pair.assert_safety();
 }
 
-/// A store that does not answer for longer than the lease: the holder says that it has lost by
-/// its own clock, without being told. Afterwards the election goes on. `signal` sends a signal
-/// to all servers.
+/// If the store is unresponsive for longer than the lease, the holder detects the loss by its own
+/// clock. The election recovers afterwards. `signal` sends a signal to all servers.
 ///
 /// # Panics
-/// When that is not so.
-pub fn silent_store_costs_the_lease(
-    store: &Store,
+/// When the check fails.
+pub fn unresponsive_store_expires_lease(
+    store: &StoreConfig,
     program: &Path,
     election: &str,
     signal: impl Fn(Signal),
 ) {
-    let mut pair = Pair::start(store, program, election, &[]);
-    let begun = crate::candidate::monotonic_nanos();
+    let mut pair = CandidatePair::start(store, program, election, &[]);
+    let started = crate::candidate::monotonic_nanos();
     signal(Signal::STOP);
-    let lost = pair.candidates[0].says("lost");
+    let lost = pair.candidates[0].wait_for("lost");
     signal(Signal::CONT);
     assert_eq!(lost.event, "lost:expired");
-    pair.hear(0, &lost);
-    let took = Duration::from_nanos(lost.acted_ns.saturating_sub(begun));
-    assert!(took <= store.ttl, "it acted for {took:?} of {:?} beside a silent store", store.ttl);
-    pair.settle(store);
-    pair.judge();
+    pair.record(0, &lost);
+    let elapsed = Duration::from_nanos(lost.acted_ns.saturating_sub(started));
+    assert!(
+        elapsed <= store.ttl,
+        "it acted for {elapsed:?} of {:?} while the store was frozen",
+        store.ttl
+    );
+    pair.wait_for_stable_leader(store);
+    pair.assert_safety();
 }

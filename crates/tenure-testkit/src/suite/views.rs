@@ -4,17 +4,17 @@ use rustix::process::Signal;
 use tenure::View;
 
 use super::{
-    Store,
-    electors::{campaign, elected, elector, sees},
+    StoreConfig,
+    electors::{campaign, elected, elector, wait_for_view},
 };
 
 /// While the store is frozen, neither an observer nor a later query shows the former leader.
 /// `signal` sends a signal to all servers.
 ///
 /// # Panics
-/// When that is not so.
+/// When the check fails.
 #[tokio::main(flavor = "current_thread")]
-pub async fn a_silent_store_has_no_known_leader(store: &Store, signal: impl Fn(Signal)) {
+pub async fn unresponsive_store_has_no_known_leader(store: &StoreConfig, signal: impl Fn(Signal)) {
     let leading = elector(store).await;
     let waiting = elector(store).await;
     let mut leader = campaign(&leading, "unknown", "leader");
@@ -22,15 +22,15 @@ pub async fn a_silent_store_has_no_known_leader(store: &Store, signal: impl Fn(S
     let _waiter = campaign(&waiting, "unknown", "waiter");
     let election = waiting.election("unknown");
     let mut observer = election.observe().await.expect("an observer");
-    sees(&mut observer, "the leader", |view| view.leader().is_some()).await;
+    wait_for_view(&mut observer, "the leader", |view| view.leader().is_some()).await;
 
     signal(Signal::STOP);
-    sees(&mut observer, "that nothing is known", |view| *view == View::Unknown).await;
+    wait_for_view(&mut observer, "that nothing is known", |view| *view == View::Unknown).await;
     let later = election.leader().await.expect("a sighting");
     let latest = observer.latest();
     signal(Signal::CONT);
     assert_eq!((later.view, latest.view), (View::Unknown, View::Unknown));
 
     drop(leadership);
-    sees(&mut observer, "the store again", |view| *view != View::Unknown).await;
+    wait_for_view(&mut observer, "the store again", |view| *view != View::Unknown).await;
 }

@@ -1,6 +1,6 @@
-//! The story that every fence is for: a leader is paused between its last check and its effect,
-//! another one is elected and works, the first wakes up and goes on. With the fence it is
-//! refused; the same without the fence destroys what the second one wrote.
+//! The scenario that fences exist for: a leader is paused between its last check and its write, a
+//! new leader is elected and writes, and then the old one resumes. With a fence, the stale write is
+//! rejected. Without one, it overwrites the new leader's data.
 
 mod objects;
 
@@ -22,8 +22,8 @@ use tenure_testkit::{
 
 const TTL: Duration = Duration::from_millis(600);
 
-/// A leader with an effect that is ready to be carried out: `$TOKEN` is its token. The effect
-/// says `ready` and waits for a line.
+/// A leader with a pending effect: a script that has the token in `$TOKEN`, prints `ready`, and
+/// waits for a line on stdin.
 struct Leader {
     candidate: Candidate,
     token: u64,
@@ -32,7 +32,7 @@ struct Leader {
 
 impl Leader {
     fn elected(candidate: Candidate, effect: &str) -> Self {
-        let token = candidate.says("elected").token;
+        let token = candidate.wait_for("elected").token;
         let mut effect = Command::new("sh")
             .args(["-c", effect])
             .env("TOKEN", token.to_string())
@@ -42,8 +42,8 @@ impl Leader {
             .spawn()
             .expect("a shell");
         let mut ready = [0; 6];
-        let said = effect.stdout.as_mut().expect("an output");
-        io::Read::read_exact(said, &mut ready).expect("an effect that waits");
+        let stdout = effect.stdout.as_mut().expect("an output");
+        io::Read::read_exact(stdout, &mut ready).expect("an effect that waits");
         assert_eq!(&ready, b"ready\n");
         Self { candidate, token, effect }
     }
@@ -63,22 +63,22 @@ impl Leader {
 }
 
 fn candidate(dir: &Path, id: &str) -> Candidate {
-    // A store on which a paused holder loses its lease, as on all that are reached by network.
+    // Uses a store in which a paused holder loses its lease, as in all networked stores.
     let program = Path::new(env!("CARGO_BIN_EXE_testkit-candidate"));
     let url = fs::read_to_string(dir.join("url")).expect("a store");
     Candidate::start(program, &url, "billing", id, TTL).expect("a candidate")
 }
 
-/// Tells the story of effects that are shell scripts.
-fn story(dir: &Path, effect: impl Fn(&str) -> String) -> (Output, Output) {
-    story_of(dir, |who| format!("echo ready; read go; {}", effect(who)))
+/// Runs the scenario with shell commands as effects, adding the `ready` handshake.
+fn run_pause_scenario(dir: &Path, effect: impl Fn(&str) -> String) -> (Output, Output) {
+    run_pause_scenario_raw(dir, |leader_id| format!("echo ready; read go; {}", effect(leader_id)))
 }
 
-/// Tells the story; gives what came of the second leader's effect, then of the first one's.
-fn story_of(dir: &Path, effect: impl Fn(&str) -> String) -> (Output, Output) {
+/// Runs the scenario. Returns the output of the new leader's effect, then the old leader's.
+fn run_pause_scenario_raw(dir: &Path, effect: impl Fn(&str) -> String) -> (Output, Output) {
     let old = Leader::elected(candidate(dir, "old"), &effect("old"));
     let waiting = candidate(dir, "new");
-    waiting.says("campaigning");
+    waiting.wait_for("campaigning");
     old.signal(Signal::STOP);
     let new = Leader::elected(waiting, &effect("new"));
     assert_safe!(new.token > old.token);
@@ -88,7 +88,7 @@ fn story_of(dir: &Path, effect: impl Fn(&str) -> String) -> (Output, Output) {
     (second, first)
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     let texts = [&output.stdout, &output.stderr];
     texts.map(|text| String::from_utf8_lossy(text).into_owned()).concat()
 }
@@ -99,7 +99,7 @@ fn database(dir: &Path) -> Postgres {
     server
 }
 
-/// SQL as an effect.
+/// A shell command that runs `sql`.
 fn psql(server: &Postgres, sql: &str) -> String {
     format!(
         "psql -X -q -v ON_ERROR_STOP=1 -h 127.0.0.1 -p {} -U postgres postgres <<END\n{sql}\nEND",
@@ -108,7 +108,7 @@ fn psql(server: &Postgres, sql: &str) -> String {
 }
 
 #[test]
-fn a_table_with_a_guard_refuses_whoever_was_paused() {
+fn guarded_table_rejects_paused_leader() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = database(dir.path());
     for _ in 0..2 {
@@ -126,38 +126,35 @@ fn a_table_with_a_guard_refuses_whoever_was_paused() {
             let error = server.sql("UPDATE account SET owner = 'stranger'").unwrap_err();
             assert!(error.to_string().contains("SET LOCAL tenure.token"), "{error}");
         }
-        let (second, first) = story(dir.path(), |who| {
+        let (second, first) = run_pause_scenario(dir.path(), |leader_id| {
             let sql = format!(
-                "BEGIN; SET LOCAL tenure.token = '$TOKEN'; UPDATE account SET owner = '{who}'; \
+                "BEGIN; SET LOCAL tenure.token = '$TOKEN'; UPDATE account SET owner = '{leader_id}'; \
                  COMMIT;"
             );
             psql(&server, &sql)
         });
-        assert!(second.status.success(), "{}", said(&second));
-        match guarded {
-            true => {
-                assert!(!first.status.success(), "a stale write came through");
-                assert!(said(&first).contains("is stale"), "{}", said(&first));
-                assert_eq!(server.sql(balance).expect("a row"), "new");
-            }
-            false => {
-                assert!(first.status.success(), "{}", said(&first));
-                assert_eq!(server.sql(balance).expect("a row"), "old", "nothing was destroyed?");
-            }
+        assert!(second.status.success(), "{}", output_text(&second));
+        if guarded {
+            assert!(!first.status.success(), "a stale write came through");
+            assert!(output_text(&first).contains("is stale"), "{}", output_text(&first));
+            assert_eq!(server.sql(balance).expect("a row"), "new");
+        } else {
+            assert!(first.status.success(), "{}", output_text(&first));
+            assert_eq!(server.sql(balance).expect("a row"), "old", "expected a stale overwrite");
         }
     }
 }
 
-/// A transaction that was admitted was refused by the trigger of the same resource.
+/// Regression: the trigger rejected a transaction that had been admitted for the same resource.
 #[test]
-fn a_guard_knows_for_which_resource_a_transaction_was_admitted() {
+fn guard_tracks_admission_per_resource() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = database(dir.path());
     server.sql(fence::POSTGRES).expect("a guard");
     let table = "CREATE TABLE account (owner text); CREATE TRIGGER fence BEFORE INSERT ON account \
                  FOR EACH STATEMENT EXECUTE FUNCTION tenure_guard('billing')";
     server.sql(table).expect("a table");
-    for (before, passes) in [
+    for (before, is_admitted) in [
         ("SELECT tenure_admit('billing', 5)", true),
         ("SELECT tenure_admit('billing', 5); SELECT tenure_admit('mail', 99)", true),
         ("SELECT tenure_admit('mail', 99)", false),
@@ -165,15 +162,15 @@ fn a_guard_knows_for_which_resource_a_transaction_was_admitted() {
     ] {
         let written =
             server.sql(&format!("BEGIN; {before}; INSERT INTO account VALUES ('a'); END"));
-        assert_eq!(written.is_ok(), passes, "{before}: {written:?}");
+        assert_eq!(written.is_ok(), is_admitted, "{before}: {written:?}");
     }
     let mark = server.sql("SELECT token FROM tenure_fence WHERE resource = 'billing'");
     assert_eq!(mark.expect("a mark"), "5");
 }
 
-/// `tenure_admit` in a transaction: a newer leader waits for what is under way, and no more.
+/// With `tenure_admit` in a transaction, a newer leader waits only for transactions in progress.
 #[test]
-fn a_transaction_that_was_admitted_is_not_overtaken() {
+fn newer_token_waits_for_admitted_transaction() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = database(dir.path());
     server.sql(fence::POSTGRES).expect("a guard");
@@ -185,12 +182,13 @@ fn a_transaction_that_was_admitted_is_not_overtaken() {
         .spawn()
         .expect("psql");
     let mut input = open.stdin.take().expect("an input");
-    // Elected: the mark is raised before any work, so that nobody waits for that later.
+    // A new leader raises the high-water mark before any work, so that nobody blocks on that later.
     server.sql("SELECT tenure_admit('log', 1)").expect("a mark");
     writeln!(input, "BEGIN; SELECT tenure_admit('log', 1);").expect("an input");
-    let holds = "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction'";
-    while server.sql(holds).expect("a count") != "1" {}
-    // Others under the same token do not wait.
+    let open_transactions =
+        "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction'";
+    while server.sql(open_transactions).expect("a count") != "1" {}
+    // Other transactions with the same token do not block.
     server.sql("BEGIN; SELECT tenure_admit('log', 1); COMMIT").expect("the same leader");
     let newer = "BEGIN; SET LOCAL lock_timeout = '200ms'; SELECT tenure_admit('log', 2); COMMIT";
     let error = server.sql(newer).unwrap_err();
@@ -227,43 +225,43 @@ impl Redis {
         let mut cli = Command::new("redis-cli");
         cli.args(["-p", &self.port.to_string()]).args(arguments);
         let output = cli.output().expect("redis-cli of the package redis-tools");
-        said(&output).trim().to_owned()
+        output_text(&output).trim().to_owned()
     }
 }
 
 #[test]
-fn redis_refuses_whoever_was_paused() {
+fn redis_fence_rejects_paused_leader() {
     let dir = tempfile::tempdir().expect("a directory");
     let _database = database(dir.path());
     let redis = Redis::start(dir.path()).expect("a server");
     let script = dir.path().join("fence.lua");
     fs::write(&script, fence::REDIS).expect("a file");
     for guarded in [true, false] {
-        let (second, first) = story(dir.path(), |who| {
+        let (second, first) = run_pause_scenario(dir.path(), |leader_id| {
             let cli = format!("redis-cli -e -p {}", redis.port);
-            match guarded {
-                true => format!(
+            if guarded {
+                format!(
                     "{cli} EVAL \"$(cat {})\" 2 '{{billing}}:fence' '{{billing}}:owner' \
-                     $TOKEN SET '{{billing}}:owner' {who}",
+                     $TOKEN SET '{{billing}}:owner' {leader_id}",
                     script.display()
-                ),
-                false => format!("{cli} SET '{{billing}}:owner' {who}"),
+                )
+            } else {
+                format!("{cli} SET '{{billing}}:owner' {leader_id}")
             }
         });
-        assert!(second.status.success(), "{}", said(&second));
+        assert!(second.status.success(), "{}", output_text(&second));
         let owner = redis.cli(&["GET", "{billing}:owner"]);
-        match guarded {
-            true => {
-                assert!(said(&first).contains("FENCED"), "{}", said(&first));
-                assert_eq!(owner, "new");
-            }
-            false => assert_eq!(owner, "old", "nothing was destroyed?"),
+        if guarded {
+            assert!(output_text(&first).contains("FENCED"), "{}", output_text(&first));
+            assert_eq!(owner, "new");
+        } else {
+            assert_eq!(owner, "old", "expected a stale overwrite");
         }
     }
 }
 
 #[test]
-fn the_script_takes_any_command_and_no_nonsense() {
+fn redis_fence_runs_any_command_and_rejects_bad_tokens() {
     let dir = tempfile::tempdir().expect("a directory");
     let redis = Redis::start(dir.path()).expect("a server");
     let eval = |arguments: &[&str]| {
@@ -271,7 +269,7 @@ fn the_script_takes_any_command_and_no_nonsense() {
     };
     assert_eq!(eval(&["41"]), "41");
     assert_eq!(eval(&["41", "INCRBY", "key", "5"]), "5");
-    // Beyond what a number in Lua holds exactly, and longer than all before.
+    // Too large for a Lua number to hold exactly, and with more digits than any earlier token.
     assert_eq!(eval(&["18446744073709551614", "INCR", "key"]), "6");
     let stale = eval(&["18446744073709551613", "INCR", "key"]);
     assert!(stale.contains("FENCED token 18446744073709551613"), "{stale}");
@@ -283,34 +281,35 @@ fn the_script_takes_any_command_and_no_nonsense() {
 }
 
 #[test]
-fn a_gate_in_a_file_refuses_whoever_was_paused() {
+fn file_gate_rejects_paused_leader() {
     let dir = tempfile::tempdir().expect("a directory");
     let _database = database(dir.path());
-    let (mark, data) = (dir.path().join("fence"), dir.path().join("data"));
+    let mark = dir.path().join("fence");
+    let data = dir.path().join("data");
     let gate = env!("CARGO_BIN_EXE_testkit-gate");
     for guarded in [true, false] {
-        let (second, first) = story(dir.path(), |who| {
-            let check = match guarded {
-                true => format!("{gate} {} $TOKEN && ", mark.display()),
-                false => String::new(),
+        let (second, first) = run_pause_scenario(dir.path(), |leader_id| {
+            let check = if guarded {
+                format!("{gate} {} $TOKEN && ", mark.display())
+            } else {
+                String::new()
             };
-            format!("{check} echo {who} > {}", data.display())
+            format!("{check} echo {leader_id} > {}", data.display())
         });
-        assert!(second.status.success(), "{}", said(&second));
+        assert!(second.status.success(), "{}", output_text(&second));
         let owner = fs::read_to_string(&data).expect("data");
-        match guarded {
-            true => {
-                assert!(!first.status.success() && said(&first).contains("stale"), "{first:?}");
-                assert_eq!(owner, "new\n");
-            }
-            false => assert_eq!(owner, "old\n", "nothing was destroyed?"),
+        if guarded {
+            assert!(!first.status.success() && output_text(&first).contains("stale"), "{first:?}");
+            assert_eq!(owner, "new\n");
+        } else {
+            assert_eq!(owner, "old\n", "expected a stale overwrite");
         }
     }
 }
 
-/// A process that dies in the middle of an effect keeps nobody out.
+/// A process that dies while holding the gate does not block others.
 #[test]
-fn the_gate_of_a_dead_process_is_open() {
+fn file_gate_is_released_when_holder_dies() {
     let dir = tempfile::tempdir().expect("a directory");
     let mark = dir.path().join("fence");
     let mut old = Command::new(env!("CARGO_BIN_EXE_testkit-gate"))
@@ -323,10 +322,10 @@ fn the_gate_of_a_dead_process_is_open() {
     io::Read::read_exact(&mut old.stdout.take().expect("an output"), &mut entered).expect("a word");
     assert_eq!(&entered, b"entered\n");
     let gate = fence::FileGate::open(&mark).expect("a gate").patience(TTL / 8);
-    let kept_out = gate.admit(tenure::Token::new(2));
+    let blocked = gate.admit(tenure::Token::new(2));
     old.kill().expect("a process");
     old.wait().expect("an end");
-    let error = kept_out.expect_err("a newer token beside an effect under way");
+    let error = blocked.expect_err("a newer token beside an effect under way");
     assert!(error.to_string().contains("under way"), "{error}");
     gate.admit(tenure::Token::new(2)).expect("nobody is in the way");
 }

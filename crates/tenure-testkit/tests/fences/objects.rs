@@ -1,4 +1,4 @@
-//! The fence of objects, on a server that speaks as S3 does.
+//! The object fence, against an S3-compatible server.
 
 use std::{io, path::Path, sync::Once};
 
@@ -9,12 +9,12 @@ use tenure::{
         object::{Condition, NotWritten, Object, Sealed, Written},
     },
 };
-use tenure_testkit::servers::{Bucket, Objects};
+use tenure_testkit::servers::{Bucket, S3Server};
 
-use crate::{database, said, story, story_of};
+use crate::{database, output_text, run_pause_scenario, run_pause_scenario_raw};
 
-fn bucket(dir: &Path) -> (Objects, Bucket) {
-    let objects = Objects::start(dir).unwrap_or_else(|error| panic!("{error}"));
+fn bucket(dir: &Path) -> (S3Server, Bucket) {
+    let objects = S3Server::start(dir).unwrap_or_else(|error| panic!("{error}"));
     let bucket = objects.bucket("jobs").unwrap_or_else(|error| panic!("{error}"));
     (objects, bucket)
 }
@@ -27,42 +27,44 @@ fn content(bucket: &Bucket) -> String {
 }
 
 #[test]
-fn an_object_refuses_whoever_was_paused() {
+fn object_gate_rejects_paused_leader() {
     let dir = tempfile::tempdir().expect("a directory");
     let _database = database(dir.path());
     let (_objects, bucket) = bucket(dir.path());
-    let (place, object) = (bucket.place(), env!("CARGO_BIN_EXE_testkit-object"));
+    let location = bucket.location();
+    let object = env!("CARGO_BIN_EXE_testkit-object");
     for guarded in [true, false] {
-        let (second, first) = match guarded {
-            // The old leader has read, and checked, and is paused before it writes.
-            true => story_of(dir.path(), |who| format!("exec {object} {place} owner $TOKEN {who}")),
-            false => story(dir.path(), |who| {
-                let (port, length) = (place.split('/').next().unwrap_or_default(), who.len());
+        let (second, first) = if guarded {
+            // The old leader is paused after its read and check, but before its write.
+            run_pause_scenario_raw(dir.path(), |leader_id| {
+                format!("exec {object} {location} owner $TOKEN {leader_id}")
+            })
+        } else {
+            run_pause_scenario(dir.path(), |leader_id| {
+                let port = location.split('/').next().unwrap_or_default();
+                let length = leader_id.len();
                 format!(
                     "bash -c \"exec 3<>/dev/tcp/127.0.0.1/{port}; printf 'PUT /jobs/owner \
                      HTTP/1.1\\r\\nHost: 127.0.0.1\\r\\n{}\\r\\nConnection: close\\r\\n\
-                     Content-Length: {length}\\r\\n\\r\\n{who}' >&3; cat <&3\"",
-                    Bucket::ANYBODY
+                     Content-Length: {length}\\r\\n\\r\\n{leader_id}' >&3; cat <&3\"",
+                    Bucket::DUMMY_AUTH_HEADER
                 )
-            }),
+            })
         };
-        assert!(second.status.success(), "{}", said(&second));
-        match guarded {
-            true => {
-                assert!(!first.status.success() && said(&first).contains("stale"), "{first:?}");
-                assert_eq!(content(&bucket), "new");
-            }
-            false => {
-                assert!(first.status.success(), "{}", said(&first));
-                assert_eq!(content(&bucket), "old", "nothing was destroyed?");
-            }
+        assert!(second.status.success(), "{}", output_text(&second));
+        if guarded {
+            assert!(!first.status.success() && output_text(&first).contains("stale"), "{first:?}");
+            assert_eq!(content(&bucket), "new");
+        } else {
+            assert!(first.status.success(), "{}", output_text(&first));
+            assert_eq!(content(&bucket), "old", "expected a stale overwrite");
         }
     }
 }
 
-/// The server is what the fence relies on: it compares and writes in one step.
+/// The fence relies on the server's atomic compare-and-swap.
 #[tokio::test]
-async fn what_the_fence_asks_of_a_store_is_what_the_store_does() {
+async fn store_supports_conditional_writes() {
     let dir = tempfile::tempdir().expect("a directory");
     let (_objects, bucket) = bucket(dir.path());
     let write = async |body: &[u8], condition: Condition| {
@@ -79,14 +81,15 @@ async fn what_the_fence_asks_of_a_store_is_what_the_store_does() {
 }
 
 #[tokio::test]
-async fn a_claim_shuts_out_who_has_read_before_it() {
+async fn claim_fences_out_older_token() {
     let dir = tempfile::tempdir().expect("a directory");
     let (_objects, bucket) = bucket(dir.path());
     let gate = ObjectGate::new(bucket.clone());
-    let (old, new) = (Token::new(41), Token::new(42));
+    let old = Token::new(41);
+    let new = Token::new(42);
     gate.put("manifest", old, b"one").await.expect("a write of the leader");
     assert_eq!(gate.claim("manifest", new).await.expect("a claim"), b"one");
-    // Nothing but the token has changed, and the former leader is refused.
+    // Only the token has changed, yet the former leader is rejected.
     for refused in
         [gate.put("manifest", old, b"late").await, gate.claim("manifest", old).await.map(drop)]
     {
@@ -97,10 +100,10 @@ async fn a_claim_shuts_out_who_has_read_before_it() {
     assert!(matches!(foreign, Err(NotWritten::Foreign(_))), "{foreign:?}");
 }
 
-/// A store in which another writer of the same leader is faster once.
-struct Beaten(Bucket, Once);
+/// A store in which another writer with the same token wins the race once.
+struct RacingBucket(Bucket, Once);
 
-impl ObjectStore for Beaten {
+impl ObjectStore for RacingBucket {
     type Error = io::Error;
 
     async fn read(&self, key: &str) -> io::Result<Option<Object>> {
@@ -117,35 +120,35 @@ impl ObjectStore for Beaten {
 }
 
 #[tokio::test]
-async fn changes_of_one_leader_do_not_get_lost() {
+async fn concurrent_updates_of_one_leader_are_not_lost() {
     let dir = tempfile::tempdir().expect("a directory");
     let (_objects, bucket) = bucket(dir.path());
-    let gate = ObjectGate::new(Beaten(bucket, Once::new()));
+    let gate = ObjectGate::new(RacingBucket(bucket, Once::new()));
     for expected in [&b"++"[..], b"+++"] {
-        let more = |content: &[u8]| [content, b"+"].concat();
-        let changed = gate.update("owner", Token::new(1), more).await.expect("a change");
+        let append = |content: &[u8]| [content, b"+"].concat();
+        let changed = gate.update("owner", Token::new(1), append).await.expect("a change");
         assert_eq!(changed, expected);
     }
 }
 
-/// What `docs/fencing.md` gives to users of Python, as it stands there, beside the library.
+/// Runs the Python snippet from `docs/fencing.md`, unmodified, together with the library's gate.
 #[tokio::test]
-async fn the_guard_in_the_documentation_and_the_librarys_are_one() {
+async fn documented_python_guard_interoperates_with_library() {
     let dir = tempfile::tempdir().expect("a directory");
     let (_objects, bucket) = bucket(dir.path());
     let page = include_str!("../../../../docs/fencing.md");
     let block = page.split("```python\n").nth(1).and_then(|rest| rest.split("```").next());
     let guard = block.expect("a block of Python");
     let run = |token: u64, edit: &str| {
-        let place = bucket.place();
-        let port = place.split('/').next().unwrap_or_default();
+        let location = bucket.location();
+        let port = location.split('/').next().unwrap_or_default();
         let script = format!(
             "{guard}\nimport boto3\ns3 = boto3.client('s3', \
              endpoint_url='http://127.0.0.1:{port}', region_name='us-east-1', \
              aws_access_key_id='a', aws_secret_access_key='b')\n\
              print(fenced_update(s3, 'jobs', 'owner', {token}, lambda content: {edit}))\n"
         );
-        said(&tenure_testkit::servers::python(&script).expect("python3"))
+        output_text(&tenure_testkit::servers::python(&script).expect("python3"))
     };
     assert_eq!(run(1, "b'one'"), "b'one'\n");
     let gate = ObjectGate::new(bucket.clone());

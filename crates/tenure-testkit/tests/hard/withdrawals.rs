@@ -1,4 +1,5 @@
-//! Who withdraws is out of it: with what it has won unheard, and without its later tenures.
+//! A withdrawal releases a grant that the candidate never learned of, but does not end its later
+//! tenures.
 
 use std::sync::Arc;
 
@@ -8,22 +9,22 @@ use tenure_core::{
     timing::Ttl,
 };
 use tenure_testkit::{
-    PATIENCE,
+    TEST_TIMEOUT,
     proxy::Proxy,
     servers::{Etcd, ZooKeeper},
-    stall::steadily_async,
+    stall::retry_on_stall_async,
 };
 
 use super::{TTL, postgres, redis};
 
-/// A process alone with its store: nobody behind it asks again, or renews.
+/// Drives a backend directly, with no background retries or renewals.
 struct Contender {
     backend: Arc<dyn Backend>,
     bid: Bid,
 }
 
 impl Contender {
-    async fn at(url: &str, process: u32) -> Self {
+    async fn connect_to(url: &str, process: u32) -> Self {
         let process = Incarnation::from_random(process.into());
         let ttl = Ttl::new(TTL).expect("a ttl");
         let connect = Connect { url: url.into(), process, ttl, timeout: TTL, only_looks: false };
@@ -45,60 +46,61 @@ impl Contender {
         Self { backend, bid }
     }
 
-    async fn is_elected(&self) -> Hold {
+    async fn acquire_until_elected(&self) -> Hold {
         let elected = async {
             loop {
-                let stands = self.backend.acquire(self.bid.clone()).await.ok();
+                let holding = self.backend.acquire(self.bid.clone()).await.ok();
                 let Bid { session, election, ttl, .. } = self.bid.clone();
-                if let Some(token) = stands.and_then(|stands| stands.token_of(session)) {
+                if let Some(token) = holding.and_then(|holding| holding.token_of(session)) {
                     return Hold { session, election, token, ttl };
                 }
                 tokio::time::sleep(TTL / 64).await;
             }
         };
-        tokio::time::timeout(PATIENCE, elected).await.expect("the election stays vacant")
+        tokio::time::timeout(TEST_TIMEOUT, elected).await.expect("the election stays vacant")
     }
 
-    /// Asks until there is an answer.
-    async fn withdraws(&self) {
-        let answered = async {
+    /// Retries the withdrawal until it is acknowledged.
+    async fn withdraw(&self) {
+        let acknowledged = async {
             let Bid { session, election, .. } = &self.bid;
             while self.backend.withdraw(*session, election.clone()).await.is_err() {
                 tokio::time::sleep(TTL / 64).await;
             }
         };
-        tokio::time::timeout(PATIENCE, answered).await.expect("an answer");
+        tokio::time::timeout(TEST_TIMEOUT, acknowledged).await.expect("an answer");
     }
 }
 
-/// A bid whose answer was lost had won, and nobody else led until that lease was over.
-async fn takes_back_what_was_won(url: &str) {
-    steadily_async(TTL, |attempt| {
+/// Regression: a bid won but its response was lost, and nobody else could lead until that lease
+/// expired.
+async fn check_withdrawal_releases_grant(url: &str) {
+    retry_on_stall_async(TTL, |attempt| {
         let url = url.to_owned();
         async move {
-            let contender = Contender::at(&url, attempt).await;
-            contender.is_elected().await;
-            contender.withdraws().await;
-            let stands = contender.backend.look(vec![contender.bid.election.clone()]).await;
-            assert_eq!(stands.expect("an answer")[0].holder, None, "{url}");
+            let contender = Contender::connect_to(&url, attempt).await;
+            contender.acquire_until_elected().await;
+            contender.withdraw().await;
+            let holding = contender.backend.look(vec![contender.bid.election.clone()]).await;
+            assert_eq!(holding.expect("an answer")[0].holder, None, "{url}");
         }
     })
     .await;
 }
 
-/// A withdrawal without an answer is asked for again; then its session may contend anew. The first one
-/// arrived after that, and ended the new tenure: two led until the next renewal.
-async fn ends_no_later_tenure(url: &str, port: u16) {
-    steadily_async(TTL, |attempt| {
+/// Regression: an unacknowledged withdrawal was retried, and the session then won again. The
+/// delayed first withdrawal ended the new tenure, so there were two leaders until the next renewal.
+async fn check_late_withdrawal_spares_later_tenure(url: &str, port: u16) {
+    retry_on_stall_async(TTL, |attempt| {
         let url = url.to_owned();
         async move {
-            let line = Proxy::before(port).expect("a proxy");
-            let contender = Contender::at(&line.url(&url, port), 100 + attempt).await;
-            contender.is_elected().await;
-            line.hold_back();
-            contender.withdraws().await;
-            let hold = contender.is_elected().await;
-            line.let_go();
+            let proxy = Proxy::start(port).expect("a proxy");
+            let contender = Contender::connect_to(&proxy.url(&url, port), 100 + attempt).await;
+            contender.acquire_until_elected().await;
+            proxy.hold_requests();
+            contender.withdraw().await;
+            let hold = contender.acquire_until_elected().await;
+            proxy.release_held();
             for _ in 0..8 {
                 tokio::time::sleep(TTL / 8).await;
                 let lapsed = contender.backend.renew(hold.session, vec![hold.clone()]).await;
@@ -110,33 +112,35 @@ async fn ends_no_later_tenure(url: &str, port: u16) {
 }
 
 #[tokio::test]
-async fn a_withdrawal_at_redis() {
+async fn withdrawal_with_redis() {
     let dir = tempfile::tempdir().expect("a directory");
     let redis = redis(dir.path());
-    takes_back_what_was_won(&redis.url_for(TTL)).await;
-    ends_no_later_tenure(&redis.url_for(TTL), redis.port()).await;
+    check_withdrawal_releases_grant(&redis.url_for(TTL)).await;
+    check_late_withdrawal_spares_later_tenure(&redis.url_for(TTL), redis.port()).await;
 }
 
 #[tokio::test]
-async fn a_withdrawal_at_postgres() {
+async fn withdrawal_with_postgres() {
     let postgres = postgres();
-    takes_back_what_was_won(&postgres.url()).await;
-    // Words to a client that has gone would end its connection before the late request arrives.
+    check_withdrawal_releases_grant(&postgres.url()).await;
+    // A notification to the departed client would close its connection before the late request
+    // arrives.
     let url = format!("{}&listen=no", postgres.url());
-    ends_no_later_tenure(&url, postgres.port()).await;
+    check_late_withdrawal_spares_later_tenure(&url, postgres.port()).await;
 }
 
-/// Each candidacy has a key of its own there, and a node at ZooKeeper.
+/// No late-withdrawal check here: each candidacy has its own key in etcd, and its own znode in
+/// ZooKeeper.
 #[tokio::test]
-async fn a_withdrawal_at_etcd() {
+async fn withdrawal_with_etcd() {
     let dir = tempfile::tempdir().expect("a directory");
     let etcd = Etcd::start(dir.path(), 1).expect("etcd");
-    takes_back_what_was_won(&etcd.url()).await;
+    check_withdrawal_releases_grant(&etcd.url()).await;
 }
 
 #[tokio::test]
-async fn a_withdrawal_at_zookeeper() {
+async fn withdrawal_with_zookeeper() {
     let dir = tempfile::tempdir().expect("a directory");
     let zookeeper = ZooKeeper::start(dir.path(), 1).expect("ZooKeeper");
-    takes_back_what_was_won(&zookeeper.url()).await;
+    check_withdrawal_releases_grant(&zookeeper.url()).await;
 }

@@ -1,6 +1,6 @@
-//! Our candidates and those of client-go on one Lease.
+//! Tenure and client-go candidates contending for one Lease.
 //!
-//! What takes minutes runs by name, and prints its figures:
+//! The tests that take minutes are run by name, and print their measurements:
 //! `cargo test -p tenure-testkit --test kubernetes -- --ignored --nocapture NAME`.
 
 use std::{
@@ -14,157 +14,163 @@ use rustix::process::Signal;
 use serde_json::json;
 use tenure::Elector;
 use tenure_testkit::{
-    PATIENCE, assert_safe,
+    TEST_TIMEOUT, assert_safe,
     candidate::{Candidate, monotonic_nanos},
     proxy::Proxy,
     servers::{Kubernetes, others},
-    stall::steadily,
+    stall::retry_on_stall,
 };
 
-use crate::{TTL, leads_on, program};
+use crate::{TTL, assert_keeps_leading, program};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
+enum Fault {
     Released,
     Killed,
     CutOff,
     Paused,
 }
 
-/// A candidate with a line of its own, and what will happen to it once it leads.
-struct Member {
+/// A candidate with its own proxy, and the fault to inject once it leads.
+struct Participant {
     candidate: Candidate,
-    line: Proxy,
+    proxy: Proxy,
     is_ours: bool,
-    fate: Fate,
+    fault: Fault,
 }
 
-struct Field<'a> {
+struct MixedElection<'a> {
     server: &'a Kubernetes,
     client_go: &'a Path,
     lease: &'a str,
-    /// Ours. client-go gets what our Leases state.
+    /// Tenure's ttl. client-go is given the duration that Tenure writes into its Leases.
     ttl: Duration,
 }
 
-impl Field<'_> {
-    fn join(&self, is_ours: bool, fate: Fate) -> Member {
-        let line = Proxy::before(self.server.port()).unwrap();
+impl MixedElection<'_> {
+    fn join(&self, is_ours: bool, fault: Fault) -> Participant {
+        let proxy = Proxy::start(self.server.port()).unwrap();
         let id = format!("{}-{}", if is_ours { "tenure" } else { "go" }, monotonic_nanos());
         let (program, url, ttl) = if is_ours {
             let user = json!({"token": Kubernetes::ADMIN});
-            (program(), self.server.url_of(&id, line.port(), &user).unwrap(), self.ttl)
+            (program(), self.server.write_kubeconfig(&id, proxy.port(), &user).unwrap(), self.ttl)
         } else {
-            let url = format!("{}@127.0.0.1:{}/default", Kubernetes::ADMIN, line.port());
+            let url = format!("{}@127.0.0.1:{}/default", Kubernetes::ADMIN, proxy.port());
             (self.client_go, url, self.ttl + SECOND)
         };
-        let more: &[&str] = if is_ours || fate != Fate::Released { &["lease-only"] } else { &[] };
-        let candidate = Candidate::start_with(program, &url, self.lease, &id, ttl, more).unwrap();
-        candidate.says("campaigning");
-        Member { candidate, line, is_ours, fate }
+        let extra_args: &[&str] =
+            if is_ours || fault != Fault::Released { &["lease-only"] } else { &[] };
+        let candidate =
+            Candidate::start_with(program, &url, self.lease, &id, ttl, extra_args).unwrap();
+        candidate.wait_for("campaigning");
+        Participant { candidate, proxy, is_ours, fault }
     }
 
-    /// Two of each kind contend; whoever leads meets its fate and is replaced, until `enough`.
-    /// Ours hear of a release first, and wait longer for a silent client-go. So the kinds take turns
-    /// at coming late.
-    fn mix(&self, enough: impl Fn(usize) -> bool) {
+    /// Runs two candidates of each kind until `is_done`. Each leader gets its fault and is
+    /// replaced. Tenure sees a release sooner, and waits longer for an unresponsive client-go, so
+    /// the two kinds are delayed in alternate rounds.
+    fn run_mixed(&self, is_done: impl Fn(usize) -> bool) {
         let mut joined = [0, 0];
         let mut join = |is_ours: bool| {
-            // A paused client-go acts on when it wakes, beside its own kind as well.
-            let fates = &[Fate::CutOff, Fate::Released, Fate::Killed, Fate::Paused]
+            // Never pause client-go: it keeps acting after it resumes, even among its own kind.
+            let faults = &[Fault::CutOff, Fault::Released, Fault::Killed, Fault::Paused]
                 [..3 + usize::from(is_ours)];
             joined[usize::from(is_ours)] += 1;
-            self.join(is_ours, fates[joined[usize::from(is_ours)] % fates.len()])
+            self.join(is_ours, faults[joined[usize::from(is_ours)] % faults.len()])
         };
         let mut members = Vec::from([true, true, false, false].map(&mut join));
-        let (mut last, mut token) = (None::<(Member, u64)>, 0);
-        let (mut counts, mut shortest) = (BTreeMap::new(), Duration::MAX);
-        for round in (0..).take_while(|round| !enough(*round)) {
-            let (at, elected) = first_elected(&members);
+        let mut last = None::<(Participant, u64)>;
+        let mut token = 0;
+        let mut counts = BTreeMap::new();
+        let mut min_gap = Duration::MAX;
+        for round in (0..).take_while(|round| !is_done(*round)) {
+            let (index, elected) = first_elected(&members);
             members.iter().for_each(|member| _ = member.candidate.signal(Signal::CONT));
-            let mut leader = members.swap_remove(at);
-            if let Some((before, mut acted)) = last.take() {
-                if matches!(before.fate, Fate::CutOff | Fate::Paused) {
-                    before.candidate.signal(Signal::CONT);
-                    acted = before.candidate.says("lost").acted_ns;
+            let mut leader = members.swap_remove(index);
+            if let Some((previous, mut acted)) = last.take() {
+                if matches!(previous.fault, Fault::CutOff | Fault::Paused) {
+                    previous.candidate.signal(Signal::CONT);
+                    acted = previous.candidate.wait_for("lost").acted_ns;
                 }
-                let (one, next) = (before.candidate.id(), leader.candidate.id());
+                let previous_id = previous.candidate.id();
+                let next = leader.candidate.id();
                 assert!(
                     acted < elected.mono_ns,
-                    "{one}, {:?}, acted at {acted}; {next}: {elected:?}",
-                    before.fate
+                    "{previous_id}, {:?}, acted at {acted}; {next}: {elected:?}",
+                    previous.fault
                 );
-                shortest = shortest.min(Duration::from_nanos(elected.mono_ns - acted));
-                *counts.entry((before.is_ours, before.fate, leader.is_ours)).or_insert(0) += 1;
+                min_gap = min_gap.min(Duration::from_nanos(elected.mono_ns - acted));
+                *counts.entry((previous.is_ours, previous.fault, leader.is_ours)).or_insert(0) += 1;
             }
             if leader.is_ours {
                 assert_safe!(elected.token > token, "{elected:?} after {token}");
                 token = elected.token;
             }
             members.push(join(leader.is_ours));
-            // At all moments of a second: client-go sees no more than that of a renewal's time.
+            // Vary the sub-second phase, because client-go compares renewal times in whole seconds.
             std::thread::sleep(Duration::from_millis(300 + (round as u64 * 370) % 1_500));
-            let early = members.iter().find_map(|member| member.candidate.has_said());
+            let early = members.iter().find_map(|member| member.candidate.try_next());
             assert_eq!(early, None, "beside {}", leader.candidate.id());
             let late = members.iter().filter(|member| member.is_ours == (round % 2 == 0));
             late.for_each(|member| _ = member.candidate.signal(Signal::STOP));
-            let acted = leader.meet_fate();
+            let acted = leader.inject_fault();
             last = Some((leader, acted));
         }
-        println!("(is ours, its fate, the next is ours): {counts:?}");
-        println!("{} successions, the shortest gap {shortest:?}", counts.values().sum::<u32>());
+        println!("(is ours, its fault, the next is ours): {counts:?}");
+        println!("{} successions, the shortest gap {min_gap:?}", counts.values().sum::<u32>());
         for (from, to) in [(true, false), (false, true)] {
             assert!(counts.keys().any(|key| (key.0, key.2) == (from, to)), "{counts:?}");
         }
     }
 }
 
-impl Member {
-    /// Gives the moment until which it has acted, unless it has yet to say so.
-    fn meet_fate(&mut self) -> u64 {
-        match self.fate {
-            Fate::Released if self.is_ours => self.candidate.signal(Signal::TERM),
-            Fate::Released => {
+impl Participant {
+    /// Injects the fault. Returns when the leader last acted, unless it has yet to report that.
+    fn inject_fault(&mut self) -> u64 {
+        match self.fault {
+            Fault::Released if self.is_ours => self.candidate.signal(Signal::TERM),
+            Fault::Released => {
                 self.candidate.signal(Signal::TERM);
-                self.candidate.says("lost").acted_ns
+                self.candidate.wait_for("lost").acted_ns
             }
-            Fate::Killed => self.candidate.kill(),
-            Fate::Paused => self.candidate.signal(Signal::STOP),
-            Fate::CutOff => {
-                self.line.silence();
+            Fault::Killed => self.candidate.kill(),
+            Fault::Paused => self.candidate.signal(Signal::STOP),
+            Fault::CutOff => {
+                self.proxy.blackhole();
                 0
             }
         }
     }
 }
 
-fn first_elected(members: &[Member]) -> (usize, tenure_testkit::candidate::Line) {
-    let begun = Instant::now();
+fn first_elected(members: &[Participant]) -> (usize, tenure_testkit::candidate::CandidateEvent) {
+    let started = Instant::now();
     loop {
-        for (at, member) in members.iter().enumerate() {
-            if let Some(line) = member.candidate.says_within("elected", SECOND / 100) {
-                return (at, line);
+        for (index, member) in members.iter().enumerate() {
+            if let Some(event) = member.candidate.wait_for_within("elected", SECOND / 100) {
+                return (index, event);
             }
         }
-        assert!(begun.elapsed() < PATIENCE, "nobody leads");
+        assert!(started.elapsed() < TEST_TIMEOUT, "nobody leads");
     }
 }
 
 #[test]
 fn a_lease_is_shared_with_client_go() {
-    let (server, client_go) = (&Kubernetes::start().unwrap(), &others::client_go().unwrap());
-    steadily(TTL, |attempt| {
-        Field { server, client_go, lease: &format!("mixed-{attempt}"), ttl: TTL }
-            .mix(|round| round > 9);
+    let server = &Kubernetes::start().unwrap();
+    let client_go = &others::client_go().unwrap();
+    retry_on_stall(TTL, |attempt| {
+        MixedElection { server, client_go, lease: &format!("mixed-{attempt}"), ttl: TTL }
+            .run_mixed(|round| round > 9);
     });
-    steadily(TTL, |attempt| {
+    retry_on_stall(TTL, |attempt| {
         let lease = &format!("release-{attempt}");
-        a_hanging_release_is_waited_for(&Field { server, client_go, lease, ttl: TTL });
+        waits_for_hanging_release(&MixedElection { server, client_go, lease, ttl: TTL });
     });
-    steadily(TTL, |attempt| {
-        a_longer_ttl_stands_back(&Field {
+    retry_on_stall(TTL, |attempt| {
+        longer_ttl_does_not_contend(&MixedElection {
             server,
             client_go,
             lease: &format!("long-{attempt}"),
@@ -173,44 +179,49 @@ fn a_lease_is_shared_with_client_go() {
     });
 }
 
-/// Regression: with `ReleaseOnCancel`, a client-go that is cut off works on while its release hangs,
-/// and Tenure led beside it.
-fn a_hanging_release_is_waited_for(field: &Field<'_>) {
-    let releases = field.join(false, Fate::Released);
-    releases.candidate.says("elected");
-    let waiter = field.join(true, Fate::Released);
-    leads_on(field.server, field.lease, &releases.candidate);
-    releases.line.silence();
-    let elected = waiter.candidate.says("elected");
-    let lost = releases.candidate.says("lost");
+/// Regression: with `ReleaseOnCancel`, a partitioned client-go keeps working while its release
+/// hangs, and Tenure led at the same time.
+fn waits_for_hanging_release(election: &MixedElection<'_>) {
+    let releaser = election.join(false, Fault::Released);
+    releaser.candidate.wait_for("elected");
+    let waiter = election.join(true, Fault::Released);
+    assert_keeps_leading(election.server, election.lease, &releaser.candidate);
+    releaser.proxy.blackhole();
+    let elected = waiter.candidate.wait_for("elected");
+    let lost = releaser.candidate.wait_for("lost");
     // Not a safety assertion: client-go does not check its clock, so a stall can make it late.
     assert!(lost.acted_ns < elected.mono_ns, "{lost:?} after {elected:?}");
 }
 
-/// Our candidate states more than client-go was told, which an old one would not wait for.
+/// Tenure's lease is longer than client-go's configured one, which an old client-go would not wait
+/// for.
 #[tokio::main(flavor = "current_thread")]
-async fn a_longer_ttl_stands_back(field: &Field<'_>) {
-    let mut first = field.join(false, Fate::Released);
-    first.candidate.says("elected");
-    let elector = Elector::builder().ttl(field.ttl * 3).connect(&field.server.url()).await.unwrap();
-    let seen = elector.election(field.lease).leader().await.unwrap();
+async fn longer_ttl_does_not_contend(election: &MixedElection<'_>) {
+    let mut first = election.join(false, Fault::Released);
+    first.candidate.wait_for("elected");
+    let elector =
+        Elector::builder().ttl(election.ttl * 3).connect(&election.server.url()).await.unwrap();
+    let seen = elector.election(election.lease).leader().await.unwrap();
     assert_eq!(seen.view.leader().map(|leader| leader.id.as_str()), Some(first.candidate.id()));
-    let mut campaign = elector.campaign(field.lease, "long").start().unwrap();
-    let why = tokio::time::timeout(PATIENCE, elector.refusals().next()).await.unwrap().unwrap();
-    assert!(why.contains("before 1.27") && why.contains("at most 3 s"), "{why}");
-    let mut second = field.join(false, Fate::Released);
-    first.meet_fate();
-    second.candidate.says("elected");
-    second.meet_fate();
-    assert!(tokio::time::timeout(PATIENCE, campaign.elected()).await.unwrap().is_ok());
+    let mut campaign = elector.campaign(election.lease, "long").start().unwrap();
+    let reason =
+        tokio::time::timeout(TEST_TIMEOUT, elector.refusals().next()).await.unwrap().unwrap();
+    assert!(reason.contains("before 1.27") && reason.contains("at most 3 s"), "{reason}");
+    let mut second = election.join(false, Fault::Released);
+    first.inject_fault();
+    second.candidate.wait_for("elected");
+    second.inject_fault();
+    assert!(tokio::time::timeout(TEST_TIMEOUT, campaign.elected()).await.unwrap().is_ok());
 }
 
 #[test]
 #[ignore = "takes minutes"]
 fn ten_minutes_beside_client_go() {
-    let (server, client_go) = (&Kubernetes::start().unwrap(), &others::client_go().unwrap());
-    let begun = Instant::now();
-    Field { server, client_go, lease: "mixed", ttl: TTL }.mix(|_| begun.elapsed() > SECOND * 600);
+    let server = &Kubernetes::start().unwrap();
+    let client_go = &others::client_go().unwrap();
+    let started = Instant::now();
+    MixedElection { server, client_go, lease: "mixed", ttl: TTL }
+        .run_mixed(|_| started.elapsed() > SECOND * 600);
 }
 
 #[test]
@@ -230,36 +241,39 @@ fn beside_client_go_before_1_27() {
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/client-go"));
     assert!(go.status().unwrap().success());
     let server = &Kubernetes::start().unwrap();
-    Field { server, client_go, lease: "mixed", ttl: TTL }.mix(|round| round > 40);
-    a_longer_ttl_stands_back(&Field { server, client_go, lease: "long", ttl: TTL });
+    MixedElection { server, client_go, lease: "mixed", ttl: TTL }.run_mixed(|round| round > 40);
+    longer_ttl_does_not_contend(&MixedElection { server, client_go, lease: "long", ttl: TTL });
 }
 
-/// A leader and one waiter of the same kind, each kind with its defaults, all at the same time.
+/// Measures a leader and a waiter of the same kind, with that kind's defaults. All combinations run
+/// in parallel.
 #[test]
 #[ignore = "takes minutes"]
 fn failover_beside_client_go() {
-    let (server, client_go) = (&Kubernetes::start().unwrap(), &others::client_go().unwrap());
-    let measure = |is_ours: bool, fate: Fate| {
-        let lease = &format!("{is_ours}-{fate:?}").to_lowercase();
-        let field = Field { server, client_go, lease, ttl: SECOND * 14 };
-        let mut leader = field.join(is_ours, fate);
-        leader.candidate.says("elected");
+    let server = &Kubernetes::start().unwrap();
+    let client_go = &others::client_go().unwrap();
+    let measure = |is_ours: bool, fault: Fault| {
+        let lease = &format!("{is_ours}-{fault:?}").to_lowercase();
+        let election = MixedElection { server, client_go, lease, ttl: SECOND * 14 };
+        let mut leader = election.join(is_ours, fault);
+        leader.candidate.wait_for("elected");
         let mut gaps = Vec::from_iter((0..11).map(|round| {
-            let next = field.join(is_ours, fate);
+            let next = election.join(is_ours, fault);
             std::thread::sleep(SECOND * 2 + SECOND * round * 2 / 11);
-            let ended = leader.meet_fate();
-            let gap = next.candidate.says("elected").mono_ns - ended;
+            let ended = leader.inject_fault();
+            let gap = next.candidate.wait_for("elected").mono_ns - ended;
             leader = next;
             Duration::from_nanos(gap)
         }));
         gaps.sort();
-        println!("ours: {is_ours}, {fate:?}: {:?}, median {:?}, {:?}", gaps[0], gaps[5], gaps[10]);
+        println!("ours: {is_ours}, {fault:?}: {:?}, median {:?}, {:?}", gaps[0], gaps[5], gaps[10]);
     };
     std::thread::scope(|scope| {
-        for (is_ours, fate) in
-            [true, false].into_iter().flat_map(|it| [(it, Fate::Released), (it, Fate::Killed)])
+        for (is_ours, fault) in [true, false]
+            .into_iter()
+            .flat_map(|uses_tenure| [(uses_tenure, Fault::Released), (uses_tenure, Fault::Killed)])
         {
-            scope.spawn(move || measure(is_ours, fate));
+            scope.spawn(move || measure(is_ours, fault));
         }
     });
 }

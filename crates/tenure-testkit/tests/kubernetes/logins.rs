@@ -1,4 +1,4 @@
-//! The ways to log in, and credentials that run out under a leader.
+//! Authentication methods, and credentials that expire while a leader uses them.
 
 use std::{fs, os::unix::fs::PermissionsExt, process::Command, time::Duration};
 
@@ -6,17 +6,18 @@ use serde_json::{Value, json};
 use tenure::Elector;
 use tenure_testkit::servers::Kubernetes;
 
-use crate::{candidate, leads_on, until};
+use crate::{assert_keeps_leading, candidate, wait_until};
 
-fn shell(server: &Kubernetes, line: &str) -> String {
-    let output = Command::new("sh").args(["-ec", line]).current_dir(server.dir()).output().unwrap();
+fn shell(server: &Kubernetes, script: &str) -> String {
+    let output =
+        Command::new("sh").args(["-ec", script]).current_dir(server.dir()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn plugin(server: &Kubernetes, name: &str, line: &str) -> Value {
+fn plugin(server: &Kubernetes, name: &str, script: &str) -> Value {
     let path = server.dir().join(name);
-    fs::write(&path, format!("#!/bin/sh -e\ncd \"${{0%/*}}\"\n{line}\n")).unwrap();
+    fs::write(&path, format!("#!/bin/sh -e\ncd \"${{0%/*}}\"\n{script}\n")).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     json!({"exec": {
         "apiVersion": "client.authentication.k8s.io/v1",
@@ -27,12 +28,12 @@ fn plugin(server: &Kubernetes, name: &str, line: &str) -> Value {
     }})
 }
 
-/// Whether this user can list Leases, or why not.
+/// Lists Leases as this user. Returns the error message on failure.
 #[tokio::main(flavor = "current_thread")]
-async fn tried(server: &Kubernetes, cluster: &Value, user: &Value) -> Result<(), String> {
+async fn try_list(server: &Kubernetes, cluster: &Value, user: &Value) -> Result<(), String> {
     let mut cluster = cluster.clone();
     cluster["server"] = json!(format!("https://127.0.0.1:{}", server.port()));
-    let url = server.url_at("tried", &cluster, user).unwrap();
+    let url = server.write_kubeconfig_with_cluster("tried", &cluster, user).unwrap();
     let elector = Elector::connect(&url).await.map_err(|error| error.to_string())?;
     elector.elections("").await.map(drop).map_err(|error| error.to_string())
 }
@@ -40,12 +41,12 @@ async fn tried(server: &Kubernetes, cluster: &Value, user: &Value) -> Result<(),
 #[test]
 fn logins_at_an_api_server() {
     let server = Kubernetes::start().unwrap();
-    every_form_logs_in_or_says_why_not(&server);
+    each_auth_method_succeeds_or_explains_failure(&server);
     a_leader_outlives_its_token(&server);
 }
 
-fn every_form_logs_in_or_says_why_not(server: &Kubernetes) {
-    // As the manual of Kubernetes makes one.
+fn each_auth_method_succeeds_or_explains_failure(server: &Kubernetes) {
+    // Create a client certificate as the Kubernetes documentation does.
     shell(
         server,
         "openssl req -newkey rsa:2048 -nodes -keyout me.key -subj /O=system:masters/CN=me |
@@ -60,10 +61,8 @@ fn every_form_logs_in_or_says_why_not(server: &Kubernetes) {
     fs::write(server.dir().join("saved"), format!("\u{feff}{}\r\n", Kubernetes::ADMIN)).unwrap();
     let checks =
         r#"[ "$1 $GREETING" = "one two hello" ]; echo "$KUBERNETES_EXEC_INFO" | grep -q 127.0.0.1"#;
-    let (trusted, admin) = (
-        json!({"certificate-authority": "certs/apiserver.crt"}),
-        json!({"token": Kubernetes::ADMIN}),
-    );
+    let trusted = json!({"certificate-authority": "certs/apiserver.crt"});
+    let admin = json!({"token": Kubernetes::ADMIN});
     for (cluster, user) in [
         (&trusted, json!({"client-certificate": "me.crt", "client-key": "me.key"})),
         (
@@ -78,10 +77,10 @@ fn every_form_logs_in_or_says_why_not(server: &Kubernetes) {
         (&json!({"insecure-skip-tls-verify": true}), json!({"tokenFile": "saved"})),
         (&trusted, plugin(server, "certificate", &format!("{checks}; cat printed"))),
     ] {
-        assert_eq!(tried(server, cluster, &user), Ok(()), "{user}");
+        assert_eq!(try_list(server, cluster, &user), Ok(()), "{user}");
     }
     let missing = json!({"exec": {"apiVersion": "v1", "command": "no-such-plugin", "installHint": "ask Ann"}});
-    for (cluster, user, told) in [
+    for (cluster, user, expected) in [
         (&json!({"certificate-authority": "issuer.crt"}), &admin, "mend certificate-authority"),
         (
             &json!({"certificate-authority": "certs/apiserver.crt", "tls-server-name": "x"}),
@@ -95,8 +94,8 @@ fn every_form_logs_in_or_says_why_not(server: &Kubernetes) {
         (&trusted, &plugin(server, "babbles", "echo secret-of-plugin"), "printed no credentials"),
         (&trusted, &missing, "ask Ann"),
     ] {
-        let why = tried(server, cluster, user).unwrap_err();
-        assert!(why.contains(told) && !why.contains("secret-"), "{user}: {why}");
+        let error = try_list(server, cluster, user).unwrap_err();
+        assert!(error.contains(expected) && !error.contains("secret-"), "{user}: {error}");
     }
 }
 
@@ -121,19 +120,19 @@ fn a_leader_outlives_its_token(server: &Kubernetes) {
         ("expiring", plugin(server, "ending", &format!("{ends}; {prints}"))),
     ];
     let leaders = users.map(|(name, user)| {
-        let url = server.url_of(name, server.port(), &user).unwrap();
+        let url = server.write_kubeconfig(name, server.port(), &user).unwrap();
         let leader = candidate(&url, name, "leader", Duration::from_secs(8));
-        leader.says("elected");
+        leader.wait_for("elected");
         (name, leader)
     });
-    until("a call before the token is rejected", || {
+    wait_until("a call before the token is rejected", || {
         fs::read(server.dir().join("calls")).unwrap().len() > 1
     });
     rotate("new");
     server.kubectl("delete serviceaccount old", "").unwrap();
-    until("the old token is rejected", || {
-        let said = server.curl(&old, "/api").output().unwrap().stdout;
-        String::from_utf8_lossy(&said).contains("Unauthorized")
+    wait_until("the old token is rejected", || {
+        let response = server.curl(&old, "/api").output().unwrap().stdout;
+        String::from_utf8_lossy(&response).contains("Unauthorized")
     });
-    leaders.iter().for_each(|(name, leader)| leads_on(server, name, leader));
+    leaders.iter().for_each(|(name, leader)| assert_keeps_leading(server, name, leader));
 }

@@ -1,11 +1,11 @@
-//! Leases on a real API server. Its start takes seconds of a processor, so each test has one and
-//! goes through several scenarios.
-// Helpers of tests may fail and print like tests.
+//! Leases on a real API server. Starting one costs seconds of CPU time, so each test starts one and
+//! runs several scenarios on it.
+// Test helpers may unwrap and print, like the tests themselves.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 mod client_go;
+mod external_edits;
 mod logins;
-mod meddling;
 mod outages;
 
 use std::{
@@ -15,10 +15,10 @@ use std::{
 
 use serde_json::Value;
 use tenure_testkit::{
-    PATIENCE,
+    TEST_TIMEOUT,
     candidate::Candidate,
     servers::Kubernetes,
-    suite::{Store, conforms_with_many_at, holds_a_crowd},
+    suite::{StoreConfig, check_conformance_with_bulk_ttl, check_many_candidates},
 };
 
 const TTL: Duration = Duration::from_secs(3);
@@ -27,15 +27,15 @@ fn program() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_testkit-candidate"))
 }
 
-fn store(url: String) -> Store {
-    Store { url, ttl: TTL, expires: true, shared: true }
+fn store(url: String) -> StoreConfig {
+    StoreConfig { url, ttl: TTL, expires: true, shared: true }
 }
 
-/// A candidate of whose death nothing but its lease tells, as in another pod.
+/// Starts a candidate whose death is only detected by lease expiry, as if it ran in another pod.
 fn candidate(url: &str, election: &str, id: &str, ttl: Duration) -> Candidate {
     let candidate =
         Candidate::start_with(program(), url, election, id, ttl, &["lease-only"]).unwrap();
-    candidate.says("campaigning");
+    candidate.wait_for("campaigning");
     candidate
 }
 
@@ -43,28 +43,28 @@ fn lease(server: &Kubernetes, name: &str) -> Value {
     server.get(&format!("/apis/coordination.k8s.io/v1/namespaces/default/leases/{name}")).unwrap()
 }
 
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "never: {what}");
+fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < TEST_TIMEOUT, "timed out waiting for {description}");
         std::thread::sleep(Duration::from_millis(200));
     }
 }
 
-/// Waits for two renewals, and sees that the leader has had nothing to say.
-fn leads_on(server: &Kubernetes, name: &str, leader: &Candidate) {
+/// Waits for two renewals, and asserts that the leader reported no event.
+fn assert_keeps_leading(server: &Kubernetes, name: &str, leader: &Candidate) {
     for _ in 0..2 {
         let before = lease(server, name)["spec"].take();
-        until("a renewal", || lease(server, name)["spec"] != before);
+        wait_until("a renewal", || lease(server, name)["spec"] != before);
     }
-    assert_eq!(leader.has_said(), None);
+    assert_eq!(leader.try_next(), None);
 }
 
 #[tokio::test]
 async fn kubernetes_conforms() {
     let server = Kubernetes::start().unwrap();
-    conforms_with_many_at(&store(server.url()), program(), TTL * 3).await;
-    let behind_a_prefix = server.url().replace("k8s://", "k8s://default/many");
-    holds_a_crowd(&Store { ttl: TTL * 3, ..store(behind_a_prefix) }, 20).await;
+    check_conformance_with_bulk_ttl(&store(server.url()), program(), TTL * 3).await;
+    let prefixed_url = server.url().replace("k8s://", "k8s://default/many");
+    check_many_candidates(&StoreConfig { ttl: TTL * 3, ..store(prefixed_url) }, 20).await;
     assert_eq!(lease(&server, "many.crowd")["kind"], "Lease");
 }

@@ -1,4 +1,4 @@
-//! An API server that is far, away, busy, or strict.
+//! An API server that is slow, down, overloaded or denying access.
 
 use std::{
     io::Write,
@@ -10,56 +10,64 @@ use std::{
 use serde_json::json;
 use tenure::Elector;
 use tenure_testkit::{
-    PATIENCE, assert_safe,
+    TEST_TIMEOUT, assert_safe,
     proxy::Proxy,
     servers::Kubernetes,
-    stall::steadily,
+    stall::retry_on_stall,
     suite::{
-        a_bad_line_makes_no_second_leader, a_silent_store_has_no_known_leader,
-        silent_store_costs_the_lease,
+        network_faults_cause_no_second_leader, unresponsive_store_expires_lease,
+        unresponsive_store_has_no_known_leader,
     },
 };
 
-use crate::{TTL, candidate, leads_on, program, store, until};
+use crate::{TTL, assert_keeps_leading, candidate, program, store, wait_until};
 
 #[test]
-fn a_bad_line_to_an_api_server() {
+fn network_faults_with_api_server() {
     let server = Kubernetes::start().unwrap();
-    let behind = |name: &str| {
-        let proxy = Proxy::before(server.port()).unwrap();
-        (server.url_of(name, proxy.port(), &json!({"token": Kubernetes::ADMIN})).unwrap(), proxy)
+    let proxied = |name: &str| {
+        let proxy = Proxy::start(server.port()).unwrap();
+        (
+            server
+                .write_kubeconfig(name, proxy.port(), &json!({"token": Kubernetes::ADMIN}))
+                .unwrap(),
+            proxy,
+        )
     };
-    steadily(TTL, |attempt| {
-        let (url, proxy) = behind("bad");
-        a_bad_line_makes_no_second_leader(
+    retry_on_stall(TTL, |attempt| {
+        let (url, proxy) = proxied("bad");
+        network_faults_cause_no_second_leader(
             &store(url),
             program(),
             &format!("bad-{attempt}"),
             &proxy,
         );
     });
-    steadily(TTL, |attempt| {
+    retry_on_stall(TTL, |attempt| {
         let signal = |signal| server.server.signal(signal);
-        silent_store_costs_the_lease(
+        unresponsive_store_expires_lease(
             &store(server.url()),
             program(),
             &format!("silent-{attempt}"),
             signal,
         );
     });
-    a_silent_store_has_no_known_leader(&store(server.url()), |signal| server.server.signal(signal));
-    // As when a load balancer has forgotten its connections.
-    steadily(TTL, |attempt| {
-        let ((url, proxy), name) = (behind("dead"), format!("dead-{attempt}"));
+    unresponsive_store_has_no_known_leader(&store(server.url()), |signal| {
+        server.server.signal(signal);
+    });
+    // Simulate a load balancer that has silently dropped its connections.
+    retry_on_stall(TTL, |attempt| {
+        let (url, proxy) = proxied("dead");
+        let name = format!("dead-{attempt}");
         let leader = candidate(&url, &name, "leader", TTL);
-        leader.says("elected");
-        proxy.hold_back();
-        assert_eq!(leader.says_within("lost:expired", TTL * 2), None);
-        leads_on(&server, &name, &leader);
+        leader.wait_for("elected");
+        proxy.hold_requests();
+        assert_eq!(leader.wait_for_within("lost:expired", TTL * 2), None);
+        assert_keeps_leading(&server, &name, &leader);
     });
 }
 
-/// Lets the user `nobody` elect, without a watch.
+/// Allows the user `nobody` to run elections, but not to watch.
 const ROLE: &str = "
 {apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: elect},
  rules: [{apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create, get, update]}]}
@@ -67,8 +75,8 @@ const ROLE: &str = "
 {apiVersion: rbac.authorization.k8s.io/v1, kind: RoleBinding, metadata: {name: elect},
  roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: elect}, subjects: [{kind: User, name: nobody}]}";
 
-/// Leaves that user one request at a time.
-const NARROW: &str = "
+/// Limits that user to one request at a time.
+const THROTTLE: &str = "
 {apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: PriorityLevelConfiguration, metadata: {name: narrow},
  spec: {type: Limited, limited: {nominalConcurrencyShares: 0, borrowingLimitPercent: 0, limitResponse: {type: Reject}}}}
 ---
@@ -78,33 +86,34 @@ const NARROW: &str = "
    resourceRules: [{apiGroups: ['*'], resources: ['*'], verbs: ['*'], namespaces: ['*']}]}]}}";
 
 #[test]
-fn an_api_server_that_forbids_restarts_and_is_busy() {
+fn survives_forbidden_restart_and_throttling() {
     let mut server = Kubernetes::start().unwrap();
-    let url =
-        server.url_of("nobody", server.port(), &json!({"token": Kubernetes::NOBODY})).unwrap();
+    let url = server
+        .write_kubeconfig("nobody", server.port(), &json!({"token": Kubernetes::NOBODY}))
+        .unwrap();
     // Longer than a restart takes on a busy machine.
-    let leader = candidate(&url, "kept", "leader", PATIENCE * 2);
-    assert_eq!(leader.says_within("elected", TTL / 3), None, "without a role");
+    let leader = candidate(&url, "kept", "leader", TEST_TIMEOUT * 2);
+    assert_eq!(leader.wait_for_within("elected", TTL / 3), None, "without a role");
     server.kubectl("create -f -", ROLE).unwrap();
-    let token = leader.says("elected").token;
+    let token = leader.wait_for("elected").token;
     let waiter = candidate(&url, "kept", "waiter", TTL);
 
     server.restart().unwrap();
-    leads_on(&server, "kept", &leader);
-    assert_eq!(waiter.has_said(), None, "it waits for the leader's ttl, not for its own");
+    assert_keeps_leading(&server, "kept", &leader);
+    assert_eq!(waiter.try_next(), None, "it waits for the leader's ttl, not for its own");
     leader.signal(rustix::process::Signal::TERM);
-    assert_safe!(waiter.says("elected").token > token);
+    assert_safe!(waiter.wait_for("elected").token > token);
     drop(waiter);
 
     let leader = candidate(&url, "busy", "leader", Duration::from_secs(14));
-    leader.says("elected");
+    leader.wait_for("elected");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     // Its requests time out before any Retry-After has passed.
     let lister = runtime.block_on(Elector::builder().timeout(TTL / 3).connect(&url)).unwrap();
-    server.kubectl("create -f -", NARROW).unwrap();
-    // A request whose body does not end keeps the only seat.
+    server.kubectl("create -f -", THROTTLE).unwrap();
+    // A request with an unfinished body occupies the only concurrency seat.
     let mut seats = Vec::new();
-    until("429 for the leader", || {
+    wait_until("429 for the leader", || {
         let mut seat = server
             .curl(Kubernetes::NOBODY, "/apis/coordination.k8s.io/v1/namespaces/default/leases");
         seat.args(["--http1.1", "-XPOST", "-HContent-Type: application/json", "-T", "-"]);
@@ -113,19 +122,19 @@ fn an_api_server_that_forbids_restarts_and_is_busy() {
         seats.push(seat);
         requests(&server, "PUT", 429) >= 2
     });
-    let begun = Instant::now();
+    let started = Instant::now();
     for _ in 0..10 {
         runtime.block_on(lister.elections("")).unwrap_err();
     }
-    let allowed = begun.elapsed().as_secs() + 1;
+    let allowed = started.elapsed().as_secs() + 1;
     for mut seat in seats {
         seat.kill().and_then(|()| seat.wait()).unwrap();
     }
-    leads_on(&server, "busy", &leader);
+    assert_keeps_leading(&server, "busy", &leader);
     assert!((1..=allowed).contains(&requests(&server, "LIST", 429)), "Retry-After was not obeyed");
 }
 
-/// How many requests for Leases with this verb the API server has answered with this code.
+/// Counts the Lease requests with this verb that received this status code.
 fn requests(server: &Kubernetes, verb: &str, code: u16) -> u64 {
     let metrics = server.curl(Kubernetes::ADMIN, "/metrics").output().unwrap().stdout;
     let labels = [
@@ -142,29 +151,29 @@ fn requests(server: &Kubernetes, verb: &str, code: u16) -> u64 {
 #[test]
 fn a_waiter_reads_little_and_a_leader_outlasts_slow_writes() {
     let server = Kubernetes::start().unwrap();
-    steadily(TTL, |attempt| {
+    retry_on_stall(TTL, |attempt| {
         let name = format!("watched-{attempt}");
         let leader = candidate(&server.url(), &name, "leader", TTL);
-        leader.says("elected");
+        leader.wait_for("elected");
         let waiter = candidate(&server.url(), &name, "waiter", TTL);
-        assert_eq!(waiter.says_within("elected", TTL / 3), None);
-        let begun = Instant::now();
+        assert_eq!(waiter.wait_for_within("elected", TTL / 3), None);
+        let started = Instant::now();
         let before = requests(&server, "GET", 200);
-        assert_eq!(waiter.says_within("elected", TTL), None);
+        assert_eq!(waiter.wait_for_within("elected", TTL), None);
         let reads = requests(&server, "GET", 200) - before;
         // A waiter of client-go reads about five times in a lease.
-        assert!(reads as f64 <= 5.0 * begun.elapsed().div_duration_f64(TTL), "{reads} reads");
+        assert!(reads as f64 <= 5.0 * started.elapsed().div_duration_f64(TTL), "{reads} reads");
     });
 
     // An admission webhook that never responds delays every write by five seconds.
-    let hangs = TcpListener::bind("127.0.0.1:0").unwrap();
+    let hanging_webhook = TcpListener::bind("127.0.0.1:0").unwrap();
     let webhook = json!({
         "apiVersion": "admissionregistration.k8s.io/v1",
         "kind": "ValidatingWebhookConfiguration",
         "metadata": {"name": "hangs"},
         "webhooks": [{
             "name": "hangs.tenure.test",
-            "clientConfig": {"url": format!("https://{}", hangs.local_addr().unwrap())},
+            "clientConfig": {"url": format!("https://{}", hanging_webhook.local_addr().unwrap())},
             "rules": [{
                 "apiGroups": ["coordination.k8s.io"], "apiVersions": ["v1"], "resources": ["leases"],
                 "operations": ["UPDATE"],
@@ -176,8 +185,8 @@ fn a_waiter_reads_little_and_a_leader_outlasts_slow_writes() {
     server.kubectl("create -f -", &webhook.to_string()).unwrap();
     let ttl = Duration::from_secs(18);
     let leader = candidate(&server.url(), "slow", "leader", ttl);
-    leader.says("elected");
-    assert_eq!(leader.says_within("lost:expired", ttl), None);
-    hangs.set_nonblocking(true).unwrap();
-    assert!(hangs.accept().is_ok(), "the webhook was never called");
+    leader.wait_for("elected");
+    assert_eq!(leader.wait_for_within("lost:expired", ttl), None);
+    hanging_webhook.set_nonblocking(true).unwrap();
+    assert!(hanging_webhook.accept().is_ok(), "the webhook was never called");
 }

@@ -1,4 +1,4 @@
-//! Addresses and passwords as people have them for other programs.
+//! URL forms and password sources that users know from other PostgreSQL clients.
 
 use std::{
     io::{BufRead, BufReader},
@@ -8,15 +8,15 @@ use std::{
 };
 
 use tenure_testkit::{
-    PATIENCE,
+    TEST_TIMEOUT,
     servers::{Postgres, others},
-    suite::{Store, never_two_leaders_through, slots_are_taken_once},
+    suite::{StoreConfig, never_two_leaders_during, slots_are_taken_once},
 };
 
 use super::{TTL, connected};
 
 #[tokio::test]
-async fn every_form_leads_to_the_same_database() {
+async fn all_url_forms_reach_same_database() {
     let server = Postgres::start(&["unix_socket_directories=/tmp"]);
     let server = server.unwrap_or_else(|error| panic!("{error}"));
     let port = server.port();
@@ -39,20 +39,20 @@ async fn every_form_leads_to_the_same_database() {
     ] {
         let elector = connected(&url).await;
         let mut campaign = elector.campaign("e", "c").start().expect("a campaign");
-        let elected = tokio::time::timeout(PATIENCE, campaign.elected()).await;
+        let elected = tokio::time::timeout(TEST_TIMEOUT, campaign.elected()).await;
         let leadership =
             elected.unwrap_or_else(|_| panic!("{url}: nobody leads")).expect("a grant");
-        assert!(leadership.token().get() > token, "{url} leads elsewhere");
+        assert!(leadership.token().get() > token, "{url} reaches another database");
         token = leadership.token().get();
         leadership.resign();
-        campaign.withdraw(PATIENCE).await;
+        campaign.withdraw(TEST_TIMEOUT).await;
         elector.close();
     }
 }
 
-/// Where psql finds a password, a candidate does.
+/// A candidate finds a password wherever psql does.
 #[test]
-fn passwords_come_from_where_psql_has_them() {
+fn passwords_come_from_same_sources_as_psql() {
     let server = super::server();
     server.sql("CREATE ROLE guarded LOGIN PASSWORD 'a:b/c'").expect("a role");
     server.sql("GRANT CREATE ON SCHEMA public TO guarded").expect("a grant");
@@ -97,12 +97,13 @@ fn passwords_come_from_where_psql_has_them() {
         ("postgres://guarded@/postgres?port=1", "PGHOST", "127.0.0.1", "PGHOST=127.0.0.1 is set"),
         (&url.replace("?sslmode=disable", ""), "PGSSLMODE", "require", "TLS"),
     ] {
-        let why = connects_with(url, &[(variable, value)]).expect_err(variable);
-        assert!(why.contains(cause), "{variable}={value}: {why}");
+        let error = connects_with(url, &[(variable, value)]).expect_err(variable);
+        assert!(error.contains(cause), "{variable}={value}: {error}");
     }
 }
 
-/// Whether a candidate with only these variables connects, or what it prints otherwise.
+/// Starts a candidate with only these environment variables. Returns its stderr if it fails to
+/// connect.
 fn connects_with(url: &str, variables: &[(&str, &str)]) -> Result<(), String> {
     let mut candidate = Command::new(env!("CARGO_BIN_EXE_testkit-candidate"))
         .args([url, "e", "c", "3000"])
@@ -120,15 +121,15 @@ fn connects_with(url: &str, variables: &[(&str, &str)]) -> Result<(), String> {
     if is_connected { Ok(()) } else { Err(String::from_utf8_lossy(&errors).into_owned()) }
 }
 
-/// PostgreSQL 18 beside Debian's.
+/// Runs against PostgreSQL 18 instead of Debian's version.
 #[tokio::test]
-async fn a_newer_version_holds_elections_as_well() {
+async fn newer_version_supports_elections() {
     let programs = others::postgres().unwrap_or_else(|error| panic!("{error}"));
     let mut server =
-        Postgres::start_other(&programs, &[]).unwrap_or_else(|error| panic!("{error}"));
-    let store = Store { url: server.url(), ttl: TTL, expires: true, shared: true };
+        Postgres::start_program(&programs, &[]).unwrap_or_else(|error| panic!("{error}"));
+    let store = StoreConfig { url: server.url(), ttl: TTL, expires: true, shared: true };
     let program = Path::new(env!("CARGO_BIN_EXE_testkit-candidate"));
-    never_two_leaders_through(&store, program, "restarted", || {
+    never_two_leaders_during(&store, program, "restarted", || {
         server.crash();
         server.restart().expect("a server");
     });

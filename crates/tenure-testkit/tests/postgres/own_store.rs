@@ -1,4 +1,4 @@
-//! The library's example of a store of one's own, on the application's own client.
+//! Tests the library's custom store example, which uses the application's own client.
 
 use std::{
     io::{BufRead, BufReader},
@@ -9,8 +9,8 @@ use super::server;
 
 fn instance(url: &str, name: &str, ticks: &str) -> Child {
     // target/PROFILE/deps/this-test, and target/PROFILE/examples beside it.
-    let own = std::env::current_exe().expect("a path");
-    let path = own.ancestors().nth(2).expect("a directory").join("examples/own_store");
+    let test_exe = std::env::current_exe().expect("a path");
+    let path = test_exe.ancestors().nth(2).expect("a directory").join("examples/own_store");
     assert!(path.is_file(), "{} is missing: cargo build -p tenure --examples", path.display());
     Command::new(path).args([url, name, ticks]).stdout(Stdio::piped()).spawn().expect("a process")
 }
@@ -18,18 +18,20 @@ fn instance(url: &str, name: &str, ticks: &str) -> Child {
 /// The token of each tick.
 fn tokens(instance: &mut Child) -> impl Iterator<Item = u64> + use<> {
     let lines = BufReader::new(instance.stdout.take().expect("an output")).lines();
-    lines.map(|line| line.ok().and_then(|it| it.rsplit(' ').next()?.parse().ok()).expect("a token"))
+    lines.map(|line| {
+        line.ok().and_then(|text| text.rsplit(' ').next()?.parse().ok()).expect("a token")
+    })
 }
 
 #[test]
-fn instances_take_turns_and_succeed_one_that_is_killed() {
+fn instances_take_turns_and_replace_killed_leader() {
     let server = server();
     let url = format!("postgres://postgres@127.0.0.1:{}/postgres", server.port());
     let mut killed = instance(&url, "killed", "1000000");
     let mut ticks = tokens(&mut killed);
     let first = ticks.next().expect("a tick");
     let others = ["one", "two"].map(|name| instance(&url, name, "3"));
-    // For longer than a lease, which takes renewals.
+    // Run for longer than a lease, so that renewals are needed.
     assert!(ticks.by_ref().take(55).all(|token| token == first));
     assert_eq!(server.sql("SELECT token FROM leases").expect("a row"), first.to_string());
     killed.kill().expect("an end");

@@ -6,13 +6,15 @@ use tenure::{Elector, Error};
 use tenure_testkit::{
     servers::{Postgres, Server, free_port},
     suite::{
-        self, Store, killed_holder_is_succeeded, only_one_of_many_leads, tokens_rise_over_tenures,
+        self, StoreConfig, killed_holder_is_replaced, only_one_of_many_leads,
+        tokens_increase_across_tenures,
     },
 };
 
 use super::{TTL, server};
 
-/// Everything that a client does between two transactions may meet another connection.
+/// Starts PgBouncer in transaction mode, where each transaction may use a different server
+/// connection.
 fn pooled(server: &Postgres, dir: &Path) -> (Server, String) {
     let port = free_port().expect("a port");
     let config = format!(
@@ -23,16 +25,15 @@ fn pooled(server: &Postgres, dir: &Path) -> (Server, String) {
     );
     let file = dir.join("pgbouncer.ini");
     std::fs::write(&file, config).expect("a configuration");
-    // `pgbouncer` does not run as root, and reads nothing that others may not.
-    let mut command = match rustix::process::geteuid().is_root() {
-        true => {
-            let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-            std::fs::set_permissions(dir, open).expect("a directory that can be read");
-            let mut command = Command::new("setpriv");
-            command.args(["--reuid=nobody", "--regid=nogroup", "--clear-groups", "pgbouncer"]);
-            command
-        }
-        false => Command::new("pgbouncer"),
+    // `pgbouncer` refuses to run as root, so its files must be readable by other users.
+    let mut command = if rustix::process::geteuid().is_root() {
+        let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+        std::fs::set_permissions(dir, open).expect("a directory that can be read");
+        let mut command = Command::new("setpriv");
+        command.args(["--reuid=nobody", "--regid=nogroup", "--clear-groups", "pgbouncer"]);
+        command
+    } else {
+        Command::new("pgbouncer")
     };
     let pooler = Server::start(command.arg(&file), "pgbouncer", &dir.join("pgbouncer.log"));
     let mut pooler = pooler.unwrap_or_else(|error| panic!("{error}"));
@@ -41,7 +42,7 @@ fn pooled(server: &Postgres, dir: &Path) -> (Server, String) {
 }
 
 #[tokio::test]
-async fn behind_a_transaction_pooler_elections_hold_and_hints_do_not() {
+async fn transaction_pooler_supports_elections_but_not_notifications() {
     let server = server();
     let dir = tempfile::tempdir().expect("a directory");
     let (_pooler, url) = pooled(&server, dir.path());
@@ -54,19 +55,19 @@ async fn behind_a_transaction_pooler_elections_hold_and_hints_do_not() {
     let Err(Error::Store(error)) = refused else { panic!("{refused:?}") };
     assert!(error.to_string().contains("pooler"), "{error}");
 
-    let store = Store { url, ttl: TTL, expires: true, shared: true };
+    let store = StoreConfig { url, ttl: TTL, expires: true, shared: true };
     only_one_of_many_leads(&store).await;
-    tokens_rise_over_tenures(&store).await;
+    tokens_increase_across_tenures(&store).await;
     suite::many_elections(&store).await;
-    killed_holder_is_succeeded(&store, Path::new(env!("CARGO_BIN_EXE_testkit-candidate")), 1);
-    // Nothing of ours is left on the connections that the pooler lends to others.
-    let left = server.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'");
-    assert_eq!(left.expect("a count"), "0");
+    killed_holder_is_replaced(&store, Path::new(env!("CARGO_BIN_EXE_testkit-candidate")), 1);
+    // No state may be left on the connections that the pooler shares with other clients.
+    let leftover_locks = server.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'");
+    assert_eq!(leftover_locks.expect("a count"), "0");
 }
 
-/// With `listen=no` nothing at all is left on them.
+/// With `listen=no`, not even a `LISTEN` is left on the connections.
 #[tokio::test]
-async fn whoever_does_not_listen_says_so() {
+async fn listen_no_is_reported_in_capabilities() {
     let server = server();
     let url = format!("{}&listen=no", server.url());
     let elector = Elector::builder().ttl(TTL).timeout(Duration::from_secs(5)).connect(&url).await;

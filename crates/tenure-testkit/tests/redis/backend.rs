@@ -1,4 +1,4 @@
-//! The operations of the port on a real Redis, one by one.
+//! The individual `Backend` operations against a real Redis.
 
 use std::{
     collections::BTreeSet,
@@ -11,9 +11,9 @@ use tenure_core::{
     backend::{Backend, Bid, Change, Connect, Hold, Holding, StoreError},
     timing::Ttl,
 };
-use tenure_testkit::{PATIENCE, assert_safe, proxy::Proxy, servers::Redis};
+use tenure_testkit::{TEST_TIMEOUT, assert_safe, proxy::Proxy, servers::Redis};
 
-use crate::FLEETING;
+use crate::IN_MEMORY;
 
 const TTL: Duration = Duration::from_millis(600);
 
@@ -25,7 +25,7 @@ fn name(name: &str) -> ElectionName {
     ElectionName::new(name).expect("a name")
 }
 
-/// One process.
+/// A simulated process: one backend and one session.
 #[derive(Clone)]
 struct Process {
     backend: Arc<dyn Backend>,
@@ -36,7 +36,8 @@ impl Process {
     async fn start(redis: &Redis, number: u64) -> Self {
         let process = Incarnation::from_random(number);
         let url = redis.url_for(TTL).into();
-        let connect = Connect { url, process, ttl: ttl(), timeout: PATIENCE, only_looks: false };
+        let connect =
+            Connect { url, process, ttl: ttl(), timeout: TEST_TIMEOUT, only_looks: false };
         let backend = tenure_redis::connect(&connect).await.expect("Redis");
         let process = Self { backend, session: SessionId { process, number: 1 } };
         process.backend.open(process.session, ttl()).await.expect("a session");
@@ -51,7 +52,8 @@ impl Process {
     async fn bid(&self, election: &str, id: &str) -> Result<Holding, StoreError> {
         let candidate = CandidateId::new(id).expect("an id");
         let value = Value::new(format!("value\u{e9} of {id}")).expect("a value");
-        let (session, election) = (self.session, name(election));
+        let session = self.session;
+        let election = name(election);
         self.backend.acquire(Bid { session, election, candidate, value, ttl: ttl() }).await
     }
 
@@ -59,14 +61,14 @@ impl Process {
         self.bid(election, "c").await.ok()?.token_of(self.session)
     }
 
-    /// Contends until it is elected, as the answers say when to ask again.
+    /// Retries until the election is won.
     async fn elected(&self, election: &str) -> Token {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             if let Some(token) = self.token(election).await {
                 return token;
             }
-            assert!(begun.elapsed() < PATIENCE, "{election} stays vacant");
+            assert!(started.elapsed() < TEST_TIMEOUT, "{election} stays vacant");
             tokio::time::sleep(TTL / 32).await;
         }
     }
@@ -75,223 +77,235 @@ impl Process {
         Hold { session: self.session, election: name(election), token, ttl: ttl() }
     }
 
-    async fn stands(&self, election: &str) -> Holding {
+    async fn holding_of(&self, election: &str) -> Holding {
         self.backend.look(vec![name(election)]).await.expect("an answer").remove(0)
     }
 }
 
 fn start() -> (tempfile::TempDir, Redis) {
     let dir = tempfile::tempdir().expect("a directory");
-    let redis = Redis::start(dir.path(), &FLEETING).expect("Redis");
+    let redis = Redis::start(dir.path(), &IN_MEMORY).expect("Redis");
     (dir, redis)
 }
 
-/// The next thing that the store pushes.
-async fn pushed(backend: &dyn Backend) -> Change {
-    tokio::time::timeout(PATIENCE, backend.changed()).await.expect("a hint")
+/// Waits for the next change notification.
+async fn next_change(backend: &dyn Backend) -> Change {
+    tokio::time::timeout(TEST_TIMEOUT, backend.changed()).await.expect("a hint")
 }
 
-/// A release between the first question and the subscription was found half a ttl later.
+/// Regression: a release between the first request and the subscription was only noticed half a ttl
+/// later.
 #[tokio::test]
-async fn who_begins_to_follow_is_told_from_when_on_it_hears() {
+async fn follow_notifies_once_subscribed() {
     let (_dir, redis) = start();
     let one = Process::start(&redis, 1).await;
-    assert_eq!(pushed(&*one.backend).await, Change::Everything);
+    assert_eq!(next_change(&*one.backend).await, Change::Everything);
     one.backend.follow(name("e"));
-    assert_eq!(pushed(&*one.backend).await, Change::Elections(vec![name("e")]));
+    assert_eq!(next_change(&*one.backend).await, Change::Elections(vec![name("e")]));
 }
 
-/// Regression: the backend gave up its other connection as well. Redis with too many clients lets
-/// no new one in, and every lease was lost.
+/// Regression: the backend also closed its command connection. A Redis at its client limit accepts
+/// no new ones, so every lease was lost.
 #[tokio::test]
-async fn the_end_of_the_connection_for_hints_costs_no_other_one() {
+async fn losing_pubsub_connection_keeps_command_connection() {
     let (_dir, redis) = start();
     let one = Process::start(&redis, 1).await;
-    assert_eq!(pushed(&*one.backend).await, Change::Everything);
+    assert_eq!(next_change(&*one.backend).await, Change::Everything);
     one.backend.follow(name("e"));
-    assert_eq!(pushed(&*one.backend).await, Change::Elections(vec![name("e")]));
-    // The backend's own connection, and that of whoever asks, which is another one each time.
+    assert_eq!(next_change(&*one.backend).await, Change::Elections(vec![name("e")]));
+    // Lists the backend's connection and that of `redis-cli`, which is new on each call.
     let connections = || {
-        let listed = redis.ask(&["CLIENT", "LIST", "TYPE", "normal"]).expect("an answer");
+        let listed = redis.cli(&["CLIENT", "LIST", "TYPE", "normal"]).expect("an answer");
         let ids = listed.lines().filter_map(|line| line.split(' ').next().map(str::to_owned));
         ids.collect::<BTreeSet<_>>()
     };
     let before = connections();
-    assert_eq!(redis.ask(&["CLIENT", "KILL", "TYPE", "pubsub"]).expect("an answer"), "1");
-    assert_eq!(pushed(&*one.backend).await, Change::Everything);
+    assert_eq!(redis.cli(&["CLIENT", "KILL", "TYPE", "pubsub"]).expect("an answer"), "1");
+    assert_eq!(next_change(&*one.backend).await, Change::Everything);
     let after = connections();
     assert!(!before.is_disjoint(&after), "{before:?} and {after:?}");
 }
 
-/// Regression: when Redis had too many clients, say, no change was told until the next connection.
+/// Regression: after a failed subscription, for example at the client limit, no change was
+/// delivered until the next reconnect.
 #[tokio::test]
-async fn changes_are_told_again_when_what_was_in_the_way_has_passed() {
+async fn notifications_resume_after_subscribe_failure() {
     let (_dir, redis) = start();
-    let deaf = ["ACL", "SETUSER", "default", "resetchannels"];
-    assert_eq!(redis.ask(&deaf).expect("an answer"), "OK");
+    let deny_channels = ["ACL", "SETUSER", "default", "resetchannels"];
+    assert_eq!(redis.cli(&deny_channels).expect("an answer"), "OK");
     let one = Process::start(&redis, 1).await;
-    assert_eq!(pushed(&*one.backend).await, Change::Everything);
+    assert_eq!(next_change(&*one.backend).await, Change::Everything);
     one.backend.follow(name("e"));
-    // On the first connection, and on the one that took its place.
-    while redis.ask(&["ACL", "LOG"]).expect("an answer").lines().nth(1).is_none_or(|n| n < "2") {
-        // The hints are fetched meanwhile, too.
+    // Wait for two denials: on the first connection, and on its replacement.
+    while redis.cli(&["ACL", "LOG"]).expect("an answer").lines().nth(1).is_none_or(|n| n < "2") {
+        // Notifications are fetched in the background meanwhile.
         tokio::time::sleep(TTL / 32).await;
     }
-    assert_eq!(redis.ask(&["ACL", "SETUSER", "default", "allchannels"]).expect("an answer"), "OK");
-    assert_eq!(pushed(&*one.backend).await, Change::Everything);
+    assert_eq!(redis.cli(&["ACL", "SETUSER", "default", "allchannels"]).expect("an answer"), "OK");
+    assert_eq!(next_change(&*one.backend).await, Change::Everything);
 }
 
 #[tokio::test]
-async fn asked_again_the_same_token_is_given() {
+async fn repeated_acquire_returns_same_token() {
     let (_dir, redis) = start();
-    let (one, two) = (Process::start(&redis, 1).await, Process::start(&redis, u64::MAX).await);
+    let one = Process::start(&redis, 1).await;
+    let two = Process::start(&redis, u64::MAX).await;
     let token = one.elected("e").await;
     assert_eq!(one.token("e").await, Some(token));
     let refused = two.bid("e", "d").await.expect("an answer");
     let (holder, leader) = refused.holder.clone().expect("a holder");
     assert_eq!((holder, leader.token), (one.session, token));
     assert_eq!((leader.id.as_str(), leader.value.as_str()), ("c", "value\u{e9} of c"));
-    let again = refused.again.expect("when to ask again");
-    assert!(again <= TTL + Duration::from_millis(1) && again > TTL / 4, "{again:?}");
-    // A later session of the same process says that nothing runs under the former.
+    let retry_after = refused.again.expect("when to ask again");
+    assert!(
+        retry_after <= TTL + Duration::from_millis(1) && retry_after > TTL / 4,
+        "{retry_after:?}"
+    );
+    // A later session of the same process implies that nothing runs under the earlier one.
     let later = one.later();
     let next = later.elected("e").await;
     assert_safe!(next > token);
     let gone = one.backend.renew(one.session, vec![one.hold("e", token)]).await.expect("an answer");
     assert_eq!(gone, [name("e")]);
-    // And an older one that comes late takes nothing back.
+    // A late request from the older session does not take the election back.
     assert_eq!(one.token("e").await, None);
     assert_eq!(later.token("e").await, Some(next));
 }
 
-/// After a network has stood still, the kernel sends again on an old connection only seconds later.
+/// After a network outage, TCP backoff delays retransmission on an old connection by seconds.
 #[tokio::test]
-async fn a_renewal_does_not_wait_for_a_connection_that_is_stuck() {
+async fn renewal_bypasses_stuck_connection() {
     let (_dir, redis) = start();
-    let proxy = Proxy::before(redis.port()).expect("a proxy");
-    let (process, long) = (Incarnation::from_random(1), Duration::from_secs(8));
-    let (url, ttl) =
-        (proxy.url(&redis.url_for(long), redis.port()).into(), Ttl::new(long).expect("a ttl"));
-    let connect = Connect { url, process, ttl, timeout: PATIENCE, only_looks: false };
+    let proxy = Proxy::start(redis.port()).expect("a proxy");
+    let process = Incarnation::from_random(1);
+    let long = Duration::from_secs(8);
+    let url = proxy.url(&redis.url_for(long), redis.port()).into();
+    let ttl = Ttl::new(long).expect("a ttl");
+    let connect = Connect { url, process, ttl, timeout: TEST_TIMEOUT, only_looks: false };
     let backend = tenure_redis::connect(&connect).await.expect("Redis");
-    proxy.hold_back();
+    proxy.hold_requests();
     let lapsed = backend.renew(SessionId { process, number: 1 }, Vec::new()).await;
     assert_eq!(lapsed.expect("an answer by another connection"), []);
 }
 
 #[tokio::test]
-async fn a_renewal_names_what_is_lost_among_many() {
+async fn bulk_renewal_reports_lost_elections() {
     let (_dir, redis) = start();
     let one = Process::start(&redis, 1).await;
     let mut holds = Vec::new();
     one.elected("many/0").await;
-    // More than one script call renews.
-    for at in 0..1100 {
-        let election = format!("many/{at}");
+    // More elections than one script call can renew.
+    for index in 0..1100 {
+        let election = format!("many/{index}");
         let token = one.token(&election).await.expect("a grant");
         holds.push(one.hold(&election, token));
-        if at % 100 == 0 {
+        if index % 100 == 0 {
             one.backend.renew(one.session, holds.clone()).await.expect("an answer");
         }
     }
     let lost = [name("many/7"), name("many/1099")];
     for election in &lost {
-        redis.ask(&["DEL", &format!("{{tenure}}:lease:{election}")]).expect("an answer");
+        redis.cli(&["DEL", &format!("{{tenure}}:lease:{election}")]).expect("an answer");
     }
     let named = one.backend.renew(one.session, holds.clone()).await.expect("an answer");
     assert_eq!(named, lost);
-    // Extended by a whole ttl, all of them.
-    let left = one.stands("many/8").await.again.expect("a lease");
+    // All the others were extended by a full ttl.
+    let left = one.holding_of("many/8").await.again.expect("a lease");
     assert!(left > TTL / 2, "{left:?}");
     one.backend.close(one.session).await.expect("an answer");
     for election in ["many/0", "many/500", "many/1098"] {
-        assert_eq!(one.stands(election).await.holder, None, "{election} after the end");
+        assert_eq!(one.holding_of(election).await.holder, None, "{election} after the end");
     }
 }
 
 #[tokio::test]
-async fn a_released_election_is_kept_for_whom_it_was_given_to() {
+async fn release_reserves_election_for_successor() {
     let (_dir, redis) = start();
-    let (one, two) = (Process::start(&redis, 1).await, Process::start(&redis, 2).await);
+    let one = Process::start(&redis, 1).await;
+    let two = Process::start(&redis, 2).await;
     let token = one.elected("e").await;
-    let heir = CandidateId::new("heir").expect("an id");
-    let released = one.backend.release(one.hold("e", token), Some(heir.clone())).await;
+    let successor = CandidateId::new("heir").expect("an id");
+    let released = one.backend.release(one.hold("e", token), Some(successor.clone())).await;
     assert_eq!(released, Ok(true));
-    assert_eq!(one.backend.release(one.hold("e", token), Some(heir)).await, Ok(false));
+    assert_eq!(one.backend.release(one.hold("e", token), Some(successor)).await, Ok(false));
     let other = one.later().bid("e", "other").await.expect("an answer");
     assert_eq!(other.holder, None);
     assert!(other.again.expect("when to ask again") <= TTL / 4 + Duration::from_millis(1));
     let holding = two.bid("e", "heir").await.expect("an answer");
     let next = holding.token_of(two.session).expect("the election that was kept for it");
     assert_safe!(next > token);
-    // Kept for somebody who never comes, it is free soon.
+    // A reservation for a candidate that never arrives expires quickly.
     let nobody = CandidateId::new("nobody").expect("an id");
     assert_eq!(two.backend.release(two.hold("e", next), Some(nobody)).await, Ok(true));
-    let begun = Instant::now();
+    let started = Instant::now();
     let last = one.later().elected("e").await;
-    assert!(last > next && begun.elapsed() < TTL, "{:?}", begun.elapsed());
+    assert!(last > next && started.elapsed() < TTL, "{:?}", started.elapsed());
 }
 
-/// Nobody led for as long as the clock was set back. A promoted server whose clock is behind the
-/// former's shows the same, and so does a copy of the data that was made without the ends of its keys.
+/// Regression: after a backward clock jump, nobody led for the length of the jump. The same happens
+/// with a promoted server whose clock is behind the old primary's, or with data that was copied
+/// without key expiry times.
 #[tokio::test]
-async fn a_dead_leader_is_succeeded_although_its_lease_seems_to_last() {
+async fn dead_leader_is_replaced_despite_wrong_key_expiry() {
     let (_dir, redis) = start();
-    let (one, two) = (Process::start(&redis, 1).await, Process::start(&redis, 2).await);
+    let one = Process::start(&redis, 1).await;
+    let two = Process::start(&redis, 2).await;
     let lease = "{tenure}:lease:e";
-    for lasts in [["PEXPIRE", lease, "3600000"].as_slice(), &["PERSIST", lease]] {
+    for extend_command in [["PEXPIRE", lease, "3600000"].as_slice(), &["PERSIST", lease]] {
         let dead = loop {
             let token = one.elected("e").await;
-            // On a busy machine it may have run out already.
-            if redis.ask(lasts).expect("an answer") == "1" {
+            // On a busy host, the lease may have expired already.
+            if redis.cli(extend_command).expect("an answer") == "1" {
                 break token;
             }
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         let token = two.elected("e").await;
-        assert!(token > dead && begun.elapsed() >= TTL, "{:?}", begun.elapsed());
-        // An observer is not told to ask again at once, and again.
-        redis.ask(&["PERSIST", lease]).expect("an answer");
-        assert_eq!(one.stands("e").await.again, None);
+        assert!(token > dead && started.elapsed() >= TTL, "{:?}", started.elapsed());
+        // An observer must not be sent into a busy retry loop.
+        redis.cli(&["PERSIST", lease]).expect("an answer");
+        assert_eq!(one.holding_of("e").await.again, None);
         two.backend.release(two.hold("e", token), None).await.expect("an answer");
     }
-    redis.ask(&["SET", "{tenure}:next:e", "nobody", "PX", "3600000"]).expect("an answer");
+    redis.cli(&["SET", "{tenure}:next:e", "nobody", "PX", "3600000"]).expect("an answer");
     two.elected("e").await;
 }
 
 #[tokio::test]
-async fn tokens_and_revisions_rise_without_their_record() {
+async fn tokens_and_revisions_increase_after_data_loss() {
     let (_dir, redis) = start();
     let one = Process::start(&redis, 1).await;
     one.backend.follow(name("e"));
     let token = one.elected("e").await;
-    // The highest token so far lies ahead of the server's clock, as after a failover to a
-    // machine whose clock is behind.
+    // Put the highest token ahead of the server's clock, as after a failover to a host whose clock
+    // is behind.
     let ahead = Token::new(token.get() + 3_600_000_000);
     assert_eq!(one.backend.release(one.hold("e", token), None).await, Ok(true));
     let ahead_text = ahead.get().to_string();
-    redis.ask(&["HSET", "{tenure}:record:e", "token", &ahead_text]).expect("an answer");
-    assert_eq!(one.stands("e").await.revision.get(), ahead.get());
-    redis.ask(&["FLUSHALL"]).expect("an answer");
-    let vacant = one.stands("e").await;
+    redis.cli(&["HSET", "{tenure}:record:e", "token", &ahead_text]).expect("an answer");
+    assert_eq!(one.holding_of("e").await.revision.get(), ahead.get());
+    redis.cli(&["FLUSHALL"]).expect("an answer");
+    let vacant = one.holding_of("e").await;
     assert_eq!((vacant.holder, vacant.revision.get()), (None, ahead.get()));
-    let begun = Instant::now();
+    let started = Instant::now();
     let next = one.elected("e").await;
     assert!(next > ahead, "{next} after {ahead}");
-    assert!(begun.elapsed() >= TTL, "elected {:?} after a flush", begun.elapsed());
+    assert!(started.elapsed() >= TTL, "elected {:?} after a flush", started.elapsed());
 }
 
 #[tokio::test]
-async fn a_restarted_server_elects_nobody_for_a_ttl_and_renews_at_once() {
+async fn restarted_server_delays_grants_but_renews_immediately() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut redis = Redis::start(dir.path(), &crate::LASTING).expect("Redis");
-    let (one, two) = (Process::start(&redis, 1).await, Process::start(&redis, 2).await);
-    let (kept, left) = (one.elected("kept").await, one.elected("left").await);
+    let mut redis = Redis::start(dir.path(), &crate::DURABLE).expect("Redis");
+    let one = Process::start(&redis, 1).await;
+    let two = Process::start(&redis, 2).await;
+    let kept = one.elected("kept").await;
+    let left = one.elected("left").await;
     assert_eq!(one.backend.release(one.hold("left", left), None).await, Ok(true));
     redis.kill();
     redis.restart().expect("Redis again");
     let restarted = Instant::now();
-    // What was granted before is renewed as soon as there is a connection again.
+    // An existing grant is renewed as soon as the connection is back.
     let hold = one.hold("kept", kept);
     loop {
         match one.backend.renew(one.session, vec![hold.clone()]).await {
@@ -300,26 +314,27 @@ async fn a_restarted_server_elects_nobody_for_a_ttl_and_renews_at_once() {
         }
         tokio::time::sleep(TTL / 64).await;
     }
-    // The server cannot know that its data is complete: what looks free may be held.
+    // The server cannot know that its data is complete: an election that looks free may be held.
     assert_eq!(two.token("left").await, None);
-    // And what looks held may have been given to another since.
+    // Likewise, one that looks held may have been granted to another candidate since.
     let error = one.bid("kept", "c").await.expect_err("a grant from old data");
     assert!(error.to_string().contains("it elects no leader until"), "{error}");
-    // A reason that counted the time down was told anew with each attempt.
+    // Regression: the message contained a countdown, so every attempt logged it again.
     assert_eq!(one.bid("kept", "c").await, Err(error));
     let next = two.elected("left").await;
     assert!(next > left && restarted.elapsed() >= TTL, "{:?}", restarted.elapsed());
 }
 
-/// The record of an election is the mark of the ready-made fence.
+/// An election's record doubles as the high-water mark of the built-in fence.
 #[tokio::test]
 async fn a_write_under_an_old_token_is_refused() {
     let (_dir, redis) = start();
-    let (one, two) = (Process::start(&redis, 1).await, Process::start(&redis, 2).await);
+    let one = Process::start(&redis, 1).await;
+    let two = Process::start(&redis, 2).await;
     let fenced = |token: &str, command: &[&str]| {
         let guard = ["EVAL", tenure::fence::REDIS, "2", "{tenure}:record:e", "{tenure}:data"];
-        let answer = redis.ask(&[&guard, &[token][..], command].concat());
-        answer.expect("an answer")
+        let reply = redis.cli(&[&guard, &[token][..], command].concat());
+        reply.expect("an answer")
     };
     let write = |token: Token, value: &str| {
         fenced(&token.get().to_string(), &["SET", "{tenure}:data", value])
@@ -331,8 +346,8 @@ async fn a_write_under_an_old_token_is_refused() {
     let refused = write(old, "stale");
     assert!(refused.contains(&format!("{new} was presented since")), "{refused}");
     assert_eq!(write(new, "second"), "OK");
-    assert_eq!(redis.ask(&["GET", "{tenure}:data"]).expect("an answer"), "second");
-    // A number out of nowhere does not spoil the election's own count.
+    assert_eq!(redis.cli(&["GET", "{tenure}:data"]).expect("an answer"), "second");
+    // A made-up token does not corrupt the election's own counter.
     let refused = fenced("18446744073709551614", &[]);
     assert!(refused.contains("NOTOKEN"), "{refused}");
     assert!(one.elected("e").await > new);

@@ -1,28 +1,28 @@
-//! The slot of the elections moves to another node of a Redis Cluster.
+//! The elections' hash slot moves to another node of a Redis Cluster.
 
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tenure_testkit::{
-    PATIENCE,
+    TEST_TIMEOUT,
     servers::{Redis, free_port},
-    suite::never_two_leaders_through,
+    suite::never_two_leaders_during,
 };
 
-use crate::{FLEETING, program, store};
+use crate::{IN_MEMORY, program, store};
 
 const TTL: u64 = 1500;
 
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "never: {what}");
+fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < TEST_TIMEOUT, "timed out waiting for {description}");
         std::thread::sleep(Duration::from_millis(100));
     }
 }
 
-fn ask(node: &Redis, command: &str) -> String {
-    node.ask(&command.split(' ').collect::<Vec<_>>()).unwrap_or_default()
+fn cli(node: &Redis, command: &str) -> String {
+    node.cli(&command.split(' ').collect::<Vec<_>>()).unwrap_or_default()
 }
 
 /// A primary with all slots, and its two replicas.
@@ -32,62 +32,64 @@ fn cluster() -> (TempDir, [Redis; 3]) {
     let nodes = bus_ports.each_ref().map(|bus| {
         let options =
             ["cluster-enabled", "yes", "cluster-port", bus, "repl-diskless-sync-delay", "0"];
-        Redis::start(&dir.path().join(bus), &[&FLEETING[..], &options].concat()).expect("Redis")
+        Redis::start(&dir.path().join(bus), &[&IN_MEMORY[..], &options].concat()).expect("Redis")
     });
-    ask(&nodes[0], "CLUSTER ADDSLOTSRANGE 0 16383");
-    let replicate = format!("CLUSTER REPLICATE {}", ask(&nodes[0], "CLUSTER MYID"));
-    for (at, replica) in nodes.iter().enumerate().skip(1) {
-        for (node, bus) in nodes.iter().zip(&bus_ports).take(at) {
-            ask(replica, &format!("CLUSTER MEET 127.0.0.1 {} {bus}", node.port()));
+    cli(&nodes[0], "CLUSTER ADDSLOTSRANGE 0 16383");
+    let replicate = format!("CLUSTER REPLICATE {}", cli(&nodes[0], "CLUSTER MYID"));
+    for (index, replica) in nodes.iter().enumerate().skip(1) {
+        for (node, bus) in nodes.iter().zip(&bus_ports).take(index) {
+            cli(replica, &format!("CLUSTER MEET 127.0.0.1 {} {bus}", node.port()));
         }
-        until("a replica", || ask(replica, &replicate) == "OK");
+        wait_until("a replica", || cli(replica, &replicate) == "OK");
     }
     for node in &nodes {
-        until("a working cluster", || {
-            ask(node, "CLUSTER INFO").contains("cluster_state:ok")
-                && ask(node, "CLUSTER NODES").matches(" slave ").count()
-                    + ask(node, "CLUSTER NODES").matches(",slave ").count()
+        wait_until("a working cluster", || {
+            cli(node, "CLUSTER INFO").contains("cluster_state:ok")
+                && cli(node, "CLUSTER NODES").matches(" slave ").count()
+                    + cli(node, "CLUSTER NODES").matches(",slave ").count()
                     == 2
-                && !ask(node, "INFO replication").contains("master_link_status:down")
+                && !cli(node, "INFO replication").contains("master_link_status:down")
         });
     }
     (dir, nodes)
 }
 
 /// Waits until the lease is granted or renewed at this node.
-fn until_held_at(node: &Redis, election: &str) {
-    until("a promotion", || ask(node, "ROLE").starts_with("master"));
+fn wait_until_held_at(node: &Redis, election: &str) {
+    wait_until("a promotion", || cli(node, "ROLE").starts_with("master"));
     let mut last = i64::MAX;
-    until("a renewal", || {
-        let left =
-            ask(node, &format!("PTTL {{tenure}}:lease:{election}")).parse().unwrap_or(i64::MAX);
-        std::mem::replace(&mut last, left) < left && left != i64::MAX
+    wait_until("a renewal", || {
+        let remaining =
+            cli(node, &format!("PTTL {{tenure}}:lease:{election}")).parse().unwrap_or(i64::MAX);
+        std::mem::replace(&mut last, remaining) < remaining && remaining != i64::MAX
     });
 }
 
 #[test]
 fn a_url_with_one_node_follows_a_planned_failover() {
     let (_dir, nodes) = cluster();
-    never_two_leaders_through(&store(&nodes[0].url(), TTL), program(), "planned", || {
-        ask(&nodes[1], "CLUSTER FAILOVER");
-        until_held_at(&nodes[1], "planned");
+    never_two_leaders_during(&store(&nodes[0].url(), TTL), program(), "planned", || {
+        cli(&nodes[1], "CLUSTER FAILOVER");
+        wait_until_held_at(&nodes[1], "planned");
     });
 }
 
 #[test]
-fn a_url_with_three_nodes_leaves_a_primary_that_was_replaced_unawares() {
+fn url_with_three_nodes_abandons_stale_primary() {
     let (_dir, [mut old, new, third]) = cluster();
-    // By another name than the nodes use for each other.
+    // Use a different host name than the nodes use for each other.
     let hosts = [&old, &new, &third].map(|node| format!("localhost:{}", node.port()));
     let store = store(&format!("redis://{}", hosts.join(",")), TTL);
-    never_two_leaders_through(&store, program(), "split", || {
+    never_two_leaders_during(&store, program(), "split", || {
         // The primary ignores what its replicas announce, as if it were cut off from them.
         for replica in [&new, &third] {
-            ask(&old, &format!("CLUSTER FORGET {}", ask(replica, "CLUSTER MYID")));
+            cli(&old, &format!("CLUSTER FORGET {}", cli(replica, "CLUSTER MYID")));
         }
-        ask(&new, "CLUSTER FAILOVER TAKEOVER");
-        until_held_at(&new, "split");
-        until("no renewal at the old primary", || ask(&old, "EXISTS {tenure}:lease:split") == "0");
+        cli(&new, "CLUSTER FAILOVER TAKEOVER");
+        wait_until_held_at(&new, "split");
+        wait_until("no renewal at the old primary", || {
+            cli(&old, "EXISTS {tenure}:lease:split") == "0"
+        });
         old.kill();
     });
 }

@@ -1,61 +1,62 @@
-//! The primary fails under Sentinel while an election is held, again and again.
+//! Repeated Sentinel failovers while an election is held.
 
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use tenure_testkit::{PATIENCE, servers::Sentinels, suite::never_two_leaders_through};
+use tenure_testkit::{TEST_TIMEOUT, servers::Sentinels, suite::never_two_leaders_during};
 
 use crate::{program, store};
 
 const TTL: u64 = 800;
 
-/// `TENURE_REDIS_ROUNDS` asks for more than the few of the gate.
+/// The number of failovers. Set `TENURE_REDIS_ROUNDS` to run more than the gate's default.
 fn rounds() -> usize {
     std::env::var("TENURE_REDIS_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(3)
 }
 
-/// Rounds of one election: then it is judged, and another one begins.
-const JUDGED: usize = 10;
+/// After this many rounds, safety is checked and a new election starts.
+const ROUNDS_PER_ELECTION: usize = 10;
 
-/// Waits until the election is held on that server, by somebody who renews it there.
-fn wait_until_held(group: &Sentinels, at: usize, election: &str) {
+/// Waits until a holder renews the election on this server.
+fn wait_until_held(group: &Sentinels, index: usize, election: &str) {
     let key = format!("{{tenure}}:lease:{election}");
     let lease = |command: &str| {
-        let answer = group.servers[at].ask(&[command, &key]);
-        answer.unwrap_or_default()
+        let reply = group.servers[index].cli(&[command, &key]);
+        reply.unwrap_or_default()
     };
-    let left = || lease("PTTL").parse::<i64>().unwrap_or(-1);
-    let begun = Instant::now();
+    let remaining = || lease("PTTL").parse::<i64>().unwrap_or(-1);
+    let started = Instant::now();
     let mut last = i64::MAX;
-    // What is left of it grows only when it is granted or renewed.
+    // The remaining ttl only grows on a grant or a renewal.
     loop {
-        let now = left();
-        if now > last && last > 0 {
+        let current = remaining();
+        if current > last && last > 0 {
             return;
         }
-        last = now;
-        assert!(begun.elapsed() < PATIENCE, "nobody holds the election on the new primary");
+        last = current;
+        assert!(started.elapsed() < TEST_TIMEOUT, "nobody holds the election on the new primary");
         std::thread::sleep(Duration::from_millis(TTL / 16));
     }
 }
 
-/// Two rounds of three kill the primary. The third freezes it instead and wakes it when another
-/// one was promoted: until a sentinel tells it otherwise it goes on granting leases.
+/// Two out of three rounds kill the primary. The third freezes it and resumes it after the
+/// promotion, so that it keeps granting leases until a sentinel demotes it.
 #[test]
 fn primaries_fail_one_after_the_other() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut group = Sentinels::start(dir.path()).expect("Redis under Sentinel");
     let store = store(&group.url(), TTL);
-    let (rounds, begun) = (rounds(), Instant::now());
-    for first in (1..=rounds).step_by(JUDGED) {
-        let last = rounds.min(first + JUDGED - 1);
+    let rounds = rounds();
+    let started = Instant::now();
+    for first in (1..=rounds).step_by(ROUNDS_PER_ELECTION) {
+        let last = rounds.min(first + ROUNDS_PER_ELECTION - 1);
         let election = format!("failover-{first}");
-        never_two_leaders_through(&store, program(), &election, || {
+        never_two_leaders_during(&store, program(), &election, || {
             for round in first..=last {
                 fail_over(&mut group, round, &election);
             }
         });
-        eprintln!("{last} of {rounds} failovers after {:?}", begun.elapsed());
+        eprintln!("{last} of {rounds} failovers after {:?}", started.elapsed());
     }
 }
 
@@ -72,5 +73,5 @@ fn fail_over(group: &mut Sentinels, round: usize, election: &str) {
     }
     wait_until_held(group, new, election);
     group.servers[old].kill();
-    group.revive(old).unwrap_or_else(|error| panic!("no replica: {error}"));
+    group.restart_as_replica(old).unwrap_or_else(|error| panic!("no replica: {error}"));
 }

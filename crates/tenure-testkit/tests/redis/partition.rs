@@ -1,4 +1,4 @@
-//! A holder that is cut off together with its primary.
+//! A holder that is partitioned together with its primary.
 
 use std::{
     io::{Read, Write},
@@ -13,15 +13,15 @@ use std::{
 use tenure_testkit::{
     assert_safe,
     candidate::Candidate,
-    servers::{Sentinels, ask},
+    servers::{Sentinels, redis_cli},
 };
 
 use crate::{program, store};
 
 const TTL: u64 = 800;
 
-/// Passes a port on until it is cut, then neither answers nor says why.
-fn passage(to: u16, cut: &Arc<AtomicBool>) -> u16 {
+/// Forwards a port until `cut` is set, then silently drops all data.
+fn start_forwarder(to: u16, cut: &Arc<AtomicBool>) -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
     let port = listener.local_addr().expect("a port").port();
     let cut = Arc::clone(cut);
@@ -33,18 +33,18 @@ fn passage(to: u16, cut: &Arc<AtomicBool>) -> u16 {
             });
             for (from, to) in ends {
                 let cut = Arc::clone(&cut);
-                std::thread::spawn(move || carry(from, to, &cut));
+                std::thread::spawn(move || forward(from, to, &cut));
             }
         }
     });
     port
 }
 
-fn carry(mut from: TcpStream, mut to: TcpStream, cut: &AtomicBool) {
+fn forward(mut from: TcpStream, mut to: TcpStream, cut: &AtomicBool) {
     let mut bytes = [0; 4096];
     while let Ok(length @ 1..) = from.read(&mut bytes) {
         if cut.load(Ordering::Relaxed) {
-            // What comes from now on is lost on the way, as it is behind a dead link.
+            // Drop the data, as a dead link would.
             continue;
         }
         if to.write_all(&bytes[..length]).is_err() {
@@ -54,31 +54,31 @@ fn carry(mut from: TcpStream, mut to: TcpStream, cut: &AtomicBool) {
     let _ = to.shutdown(Shutdown::Both);
 }
 
-/// The holder and the primary still reach each other, the sentinels reach neither. The primary
-/// goes on renewing the lease; without a majority of the sentinels that counts for nothing, so
-/// the holder has lost when the others elect.
+/// The holder can still reach the primary, but the sentinels can reach neither. The primary keeps
+/// renewing the lease, but renewals do not count without a majority of the sentinels, so the holder
+/// has lost before the other side elects a leader.
 #[test]
-fn a_primary_that_only_the_holder_reaches() {
+fn holder_partitioned_with_primary_loses_lease() {
     let dir = tempfile::tempdir().expect("a directory");
     let group = Sentinels::start(dir.path()).expect("Redis under Sentinel");
     let old = group.primary().expect("a primary");
     let cut = Arc::new(AtomicBool::new(false));
-    let inside = group.ports().map(|port| format!("127.0.0.1:{}", passage(port, &cut)));
+    let inside = group.ports().map(|port| format!("127.0.0.1:{}", start_forwarder(port, &cut)));
     let inside = inside.collect::<Vec<_>>().join(",");
     let outside = store(&group.url(), TTL);
     let start = |url: &str, id: &str| {
         Candidate::start(program(), url, "cut-off", id, outside.ttl).expect("a candidate")
     };
     let holder = start(&format!("redis+sentinel://{inside}/mymaster?longest={TTL}ms"), "holder");
-    let token = holder.says("elected").token;
+    let token = holder.wait_for("elected").token;
 
     cut.store(true, Ordering::Relaxed);
     group.cut_off(old).expect("a primary without sentinels");
     group.wait_for_switch(old).expect("a failover");
     let other = start(&outside.url, "other");
-    let elected = other.says("elected");
+    let elected = other.wait_for("elected");
     assert_safe!(elected.token > token, "token {} after {token}", elected.token);
-    let lost = holder.says("lost");
+    let lost = holder.wait_for("lost");
     assert_eq!(lost.token, token);
     assert!(
         lost.acted_ns <= elected.mono_ns,
@@ -87,9 +87,9 @@ fn a_primary_that_only_the_holder_reaches() {
     );
     // The old primary is alive and would grant it.
     let port = group.servers[old].port();
-    let role = ask(port, &["-a", Sentinels::PASSWORD], &["ROLE"]).expect("an answer");
+    let role = redis_cli(port, &["-a", Sentinels::PASSWORD], &["ROLE"]).expect("an answer");
     assert!(role.starts_with("master"), "{role}");
     std::thread::sleep(outside.ttl * 4);
-    assert_eq!(holder.has_said(), None, "elected by a primary that was replaced");
-    assert_eq!(other.has_said(), None);
+    assert_eq!(holder.try_next(), None, "elected by a primary that was replaced");
+    assert_eq!(other.try_next(), None);
 }

@@ -1,25 +1,25 @@
-//! One Redis that fails while an election is held.
+//! A standalone Redis fails while an election is held.
 
 use tenure_testkit::{
     servers::Redis,
-    suite::{never_two_leaders_through, silent_store_costs_the_lease},
+    suite::{never_two_leaders_during, unresponsive_store_expires_lease},
 };
 
-use crate::{FLEETING, LASTING, program, store};
+use crate::{DURABLE, IN_MEMORY, program, store};
 
-/// Longest lease of these tests, in milliseconds.
+/// The maximum lease in these tests, in milliseconds.
 const TTL: u64 = 800;
 
-fn through(options: &[&str], trouble: impl FnOnce(&mut Redis)) {
+fn check_with_fault(options: &[&str], inject_fault: impl FnOnce(&mut Redis)) {
     let dir = tempfile::tempdir().expect("a directory");
     let mut redis = Redis::start(dir.path(), options).expect("Redis");
     let store = store(&redis.url(), TTL);
-    never_two_leaders_through(&store, program(), "troubled", || trouble(&mut redis));
+    never_two_leaders_during(&store, program(), "troubled", || inject_fault(&mut redis));
 }
 
 #[test]
 fn killed_and_restarted_with_its_data() {
-    through(&LASTING, |redis| {
+    check_with_fault(&DURABLE, |redis| {
         redis.kill();
         redis.restart().expect("Redis again");
     });
@@ -27,39 +27,39 @@ fn killed_and_restarted_with_its_data() {
 
 #[test]
 fn killed_and_restarted_without_its_data() {
-    through(&FLEETING, |redis| {
+    check_with_fault(&IN_MEMORY, |redis| {
         redis.kill();
         redis.restart().expect("Redis again");
     });
 }
 
-/// The snapshot is older than the election: what was granted since is forgotten.
+/// The snapshot predates the election, so all grants are lost.
 #[test]
 fn killed_and_restarted_with_old_data() {
     let dir = tempfile::tempdir().expect("a directory");
     let options = ["save", "3600 100000", "appendonly", "no"];
     let mut redis = Redis::start(dir.path(), &options).expect("Redis");
-    redis.ask(&["SET", "something", "old"]).expect("a write");
-    redis.ask(&["SAVE"]).expect("a snapshot");
+    redis.cli(&["SET", "something", "old"]).expect("a write");
+    redis.cli(&["SAVE"]).expect("a snapshot");
     let store = store(&redis.url(), TTL);
-    never_two_leaders_through(&store, program(), "troubled", || {
+    never_two_leaders_during(&store, program(), "troubled", || {
         redis.kill();
         redis.restart().expect("Redis again");
-        assert_eq!(redis.ask(&["GET", "something"]).expect("an answer"), "old");
+        assert_eq!(redis.cli(&["GET", "something"]).expect("an answer"), "old");
     });
 }
 
 #[test]
-fn stopped_in_good_order_and_restarted() {
-    through(&LASTING, |redis| {
+fn stopped_cleanly_and_restarted() {
+    check_with_fault(&DURABLE, |redis| {
         redis.stop();
         redis.restart().expect("Redis again");
     });
 }
 
 #[test]
-fn restarted_again_and_again() {
-    through(&FLEETING, |redis| {
+fn restarted_repeatedly() {
+    check_with_fault(&IN_MEMORY, |redis| {
         for _ in 0..5 {
             redis.kill();
             redis.restart().expect("Redis again");
@@ -69,16 +69,16 @@ fn restarted_again_and_again() {
 }
 
 #[test]
-fn flushed() {
-    through(&FLEETING, |redis| {
-        assert_eq!(redis.ask(&["FLUSHALL"]).expect("an answer"), "OK");
+fn flushall_causes_no_second_leader() {
+    check_with_fault(&IN_MEMORY, |redis| {
+        assert_eq!(redis.cli(&["FLUSHALL"]).expect("an answer"), "OK");
     });
 }
 
 #[test]
-fn silent_for_longer_than_the_lease() {
+fn unresponsive_for_longer_than_the_lease() {
     let dir = tempfile::tempdir().expect("a directory");
-    let redis = Redis::start(dir.path(), &FLEETING).expect("Redis");
+    let redis = Redis::start(dir.path(), &IN_MEMORY).expect("Redis");
     let store = store(&redis.url(), TTL);
-    silent_store_costs_the_lease(&store, program(), "silent", |signal| redis.signal(signal));
+    unresponsive_store_expires_lease(&store, program(), "silent", |signal| redis.signal(signal));
 }

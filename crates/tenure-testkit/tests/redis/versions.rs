@@ -1,20 +1,20 @@
-//! What people run instead of Debian's Redis.
+//! Other Redis versions, and Valkey.
 
 use tenure_testkit::{
     servers::{Redis, others},
-    suite::{never_two_leaders_through, slots_are_taken_once},
+    suite::{never_two_leaders_during, slots_are_taken_once},
 };
 
-use crate::{LASTING, program, store};
+use crate::{DURABLE, program, store};
 
 #[test]
-fn other_servers_hold_elections_as_well() {
+fn other_versions_and_valkey_support_elections() {
     for (name, server) in others::redis().unwrap_or_else(|error| panic!("{error}")) {
         eprintln!("{name}");
         let dir = tempfile::tempdir().expect("a directory");
-        let mut redis = Redis::start_other(&server, dir.path(), &LASTING).expect(name);
+        let mut redis = Redis::start_program(&server, dir.path(), &DURABLE).expect(name);
         let store = store(&redis.url(), 600);
-        never_two_leaders_through(&store, program(), "restarted", || {
+        never_two_leaders_during(&store, program(), "restarted", || {
             redis.kill();
             redis.restart().expect(name);
         });

@@ -1,20 +1,20 @@
-//! The short way: leadership lasts as long as the work.
+//! The high-level API: leadership lasts as long as the work.
 
 use core::{any::type_name, convert::Infallible, future::pending, pin::pin, time::Duration};
 use tenure_core::ledger::Refusal;
 
-use super::FAREWELL;
+use super::WITHDRAW_TIMEOUT;
 use crate::{Campaign, Candidate, Error, Event, EventKind, Lead, Leadership, Loss, Lost, system};
 
-/// Pause before a candidate contends again whose id is taken.
-const AGAIN: Duration = Duration::from_millis(200);
+/// Delay before retrying a campaign whose candidate id is in use.
+const DUPLICATE_ID_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// A [`Candidate`] with a hook that hears of each loss: see [`Candidate::on_lost`].
+/// A [`Candidate`] with a hook that is called after each loss. See [`Candidate::on_lost`].
 #[derive(Debug, Clone)]
 #[must_use = "a campaign begins with `run`"]
 pub struct Runner<H> {
     candidate: Candidate,
-    /// None: an error after a loss is logged.
+    /// Without a hook, an error after a loss is logged.
     on_lost: Option<H>,
 }
 
@@ -24,27 +24,27 @@ impl Candidate {
     /// Contends, and runs the work while this process leads: leadership lasts as long as the
     /// work's future.
     ///
-    /// | what happens | what becomes of the work | and then |
+    /// | event | effect on the work | next step |
     /// |---|---|---|
-    /// | it ends with a value | it is done | resigns, leaves, gives the value |
-    /// | it ends with an error, leading | it is done | resigns, leaves, gives the error |
-    /// | leadership is lost | its future is dropped where it waits, and is never polled after the deadline | contends again; the next tenure calls `work` again |
-    /// | it ends with an error after a loss | it is done | the same; the error goes to [`Candidate::on_lost`], or is dropped with a warning in the log |
-    /// | it is asked to hand over | it has [`Candidate::grace`] to end after [`Lead::stop_asked`]; then it is dropped | hands over, waits in the queue again |
+    /// | the work returns a value | finished | resigns, withdraws, returns the value |
+    /// | it returns an error while leading | finished | resigns, withdraws, returns the error |
+    /// | leadership is lost | its future is dropped, and is never polled after the deadline | contends again; the next tenure calls `work` again |
+    /// | it returns an error after a loss | finished | the same; the error is passed to [`Candidate::on_lost`], or dropped with a logged warning |
+    /// | a handover is requested | it has [`Candidate::grace`] to finish after [`Lead::stop_asked`], and is then dropped | hands over and rejoins the queue |
     ///
-    /// So `lead.check()?` inside the work does what one wants. Whatever the work has spawned
-    /// does not stop with it: give such tasks a [`Lead`] and [`Lead::protect`]. For a thread that
-    /// blocks, contend with [`Candidate::start`] and give it the [`Leadership`] itself, which is then
-    /// not given up before the thread has ended. After a loss only the thread can stop itself: it
-    /// asks [`Lead::check`] before each effect.
+    /// So `lead.check()?` inside the work does the right thing. Tasks spawned by the work are not
+    /// cancelled with it: give them a [`Lead`] and use [`Lead::protect`]. For a blocking thread,
+    /// contend with [`Candidate::start`] and move the [`Leadership`] into the thread, so that it is
+    /// not released before the thread ends. After a loss the thread has to stop itself, so it must
+    /// call [`Lead::check`] before each side effect.
     ///
-    /// An elector has one campaign for an election. A second `run` through the same elector, or
-    /// through a clone of it, ends the first with [`Error::Left`].
+    /// An elector has one campaign per election. A second `run` on the same elector, or on a clone,
+    /// ends the first with [`Error::Left`].
     ///
     /// # The work's error type
     /// A closure cannot name its error type, so end it with `Ok::<_, Error>(())`, or pass an
-    /// `async fn`. `anyhow::Error` and `Box<dyn Error>` work as they are. A type of your own needs
-    /// two conversions: `run` gives an [`Error`], and `lead.check()?` a [`Lost`].
+    /// `async fn`. `anyhow::Error` and `Box<dyn Error>` work as they are. A custom type needs two
+    /// conversions: from [`Error`] for `run`, and from [`Lost`] for `lead.check()?`.
     ///
     /// ```
     /// #[derive(Debug, thiserror::Error)]
@@ -68,14 +68,15 @@ impl Candidate {
     /// ```
     ///
     /// # Errors
-    /// Of the work; and [`Error::Name`] or one of [`Campaign::elected`], turned into its type, when
-    /// it cannot contend. No lease is held in any of these cases, or its release is on its way. An id
-    /// that is taken may be that of an earlier start of this process: it is refused after two leases.
+    /// The work's error. If the candidate cannot contend: [`Error::Name`] or an error of
+    /// [`Campaign::elected`], converted to the work's error type. In all cases no lease is held, or
+    /// its release is in progress. A duplicate id may belong to an earlier run of this process, so
+    /// it is only reported after retrying for two lease TTLs.
     ///
     /// # Cancel safety
-    /// The work is dropped first, then it resigns, in the background. A process that ends right after
-    /// that may be gone before the store knows, and then nobody leads until the lease is over:
-    /// [`Candidate::run_until`] waits.
+    /// The work is dropped first, and the candidate then resigns in the background. If the process
+    /// exits immediately, the store may not get the resignation, and the election has no leader
+    /// until the lease expires. [`Candidate::run_until`] waits for the resignation.
     pub async fn run<T, E, F, W>(self, work: F) -> Result<T, E>
     where
         F: FnMut(Lead) -> W,
@@ -85,12 +86,11 @@ impl Candidate {
         self.without_hook().run(work).await
     }
 
-    /// Like [`Candidate::run`], until `stop` is ready, as when the process is told to end
-    /// ([`shutdown_signal`](crate::shutdown_signal)). Then [`Lead::stop_asked`] is ready, and the
-    /// work has [`Candidate::grace`] to end by itself, still leading; after that it is dropped.
-    /// This returns when the store knows that nobody leads here any more, so that the next one
-    /// begins at once; it waits 5 s at most for a store that does not answer. Gives the value of
-    /// the work; none when it was dropped, or never began.
+    /// Like [`Candidate::run`], but shuts down when `stop` completes, for example on
+    /// [`shutdown_signal`](crate::shutdown_signal). [`Lead::stop_asked`] then completes, and the
+    /// work has [`Candidate::grace`] to finish while still leading; after that it is dropped. Waits
+    /// up to 5 s for the store to confirm the release, so that the successor starts immediately.
+    /// Returns the work's value, or `None` if the work was dropped or never started.
     ///
     /// The value of `stop` is ignored: a `stop` that fails ends the run like one that succeeds.
     ///
@@ -104,13 +104,13 @@ impl Candidate {
     /// let stop = tenure::shutdown_signal();
     /// # let stop = async { while elector.lead_of("mailer").is_none() { tokio::task::yield_now().await } };
     /// let mailer = elector.candidate("mailer", "host-a").grace(Duration::from_secs(5));
-    /// let sends = mailer.run_until(stop, |lead| async move {
+    /// let run = mailer.run_until(stop, |lead| async move {
     ///     while !lead.is_stop_asked() {
-    ///         send_next_mail(lead.check()?).await; // has 5 s when the process is to end
+    ///         send_next_mail(lead.check()?).await; // has 5 s to finish on shutdown
     ///     }
     ///     Ok::<_, Error>(())
     /// });
-    /// sends.await?;
+    /// run.await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -129,9 +129,9 @@ impl Candidate {
         self.without_hook().run_until(stop, work).await
     }
 
-    /// Calls a hook after each loss of leadership, when the work has stopped. The hook gets the
-    /// error that the work ended with, if there was one: that of `lead.check()?`, or any other. With
-    /// `Ok` the candidate contends again; an `Err` ends the run. Comes after the other settings.
+    /// Calls a hook after each loss of leadership, once the work has stopped. The hook receives the
+    /// work's error, if any, whether from `lead.check()?` or elsewhere. If it returns `Ok` the
+    /// candidate contends again; an `Err` ends the run. Call this after the other settings.
     ///
     /// ```
     /// # use tenure::{Elector, testing};
@@ -165,43 +165,45 @@ impl Candidate {
         Runner { candidate: self, on_lost: None }
     }
 
-    /// Waits until this process leads. Its id may still belong to an earlier start of it, whose lease
-    /// is not over yet: whoever has the id after two leases is another process.
+    /// Waits until this process leads. Its id may still be held by an earlier run whose lease has
+    /// not expired. If the id is still in use after two lease TTLs, it belongs to another process.
     async fn elected(&self, campaign: &mut Campaign) -> Result<Leadership, Error> {
-        let mut until = None;
+        let mut deadline = None;
         loop {
             let elected = campaign.elected().await;
             let Err(Error::Refused(refusal @ Refusal::DuplicateCandidate { .. })) = &elected else {
                 return elected;
             };
             let now = system::moment();
-            let until = *until.get_or_insert_with(|| {
-                let patience = 2 * self.elector.longest_ttl();
-                tracing::warn!("{refusal}; the lease of an earlier start ends within {patience:?}");
-                now + patience
+            let deadline = *deadline.get_or_insert_with(|| {
+                let timeout = 2 * self.elector.max_ttl();
+                tracing::warn!("{refusal}; the lease of an earlier start ends within {timeout:?}");
+                now + timeout
             });
-            if until <= now {
+            if deadline <= now {
                 return elected;
             }
-            self.elector.shared().timers.sleep(AGAIN).await;
+            self.elector.shared().timers.sleep(DUPLICATE_ID_RETRY_DELAY).await;
             *campaign = self.clone().start()?;
         }
     }
 
-    /// The work's time to end, by the clock that the work itself waits with.
-    async fn wait_out_grace(&self) {
-        match !self.grace.is_zero() && system::paused_runtime().is_some() {
-            true => Box::pin(tokio::time::sleep(self.grace)).await,
-            false => self.elector.shared().timers.sleep(self.grace).await,
+    /// Sleeps for the grace period, on the same clock that the work uses.
+    async fn sleep_for_grace(&self) {
+        if !self.grace.is_zero() && system::paused_runtime().is_some() {
+            Box::pin(tokio::time::sleep(self.grace)).await;
+        } else {
+            self.elector.shared().timers.sleep(self.grace).await;
         }
     }
 
-    /// The campaign for the next tenure. One whose work has stalled has left the contest.
-    async fn go_on(&self, campaign: Campaign, former: &Lead) -> Result<Campaign, Error> {
-        if !former.tenure.state().is_stalled {
+    /// Returns the campaign for the next tenure. A stalled tenure has left the election, so it
+    /// needs a new one.
+    async fn next_campaign(&self, campaign: Campaign, previous: &Lead) -> Result<Campaign, Error> {
+        if !previous.tenure.state().is_stalled {
             return Ok(campaign);
         }
-        campaign.withdraw(FAREWELL).await;
+        campaign.withdraw(WITHDRAW_TIMEOUT).await;
         self.clone().start()
     }
 }
@@ -210,7 +212,7 @@ impl<H> Runner<H> {
     /// [`Candidate::run`].
     ///
     /// # Errors
-    /// Of the hook, and as [`Candidate::run`].
+    /// The hook's error, and as for [`Candidate::run`].
     ///
     /// # Cancel safety
     /// As [`Candidate::run`].
@@ -228,7 +230,7 @@ impl<H> Runner<H> {
     /// [`Candidate::run_until`].
     ///
     /// # Errors
-    /// Of the hook, and as [`Candidate::run`].
+    /// The hook's error, and as for [`Candidate::run`].
     ///
     /// # Cancel safety
     /// As [`Candidate::run`].
@@ -242,7 +244,7 @@ impl<H> Runner<H> {
         Ok(self.lead_until(stop, work).await?.ok())
     }
 
-    /// Gives the value of the work, or what `stop` gave.
+    /// Returns the work's value, or the output of `stop`.
     async fn lead_until<T, S, E, F, W>(
         self,
         stop: impl Future<Output = S>,
@@ -261,7 +263,7 @@ impl<H> Runner<H> {
             let leadership = tokio::select! {
                 biased;
                 stopped = &mut stop => {
-                    campaign.withdraw(FAREWELL).await;
+                    campaign.withdraw(WITHDRAW_TIMEOUT).await;
                     return Ok(Err(stopped));
                 }
                 elected = candidate.elected(&mut campaign) => elected?,
@@ -269,41 +271,41 @@ impl<H> Runner<H> {
             let lead = leadership.lead();
             let outcome = {
                 let mut stopped = None;
-                let hands_over = async {
+                let handover = async {
                     lead.handover_asked().await;
-                    candidate.wait_out_grace().await;
+                    candidate.sleep_for_grace().await;
                 };
-                // `stop` is heard also while the work has time to hand over: it may be what tells
-                // the work to end.
-                let asked = async {
+                // Keep polling `stop` during a handover's grace period: it may be what signals the
+                // work to finish.
+                let stop_requested = async {
                     tokio::select! {
-                        () = hands_over => {}
-                        by = &mut stop => {
-                            stopped = Some(by);
-                            lead.tenure.tell_to_stop();
-                            candidate.wait_out_grace().await;
+                        () = handover => {}
+                        stop_value = &mut stop => {
+                            stopped = Some(stop_value);
+                            lead.tenure.request_stop();
+                            candidate.sleep_for_grace().await;
                         }
                     }
                 };
                 let done = tokio::select! {
                     done = lead.protect(work(lead.clone())) => done.ok(),
-                    () = asked => None,
+                    () = stop_requested => None,
                 };
-                let lost = lead.holds().err();
+                let lost = lead.validate().err();
                 drop(leadership);
-                let done = judge(&lead, done, lost, stopped.is_some(), on_lost.as_mut());
-                done.map(|done| done.map(Ok)).or(stopped.map(|by| Ok(Err(by))))
+                let done = final_result(&lead, done, lost, stopped.is_some(), on_lost.as_mut());
+                done.map(|done| done.map(Ok)).or(stopped.map(|stop_value| Ok(Err(stop_value))))
             };
             if let Some(outcome) = outcome {
-                campaign.withdraw(FAREWELL).await;
+                campaign.withdraw(WITHDRAW_TIMEOUT).await;
                 return outcome;
             }
             drop(outcome);
-            campaign = candidate.go_on(campaign, &lead).await?;
+            campaign = candidate.next_campaign(campaign, &lead).await?;
         }
     }
 
-    /// [`Runner::run`] for work that blocks this thread, and that nothing can cut short.
+    /// [`Runner::run`] for blocking work, which cannot be cancelled.
     pub(crate) fn run_blocking<T, E, F>(self, mut work: F) -> Result<T, E>
     where
         H: FnMut(Lost, Option<E>) -> Result<(), E>,
@@ -317,29 +319,32 @@ impl<H> Runner<H> {
             let leadership = wait(candidate.elected(&mut campaign))?;
             let lead = leadership.lead();
             let done = work(&lead);
-            // An error is one way for such work to give way.
-            let gives_way = done.is_err() && lead.is_handover_asked();
-            let lost = lead.holds().err().or(gives_way.then(|| lead.lost_by(Loss::Resigned)));
+            // Blocking work may respond to a handover request by returning an error.
+            let is_handover_error = done.is_err() && lead.is_handover_asked();
+            let lost = lead
+                .validate()
+                .err()
+                .or(is_handover_error.then(|| lead.lost_error(Loss::Resigned)));
             drop(leadership);
-            if let Some(outcome) = judge(&lead, Some(done), lost, false, on_lost.as_mut()) {
-                wait(campaign.withdraw(FAREWELL));
+            if let Some(outcome) = final_result(&lead, Some(done), lost, false, on_lost.as_mut()) {
+                wait(campaign.withdraw(WITHDRAW_TIMEOUT));
                 return outcome;
             }
-            campaign = wait(candidate.go_on(campaign, &lead))?;
+            campaign = wait(candidate.next_campaign(campaign, &lead))?;
         }
     }
 }
 
-/// What ends the run after a tenure; none when the candidate may contend again. `done` is none when
-/// the work was dropped.
-fn judge<T, E>(
+/// Returns the result that ends the run after a tenure, or `None` to contend again. `done` is
+/// `None` if the work was dropped.
+fn final_result<T, E>(
     lead: &Lead,
     done: Option<Result<T, E>>,
     lost: Option<Lost>,
     is_last: bool,
     on_lost: Option<&mut impl FnMut(Lost, Option<E>) -> Result<(), E>>,
 ) -> Option<Result<T, E>> {
-    let is_interrupted = lead.tenure.is_heeded() && !is_last;
+    let is_interrupted = lead.tenure.is_stop_observed() && !is_last;
     let error = match done {
         Some(Ok(value)) if !is_interrupted => return Some(Ok(value)),
         Some(Err(error)) if lost.is_none() => return Some(Err(error)),
@@ -350,7 +355,7 @@ fn judge<T, E>(
         return on_lost(lost, error).err().map(Err);
     }
     if error.is_some() {
-        lead.shared.journal.tell(Event {
+        lead.shared.events.emit(Event {
             kind: EventKind::ErrorDropped { of_type: type_name::<E>() },
             election: lost.election,
             candidate: lead.candidate().clone(),

@@ -1,4 +1,4 @@
-//! How an elector is set up, and which store it connects to.
+//! Elector configuration and store selection.
 
 use std::sync::Arc;
 
@@ -18,29 +18,29 @@ use tenure_quorum::{
 
 use crate::{
     Elector, Error,
-    keeper::{self, Reach, Running, Setting},
-    stores::Opener,
+    lease_worker::{self, ConnectTarget, WorkerConfig, WorkerHandle},
+    stores::StoreOpener,
     system, testing,
 };
 
-/// How an elector is set up.
+/// Configures and connects an elector.
 #[derive(Debug, Clone)]
 pub struct ElectorBuilder {
-    /// None: the usual one.
+    /// `None` selects the store's default.
     ttl: Option<RangeInclusive<Duration>>,
     time_to_stop: Duration,
     drift: Drift,
     timeout: Duration,
     local_proof: bool,
-    pub(super) only_looks: bool,
+    pub(super) read_only: bool,
     on_thread_start: Option<fn() -> std::io::Result<()>>,
-    resumes: Option<Ticket>,
+    resume_ticket: Option<Ticket>,
     #[cfg(has = "client")]
     certificates: Option<Files>,
     #[cfg(has = "client")]
     pub(super) cluster: Option<ClusterId>,
     #[cfg(has = "client")]
-    pub(super) clusters: Option<std::path::PathBuf>,
+    pub(super) cluster_cache_dir: Option<std::path::PathBuf>,
 }
 
 impl Default for ElectorBuilder {
@@ -51,47 +51,47 @@ impl Default for ElectorBuilder {
             drift: Drift::default(),
             timeout: Duration::from_secs(5),
             local_proof: true,
-            only_looks: false,
+            read_only: false,
             on_thread_start: None,
-            resumes: None,
+            resume_ticket: None,
             #[cfg(has = "client")]
             certificates: None,
             #[cfg(has = "client")]
             cluster: None,
             #[cfg(has = "client")]
-            clusters: None,
+            cluster_cache_dir: None,
         }
     }
 }
 
-/// A node that says nothing for half a ttl is given up, with these bounds.
+/// Bounds for the idle timeout of a node connection, which is half the TTL.
 #[cfg(has = "client")]
-const SILENCE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+const IDLE_TIMEOUT_BOUNDS: (Duration, Duration) =
+    (Duration::from_millis(100), Duration::from_secs(1));
 
 impl ElectorBuilder {
-    /// Length of the lease: after a host is lost, nobody leads for about this long; while the store
-    /// is silent, leadership goes on for almost as long. 10 ms to a day. Default 4.8 s
-    /// ([`Ttl::USUAL`]), 8 s at an ensemble of ZooKeeper, and 14 s on Kubernetes.
+    /// Sets the lease TTL, from 10 ms to one day. After a host failure there is no leader for about
+    /// this long; during a store outage the leader continues for almost this long. Default 4.8 s
+    /// ([`Ttl::USUAL`]), 8 s on a ZooKeeper ensemble, and 14 s on Kubernetes.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl..=ttl);
         self
     }
 
-    /// Lets the length of the lease follow what its renewals go through: their round trips, lost
-    /// ones, and how late this process's own thread wakes. It begins with 2 s, comes down in calm,
-    /// and grows as soon as the lease would get tight, always within these bounds: the upper one
-    /// limits how long nobody leads after a host is lost. What is in force shows in
-    /// [`Elector::ttl`]. For quorums of Tenure nodes; [`tenure_core::timing::adaptive`] has the
-    /// rule.
+    /// Adapts the lease TTL to renewal round-trip times, lost renewals, and the scheduling delay of
+    /// the renewing thread. The TTL starts at 2 s, shrinks while conditions are stable, and grows
+    /// as soon as the margin gets tight, always within these bounds. The upper bound limits the
+    /// time without a leader after a host failure. [`Elector::ttl`] returns the current value.
+    /// Requires a Tenure quorum; see [`tenure_core::timing::adaptive`] for the algorithm.
     #[must_use]
     pub fn adaptive_ttl(mut self, bounds: RangeInclusive<Duration>) -> Self {
         self.ttl = Some(bounds);
         self
     }
 
-    /// How long it takes to stop the work, when that is begun before the lease is over and not
-    /// after a loss. A lease that adapts is then long enough for late renewals and for this.
+    /// Sets how long the work needs to stop, if it starts stopping before the lease expires rather
+    /// than after a loss. An adaptive lease then leaves room for both late renewals and this time.
     /// Default zero.
     #[must_use]
     pub fn time_to_stop(mut self, time_to_stop: Duration) -> Self {
@@ -99,52 +99,51 @@ impl ElectorBuilder {
         self
     }
 
-    /// Bound on how wrong clock rates may be. Default 1 %.
+    /// Sets the maximum clock drift. Default 1 %.
     #[must_use]
     pub fn drift(mut self, drift: Drift) -> Self {
         self.drift = drift;
         self
     }
 
-    /// Longest wait for one answer. Default 5 s.
+    /// Sets the request timeout. Default 5 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Whether others on this machine (a quorum's node, or a candidate at the same store) may
-    /// take this process's death for proof that its work has stopped, so that the next one leads
-    /// at once. Default true. Say false when the work runs in other processes, which may live a
-    /// little longer: then a death is waited out like any other silence. Nothing changes for a
-    /// node in this process. Linux 6.5 or later; a directory (`file://`) always sees a death.
+    /// Whether other processes on this host (a quorum node, or a candidate at the same store) may
+    /// treat this process's death as proof that its work has stopped, so that the successor starts
+    /// immediately. Default true. Set to false if the work runs in other processes that may outlive
+    /// this one; the successor then waits for the lease to expire. Has no effect on an embedded
+    /// node. Requires Linux 6.5 or later; `file://` always detects a death.
     #[must_use]
     pub fn local_proof(mut self, local_proof: bool) -> Self {
         self.local_proof = local_proof;
         self
     }
 
-    /// This elector only looks and never contends. Default false. It makes nothing at the store
-    /// then: with `file://` a directory that is not there is an error, and the right to read is
-    /// enough.
+    /// Makes the elector read-only: it observes but never contends. Default false. It then creates
+    /// nothing in the store: with `file://`, a missing directory is an error, and read permission
+    /// is enough.
     #[must_use]
     pub fn only_looks(mut self, only_looks: bool) -> Self {
-        self.only_looks = only_looks;
+        self.read_only = only_looks;
         self
     }
 
-    /// What the thread that renews the lease does first: ask the kernel to schedule it in real
-    /// time, say, or keep it on one core. Whatever that thread starts inherits it, and that is
-    /// never work of the application. When it fails, so does connecting, with [`Error::Thread`].
+    /// Sets a function that the renewing thread runs at startup, for example to request real-time
+    /// scheduling or to set CPU affinity. Threads that it spawns inherit these settings, but never
+    /// run application work. If the function fails, connecting fails with [`Error::Thread`].
     #[must_use]
-    pub fn on_thread_start(mut self, first: fn() -> std::io::Result<()>) -> Self {
-        self.on_thread_start = Some(first);
+    pub fn on_thread_start(mut self, init: fn() -> std::io::Result<()>) -> Self {
+        self.on_thread_start = Some(init);
         self
     }
 
-    /// Certificates for connections with a quorum of Tenure nodes; what a URL says comes before
-    /// them (`?certs=DIR`). Connections over TCP are encrypted then, and both ends show who they
-    /// are. Without the feature `tls`, connecting then fails.
+    /// Sets the certificates for a Tenure quorum; `?certs=DIR` in the URL takes precedence. TCP
+    /// connections then use mutual TLS. Without the `tls` feature, connecting fails.
     #[cfg(has = "client")]
     #[must_use]
     pub fn certificates(mut self, files: Files) -> Self {
@@ -152,9 +151,9 @@ impl ElectorBuilder {
         self
     }
 
-    /// The only quorum of Tenure nodes that will do; what a URL says comes before it
-    /// (`?cluster=ID`). Without it, the addresses must not belong to several: nobody is elected
-    /// through them then.
+    /// Accepts only the Tenure cluster with this id; `?cluster=ID` in the URL takes precedence.
+    /// Without an id, all addresses must belong to one cluster, or no candidate is elected through
+    /// them.
     #[cfg(has = "client")]
     #[must_use]
     pub fn cluster(mut self, cluster: ClusterId) -> Self {
@@ -162,34 +161,34 @@ impl ElectorBuilder {
         self
     }
 
-    /// A directory in which later processes find which cluster was at the addresses of a quorum, so that they
-    /// refuse another one there ([`Error::OtherCluster`]). Without it, or when nothing can be written there,
-    /// this process alone remembers.
+    /// Sets a directory that records which cluster was found at a quorum's addresses, so that later
+    /// processes reject a different one ([`Error::OtherCluster`]). If it is unset or unwritable,
+    /// only this process remembers the cluster.
     #[cfg(has = "client")]
     #[must_use]
     pub fn remember_clusters_in(mut self, directory: impl Into<std::path::PathBuf>) -> Self {
-        self.clusters = Some(directory.into());
+        self.cluster_cache_dir = Some(directory.into());
         self
     }
 
-    /// For Tenure's HTTP port: the elector's only campaign goes on with the tenure of this
-    /// [`Lead::ticket`](crate::Lead::ticket), or ends with [`Error::Lost`]. At a quorum only.
+    /// For Tenure's HTTP port: the elector's only campaign resumes the tenure of this
+    /// [`Lead::ticket`](crate::Lead::ticket), or ends with [`Error::Lost`]. Requires a quorum.
     #[cfg(has = "client")]
     #[doc(hidden)]
     #[must_use]
     pub fn resume(self, ticket: Ticket) -> Self {
-        Self { resumes: Some(ticket), ..self.ttl(ticket.ttl.get()).local_proof(false) }
+        Self { resume_ticket: Some(ticket), ..self.ttl(ticket.ttl.get()).local_proof(false) }
     }
 
-    /// Connects to whatever the URL names:
+    /// Connects to the store that the URL names:
     ///
     /// | URL | store |
     /// |---|---|
     /// | `tenure://10.0.0.1:7001,10.0.0.2:7001` | a quorum of Tenure nodes |
     /// | `tenure://...?certs=/etc/tenure/certs` | the same, encrypted: `ca.crt`, `tls.crt` and `tls.key` are there; or `?ca=...&cert=...&key=...` |
     /// | `tenure://...?cluster=9c2e6a0f51d3b784` | the same, and no other cluster |
-    /// | `tenure+unix:///run/tenure/node.sock` | the same, through the node on this machine |
-    /// | `file:///var/lock/jobs` | a directory, for processes of this machine |
+    /// | `tenure+unix:///run/tenure/node.sock` | the same, through the node on this host |
+    /// | `file:///var/lock/jobs` | a directory, for processes of this host |
     /// | `mem://name` | this process; the only store on macOS and Windows |
     /// | `redis://10.0.0.1:6379`, `rediss://...`, `redis+unix:///run/redis.sock` | one Redis (feature `redis`) |
     /// | `redis+sentinel://10.0.0.1:26379,10.0.0.2:26379/mymaster`, `rediss+sentinel://...` | Redis under Sentinel (feature `redis`) |
@@ -198,17 +197,17 @@ impl ElectorBuilder {
     /// | `zk://10.0.0.1:2181,10.0.0.2:2181/jobs` | ZooKeeper 3.5 or later (feature `zookeeper`) |
     /// | `k8s://`, `k8s://namespace/prefix` | Leases of Kubernetes, from a pod or by a kubeconfig (feature `kubernetes`) |
     ///
-    /// With `?require=one-holder,monotonic-token` the store is refused unless it promises that.
+    /// With `?require=one-holder,monotonic-token`, connecting fails unless the store offers those
+    /// guarantees.
     ///
-    /// Blanks, line ends and quotes around the URL are cut off. A password is read as it was typed
-    /// where there is only one way to read it, and is in no error and no log.
+    /// Surrounding whitespace and quotes are trimmed from the URL. A password needs no escaping
+    /// where that is unambiguous, and never appears in errors or logs.
     ///
     /// # Errors
-    /// [`Error::Store`] or [`Error::Client`] when the URL cannot be used or nobody answers in
-    /// time, [`Error::Ttl`], [`Error::TtlRange`], [`Error::TtlTooShort`] and [`Error::FixedTtl`]
-    /// for an impossible lease,
-    /// [`Error::Thread`] when no thread can be started; [`Error::OtherCluster`] when the addresses of a
-    /// quorum were those of another one before.
+    /// [`Error::Store`] or [`Error::Client`] if the URL is invalid or the store does not respond in
+    /// time; [`Error::Ttl`], [`Error::TtlRange`], [`Error::TtlTooShort`] and [`Error::FixedTtl`]
+    /// for an invalid or unsupported TTL; [`Error::Thread`] if a thread cannot be spawned;
+    /// [`Error::OtherCluster`] if the addresses previously belonged to another cluster.
     ///
     /// # Cancel safety
     /// Safe: nothing is held, and the attempt ends by itself.
@@ -222,15 +221,15 @@ impl ElectorBuilder {
             let cluster = cluster.or(self.cluster);
             return Self { certificates, cluster, ..self }.reach(endpoints).await;
         }
-        self.start_at_store(url, None).await
+        self.start_with_store(url, None).await
     }
 
-    /// Connects to a store of your own, which may use any client that your program has already.
-    /// [`store`](crate::store) says what it must do, and has an example.
+    /// Connects to a custom store, which may reuse any client that your program already has.
+    /// [`store`](crate::store) describes the requirements and has an example.
     ///
-    /// `open` runs on the elector's thread, and so does every call of the store. A connection
-    /// that is made there is served however busy the application is. A client from the
-    /// application's runtime renews the lease only while that runtime gets to work.
+    /// `open` and all calls to the store run on the elector's thread, so a connection created there
+    /// makes progress however busy the application is. With a client from the application's
+    /// runtime, the lease is only renewed while that runtime is not blocked.
     ///
     /// # Errors
     /// [`Error::Store`] with the error of `open`, and as [`ElectorBuilder::connect`].
@@ -245,27 +244,29 @@ impl ElectorBuilder {
         B: Backend + 'static,
         F: Future<Output = Result<B, ConnectError>> + Send + 'static,
     {
-        let own = Opener(Box::new(|connect| {
+        let opener = StoreOpener(Box::new(|connect| {
             Box::pin(async { Ok(Arc::new(open(connect).await?) as Arc<dyn Backend>) })
         }));
-        self.start_at_store(StoreUrl::from("own://"), Some(own)).await
+        self.start_with_store(StoreUrl::from("own://"), Some(opener)).await
     }
 
-    pub(super) async fn start_at_store(
+    pub(super) async fn start_with_store(
         self,
         url: StoreUrl,
-        own: Option<Opener>,
+        opener: Option<StoreOpener>,
     ) -> Result<Elector, Error> {
-        let process = system::draw_incarnation().map_err(Error::Thread)?;
-        let lease = range(self.ttl.as_ref().unwrap_or(&usual_at(&url)))?;
-        let (ttl, timeout, only_looks) = (lease.longest(), self.timeout, self.only_looks);
+        let process = system::random_incarnation().map_err(Error::Thread)?;
+        let ttl_range = parse_ttl_range(self.ttl.as_ref().unwrap_or(&default_ttl(&url)))?;
+        let ttl = ttl_range.longest();
+        let timeout = self.timeout;
+        let only_looks = self.read_only;
         let connect = Connect { url, process, ttl, timeout, only_looks };
         let local_proof = self.local_proof;
-        self.start(Reach::Store { connect, own, local_proof }, lease).await
+        self.start(ConnectTarget::Store { connect, opener, local_proof }, ttl_range).await
     }
 
-    /// Connects to one of these endpoints: one on this machine if there is any, else each elector
-    /// prefers another one, so that a thousand of them spread over the nodes.
+    /// Connects to one of these endpoints, preferring one on this host. Otherwise each elector
+    /// picks its own preferred endpoint, which spreads many clients over the nodes.
     ///
     /// # Errors
     /// As [`ElectorBuilder::connect`].
@@ -274,30 +275,34 @@ impl ElectorBuilder {
     /// As [`ElectorBuilder::connect`].
     #[cfg(has = "client")]
     pub async fn reach(self, endpoints: Vec<Endpoint>) -> Result<Elector, Error> {
-        self.reach_the_same(endpoints).await
+        self.connect_known_cluster(endpoints).await
     }
 
     #[cfg(has = "client")]
-    pub(super) async fn reach_any(self, endpoints: Vec<Endpoint>) -> Result<Elector, Error> {
-        // Every elector numbers its own sessions, so each speaks for a start of its own; the
-        // death of the process is proved for all of them.
-        let process = system::draw_incarnation().map_err(Error::Thread)?;
-        let options = self.options(self.resumes.map_or(process, |it| it.session.process))?;
-        self.start_at_quorum(Reach::Endpoints(endpoints, options)).await
+    pub(super) async fn connect_any_cluster(
+        self,
+        endpoints: Vec<Endpoint>,
+    ) -> Result<Elector, Error> {
+        // Every elector numbers its own sessions, so each needs its own incarnation. Proof of the
+        // process's death covers all of them.
+        let process = system::random_incarnation().map_err(Error::Thread)?;
+        let client_options = self
+            .client_options(self.resume_ticket.map_or(process, |ticket| ticket.session.process))?;
+        self.start_with_quorum(ConnectTarget::Endpoints(endpoints, client_options)).await
     }
 
     #[cfg(has = "client")]
-    pub(super) fn options(&self, process: Incarnation) -> Result<ClientOptions, Error> {
-        // A node that is stopped must be given up in time to renew elsewhere.
-        let silence = self.lease()?.longest().get() / 2;
-        let silence = silence.clamp(SILENCE.0, SILENCE.1);
+    pub(super) fn client_options(&self, process: Incarnation) -> Result<ClientOptions, Error> {
+        // Abandon a hung node early enough to renew through another one.
+        let idle_timeout = self.ttl_range()?.longest().get() / 2;
+        let idle_timeout = idle_timeout.clamp(IDLE_TIMEOUT_BOUNDS.0, IDLE_TIMEOUT_BOUNDS.1);
         let credentials = self.certificates.clone().map(Credentials::load).transpose();
         Ok(ClientOptions {
             cluster: self.cluster,
             credentials: credentials.map_err(ClientError::from)?,
             timeout: self.timeout,
-            silence,
-            attempt: silence,
+            silence: idle_timeout,
+            attempt: idle_timeout,
             process: Some(process),
             local_proof: self.local_proof,
             preference: Some(process.get()),
@@ -305,44 +310,55 @@ impl ElectorBuilder {
     }
 
     #[cfg(has = "client")]
-    pub(super) async fn start_at_quorum(self, reach: Reach) -> Result<Elector, Error> {
-        let lease = self.lease()?;
-        self.start(reach, lease).await
+    pub(super) async fn start_with_quorum(self, target: ConnectTarget) -> Result<Elector, Error> {
+        let ttl_range = self.ttl_range()?;
+        self.start(target, ttl_range).await
     }
 
-    /// The lease that was asked for, or the usual one.
+    /// The configured TTL range, or the default.
     #[cfg(has = "client")]
-    fn lease(&self) -> Result<TtlRange, Error> {
-        self.ttl.as_ref().map_or(Ok(TtlRange::USUAL), range)
+    fn ttl_range(&self) -> Result<TtlRange, Error> {
+        self.ttl.as_ref().map_or(Ok(TtlRange::USUAL), parse_ttl_range)
     }
 
-    async fn start(self, reach: Reach, ttl: TtlRange) -> Result<Elector, Error> {
-        let (drift, reserve, first) = (self.drift, self.time_to_stop, self.on_thread_start);
-        let resumes = match self.resumes {
+    async fn start(self, target: ConnectTarget, ttl: TtlRange) -> Result<Elector, Error> {
+        let drift = self.drift;
+        let reserve = self.time_to_stop;
+        let init = self.on_thread_start;
+        let resume = match self.resume_ticket {
             Some(ticket) => {
-                Some((ticket, system::draw_incarnation().map_err(Error::Thread)?.get()))
+                Some((ticket, system::random_incarnation().map_err(Error::Thread)?.get()))
             }
             None => None,
         };
-        let setting = Setting { reach, ttl, reserve, drift, first, resumes };
-        let running = testing::real(keeper::start(setting)).await?;
-        let Running { reached, orders, shared, runtime } = running;
-        let (longest_ttl, campaigns) = (ttl.longest().get(), Arc::default());
-        Ok(Elector { reached, orders, shared, runtime, longest_ttl, campaigns })
+        let config = WorkerConfig {
+            target,
+            ttl,
+            time_to_stop: reserve,
+            drift,
+            on_thread_start: init,
+            resume,
+        };
+        let worker = testing::real(lease_worker::start(config)).await?;
+        let WorkerHandle { store, commands, shared, runtime } = worker;
+        let max_ttl = ttl.longest().get();
+        let campaign_counter = Arc::default();
+        Ok(Elector { store, commands, shared, runtime, max_ttl, campaign_counter })
     }
 }
 
-/// The lease that outlasts three seconds of silence at this store. An ensemble of ZooKeeper confirms each renewal
-/// three quarters of a tick late: the one that the silence cuts off, and the first one after it.
-fn usual_at(url: &StoreUrl) -> RangeInclusive<Duration> {
-    let length = match url.scheme() {
+/// The default TTL, chosen to survive a three-second outage of this store. A ZooKeeper ensemble
+/// confirms each renewal three quarters of a tick late, which counts twice: for the renewal that
+/// the outage interrupts, and for the first one after it.
+fn default_ttl(url: &StoreUrl) -> RangeInclusive<Duration> {
+    let ttl = match url.scheme() {
         "zk" | "zookeeper" if url.expose().contains(',') => Duration::from_secs(8),
         "k8s" | "kubernetes" => Ttl::ON_KUBERNETES.get(),
         _ => Ttl::USUAL.get(),
     };
-    length..=length
+    ttl..=ttl
 }
 
-pub(super) fn range(bounds: &RangeInclusive<Duration>) -> Result<TtlRange, Error> {
+pub(super) fn parse_ttl_range(bounds: &RangeInclusive<Duration>) -> Result<TtlRange, Error> {
     Ok(TtlRange::new(Ttl::new(*bounds.start())?, Ttl::new(*bounds.end())?)?)
 }

@@ -4,8 +4,8 @@
 //! started there would lead beside the leaders of the old cluster. A connected elector stays with its
 //! cluster; this module does the same for the next elector and, given a directory, for the next process.
 //!
-//! Loopback addresses are not remembered: trial clusters come and go there, and a lost disk takes the
-//! record with it.
+//! Loopback addresses are not remembered: they are mostly used for short-lived test clusters, and a
+//! lost disk would take the record with it.
 
 use std::{
     collections::BTreeMap,
@@ -33,16 +33,20 @@ const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ElectorBuilder {
     /// Connects to the cluster that was at these endpoints before, or to one that has replaced it.
-    pub(super) async fn reach_the_same(self, endpoints: Vec<Endpoint>) -> Result<Elector, Error> {
-        let memory = Memory::of(&endpoints, self.clusters.as_deref()).filter(|_| !self.only_looks);
-        let elector = self.clone().reach_any(endpoints.clone()).await?;
-        let (Some(memory), Some(client)) = (memory, elector.client()) else { return Ok(elector) };
+    pub(super) async fn connect_known_cluster(
+        self,
+        endpoints: Vec<Endpoint>,
+    ) -> Result<Elector, Error> {
+        let cache = ClusterCache::for_endpoints(&endpoints, self.cluster_cache_dir.as_deref())
+            .filter(|_| !self.read_only);
+        let elector = self.clone().connect_any_cluster(endpoints.clone()).await?;
+        let (Some(cache), Some(client)) = (cache, elector.client()) else { return Ok(elector) };
         let cluster = match client.connected() {
             Some(node) => node.cluster,
             None => client.cluster().await?.cluster,
         };
         let founding = client.founding();
-        let record = match memory.recall() {
+        let record = match cache.load() {
             Some(known) if known.cluster == cluster => {
                 // The cluster id is a hash of the founders: only the founding id names a new founding.
                 let is_named = founding.is_some() && self.cluster == founding;
@@ -50,10 +54,10 @@ impl ElectorBuilder {
                     known.founding.filter(|id| founding != Some(*id) && !is_named)
                 {
                     elector.close();
-                    let retry = self.cluster(expected).reach_any(endpoints).await;
-                    return retry.map_err(|_| memory.founded_again(expected, founding));
+                    let retry = self.cluster(expected).connect_any_cluster(endpoints).await;
+                    return retry.map_err(|_| cache.refounded_error(expected, founding));
                 }
-                Record { founding, ..known }
+                ClusterRecord { founding, ..known }
             }
             Some(known) if self.cluster.is_none() => {
                 let view = client.cluster().await?;
@@ -61,27 +65,28 @@ impl ElectorBuilder {
                     elector.close();
                     // A stray node may just have responded first.
                     let expected = known.founding.unwrap_or(known.cluster);
-                    let retry = self.cluster(expected).reach_any(endpoints).await;
-                    let at = memory.addresses;
-                    let error = Error::OtherCluster { at, known: known.cluster, found: cluster };
+                    let retry = self.cluster(expected).connect_any_cluster(endpoints).await;
+                    let addresses = cache.addresses;
+                    let error =
+                        Error::OtherCluster { at: addresses, known: known.cluster, found: cluster };
                     return retry.map_err(|_| error);
                 }
-                Record::new(cluster, founding, Some(&view))
+                ClusterRecord::new(cluster, founding, Some(&view))
             }
-            _ if memory.file.is_some() => {
+            _ if cache.file.is_some() => {
                 let view = client.with_timeout(DETAILS_TIMEOUT).cluster().await;
-                Record::new(cluster, founding, view.ok().as_ref())
+                ClusterRecord::new(cluster, founding, view.ok().as_ref())
             }
-            _ => Record::new(cluster, founding, None),
+            _ => ClusterRecord::new(cluster, founding, None),
         };
-        memory.keep(record);
+        cache.save(record);
         Ok(elector)
     }
 }
 
 /// What is remembered of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Record {
+struct ClusterRecord {
     cluster: ClusterId,
     founding: Option<ClusterId>,
     /// If the cluster came from a recovery or a backup: the clusters that it replaced, and its
@@ -91,7 +96,7 @@ struct Record {
     nodes: Vec<String>,
 }
 
-impl Record {
+impl ClusterRecord {
     fn new(cluster: ClusterId, founding: Option<ClusterId>, view: Option<&ClusterView>) -> Self {
         let view = view.filter(|view| !view.replaces.is_empty());
         let members = view.iter().flat_map(|view| &view.members);
@@ -148,15 +153,15 @@ fn parse_id(text: &str) -> Option<ClusterId> {
 }
 
 /// Where the record for one list of addresses is kept.
-struct Memory {
-    /// The addresses as one text, independent of the order in which they were given.
+struct ClusterCache {
+    /// The addresses, sorted and joined with commas.
     addresses: String,
     /// Holds the cluster id and nothing else, because older programs share it.
     file: Option<PathBuf>,
 }
 
-impl Memory {
-    fn of(endpoints: &[Endpoint], directory: Option<&Path>) -> Option<Self> {
+impl ClusterCache {
+    fn for_endpoints(endpoints: &[Endpoint], directory: Option<&Path>) -> Option<Self> {
         let mut addresses = Vec::new();
         for endpoint in endpoints {
             match endpoint {
@@ -168,54 +173,54 @@ impl Memory {
         }
         addresses.sort();
         addresses.dedup();
-        let addresses = Some(addresses.join(",")).filter(|all| !all.is_empty())?;
+        let addresses = Some(addresses.join(",")).filter(|joined| !joined.is_empty())?;
         let is_plain = |c: &char| c.is_ascii_graphic() && *c != '/';
         let name: String = addresses.chars().filter(is_plain).take(MAX_NAME_LEN).collect();
         Some(Self { addresses, file: directory.map(|directory| directory.join(name)) })
     }
 
     /// The files take precedence: another process may have accepted a new cluster.
-    fn recall(&self) -> Option<Record> {
-        self.read().or_else(|| of_this_process().get(&self.addresses).cloned())
+    fn load(&self) -> Option<ClusterRecord> {
+        self.read().or_else(|| process_cache().get(&self.addresses).cloned())
     }
 
-    fn read(&self) -> Option<Record> {
+    fn read(&self) -> Option<ClusterRecord> {
         let file = self.file.as_ref()?;
         let cluster = parse_id(&fs::read_to_string(file).ok()?)?;
         let details = fs::read_to_string(details_file(file)).unwrap_or_default();
         // An older program may have accepted another cluster since the details were written.
-        let record = Record::parse(&details).filter(|record| record.cluster == cluster);
-        Some(record.unwrap_or_else(|| Record::new(cluster, None, None)))
+        let record = ClusterRecord::parse(&details).filter(|record| record.cluster == cluster);
+        Some(record.unwrap_or_else(|| ClusterRecord::new(cluster, None, None)))
     }
 
-    fn keep(self, record: Record) {
+    fn save(self, record: ClusterRecord) {
         // A healthy job must not fail because its user cannot write there.
         if let Some(file) = self.file.as_ref().filter(|_| self.read().as_ref() != Some(&record))
-            && let Err(error) = replace(&details_file(file), &record.details())
-                .and_then(|()| replace(file, &format!("{}\n", record.cluster)))
+            && let Err(error) = write_atomically(&details_file(file), &record.details())
+                .and_then(|()| write_atomically(file, &format!("{}\n", record.cluster)))
         {
-            tracing::info!(file = %file.display(), %error, "the next process will not know this cluster");
+            tracing::info!(file = %file.display(), %error, "cannot save the cluster id for later processes");
         }
-        let mut all = of_this_process();
-        if all.insert(self.addresses, record).is_none() && all.len() > MAX_LISTS {
-            all.pop_first();
+        let mut records = process_cache();
+        if records.insert(self.addresses, record).is_none() && records.len() > MAX_LISTS {
+            records.pop_first();
         }
     }
 
     /// The error for a cluster with the remembered id, but without the remembered founding id.
-    fn founded_again(self, known: ClusterId, found: Option<ClusterId>) -> Error {
-        let at = self.addresses;
+    fn refounded_error(self, known: ClusterId, found: Option<ClusterId>) -> Error {
+        let addresses = self.addresses;
         if let Some(found) = found {
-            return Error::OtherCluster { at, known, found };
+            return Error::OtherCluster { at: addresses, known, found };
         }
-        let forget =
+        let hint =
             self.file.map(|file| format!("; if a new one is meant, remove {}", file.display()));
-        let why = format!(
-            "no node at {at} reports the founding id {known}: they are still catching up, or belong to \
+        let reason = format!(
+            "no node at {addresses} reports the founding id {known}: they are still catching up, or belong to \
              a new cluster with the same peers{}",
-            forget.unwrap_or_default()
+            hint.unwrap_or_default()
         );
-        ClientError::Unavailable { why }.into()
+        ClientError::Unavailable { why: reason }.into()
     }
 }
 
@@ -225,31 +230,31 @@ fn details_file(file: &Path) -> PathBuf {
     path.into()
 }
 
-fn of_this_process() -> MutexGuard<'static, BTreeMap<String, Record>> {
-    static FOUND: Mutex<BTreeMap<String, Record>> = Mutex::new(BTreeMap::new());
-    FOUND.lock().unwrap_or_else(PoisonError::into_inner)
+fn process_cache() -> MutexGuard<'static, BTreeMap<String, ClusterRecord>> {
+    static RECORDS: Mutex<BTreeMap<String, ClusterRecord>> = Mutex::new(BTreeMap::new());
+    RECORDS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Replaces a file atomically.
-fn replace(file: &Path, text: &str) -> io::Result<()> {
-    let draft = file.with_file_name(format!(".{:x}", system::draw_incarnation()?.get()));
+fn write_atomically(file: &Path, text: &str) -> io::Result<()> {
+    let temp_path = file.with_file_name(format!(".{:x}", system::random_incarnation()?.get()));
     file.parent().map_or(Ok(()), fs::create_dir_all)?;
-    let replaced = fs::write(&draft, text).and_then(|()| fs::rename(&draft, file));
-    replaced.inspect_err(|_| _ = fs::remove_file(&draft))
+    let replaced = fs::write(&temp_path, text).and_then(|()| fs::rename(&temp_path, file));
+    replaced.inspect_err(|_| _ = fs::remove_file(&temp_path))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn memory(addresses: &[&str], directory: &Path) -> Option<Memory> {
+    fn cache(addresses: &[&str], directory: &Path) -> Option<ClusterCache> {
         let endpoints: Vec<_> =
             addresses.iter().map(|address| Endpoint::Tcp((*address).to_owned())).collect();
-        Memory::of(&endpoints, Some(directory))
+        ClusterCache::for_endpoints(&endpoints, Some(directory))
     }
 
-    fn record() -> Record {
-        Record {
+    fn record() -> ClusterRecord {
+        ClusterRecord {
             cluster: ClusterId::new(7),
             founding: Some(ClusterId::new(8)),
             replaces: [5, 6].map(ClusterId::new).into(),
@@ -259,33 +264,33 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_known_in_any_order_and_a_file_that_cannot_be_used_stops_nobody() {
+    fn cache_ignores_address_order_and_tolerates_unusable_files() {
         let dir = tempfile::tempdir().unwrap();
-        let of = |addresses: &[&str]| memory(addresses, dir.path()).unwrap();
-        assert!(memory(&["localhost:1", "127.0.0.2:1", "[::1]:1"], dir.path()).is_none());
-        of(&["b:1", "A:1"]).keep(record());
-        assert_eq!(of(&["a:1", "b:1", "a:1"]).read(), Some(record()));
-        assert_eq!(of(&["a:1"]).recall(), None);
+        let cache_for = |addresses: &[&str]| cache(addresses, dir.path()).unwrap();
+        assert!(cache(&["localhost:1", "127.0.0.2:1", "[::1]:1"], dir.path()).is_none());
+        cache_for(&["b:1", "A:1"]).save(record());
+        assert_eq!(cache_for(&["a:1", "b:1", "a:1"]).read(), Some(record()));
+        assert_eq!(cache_for(&["a:1"]).load(), None);
 
         let long = format!("{}:1", "n".repeat(300));
-        of(&[&long]).keep(record());
-        assert_eq!(of(&[&long]).read(), Some(record()));
+        cache_for(&[&long]).save(record());
+        assert_eq!(cache_for(&[&long]).read(), Some(record()));
 
         fs::write(dir.path().join("c:1"), b"\xff").unwrap();
-        assert_eq!(of(&["c:1"]).recall(), None);
-        let nowhere = || memory(&["d:1"], &dir.path().join("c:1")).unwrap();
-        nowhere().keep(record());
-        assert_eq!((nowhere().read(), nowhere().recall()), (None, Some(record())));
+        assert_eq!(cache_for(&["c:1"]).load(), None);
+        let unwritable = || cache(&["d:1"], &dir.path().join("c:1")).unwrap();
+        unwritable().save(record());
+        assert_eq!((unwritable().read(), unwritable().load()), (None, Some(record())));
     }
 
     #[test]
-    fn an_older_program_shares_the_file_with_the_cluster_id() {
+    fn cluster_id_file_stays_compatible_with_older_versions() {
         let dir = tempfile::tempdir().unwrap();
-        let of = || memory(&["e:1"], dir.path()).unwrap();
-        of().keep(record());
+        let cache_for = || cache(&["e:1"], dir.path()).unwrap();
+        cache_for().save(record());
         let file = dir.path().join("e:1");
         assert_eq!(fs::read_to_string(&file).unwrap(), "0000000000000007\n");
         fs::write(&file, "000000000000000a\n").unwrap();
-        assert_eq!(of().read(), Some(Record::new(ClusterId::new(10), None, None)));
+        assert_eq!(cache_for().read(), Some(ClusterRecord::new(ClusterId::new(10), None, None)));
     }
 }

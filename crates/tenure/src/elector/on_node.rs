@@ -14,21 +14,22 @@ use tenure_quorum::{
 };
 
 use super::ElectorBuilder;
-use crate::{Elector, Error, keeper::Reach};
+use crate::{Elector, Error, lease_worker::ConnectTarget};
 
-/// Starts of nodes that have an elector. It numbers sessions and requests in the node's name: a
-/// second one that did so would be given the answers to the first one's, and believe that it leads
-/// what that one leads. They stay for good, since the quorum remembers the numbers.
-static SPOKEN_FOR: Mutex<BTreeSet<Incarnation>> = Mutex::new(BTreeSet::new());
+/// Node incarnations that already have an elector. That elector numbers sessions and requests under
+/// the node's incarnation. A second one would receive the responses to the first one's requests,
+/// and believe that it holds the first one's elections. Entries are permanent, because the quorum
+/// remembers the numbers.
+static CLAIMED_INCARNATIONS: Mutex<BTreeSet<Incarnation>> = Mutex::new(BTreeSet::new());
 
-fn spoken_for() -> MutexGuard<'static, BTreeSet<Incarnation>> {
-    SPOKEN_FOR.lock().unwrap_or_else(PoisonError::into_inner)
+fn claimed_incarnations() -> MutexGuard<'static, BTreeSet<Incarnation>> {
+    CLAIMED_INCARNATIONS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl ElectorBuilder {
-    /// Contends through a node in this process: no socket in between, and the death of the
-    /// process is proved to the other nodes on this machine. That goes for the first elector of a
-    /// node; later ones use the node's socket, and have leases of their own.
+    /// Contends through a node in this process, without a socket. The process's death is proved to
+    /// other nodes on this host. This applies to a node's first elector; later ones use the node's
+    /// socket and have their own leases.
     ///
     /// # Errors
     /// As [`ElectorBuilder::connect`].
@@ -39,7 +40,8 @@ impl ElectorBuilder {
         self.on_node_or(node, Vec::new()).await
     }
 
-    /// Like [`ElectorBuilder::on_node`], and contends through `others` while `node` is away; see
+    /// Like [`ElectorBuilder::on_node`], but falls back to `others` while `node` is unavailable;
+    /// see
     /// [`Client::come_home`](tenure_quorum::client::Client::come_home).
     ///
     /// # Errors
@@ -48,36 +50,37 @@ impl ElectorBuilder {
     /// # Cancel safety
     /// As [`ElectorBuilder::on_node`].
     pub async fn on_node_or(self, node: &Node, others: Vec<Endpoint>) -> Result<Elector, Error> {
-        let end = node.local_end();
-        let process = end.process;
-        let is_first = spoken_for().insert(process);
+        let local_client = node.local_end();
+        let process = local_client.process;
+        let is_first = claimed_incarnations().insert(process);
         if !is_first {
-            drop(end);
-            let own = match node.socket() {
+            drop(local_client);
+            let node_endpoint = match node.socket() {
                 Some(path) => Endpoint::Unix(PathBuf::from(path)),
                 None => Endpoint::Tcp(node.address().to_owned()),
             };
-            let endpoints = core::iter::once(own).chain(others).collect();
+            let endpoints = core::iter::once(node_endpoint).chain(others).collect();
             return self.cluster(node.cluster()).reach(endpoints).await;
         }
-        let elector = self.speak_for(end, node.cluster(), others).await;
+        let elector = self.start_embedded(local_client, node.cluster(), others).await;
         if elector.is_err() {
-            // The failed elector has said nothing in the name of the node's process.
-            spoken_for().remove(&process);
+            // The failed elector sent nothing under the node's incarnation, so it can be reused.
+            claimed_incarnations().remove(&process);
         }
         elector
     }
 
-    async fn speak_for(
+    async fn start_embedded(
         self,
-        end: LocalClient,
+        local_client: LocalClient,
         cluster: ClusterId,
         others: Vec<Endpoint>,
     ) -> Result<Elector, Error> {
         if others.is_empty() {
-            return self.start_at_quorum(Reach::Node(end)).await;
+            return self.start_with_quorum(ConnectTarget::Node(local_client)).await;
         }
-        let options = ClientOptions { cluster: Some(cluster), ..self.options(end.process)? };
-        self.start_at_quorum(Reach::NodeOr(end, others, options)).await
+        let options =
+            ClientOptions { cluster: Some(cluster), ..self.client_options(local_client.process)? };
+        self.start_with_quorum(ConnectTarget::NodeWithFallback(local_client, others, options)).await
     }
 }

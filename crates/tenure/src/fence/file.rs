@@ -1,9 +1,9 @@
-//! A mark in a file: for several processes of one machine, safe from crashes.
+//! A crash-safe high-water mark in a file, shared by the processes of one host.
 //!
-//! The file has a heading and two places of fixed length, each with a token twice. A raise
-//! overwrites the place with the lower token and waits for the disk; a write that was torn by a
-//! crash leaves two numbers that differ, and the other place still counts. The file is never
-//! replaced, so that a lock on it is a lock for everybody.
+//! The file has a header and two fixed-length entries, each containing a token twice. Raising the
+//! mark overwrites the lower entry and fsyncs. A torn write leaves two different numbers in that
+//! entry, and the other entry still counts. The file is never replaced, so all processes lock the
+//! same inode.
 
 use std::{
     fs::{File, OpenOptions},
@@ -29,31 +29,33 @@ use tenure_core::Span;
 use super::{Fenced, Mark, NotAdmitted};
 use crate::Token;
 
-const HEADING: &str = "tenure-fence 1\n";
-/// Twice twenty digits, a space and a line end.
-const PLACE: usize = 42;
-/// Longest wait for somebody else's lock, unless told otherwise.
-const PATIENCE: Duration = Duration::from_secs(5);
-const STEP: Duration = Duration::from_millis(1);
+const HEADER: &str = "tenure-fence 1\n";
+/// Two 20-digit numbers, a space and a newline.
+const ENTRY_LEN: usize = 42;
+/// Default timeout for acquiring the file lock.
+const DEFAULT_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The newest token, in a file. The file must be on a local file system.
+/// A high-water mark in a file, which must be on a local file system.
 #[derive(Debug)]
 pub struct FileMark {
     path: PathBuf,
-    patience: Duration,
-    /// A flush has failed: what is on the disk is not known, and asking again would lie.
-    broken: AtomicBool,
-    /// Lent to one thread at a time: threads that share an open file share its lock.
-    idle: Mutex<Vec<File>>,
+    lock_timeout: Duration,
+    /// Set after a failed write or fsync: the disk state is unknown, and a retry could falsely
+    /// succeed.
+    poisoned: AtomicBool,
+    /// Pool of open files. Each is used by one thread at a time, because OFD locks belong to the
+    /// open file.
+    idle_files: Mutex<Vec<File>>,
 }
 
-/// A gate whose mark is a file.
+/// A gate whose high-water mark is stored in a file.
 #[derive(Debug)]
 pub struct FileGate {
     mark: FileMark,
 }
 
-/// While it exists no process is admitted with a newer token.
+/// A guard that blocks newer tokens in all processes.
 #[derive(Debug)]
 #[must_use = "newer tokens are kept out while it exists: keep it until the effect is done"]
 pub struct FilePass<'a> {
@@ -62,48 +64,45 @@ pub struct FilePass<'a> {
 }
 
 impl FileGate {
-    /// Uses the mark in this file, and makes it when it is not there.
+    /// Opens the fence file, creating it if necessary.
     ///
     /// # Errors
-    /// When the file cannot be made, or is something else.
+    /// If the file cannot be created, or is not a valid fence file.
     pub fn open(path: impl Into<PathBuf>) -> io::Result<Self> {
         Ok(Self { mark: FileMark::open(path.into())? })
     }
 
-    /// Longest wait for effects under way in other processes. Default 5 s.
+    /// Sets the timeout for waiting on passes held by other processes. Default 5 s.
     #[must_use]
-    pub fn patience(mut self, patience: Duration) -> Self {
-        self.mark.patience = patience;
+    pub fn patience(mut self, timeout: Duration) -> Self {
+        self.mark.lock_timeout = timeout;
         self
     }
 
-    /// Lets the newest token in, and every later effect under the same one.
+    /// Admits a token that is at least as high as every token seen so far.
     ///
-    /// An effect that comes after the answer can be overtaken by a newer leader's: where that
-    /// matters, keep a pass from [`FileGate::enter`] until the effect is done.
+    /// After this returns, a newer leader can still overtake the caller's operation. Where that
+    /// matters, hold a pass from [`FileGate::enter`] until the operation completes.
     ///
     /// # Errors
-    /// [`NotAdmitted::Fenced`] for a token that is not the newest, [`NotAdmitted::Mark`] when
-    /// that cannot be found out.
+    /// [`NotAdmitted::Fenced`] if the token is stale, [`NotAdmitted::Mark`] if the file cannot be
+    /// used.
     pub fn admit(&self, token: Token) -> Result<(), NotAdmitted<io::Error>> {
         self.enter(token).map(drop)
     }
 
-    /// As [`FileGate::admit`], and keeps newer tokens out until the pass is dropped, or this
-    /// process has died.
+    /// Like [`FileGate::admit`], but blocks newer tokens until the pass is dropped or this process
+    /// dies.
     ///
     /// # Errors
-    /// As [`FileGate::admit`], and when the effects of an older leader, which may be paused, take
-    /// longer than [`FileGate::patience`].
+    /// As for [`FileGate::admit`], and if an older leader, which may be paused, holds its pass for
+    /// longer than the timeout.
     pub fn enter(&self, token: Token) -> Result<FilePass<'_>, NotAdmitted<io::Error>> {
         let (newest, pass) = self.mark.enter(token).map_err(NotAdmitted::Mark)?;
-        match newest > token {
-            true => Err(Fenced { presented: token, newest }.into()),
-            false => Ok(pass),
-        }
+        if newest > token { Err(Fenced { presented: token, newest }.into()) } else { Ok(pass) }
     }
 
-    /// The newest token so far; zero when there was none.
+    /// The highest token seen so far, or zero.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -113,66 +112,71 @@ impl FileGate {
 }
 
 impl FileMark {
-    /// Uses this file, and makes it when it is not there.
+    /// Opens the fence file, creating it if necessary.
     ///
     /// # Errors
-    /// When it cannot be made, or is something else.
+    /// If the file cannot be created, or is not a valid fence file.
     pub fn open(path: PathBuf) -> io::Result<Self> {
-        let idle = Mutex::default();
-        let mark = Self { path, patience: PATIENCE, broken: AtomicBool::new(false), idle };
-        let file = mark.file()?;
+        let idle_files = Mutex::default();
+        let mark = Self {
+            path,
+            lock_timeout: DEFAULT_LOCK_TIMEOUT,
+            poisoned: AtomicBool::new(false),
+            idle_files,
+        };
+        let file = mark.checkout_file()?;
         if file.metadata()?.len() == 0 {
-            // Nobody was ever admitted: the first heading is safe before the first answer.
+            // A new file: make the header durable before admitting any token.
             mark.lock(&file, libc::F_WRLCK)?;
-            mark.safely(|| {
-                file.write_all_at(HEADING.as_bytes(), 0)?;
+            mark.persist(|| {
+                file.write_all_at(HEADER.as_bytes(), 0)?;
                 file.sync_all()?;
                 let parent = mark.path.parent().filter(|parent| !parent.as_os_str().is_empty());
                 File::open(parent.unwrap_or_else(|| Path::new(".")))?.sync_all()
             })?;
         }
-        // Effects that are under way in other processes do not matter for this.
+        // Validate under a shared lock, so as not to wait for passes in other processes.
         mark.lock(&file, libc::F_RDLCK)?;
-        mark.places(&file)?;
+        mark.read_entries(&file)?;
         drop(file);
         Ok(mark)
     }
 
-    fn file(&self) -> io::Result<File> {
-        if let Some(file) = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop() {
+    fn checkout_file(&self) -> io::Result<File> {
+        if let Some(file) = self.idle_files.lock().unwrap_or_else(PoisonError::into_inner).pop() {
             return Ok(file);
         }
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(&self.path);
-        file.map_err(|error| self.told(&error))
+        file.map_err(|error| self.error(&error))
     }
 
-    fn told(&self, error: &dyn core::fmt::Display) -> io::Error {
+    fn error(&self, error: &dyn core::fmt::Display) -> io::Error {
         io::Error::other(format!("the fence {}: {error}", self.path.display()))
     }
 
-    /// Does what must reach the disk. After a failure nobody is admitted any more.
-    fn safely(&self, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    /// Runs a write that must be durable. A failure poisons the fence, which then admits no token.
+    fn persist(&self, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         write().map_err(|error| {
-            self.broken.store(true, Ordering::SeqCst);
-            self.told(&format!("{error}; the fence admits no token until the process restarts"))
+            self.poisoned.store(true, Ordering::SeqCst);
+            self.error(&format!("{error}; the fence admits no token until the process restarts"))
         })
     }
 
-    /// Raises the mark and stays under the shared lock.
+    /// Raises the mark, and returns with the shared lock held.
     fn enter(&self, token: Token) -> io::Result<(Token, FilePass<'_>)> {
-        let pass = FilePass { mark: self, file: Some(self.file()?) };
-        let Some(file) = &pass.file else { return Err(self.told(&"it is closed")) };
+        let pass = FilePass { mark: self, file: Some(self.checkout_file()?) };
+        let Some(file) = &pass.file else { return Err(self.error(&"it is closed")) };
         loop {
-            if self.broken.load(Ordering::SeqCst) {
-                return Err(self.told(&"it could not be written to safely before"));
+            if self.poisoned.load(Ordering::SeqCst) {
+                return Err(self.error(&"an earlier write or fsync failed"));
             }
             self.lock(file, libc::F_RDLCK)?;
             let newest = self.newest(file)?;
             if newest >= token {
                 return Ok((newest, pass));
             }
-            // Given up in between: two processes would wait for each other's shared lock for ever.
+            // Unlock first: two processes that both upgrade a shared lock would deadlock.
             self.lock(file, libc::F_UNLCK)?;
             self.lock(file, libc::F_WRLCK)?;
             self.write(file, token)?;
@@ -180,13 +184,13 @@ impl FileMark {
     }
 
     fn newest(&self, file: &File) -> io::Result<Token> {
-        let places = self.places(file)?;
-        Ok(places.into_iter().flatten().max().unwrap_or_default())
+        let entries = self.read_entries(file)?;
+        Ok(entries.into_iter().flatten().max().unwrap_or_default())
     }
 
-    /// What both places say; none for one that is empty or torn.
-    fn places(&self, file: &File) -> io::Result<[Option<Token>; 2]> {
-        let mut text = [0; HEADING.len() + 2 * PLACE];
+    /// Reads both entries. An empty or torn entry is `None`.
+    fn read_entries(&self, file: &File) -> io::Result<[Option<Token>; 2]> {
+        let mut text = [0; HEADER.len() + 2 * ENTRY_LEN];
         let mut length = 0;
         while length < text.len() {
             match file.read_at(&mut text[length..], length as u64)? {
@@ -194,37 +198,37 @@ impl FileMark {
                 read => length += read,
             }
         }
-        let (heading, rest) = text.split_at(HEADING.len());
-        if heading != HEADING.as_bytes() {
-            return Err(self.told(&"that file is not a fence; name another one"));
+        let (header, rest) = text.split_at(HEADER.len());
+        if header != HEADER.as_bytes() {
+            return Err(self.error(&"that file is not a fence; name another one"));
         }
-        let places = [place(&rest[..PLACE]), place(&rest[PLACE..])];
-        // A crash may tear one, never both: one is written only when the other is safe.
-        if length > HEADING.len() + PLACE && places == [None, None] {
-            return Err(self.told(
+        let entries = [parse_entry(&rest[..ENTRY_LEN]), parse_entry(&rest[ENTRY_LEN..])];
+        // A crash can tear one entry but not both: one is only written while the other is durable.
+        if length > HEADER.len() + ENTRY_LEN && entries == [None, None] {
+            return Err(self.error(
                 &"it is damaged, so the newest token is not known. Write a new file with a token \
                   that is not lower than any that was used",
             ));
         }
-        Ok(places)
+        Ok(entries)
     }
 
-    /// Overwrites what is lower, under the exclusive lock.
+    /// Overwrites the lower entry. The caller holds the exclusive lock.
     fn write(&self, file: &File, token: Token) -> io::Result<()> {
-        let places = self.places(file)?;
-        if places.iter().flatten().any(|present| *present >= token) {
+        let entries = self.read_entries(file)?;
+        if entries.iter().flatten().any(|stored| *stored >= token) {
             return Ok(());
         }
-        // An empty or torn place counts as the lowest.
-        let at = usize::from(places[1] < places[0]);
+        // An empty or torn entry counts as the lowest.
+        let index = usize::from(entries[1] < entries[0]);
         let text = format!("{0:020} {0:020}\n", token.get());
-        self.safely(|| {
-            file.write_all_at(text.as_bytes(), (HEADING.len() + at * PLACE) as u64)?;
+        self.persist(|| {
+            file.write_all_at(text.as_bytes(), (HEADER.len() + index * ENTRY_LEN) as u64)?;
             file.sync_data()
         })
     }
 
-    /// Takes or gives up the lock of an open file, for a bounded time.
+    /// Sets or releases the OFD lock, retrying until the timeout.
     fn lock(&self, file: &File, kind: libc::c_int) -> io::Result<()> {
         let lock = libc::flock {
             l_type: i16::try_from(kind).unwrap_or_default(),
@@ -233,22 +237,22 @@ impl FileMark {
             l_len: 0,
             l_pid: 0,
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             match fcntl(file.as_fd(), FcntlArg::F_OFD_SETLK(&lock)) {
                 Ok(_) => return Ok(()),
-                Err(Errno::EAGAIN | Errno::EACCES) if begun.elapsed() < self.patience => {
-                    std::thread::sleep(STEP);
+                Err(Errno::EAGAIN | Errno::EACCES) if started.elapsed() < self.lock_timeout => {
+                    std::thread::sleep(LOCK_POLL_INTERVAL);
                 }
                 Err(Errno::EAGAIN | Errno::EACCES) => {
-                    let why = self.told(&format!(
+                    let error = self.error(&format!(
                         "another process has kept it for {}: an effect under an older token is \
                          still under way, or its process is paused",
-                        Span(self.patience)
+                        Span(self.lock_timeout)
                     ));
-                    return Err(io::Error::new(io::ErrorKind::TimedOut, why));
+                    return Err(io::Error::new(io::ErrorKind::TimedOut, error));
                 }
-                Err(error) => return Err(self.told(&error)),
+                Err(error) => return Err(self.error(&error)),
             }
         }
     }
@@ -263,11 +267,11 @@ impl Mark for FileMark {
 }
 
 impl FilePass<'_> {
-    /// Leaves the pass to the programs that this process starts or becomes from now on: newer
-    /// tokens are kept out until all of them have ended.
+    /// Lets child processes and `exec`ed programs inherit the pass. Newer tokens are blocked until
+    /// all of them have exited.
     ///
     /// # Errors
-    /// When the system refuses it; the pass is gone then.
+    /// If clearing close-on-exec fails. The pass is then released.
     pub fn bequeath(mut self) -> io::Result<()> {
         if let Some(file) = self.file.take() {
             rustix::io::fcntl_setfd(&file, rustix::io::FdFlags::empty())?;
@@ -280,16 +284,16 @@ impl FilePass<'_> {
 
 impl Drop for FilePass<'_> {
     fn drop(&mut self) {
-        // A file that cannot be unlocked is closed, which unlocks it.
+        // If unlocking fails, the file is closed, which releases the lock.
         if let Some(file) = self.file.take()
             && self.mark.lock(&file, libc::F_UNLCK).is_ok()
         {
-            self.mark.idle.lock().unwrap_or_else(PoisonError::into_inner).push(file);
+            self.mark.idle_files.lock().unwrap_or_else(PoisonError::into_inner).push(file);
         }
     }
 }
 
-fn place(text: &[u8]) -> Option<Token> {
+fn parse_entry(text: &[u8]) -> Option<Token> {
     let text = core::str::from_utf8(text).ok()?.strip_suffix('\n')?;
     let (first, second) = text.split_once(' ')?;
     (first == second).then(|| first.parse().map(Token::new).ok())?
@@ -304,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_outlives_its_process() {
+    fn mark_survives_reopening() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("fence");
         for round in 1..=5 {
@@ -319,15 +323,15 @@ mod tests {
         }
     }
 
-    /// Cuts the latest write at every byte: the mark is the new one or the one before, and what
-    /// comes next is kept.
+    /// Truncates the last write at every byte. The mark must be the new or the previous token, and
+    /// the next write must persist.
     #[test]
-    fn a_torn_write_loses_only_what_nobody_was_told() {
+    fn torn_write_loses_only_the_unacknowledged_token() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("fence");
         let gate = FileGate::open(&path).unwrap();
-        for at in [7, 8] {
-            gate.admit(token(at)).unwrap();
+        for number in [7, 8] {
+            gate.admit(token(number)).unwrap();
         }
         let before = std::fs::read(&path).unwrap();
         gate.admit(token(123)).unwrap();
@@ -345,10 +349,10 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_something_else_is_refused_and_kept() {
+    fn foreign_or_corrupt_file_is_rejected_and_left_intact() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("data");
-        let damaged = format!("{HEADING}{}", "x".repeat(2 * PLACE));
+        let damaged = format!("{HEADER}{}", "x".repeat(2 * ENTRY_LEN));
         for text in ["precious", damaged.as_str()] {
             std::fs::write(&path, text).unwrap();
             let error = FileGate::open(&path).unwrap_err();
@@ -363,12 +367,12 @@ mod tests {
         let path = dir.path().join("fence");
         let gates: Vec<_> = (0..3).map(|_| FileGate::open(&path).unwrap()).collect();
         std::thread::scope(|scope| {
-            for (at, gate) in gates.iter().chain(&gates).enumerate() {
+            for (index, gate) in gates.iter().chain(&gates).enumerate() {
                 scope.spawn(move || {
                     let mut last = Token::default();
                     for round in 0..20 {
-                        // Fenced or not: the mark never goes down.
-                        let _ = gate.admit(token(round * 6 + at as u64));
+                        // Whether or not the token is admitted, the mark never decreases.
+                        let _ = gate.admit(token(round * 6 + index as u64));
                         let newest = gate.newest().unwrap();
                         assert!(newest >= last, "{newest} after {last}");
                         last = newest;
@@ -380,10 +384,11 @@ mod tests {
     }
 
     #[test]
-    fn an_effect_under_way_keeps_newer_tokens_out() {
+    fn pass_blocks_newer_tokens_of_other_gates() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("fence");
-        let (old, new) = (FileGate::open(&path).unwrap(), FileGate::open(&path).unwrap());
+        let old = FileGate::open(&path).unwrap();
+        let new = FileGate::open(&path).unwrap();
         let pass = old.enter(token(1)).unwrap();
         new.admit(token(1)).unwrap();
         let new = new.patience(Duration::from_millis(20));

@@ -1,11 +1,11 @@
-//! The resource's side: refuse requests with an older token.
+//! Fencing on the resource's side: reject requests with a stale token.
 //!
-//! A leader can be paused between its last check and its effect for any length of time. Only
-//! the resource can tell then that somebody else leads by now, by remembering the newest token
-//! it has seen. A [`Gate`] does that for one process, a [`FileGate`] for several processes and
-//! across crashes, a [`DurableGate`] with a mark of your own. Databases check inside their own
-//! transaction: [`POSTGRES`] and [`REDIS`] are ready-made for that, for any language. Stores of
-//! objects compare versions, see [`object`].
+//! A leader can be paused for any length of time between its last check and its side effect. Only
+//! the resource can then detect that there is a new leader, by remembering the highest token it has
+//! seen. A [`Gate`] does that within one process, a [`FileGate`] across processes and crashes, and
+//! a [`DurableGate`] with your own storage for the high-water mark. Databases check inside the
+//! writing transaction: [`POSTGRES`] and [`REDIS`] provide that for any language. Object stores use
+//! conditional writes; see [`object`].
 //!
 //! ```
 //! use tenure::{Token, fence::Gate};
@@ -31,68 +31,69 @@ use crate::Token;
 pub use file::{FileGate, FileMark, FilePass};
 pub use object::{ObjectGate, ObjectStore};
 
-/// SQL that makes a guard in PostgreSQL: `tenure_admit(resource, token)`, to be called first in
-/// the transaction that writes, and the trigger function `tenure_guard`, which refuses writes to
-/// a table without a current token. Tokens are `bigint` there: `i64::try_from(token)`.
+/// SQL that installs a fence in PostgreSQL: `tenure_admit(resource, token)`, to be called first in
+/// the writing transaction, and the trigger function `tenure_guard`, which rejects writes to a
+/// table without a current token. Tokens are `bigint` there: `i64::try_from(token)`.
 pub const POSTGRES: &str = include_str!("postgres.sql");
 
 /// A Lua script that runs a Redis command if its token is current:
 /// `EVAL script 2 MARK KEY TOKEN SET KEY value`.
 pub const REDIS: &str = include_str!("redis.lua");
 
-/// A token that is not the newest any more: its tenure is over.
+/// The token is stale: its tenure has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("token {presented} is stale: {newest} was presented since, so another one leads")]
 pub struct Fenced {
-    /// What was presented.
+    /// The rejected token.
     pub presented: Token,
     /// The newest token so far.
     pub newest: Token,
 }
 
-/// Remembers the newest token, for as long as this process lives.
+/// An in-memory fence that remembers the highest token.
 #[derive(Debug, Default)]
 pub struct Gate {
-    state: Mutex<State>,
-    /// The last effect under way is done.
-    free: Condvar,
+    state: Mutex<GateState>,
+    /// Signalled when the last pass is dropped.
+    drained: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct GateState {
     newest: Token,
-    /// Effects under way, and the token of all of them.
+    /// The number of outstanding passes, which all have the same token.
     passes: usize,
-    under: Token,
+    pass_token: Token,
 }
 
-/// While it exists no newer token is admitted: the effect that it was given for cannot be
-/// overtaken. Not for use across an `.await`: those who wait for its end block their threads.
+/// A guard that blocks newer tokens, so that a newer leader cannot overtake the operation it
+/// protects. Do not hold it across an `.await`: waiters block their threads.
 #[derive(Debug)]
 #[must_use = "newer tokens are kept out while it exists: keep it until the effect is done"]
 pub struct Pass<'a> {
     gate: &'a Gate,
-    /// Keeps the pass on its thread, like the guard of a mutex.
+    /// Makes the pass `!Send`, like a mutex guard.
     _thread: PhantomData<MutexGuard<'a, ()>>,
 }
 
 impl Gate {
-    /// Lets the newest token in, and every later effect under the same one.
+    /// Admits a token that is at least as high as every token seen so far.
     ///
-    /// An effect that comes after the answer can be overtaken by a newer leader's: where that
-    /// matters, keep a [`Pass`] until the effect is done.
+    /// After this returns, a newer leader can still overtake the caller's operation. Where that
+    /// matters, hold a [`Pass`] until the operation completes.
     ///
     /// # Errors
-    /// [`Fenced`] for a token that is not the newest.
+    /// [`Fenced`] if the token is stale.
     pub fn admit(&self, token: Token) -> Result<(), Fenced> {
         self.enter(token).map(drop)
     }
 
-    /// As [`Gate::admit`], and keeps newer tokens out until the pass is dropped. A newer token
-    /// blocks its thread until then, and nothing under an older one begins any more.
+    /// Like [`Gate::admit`], but blocks newer tokens until the pass is dropped. A caller with a
+    /// newer token blocks its thread until then, and older tokens are rejected from the moment it
+    /// arrives.
     ///
     /// # Errors
-    /// [`Fenced`] for a token that is not the newest.
+    /// [`Fenced`] if the token is stale.
     pub fn enter(&self, token: Token) -> Result<Pass<'_>, Fenced> {
         let mut state = self.state();
         loop {
@@ -100,22 +101,22 @@ impl Gate {
                 return Err(Fenced { presented: token, newest: state.newest });
             }
             state.newest = token;
-            if state.passes == 0 || state.under == token {
+            if state.passes == 0 || state.pass_token == token {
                 state.passes += 1;
-                state.under = token;
+                state.pass_token = token;
                 return Ok(Pass { gate: self, _thread: PhantomData });
             }
-            state = self.free.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.drained.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
     }
 
-    /// The newest token so far; zero when there was none.
+    /// The highest token seen so far, or zero.
     #[must_use]
     pub fn newest(&self) -> Token {
         self.state().newest
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, GateState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -125,60 +126,57 @@ impl Drop for Pass<'_> {
         let mut state = self.gate.state();
         state.passes -= 1;
         if state.passes == 0 {
-            self.gate.free.notify_all();
+            self.gate.drained.notify_all();
         }
     }
 }
 
-/// Where the newest token is remembered: one for each resource, shared by all its guards.
+/// Storage for a resource's high-water mark, the highest token seen. All gates of a resource must
+/// share one mark.
 pub trait Mark {
-    /// What can go wrong with it.
+    /// The storage's error type.
     type Error;
 
-    /// Raises the mark to `token` unless it is there or higher already, and gives the mark.
+    /// Raises the mark to `token` if it is lower, and returns the resulting mark.
     ///
-    /// The mark that it gives must be safe from crashes, and never lower than one that any caller
-    /// was given before.
+    /// The returned mark must be durable, and never lower than one returned to any caller before.
     ///
     /// # Errors
-    /// When the mark could not be read, raised or made safe. The token is not admitted.
+    /// If the mark could not be read, raised or persisted. The token is not admitted.
     fn raise(&self, token: Token) -> Result<Token, Self::Error>;
 }
 
 /// A token was not admitted.
 #[derive(Debug, thiserror::Error)]
 pub enum NotAdmitted<E> {
-    /// The token is not the newest.
+    /// The token is stale.
     #[error(transparent)]
     Fenced(#[from] Fenced),
-    /// Whether the token is the newest could not be found out, so it is not admitted.
+    /// The mark is unavailable, so the token could not be checked.
     #[error("the fence cannot tell whether the token is the newest: {0}")]
     Mark(E),
 }
 
-/// A gate whose mark is kept somewhere.
+/// A gate with an externally stored high-water mark.
 #[derive(Debug)]
 pub struct DurableGate<M> {
     mark: M,
 }
 
 impl<M: Mark> DurableGate<M> {
-    /// A gate on a mark.
+    /// Creates a gate that uses this mark.
     pub fn new(mark: M) -> Self {
         Self { mark }
     }
 
-    /// Lets the newest token in, and every later effect under the same one.
+    /// Admits a token that is at least as high as every token seen so far.
     ///
     /// # Errors
-    /// [`NotAdmitted::Fenced`] for a token that is not the newest, [`NotAdmitted::Mark`] when
-    /// that cannot be found out.
+    /// [`NotAdmitted::Fenced`] if the token is stale, [`NotAdmitted::Mark`] if the mark is
+    /// unavailable.
     pub fn admit(&self, token: Token) -> Result<(), NotAdmitted<M::Error>> {
         let newest = self.mark.raise(token).map_err(NotAdmitted::Mark)?;
-        match newest > token {
-            true => Err(Fenced { presented: token, newest }.into()),
-            false => Ok(()),
-        }
+        if newest > token { Err(Fenced { presented: token, newest }.into()) } else { Ok(()) }
     }
 }
 
@@ -197,11 +195,11 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_keeps_newer_tokens_out_until_its_effect_is_done() {
+    fn pass_blocks_newer_tokens_until_dropped() {
         let gate = Gate::default();
         let done = std::sync::atomic::AtomicBool::new(false);
         let pass = gate.enter(Token::new(1)).unwrap();
-        // Others under the same token come and go.
+        // The same token is still admitted.
         gate.admit(Token::new(1)).unwrap();
         std::thread::scope(|scope| {
             let newer = scope.spawn(|| {
@@ -216,9 +214,9 @@ mod tests {
         assert!(gate.enter(Token::new(1)).is_err());
     }
 
-    /// Each waited for the other one for ever.
+    /// Regression: the pass holder and the newer token waited for each other forever.
     #[test]
-    fn an_effect_that_asks_once_more_does_not_wait_for_those_that_wait_for_it() {
+    fn reentering_with_stale_token_does_not_deadlock() {
         let gate = Gate::default();
         let pass = gate.enter(Token::new(1)).unwrap();
         std::thread::scope(|scope| {
@@ -226,15 +224,15 @@ mod tests {
             while gate.newest() < Token::new(2) {
                 std::thread::yield_now();
             }
-            let asked = gate.admit(Token::new(1));
+            let result = gate.admit(Token::new(1));
             drop(pass);
-            assert_eq!(asked.unwrap_err().newest, Token::new(2));
+            assert_eq!(result.unwrap_err().newest, Token::new(2));
             newer.join().unwrap().unwrap();
         });
     }
 
     #[test]
-    fn a_mark_that_cannot_be_raised_admits_nobody() {
+    fn gate_fails_closed_when_mark_cannot_be_raised() {
         struct Broken;
         impl Mark for Broken {
             type Error = &'static str;

@@ -1,75 +1,74 @@
-//! Objects in a store that can write on a condition: S3 and what speaks like it, Google's and
-//! Azure's.
+//! Fencing for object stores with conditional writes: S3 and compatible stores, Google Cloud
+//! Storage and Azure.
 //!
-//! Such a store runs no code of ours, but it compares: `If-Match` writes only over the version
-//! that was read, `If-None-Match: *` only where nothing is. So the token is kept *in* the
-//! object, as its first line, and each write is conditional on the version in which that line
-//! was found. A leader that was paused between reading and writing finds another version, reads
-//! again, finds a newer token, and is refused.
+//! These stores run no custom code, but support preconditions: `If-Match` overwrites only the
+//! version that was read, and `If-None-Match: *` writes only if the object is absent. So the token
+//! is stored in the object's first line, and each write is conditional on the version from which
+//! that line was read. A leader that was paused between reading and writing gets a conflict,
+//! rereads, finds a newer token, and is rejected.
 //!
-//! In the content, not in the metadata: the ETag of S3 is a digest of the content alone, so two
-//! versions that differ in their metadata only would look the same. Behind the token stands a
-//! name of the write, made anew for each: by it a write whose answer was lost is found again, and
-//! no two versions are ever the same.
+//! The token is in the content rather than the metadata because an S3 ETag is a digest of the
+//! content alone, so versions that differ only in metadata would look the same. The token is
+//! followed by a unique write id, which identifies a write whose response was lost and makes every
+//! version distinct.
 //!
-//! One object is guarded by its own line only. Guard *one* object that names all others (a
-//! manifest), put those under names of their own (`data/TOKEN/...`), and call
-//! [`ObjectGate::claim`] as soon as you are elected: from then on nothing of a former leader
-//! comes into view.
+//! Each object is protected only by its own first line. So fence *one* manifest object that lists
+//! all others, store those under unique keys (`data/TOKEN/...`), and call [`ObjectGate::claim`] as
+//! soon as you are elected. From then on, no write of a former leader becomes visible.
 
 use core::future::Future;
 
 use super::Fenced;
 use crate::Token;
 
-const HEADING: &str = "tenure-fence 1 ";
-/// How often a write is tried again because somebody else was faster.
-const ATTEMPTS: usize = 32;
+const HEADER: &str = "tenure-fence 1 ";
+/// Maximum number of attempts when writes conflict.
+const MAX_ATTEMPTS: usize = 32;
 
 /// An object as it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Object {
-    /// What the store calls this version: its ETag, or its generation. Never looked into.
+    /// The store's opaque version identifier: an ETag or a generation.
     pub version: String,
-    /// All of it.
+    /// The complete body.
     pub body: Vec<u8>,
 }
 
-/// On what a write depends. The store must decide this and write in one step.
+/// The precondition of a write. The store must check it and write atomically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
-    /// Nothing is there: `If-None-Match: *`, or generation 0.
+    /// The object does not exist: `If-None-Match: *`, or generation 0.
     Absent,
-    /// Exactly this version is there: `If-Match: VERSION`.
+    /// The object has exactly this version: `If-Match: VERSION`.
     Version(String),
 }
 
-/// What came of a write.
+/// The result of a conditional write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Written {
     /// The object was written.
     Done,
-    /// The condition does not hold (412), or another write was under way (409).
+    /// The precondition failed (412), or a concurrent write was in progress (409).
     Conflict,
 }
 
-/// A store of objects, as thin as a client of it can be.
+/// A minimal object store client.
 pub trait ObjectStore {
-    /// What can go wrong with it.
+    /// The client's error type.
     type Error;
 
-    /// Reads an object: none when there is none.
+    /// Reads an object, or returns `None` if it does not exist.
     ///
-    /// What was read must be at least as new as every write that has ended before.
+    /// The read must reflect every write that completed before it.
     ///
     /// # Errors
-    /// When that cannot be found out.
+    /// If the read fails.
     fn read(&self, key: &str) -> impl Future<Output = Result<Option<Object>, Self::Error>> + Send;
 
     /// Writes an object if the condition holds.
     ///
     /// # Errors
-    /// When it is not known whether it was written, or was certainly not.
+    /// If the write failed, or its outcome is unknown.
     fn write(
         &self,
         key: &str,
@@ -78,96 +77,97 @@ pub trait ObjectStore {
     ) -> impl Future<Output = Result<Written, Self::Error>> + Send;
 }
 
-/// A write was not done, or is not known to have been.
+/// A write failed, or its outcome is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum NotWritten<E> {
-    /// A newer token was presented: somebody else leads.
+    /// The token is stale: there is a newer leader.
     #[error(transparent)]
     Fenced(#[from] Fenced),
-    /// The store failed. Whether the object was written is not known: try again, to write the
-    /// same twice does no harm.
+    /// The store failed, and the object may or may not have been written. Writing the same content
+    /// again is safe.
     #[error("whether {key} was written is not known: {error}")]
     Store {
-        /// Which object.
+        /// The object's key.
         key: String,
-        /// What the store said.
+        /// The store's error.
         error: E,
     },
-    /// The object is there and was not written through this guard.
+    /// The object exists, but was not written through a fence.
     #[error("{0} has no token in its first line, so it is not overwritten; move it away first")]
     Foreign(String),
-    /// The system gives no random numbers, so this write could not be told from others.
+    /// No random number was available for the write id.
     #[error("nothing was written: the system gives no random numbers: {0}")]
     Unnamed(String),
-    /// Others of this leader write to the same object all the time.
-    #[error("{0} was written by others again and again; nothing was written")]
+    /// Concurrent writes caused a conflict on every attempt.
+    #[error("{0} kept being modified concurrently; nothing was written")]
     Contended(String),
 }
 
-/// What is to be done about an object, given how it was read.
+/// The next action for an object, based on what was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Write this, on that condition, and read again if there is a conflict.
+    /// Write this body with this precondition, and reread on a conflict.
     Write(Vec<u8>, Condition),
-    /// The write, or its content, is there already, under this very token.
+    /// This write, or the same content, is already stored under this token.
     Done,
-    /// Somebody else leads.
+    /// There is a newer leader.
     Fenced(Fenced),
-    /// The object was not written through this guard.
+    /// The object was not written through a fence.
     Foreign,
 }
 
-/// What is in the bytes of a guarded object: `tenure-fence 1 TOKEN WRITE`, a line end, the
-/// content.
+/// The body of a fenced object: `tenure-fence 1 TOKEN WRITE`, a newline, and the content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sealed<'a> {
-    /// Under which token it was written.
+    /// The writer's token.
     pub token: Token,
-    /// Which write it was: letters and digits that no other write has.
+    /// The unique alphanumeric id of the write.
     pub write: &'a str,
-    /// What was written.
+    /// The application's content.
     pub content: &'a [u8],
 }
 
 impl<'a> Sealed<'a> {
-    /// The bytes.
+    /// Encodes the body.
     #[must_use]
     pub fn to_bytes(self) -> Vec<u8> {
-        let heading = format!("{HEADING}{} {}\n", self.token, self.write);
-        [heading.as_bytes(), self.content].concat()
+        let header = format!("{HEADER}{} {}\n", self.token, self.write);
+        [header.as_bytes(), self.content].concat()
     }
 
-    /// Reads them; none for an object that was not written through a guard.
+    /// Parses a body. Returns `None` if it was not written through a fence.
     #[must_use]
     pub fn parse(body: &'a [u8]) -> Option<Self> {
         let end = body.iter().position(|byte| *byte == b'\n')?;
-        let text = core::str::from_utf8(&body[..end]).ok()?.strip_prefix(HEADING)?;
+        let text = core::str::from_utf8(&body[..end]).ok()?.strip_prefix(HEADER)?;
         let (token, write) = text.split_once(' ')?;
-        let digits = token.bytes().all(|byte| byte.is_ascii_digit()) && !token.starts_with('0');
-        let name = !write.is_empty() && write.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        let token = token.parse().ok().filter(|_| digits && name)?;
+        let is_valid_token =
+            token.bytes().all(|byte| byte.is_ascii_digit()) && !token.starts_with('0');
+        let is_valid_id =
+            !write.is_empty() && write.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        let token = token.parse().ok().filter(|_| is_valid_token && is_valid_id)?;
         Some(Self { token: Token::new(token), write, content: &body[end + 1..] })
     }
 }
 
-/// Decides, without I/O, what a leader does to an object that it has read. `write` is the name
-/// of this write, the same for all its attempts; `edit` is given the present content, empty when
-/// there is none.
+/// Decides, without I/O, what to do with an object that was just read. `write` is the write id,
+/// which stays the same across retries. `edit` receives the current content, which is empty if the
+/// object does not exist.
 pub fn decide(
-    present: Option<&Object>,
+    current: Option<&Object>,
     token: Token,
     write: &str,
     edit: impl FnOnce(&[u8]) -> Vec<u8>,
 ) -> Step {
     let sealed = |content: &[u8]| Sealed { token, write, content }.to_bytes();
-    let Some(object) = present else {
+    let Some(object) = current else {
         return Step::Write(sealed(&edit(&[])), Condition::Absent);
     };
     let Some(found) = Sealed::parse(&object.body) else { return Step::Foreign };
     if found.token > token {
         return Step::Fenced(Fenced { presented: token, newest: found.token });
     }
-    // An answer was lost, and what looked like a conflict was this very write.
+    // A response was lost, and the apparent conflict was this same write.
     if found.token == token && found.write == write {
         return Step::Done;
     }
@@ -178,20 +178,20 @@ pub fn decide(
     Step::Write(sealed(&content), Condition::Version(object.version.clone()))
 }
 
-/// The guard of the objects in a store.
+/// A fence for the objects in a store.
 #[derive(Debug, Clone)]
 pub struct ObjectGate<S> {
     store: S,
 }
 
 impl<S: ObjectStore> ObjectGate<S> {
-    /// A guard on a store.
+    /// Creates a fence for this store.
     pub fn new(store: S) -> Self {
         Self { store }
     }
 
-    /// Shuts all former leaders out of an object, and gives its content. Call it as soon as you
-    /// are elected, before you rely on what is there.
+    /// Fences all former leaders out of an object, and returns its content. Call this as soon as
+    /// you are elected, before relying on the content.
     ///
     /// # Errors
     /// [`NotWritten`].
@@ -208,7 +208,7 @@ impl<S: ObjectStore> ObjectGate<S> {
     /// [`NotWritten`].
     ///
     /// # Cancel safety
-    /// The object may have been written, or not; to write the same again does no harm.
+    /// The object may or may not have been written. Writing the same content again is safe.
     pub async fn put(
         &self,
         key: &str,
@@ -218,14 +218,14 @@ impl<S: ObjectStore> ObjectGate<S> {
         self.update(key, token, |_| content.to_vec()).await.map(drop)
     }
 
-    /// Changes an object under a token, as one step: `edit` makes the new content from the
-    /// present one, and is asked again when somebody else was faster. Gives the new content.
+    /// Atomically updates an object under a token. `edit` computes the new content from the current
+    /// one, and is called again after a conflict. Returns the new content.
     ///
     /// # Errors
     /// [`NotWritten`].
     ///
     /// # Cancel safety
-    /// The object may have been changed, or not: `edit` must be able to see which.
+    /// The object may or may not have been updated; `edit` must be able to detect which.
     pub async fn update(
         &self,
         key: &str,
@@ -233,11 +233,11 @@ impl<S: ObjectStore> ObjectGate<S> {
         mut edit: impl FnMut(&[u8]) -> Vec<u8>,
     ) -> Result<Vec<u8>, NotWritten<S::Error>> {
         let failed = |error| NotWritten::Store { key: key.to_owned(), error };
-        let write = name().map_err(NotWritten::Unnamed)?;
-        for _ in 0..ATTEMPTS {
-            let present = self.store.read(key).await.map_err(failed)?;
-            match decide(present.as_ref(), token, &write, &mut edit) {
-                Step::Done => return Ok(content(present.map(|object| object.body))),
+        let write = new_write_id().map_err(NotWritten::Unnamed)?;
+        for _ in 0..MAX_ATTEMPTS {
+            let current = self.store.read(key).await.map_err(failed)?;
+            match decide(current.as_ref(), token, &write, &mut edit) {
+                Step::Done => return Ok(content(current.map(|object| object.body))),
                 Step::Fenced(fenced) => return Err(fenced.into()),
                 Step::Foreign => return Err(NotWritten::Foreign(key.to_owned())),
                 Step::Write(body, condition) => {
@@ -257,10 +257,10 @@ fn content(body: Option<Vec<u8>>) -> Vec<u8> {
     Sealed::parse(&body).map(|sealed| sealed.content.to_vec()).unwrap_or_default()
 }
 
-/// A name that no other write has.
-fn name() -> Result<String, String> {
-    let drawn = getrandom::u64().map_err(|error| error.to_string())?;
-    Ok(format!("{drawn:016x}"))
+/// Generates a unique write id.
+fn new_write_id() -> Result<String, String> {
+    let random = getrandom::u64().map_err(|error| error.to_string())?;
+    Ok(format!("{random:016x}"))
 }
 
 #[cfg(test)]
@@ -272,12 +272,12 @@ mod tests {
         Object { version: format!("v{token}"), body }
     }
 
-    fn step(present: Option<&Object>, content: &[u8]) -> Step {
-        decide(present, Token::new(5), "w", |_| content.to_vec())
+    fn step(current: Option<&Object>, content: &[u8]) -> Step {
+        decide(current, Token::new(5), "w", |_| content.to_vec())
     }
 
     #[test]
-    fn a_write_depends_on_the_version_whose_token_was_read() {
+    fn write_is_conditional_on_the_version_read() {
         let body = object(5, "w", b"new").body;
         assert_eq!(step(None, b"new"), Step::Write(body.clone(), Condition::Absent));
         for older in [1, 5] {
@@ -290,19 +290,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_under_this_token_is_done_and_under_another_is_not() {
+    fn write_is_skipped_only_under_the_same_token() {
         assert_eq!(step(Some(&object(5, "before", b"x")), b"x"), Step::Done);
-        // Equal content under an older token must be written: that shuts the older leader out.
+        // Equal content under an older token must still be written, to fence out the older leader.
         let version = Condition::Version(String::from("v4"));
         let claim = Step::Write(object(5, "w", b"x").body, version);
         assert_eq!(step(Some(&object(4, "before", b"x")), b"x"), claim);
-        // A write that finds itself is done; another leader's write of that name does not count.
+        // A write that finds its own id is done. The same id under another token does not count.
         assert_eq!(step(Some(&object(5, "w", b"y")), b"x"), Step::Done);
         assert!(matches!(step(Some(&object(4, "w", b"x")), b"x"), Step::Write(..)));
     }
 
     #[test]
-    fn a_sealed_object_gives_back_what_went_in_and_nothing_else_is_one() {
+    fn sealed_object_round_trips_and_rejects_foreign_bytes() {
         for content in [&b""[..], b"\n", b"tenure-fence 1 9 w\n", &[0, 255, 10]] {
             let sealed = Sealed { token: Token::new(42), write: "w1", content };
             assert_eq!(Sealed::parse(&sealed.to_bytes()), Some(sealed));
@@ -323,10 +323,10 @@ mod tests {
         }
     }
 
-    /// A store that loses its answer once: it writes, and says that there was a conflict.
-    struct Forgetful(std::sync::Mutex<(Option<Object>, usize)>);
+    /// A store that loses its first response: it performs the write, but reports a conflict.
+    struct LostResponseStore(std::sync::Mutex<(Option<Object>, usize)>);
 
-    impl ObjectStore for &Forgetful {
+    impl ObjectStore for &LostResponseStore {
         type Error = core::convert::Infallible;
 
         async fn read(&self, _key: &str) -> Result<Option<Object>, Self::Error> {
@@ -340,13 +340,13 @@ mod tests {
             condition: Condition,
         ) -> Result<Written, Self::Error> {
             let mut inner = self.0.lock().unwrap();
-            let holds = match condition {
+            let condition_met = match condition {
                 Condition::Absent => inner.0.is_none(),
                 Condition::Version(version) => {
                     inner.0.as_ref().is_some_and(|object| object.version == version)
                 }
             };
-            assert!(holds, "nobody else writes");
+            assert!(condition_met, "nobody else writes");
             inner.1 += 1;
             inner.0 = Some(Object { version: inner.1.to_string(), body });
             Ok(if inner.1 == 1 { Written::Conflict } else { Written::Done })
@@ -354,12 +354,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_whose_answer_was_lost_is_not_made_twice() {
-        let store = Forgetful(std::sync::Mutex::default());
+    async fn update_with_lost_response_is_applied_once() {
+        let store = LostResponseStore(std::sync::Mutex::default());
         let gate = ObjectGate::new(&store);
         for expected in [&b"+"[..], b"++"] {
-            let more = |content: &[u8]| [content, b"+"].concat();
-            assert_eq!(gate.update("k", Token::new(1), more).await.unwrap(), expected);
+            let append = |content: &[u8]| [content, b"+"].concat();
+            assert_eq!(gate.update("k", Token::new(1), append).await.unwrap(), expected);
         }
         assert_eq!(gate.claim("k", Token::new(1)).await.unwrap(), b"++");
         assert_eq!(store.0.lock().unwrap().1, 2, "a claim of one's own writes nothing");

@@ -1,4 +1,4 @@
-//! Leaders of many partitions, spread over the participants that are there.
+//! Distributes the leadership of many partitions over the live participants.
 
 mod run;
 mod shares;
@@ -6,7 +6,7 @@ mod shares;
 use core::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Value,
-    partitions::{Appetite, MAX_PARTITIONS, count_name, partition_name, seat_name},
+    partitions::{Capacity, MAX_PARTITIONS, count_name, partition_name, seat_name},
 };
 
 use crate::{Candidate, Election, Elector, Error, Observer};
@@ -14,14 +14,14 @@ use crate::{Candidate, Election, Elector, Error, Observer};
 pub use shares::Shares;
 pub use tenure_core::partitions::Action as ShareAction;
 
-/// How long a plan must be the same before something that is led moves.
-const SETTLE: Duration = Duration::from_secs(1);
+/// How long an assignment must be stable before a led partition moves.
+const DEFAULT_SETTLE_TIME: Duration = Duration::from_secs(1);
 
 impl Elector {
-    /// A family of `count` elections, `NAME/0` to `NAME/(count-1)`, that are spread over its
-    /// participants: 1 to 4096. All must give the same count. A participant with another one waits
-    /// until the last of the others has gone, and says so in the log: two counts at once would give
-    /// one piece of work two leaders.
+    /// Creates a family of `count` elections, `NAME/0` to `NAME/(count-1)`, that are distributed
+    /// over its participants. The count is 1 to 4096, and all participants must agree on it. A
+    /// participant with a different count logs a warning and waits until all the others have left,
+    /// because two counts at once would give some work two leaders.
     ///
     /// ```no_run
     /// # use tenure::{Elector, Error, Lead, Token};
@@ -40,7 +40,7 @@ impl Elector {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Name`] for an impossible name, [`Error::Partitions`] for an impossible count.
+    /// [`Error::Name`] for an invalid name, [`Error::Partitions`] for an invalid count.
     pub fn partitions(&self, name: &str, count: u32) -> Result<Family, Error> {
         if !(1..=MAX_PARTITIONS).contains(&count) {
             return Err(Error::Partitions { given: count, most: MAX_PARTITIONS });
@@ -51,7 +51,7 @@ impl Elector {
     }
 }
 
-/// Numbered elections that are spread over the participants that are there.
+/// A set of numbered elections that are distributed over the live participants.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing by itself"]
 pub struct Family {
@@ -61,33 +61,36 @@ pub struct Family {
 }
 
 impl Family {
-    /// Prepares to take a share under an id of its own. Two processes with one id share one
-    /// seat: the later one waits until the earlier one has gone.
+    /// Creates a participant with a unique id. Two processes with the same id share one seat: the
+    /// later one waits until the earlier one has left.
     ///
     /// # Errors
-    /// [`Error::Name`] for an impossible id.
+    /// [`Error::Name`] for an invalid id.
     pub fn participant(&self, id: impl Into<String>) -> Result<Participant, Error> {
         let id = CandidateId::new(id.into())?;
-        let (appetite, family) = (Appetite::default(), self.clone());
-        let (value, grace) = (String::new(), Duration::ZERO);
-        Ok(Participant { family, id, value, appetite, settle: SETTLE, grace })
+        let capacity = Capacity::default();
+        let family = self.clone();
+        let value = String::new();
+        let grace = Duration::ZERO;
+        Ok(Participant { family, id, value, capacity, settle: DEFAULT_SETTLE_TIME, grace })
     }
 
-    /// How many partitions there are.
+    /// The number of partitions.
     #[must_use]
     pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// The election of one partition, to ask who leads it. None past the last one.
+    /// Returns a partition's election, for example to find its leader, or `None` if the number is
+    /// out of range.
     #[must_use]
     pub fn election(&self, partition: u32) -> Option<Election> {
         let name = partition_name(&self.name, partition).ok().filter(|_| partition < self.count)?;
         Some(self.elector.election(name))
     }
 
-    /// Follows all partitions without taking a share: one observer for each, in their order. With
-    /// [`Participant::value`] that is a routing table.
+    /// Follows all partitions without participating. Returns one observer per partition, in order.
+    /// Together with [`Participant::value`], this forms a routing table.
     ///
     /// ```
     /// # use tenure::{Elector, Error};
@@ -114,63 +117,67 @@ impl Family {
     pub async fn observe(&self) -> Result<Vec<Observer>, Error> {
         let mut observers = Vec::new();
         for partition in 0..self.count {
-            observers.push(self.elector.follow(partition_name(&self.name, partition)?).await?);
+            observers
+                .push(self.elector.start_observer(partition_name(&self.name, partition)?).await?);
         }
         Ok(observers)
     }
 }
 
-/// A participant, which takes a share of a [`Family`]. Nothing has begun yet.
+/// A configured participant of a [`Family`] that has not started yet.
 #[derive(Debug, Clone)]
 #[must_use = "a participant takes its share with `run`"]
 pub struct Participant {
     family: Family,
     id: CandidateId,
     value: String,
-    appetite: Appetite,
+    capacity: Capacity,
     settle: Duration,
     grace: Duration,
 }
 
 impl Participant {
-    /// What the observers of its partitions are told, for example an address: see
-    /// [`Candidate::value`]. Default empty.
+    /// Sets the value that observers of its partitions see, such as an address. See
+    /// [`Candidate::value`]. Empty by default.
     pub fn value(mut self, value: impl Into<String>) -> Self {
         self.value = value.into();
         self
     }
 
-    /// The participant's share is in proportion to this. Default 1; with 0 it leads nothing.
+    /// The participant's share is proportional to its weight. Default 1; with 0 it leads nothing.
     pub fn weight(mut self, weight: u16) -> Self {
-        self.appetite.weight = weight;
+        self.capacity.weight = weight;
         self
     }
 
-    /// The most partitions that the participant leads, whatever its share is. Default: no limit.
+    /// Limits the number of partitions that this participant leads, whatever its share. Default: no
+    /// limit.
     pub fn max(mut self, max: u32) -> Self {
-        self.appetite.max = Some(max);
+        self.capacity.max = Some(max);
         self
     }
 
-    /// How long a plan must be the same before something that is led moves: participants that
-    /// come one after the other move less. What nobody leads is taken at once. Default 1 s.
+    /// Sets how long an assignment must be stable before a led partition moves. This reduces churn
+    /// when participants join in quick succession. Vacant partitions are taken immediately. Default
+    /// 1 s.
     pub fn settle(mut self, settle: Duration) -> Self {
         self.settle = settle;
         self
     }
 
-    /// The longest that the work of a partition that moves may take to end by itself, still
-    /// leading; [`Lead::stop_asked`](crate::Lead::stop_asked) tells it. Default zero.
+    /// Sets how long the work of a moving partition has to finish while still leading.
+    /// [`Lead::stop_asked`](crate::Lead::stop_asked) signals the start of that period. Default
+    /// zero.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// Begins to take its share, and leaves what follows from it to the caller. Most want
-    /// [`Participant::run`].
+    /// Starts participating, and leaves it to the caller to execute the resulting actions. Most
+    /// callers want [`Participant::run`].
     ///
     /// # Panics
-    /// Outside of a Tokio runtime: elections are followed by tasks.
+    /// Outside a Tokio runtime, because it spawns tasks to follow the elections.
     pub fn shares(self) -> Shares {
         Shares::start(self)
     }
@@ -179,20 +186,20 @@ impl Participant {
         self.family.elector.candidate(election.as_str(), self.id.as_str()).value(&self.value)
     }
 
-    fn check(&self) -> Result<(), Error> {
+    fn validate(&self) -> Result<(), Error> {
         Value::new(&self.value)?;
         Ok(())
     }
 
-    fn partition(&self, number: u32) -> Result<ElectionName, Error> {
+    fn partition_election(&self, number: u32) -> Result<ElectionName, Error> {
         Ok(partition_name(&self.family.name, number)?)
     }
 
-    fn seat(&self, number: u32) -> Result<ElectionName, Error> {
+    fn seat_election(&self, number: u32) -> Result<ElectionName, Error> {
         Ok(seat_name(&self.family.name, number)?)
     }
 
-    fn count(&self) -> Result<ElectionName, Error> {
+    fn count_election(&self) -> Result<ElectionName, Error> {
         Ok(count_name(&self.family.name)?)
     }
 }

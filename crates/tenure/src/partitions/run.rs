@@ -1,4 +1,4 @@
-//! The work of every partition that a participant leads, as tasks of this process.
+//! Runs a task for each partition that a participant leads.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +10,26 @@ use tokio::{
 };
 
 use super::{Participant, Shares};
-use crate::{Campaign, Error, Lead, Leadership, campaign::FAREWELL};
+use crate::{Campaign, Error, Lead, Leadership, campaign::WITHDRAW_TIMEOUT};
 
 impl Participant {
-    /// Takes its share for as long as this future lives, and runs the work of every partition
-    /// that it leads, as a task of its own each.
+    /// Participates for as long as this future lives, and runs the work of each partition that it
+    /// leads in a separate task.
     ///
-    /// | what happens | what becomes of the work of a partition | and then |
+    /// | event | effect on the partition's work | next step |
     /// |---|---|---|
-    /// | it ends with an error | it is done | everything is given back; the error is the answer |
-    /// | it ends | it is done | the partition is given back, and taken again after a while |
-    /// | leadership is lost | its future is dropped where it waits | the plan decides |
-    /// | the plan gives it away | it is dropped after [`Participant::grace`] | it is handed over |
+    /// | the work returns an error | finished | all partitions are released, and the error is returned |
+    /// | it returns `Ok` | finished | the partition is released, and reacquired after a delay |
+    /// | leadership is lost | its future is dropped | depends on the assignment |
+    /// | the partition is reassigned | it is dropped after [`Participant::grace`] | the partition is handed over |
     ///
     /// # Errors
-    /// Of the work; and, turned into its type, [`Error::Name`] for an impossible value and
-    /// [`Error::Closed`] when the elector was closed.
+    /// The work's error. Also, converted to that type: [`Error::Name`] for an invalid value, and
+    /// [`Error::Closed`] if the elector is closed.
     ///
     /// # Cancel safety
-    /// All work is dropped, then everything is given back, seat and all, with nobody lined up to
-    /// take it: [`Participant::run_until`] does better.
+    /// All work is dropped, and the partitions and the seat are released without any successors
+    /// queued. Use [`Participant::run_until`] for a graceful handover.
     pub async fn run<E, F, W>(self, work: F) -> Result<Infallible, E>
     where
         F: FnMut(u32, Lead) -> W,
@@ -39,8 +39,9 @@ impl Participant {
         self.run_until(core::future::pending(), work).await
     }
 
-    /// Like [`Participant::run`], until `stop` is ready: then the seat is given up, others line up,
-    /// and each partition is handed to the participant that takes it. Gives what `stop` gave.
+    /// Like [`Participant::run`], but shuts down when `stop` completes: it releases the seat, lets
+    /// other participants queue up, and hands each partition to its new owner. Returns the output
+    /// of `stop`.
     ///
     /// # Errors
     /// As [`Participant::run`].
@@ -53,78 +54,79 @@ impl Participant {
         W: Future<Output = Result<(), E>> + Send + 'static,
         E: From<Error> + Send + 'static,
     {
-        self.check()?;
+        self.validate()?;
         let mut stop = core::pin::pin!(stop);
-        let mut running = Running {
+        let mut runner = PartitionRunner {
             shares: self.shares(),
             work,
             tasks: JoinSet::new(),
-            parts: BTreeMap::new(),
-            campaigns: 0,
+            partitions: BTreeMap::new(),
+            campaign_counter: 0,
         };
         let stopped = loop {
             tokio::select! {
                 stopped = &mut stop => break stopped,
-                turned = running.turn() => turned?,
+                result = runner.step() => result?,
             }
         };
-        running.shares.leave();
-        while !running.parts.is_empty() {
-            running.turn().await?;
+        runner.shares.leave();
+        while !runner.partitions.is_empty() {
+            runner.step().await?;
         }
-        running.shares.close().await;
+        runner.shares.close().await;
         Ok(stopped)
     }
 }
 
-/// What became of a task of one partition.
-enum TaskEnd<E> {
+/// The result of a partition's task.
+enum TaskResult<E> {
     Granted(u64, Campaign, Leadership),
-    /// The work has ended, or was stopped when there is no outcome; the store knows, or was told.
+    /// The work has ended, or was cancelled if there is no result. The release was confirmed or at
+    /// least sent.
     Ended(Option<Result<(), E>>),
     Refused(u64, Error),
 }
 
-/// A participant at work.
-struct Running<E, F> {
+/// The state of a running participant.
+struct PartitionRunner<E, F> {
     shares: Shares,
     work: F,
-    tasks: JoinSet<(u32, TaskEnd<E>)>,
-    parts: BTreeMap<u32, Part>,
-    /// Campaigns so far. One that was left may have been granted in that moment: it is not
-    /// taken for the next one.
-    campaigns: u64,
+    tasks: JoinSet<(u32, TaskResult<E>)>,
+    partitions: BTreeMap<u32, PartitionState>,
+    /// Source of campaign ids. A campaign may be granted just as it is cancelled, and that grant
+    /// must not be mistaken for the next campaign's.
+    campaign_counter: u64,
 }
 
-/// What goes on for one partition.
-enum Part {
-    Contends(u64, AbortHandle),
-    Leads(Option<oneshot::Sender<Option<CandidateId>>>),
+/// The state of one partition.
+enum PartitionState {
+    Contending(u64, AbortHandle),
+    Leading(Option<oneshot::Sender<Option<CandidateId>>>),
 }
 
-impl<E, F, W> Running<E, F>
+impl<E, F, W> PartitionRunner<E, F>
 where
     F: FnMut(u32, Lead) -> W,
     W: Future<Output = Result<(), E>> + Send + 'static,
     E: From<Error> + Send + 'static,
 {
-    /// Waits for one thing to happen, and does what follows from it.
-    async fn turn(&mut self) -> Result<(), E> {
+    /// Waits for one event and handles it.
+    async fn step(&mut self) -> Result<(), E> {
         tokio::select! {
             actions = self.shares.next() => {
                 for action in actions? {
-                    self.act(action)?;
+                    self.apply(action)?;
                 }
             }
-            Some(done) = self.tasks.join_next() => self.on_task(done)?,
+            Some(done) = self.tasks.join_next() => self.on_task_joined(done)?,
         }
         Ok(())
     }
 
-    fn on_task(&mut self, done: Result<(u32, TaskEnd<E>), JoinError>) -> Result<(), E> {
+    fn on_task_joined(&mut self, done: Result<(u32, TaskResult<E>), JoinError>) -> Result<(), E> {
         match done {
-            Ok((number, done)) => self.on_done(number, done),
-            // Left: there is nothing to say about it. A panic of the work is the caller's.
+            Ok((partition, done)) => self.on_task_result(partition, done),
+            // Ignore aborted tasks, and propagate a panic of the work to the caller.
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
                 Err(_) => Ok(()),
@@ -132,27 +134,29 @@ where
         }
     }
 
-    fn act(&mut self, action: Action) -> Result<(), Error> {
+    fn apply(&mut self, action: Action) -> Result<(), Error> {
         match action {
-            Action::Contend(number) => self.contend(number)?,
-            Action::Leave(number) => {
-                if let Some(Part::Contends(_, task)) = self.parts.remove(&number) {
+            Action::Contend(partition) => self.contend(partition)?,
+            Action::Leave(partition) => {
+                if let Some(PartitionState::Contending(_, task)) =
+                    self.partitions.remove(&partition)
+                {
                     task.abort();
                 }
             }
-            Action::HandOver(number, to) => {
-                if let Some(Part::Leads(stop)) = self.parts.get_mut(&number)
+            Action::HandOver(partition, to) => {
+                if let Some(PartitionState::Leading(stop)) = self.partitions.get_mut(&partition)
                     && let Some(stop) = stop.take()
                 {
-                    // A task that has ended by itself says so.
+                    // If the task has already ended, it reports that itself.
                     let _ = stop.send(to);
                 }
             }
-            Action::Wait(who, count) => {
+            Action::Wait(other, count) => {
                 let family = &self.shares.participant.family;
                 tracing::warn!(
                     family = family.name,
-                    "{who} divides it into {count} partitions, and this participant into {}: it waits \
+                    "{other} divides it into {count} partitions, and this participant into {}: it waits \
                      until the last of the others has gone",
                     family.count
                 );
@@ -161,84 +165,88 @@ where
         Ok(())
     }
 
-    fn contend(&mut self, number: u32) -> Result<(), Error> {
-        let candidate =
-            self.shares.participant.candidate(&self.shares.participant.partition(number)?);
-        self.campaigns += 1;
-        let campaigns = self.campaigns;
+    fn contend(&mut self, partition: u32) -> Result<(), Error> {
+        let candidate = self
+            .shares
+            .participant
+            .candidate(&self.shares.participant.partition_election(partition)?);
+        self.campaign_counter += 1;
+        let campaign_id = self.campaign_counter;
         let task = self.tasks.spawn(async move {
             let done = match candidate.start() {
                 Ok(mut campaign) => match campaign.elected().await {
-                    Ok(leadership) => TaskEnd::Granted(campaigns, campaign, leadership),
-                    Err(error) => TaskEnd::Refused(campaigns, error),
+                    Ok(leadership) => TaskResult::Granted(campaign_id, campaign, leadership),
+                    Err(error) => TaskResult::Refused(campaign_id, error),
                 },
-                Err(error) => TaskEnd::Refused(campaigns, error),
+                Err(error) => TaskResult::Refused(campaign_id, error),
             };
-            (number, done)
+            (partition, done)
         });
-        self.parts.insert(number, Part::Contends(campaigns, task));
+        self.partitions.insert(partition, PartitionState::Contending(campaign_id, task));
         Ok(())
     }
 
-    fn on_done(&mut self, number: u32, done: TaskEnd<E>) -> Result<(), E> {
+    fn on_task_result(&mut self, partition: u32, done: TaskResult<E>) -> Result<(), E> {
         match done {
-            TaskEnd::Granted(campaigns, campaign, leadership) => {
-                // If it is not wanted any more, both are dropped, which gives it back.
-                if self.contends(number, campaigns) && self.shares.granted(number) {
-                    self.lead(number, campaign, leadership);
+            TaskResult::Granted(campaign_id, campaign, leadership) => {
+                // If the partition is no longer wanted, dropping both values releases it.
+                if self.is_current_campaign(partition, campaign_id)
+                    && self.shares.granted(partition)
+                {
+                    self.lead(partition, campaign, leadership);
                 }
             }
-            TaskEnd::Ended(Some(Err(error))) => return Err(error),
-            TaskEnd::Ended(outcome) => {
-                self.parts.remove(&number);
-                self.shares.ended(number, outcome.is_some());
+            TaskResult::Ended(Some(Err(error))) => return Err(error),
+            TaskResult::Ended(outcome) => {
+                self.partitions.remove(&partition);
+                self.shares.ended(partition, outcome.is_some());
             }
-            TaskEnd::Refused(_, Error::Closed) => return Err(Error::Closed.into()),
-            TaskEnd::Refused(campaigns, _) => {
-                if self.contends(number, campaigns) {
-                    self.parts.remove(&number);
-                    self.shares.ended(number, true);
+            TaskResult::Refused(_, Error::Closed) => return Err(Error::Closed.into()),
+            TaskResult::Refused(campaign_id, _) => {
+                if self.is_current_campaign(partition, campaign_id) {
+                    self.partitions.remove(&partition);
+                    self.shares.ended(partition, true);
                 }
             }
         }
         Ok(())
     }
 
-    /// Whether this campaign, and not an earlier one, contends for the partition.
-    fn contends(&self, number: u32, campaigns: u64) -> bool {
-        matches!(self.parts.get(&number), Some(Part::Contends(it, _)) if *it == campaigns)
+    /// Whether this is the partition's current campaign rather than an earlier one.
+    fn is_current_campaign(&self, partition: u32, campaign_id: u64) -> bool {
+        matches!(self.partitions.get(&partition), Some(PartitionState::Contending(current, _)) if *current == campaign_id)
     }
 
-    fn lead(&mut self, number: u32, campaign: Campaign, leadership: Leadership) {
+    fn lead(&mut self, partition: u32, campaign: Campaign, leadership: Leadership) {
         let (stop, stopped) = oneshot::channel();
-        let work = (self.work)(number, leadership.lead());
+        let work = (self.work)(partition, leadership.lead());
         let grace = self.shares.participant.grace;
         self.tasks.spawn(async move {
             let mut successor = None;
             let done = {
-                let asked = async {
+                let stop_requested = async {
                     match stopped.await {
                         Ok(to) => successor = to,
                         // The participant has gone.
                         Err(_) => return,
                     }
-                    leadership.tenure.tell_to_stop();
+                    leadership.tenure.request_stop();
                     tokio::time::sleep(grace).await;
                 };
                 tokio::select! {
                     done = leadership.protect(work) => done.ok(),
-                    () = asked => None,
+                    () = stop_requested => None,
                 }
             };
-            // Work that ends because it was asked to has not failed, and is not done either.
-            let done = done.filter(|done| done.is_err() || !leadership.tenure.is_heeded());
+            // Work that returns because it was asked to stop has neither failed nor finished.
+            let done = done.filter(|done| done.is_err() || !leadership.tenure.is_stop_observed());
             match successor {
                 Some(to) => leadership.transfer(to),
                 None => drop(leadership),
             }
-            campaign.withdraw(FAREWELL).await;
-            (number, TaskEnd::Ended(done))
+            campaign.withdraw(WITHDRAW_TIMEOUT).await;
+            (partition, TaskResult::Ended(done))
         });
-        self.parts.insert(number, Part::Leads(Some(stop)));
+        self.partitions.insert(partition, PartitionState::Leading(Some(stop)));
     }
 }

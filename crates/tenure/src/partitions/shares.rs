@@ -1,326 +1,338 @@
-//! What there is to do for a participant's share, as it changes.
+//! Computes the actions that keep a participant's share in line with the assignment.
 
 use core::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Leader, Moment, Sighting, Value, View,
-    partitions::{Action, Appetite, Sharing, seats},
+    partitions::{Action, Capacity, Sharing, seats},
 };
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::Participant;
 use crate::{Campaign, Elector, Error, Leadership, system};
 
-/// How long others have to line up for what a participant that leaves gives away.
-const LINE_UP: Duration = Duration::from_millis(250);
-/// Longest wait for the store to hear of the end.
-const FAREWELL: Duration = Duration::from_secs(1);
-/// How long another participant of the same elector has for a claim that both have made.
-const GIVE_WAY: Duration = Duration::from_secs(1);
-/// Pause before an election is followed again that could not be.
-const PAUSE: Duration = Duration::from_millis(200);
+/// How long a leaving participant waits for others to queue for its partitions.
+const HANDOVER_DELAY: Duration = Duration::from_millis(250);
+/// How long to wait for the store to confirm a withdrawal.
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay before retrying a claim that was refused, or replaced by another participant of the same
+/// elector.
+const CLAIM_BACKOFF: Duration = Duration::from_secs(1);
+/// Delay before retrying a failed subscription to an election.
+const OBSERVE_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// What is heard of the elections that are followed.
+/// An update from one of the family's elections.
 #[derive(Debug)]
-enum Event {
+enum FamilyUpdate {
     Seat(u32, Sighting),
     Partition(u32, Sighting),
     Count(Sighting),
 }
 
-/// A participant's seat, and what follows from the seats of others. Dropping it gives the seat up.
+/// Holds a participant's seat, and derives its share from all occupied seats. Dropping it releases
+/// the seat.
 ///
-/// Its owner does what [`Shares::next`] says, and reports what came of it.
+/// The caller executes the actions returned by [`Shares::next`], and reports their results.
 #[derive(Debug)]
 pub struct Shares {
     pub(super) participant: Participant,
     sharing: Sharing,
     seat: Claim,
-    /// The claim to say how many partitions there are.
+    /// The claim on the election that publishes the partition count.
     count: Claim,
-    /// Somebody says it.
-    is_counted: bool,
-    events: mpsc::UnboundedReceiver<Event>,
-    /// One task follows one election.
+    /// Whether some participant publishes the count.
+    count_has_leader: bool,
+    events: mpsc::UnboundedReceiver<FamilyUpdate>,
+    /// One task for each followed election.
     _followers: JoinSet<()>,
-    /// When this participant's partitions go to those that lined up for them.
-    leaves: Option<Moment>,
+    /// When to hand this participant's partitions to the queued successors.
+    leave_at: Option<Moment>,
 }
 
 impl Shares {
     pub(super) fn start(participant: Participant) -> Self {
-        let (tell, events) = mpsc::unbounded_channel();
+        let (updates_tx, events) = mpsc::unbounded_channel();
         let mut followers = JoinSet::new();
-        let (elector, count) = (&participant.family.elector, participant.family.count);
-        let partitions = (0..count).map(|number| (participant.partition(number), number, false));
-        let seats = (0..seats(count)).map(|number| (participant.seat(number), number, true));
+        let elector = &participant.family.elector;
+        let count = participant.family.count;
+        let partitions =
+            (0..count).map(|number| (participant.partition_election(number), number, false));
+        let seats =
+            (0..seats(count)).map(|number| (participant.seat_election(number), number, true));
         for (election, number, is_seat) in partitions.chain(seats) {
-            // The longest of these names was looked at when the family was made.
+            // The longest of these names was validated when the family was created.
             let Ok(election) = election else { continue };
-            let event = if is_seat { Event::Seat } else { Event::Partition };
-            let seen = move |sighting| event(number, sighting);
-            followers.spawn(follow(elector.clone(), election, tell.clone(), seen));
+            let event = if is_seat { FamilyUpdate::Seat } else { FamilyUpdate::Partition };
+            let to_update = move |sighting| event(number, sighting);
+            followers.spawn(follow(elector.clone(), election, updates_tx.clone(), to_update));
         }
-        if let Ok(election) = participant.count() {
-            followers.spawn(follow(elector.clone(), election, tell, Event::Count));
+        if let Ok(election) = participant.count_election() {
+            followers.spawn(follow(elector.clone(), election, updates_tx, FamilyUpdate::Count));
         }
         Self {
             sharing: Sharing::new(participant.id.clone(), count, participant.settle),
             seat: Claim::None,
             count: Claim::None,
-            is_counted: false,
+            count_has_leader: false,
             events,
             _followers: followers,
-            leaves: None,
+            leave_at: None,
             participant,
         }
     }
 
-    /// Waits until there is something to do; it is to be done now.
+    /// Waits for the next actions, which the caller must execute immediately.
     ///
     /// # Errors
     /// [`Error::Closed`] when the elector was closed.
     ///
     /// # Cancel safety
-    /// Safe: what there is to do is given by the next call.
+    /// Safe: the next call returns any pending actions.
     pub async fn next(&mut self) -> Result<Vec<Action>, Error> {
         loop {
-            self.see_to_claims()?;
+            self.reconcile_claims()?;
             let now = system::moment();
-            if self.leaves.take_if(|at| *at <= now).is_some() {
+            if self.leave_at.take_if(|deadline| *deadline <= now).is_some() {
                 self.sharing.leave();
             }
             let actions = self.sharing.decide(now);
             if !actions.is_empty() {
                 return Ok(actions);
             }
-            let displaced = self.displaced().into_iter().flatten();
-            let due = self.sharing.next_deadline(now).into_iter().chain(self.leaves);
-            let due = due.chain(displaced).min();
+            let retries = self.retry_times().into_iter().flatten();
+            let due = self.sharing.next_deadline(now).into_iter().chain(self.leave_at);
+            let due = due.chain(retries).min();
             let wait = async {
                 match due {
-                    Some(at) => tokio::time::sleep(at.since(now)).await,
+                    Some(deadline) => tokio::time::sleep(deadline.since(now)).await,
                     None => core::future::pending().await,
                 }
             };
             tokio::select! {
-                event = self.events.recv() => self.heard(event.ok_or(Error::Closed)?),
+                event = self.events.recv() => self.on_update(event.ok_or(Error::Closed)?),
                 seated = self.seat.changed() => self.sharing.seated(seated?),
-                said = self.count.changed() => {
-                    said?;
+                result = self.count.changed() => {
+                    result?;
                 }
                 () = wait => {}
             }
-            // What was heard at the same time is looked at together: plans change less.
+            // Process all pending updates together, so that the assignment changes less often.
             while let Ok(event) = self.events.try_recv() {
-                self.heard(event);
+                self.on_update(event);
             }
         }
     }
 
-    /// This participant leads it now. False when it is to be given back at once: the plan has
-    /// changed meanwhile.
+    /// Reports that this participant now leads the partition. Returns false if the assignment has
+    /// changed and the partition must be released immediately.
     pub fn granted(&mut self, partition: u32) -> bool {
         self.sharing.granted(partition)
     }
 
-    /// This participant no longer leads the partition, or no longer contends for it. With `pause`,
-    /// the partition is not to be contended for again before a while has passed.
+    /// Reports that this participant no longer leads or contends for the partition. With `pause`,
+    /// it waits for a while before contending for it again.
     pub fn ended(&mut self, partition: u32, pause: bool) {
         let retry = pause.then(|| system::moment() + self.participant.settle);
         self.sharing.ended(partition, retry);
     }
 
-    /// Like [`Shares::ended`], when the work has failed; it is tried again after a while. When
-    /// whatever this participant has fails for half a minute, and most of what others have goes on,
-    /// they take its share for ten minutes.
+    /// Like [`Shares::ended`], but for failed work, which is retried after a delay. If all of this
+    /// participant's partitions fail for 30 seconds while most others keep running, the other
+    /// participants take over its share for ten minutes.
     pub fn failed(&mut self, partition: u32) {
         let now = system::moment();
         self.sharing.failed(partition, now + self.participant.settle, now);
     }
 
-    /// Gives the seat up: others line up for what this participant leads, and a moment later
-    /// [`Shares::next`] says which of them gets it.
+    /// Releases the seat. Other participants queue for this one's partitions, and shortly
+    /// afterwards [`Shares::next`] returns the handovers.
     pub fn leave(&mut self) {
-        self.seat = Claim::GivenUp;
+        self.seat = Claim::Released;
         self.sharing.seated(false);
-        self.leaves = Some(system::moment() + LINE_UP.min(self.participant.settle));
+        self.leave_at = Some(system::moment() + HANDOVER_DELAY.min(self.participant.settle));
     }
 
-    /// Gives up what is left, and waits a moment for the store to know: participants that wait with
-    /// another count begin at once then. What this participant led must have ended.
+    /// Releases the remaining claims, and briefly waits for the store to confirm, so that
+    /// participants waiting with a different count can start immediately. All of this participant's
+    /// tenures must have ended.
     ///
     /// # Cancel safety
-    /// Dropped, it gives up all the same.
+    /// The claims are released even if the future is dropped.
     pub async fn close(self) {
         let campaign = match self.count {
-            Claim::Taken(_, campaign, leadership) => {
+            Claim::Held(_, campaign, leadership) => {
                 drop(leadership);
                 campaign
             }
-            Claim::Asked(_, campaign) => campaign,
-            Claim::None | Claim::Displaced(_) | Claim::GivenUp => return,
+            Claim::Pending(_, campaign) => campaign,
+            Claim::None | Claim::Backoff(_) | Claim::Released => return,
         };
-        campaign.withdraw(FAREWELL).await;
+        campaign.withdraw(WITHDRAW_TIMEOUT).await;
     }
 
-    /// When the claims are made anew that were refused, or that another participant has made in place
-    /// of this one: for the seat and for the count, which is left to others while somebody leads it.
-    fn displaced(&self) -> [Option<Moment>; 2] {
-        [self.seat.displaced(), self.count.displaced().filter(|_| !self.is_counted)]
+    /// When to retry the seat and count claims, if they were refused or replaced. The count is not
+    /// retried while another participant holds it.
+    fn retry_times(&self) -> [Option<Moment>; 2] {
+        [self.seat.retry_at(), self.count.retry_at().filter(|_| !self.count_has_leader)]
     }
 
-    /// Makes the claims that this participant should have, and gives up those that it should not.
-    fn see_to_claims(&mut self) -> Result<(), Error> {
+    /// Starts the claims that this participant should have, and drops those that it should not.
+    fn reconcile_claims(&mut self) -> Result<(), Error> {
         let now = system::moment();
-        let aside = self.sharing.stands_aside(now);
-        if aside && matches!(self.seat, Claim::Asked(..) | Claim::Taken(..)) {
+        let is_suspended = self.sharing.stands_aside(now);
+        if is_suspended && matches!(self.seat, Claim::Pending(..) | Claim::Held(..)) {
             tracing::warn!(
                 family = self.participant.family.name,
-                "nothing works here while most of what others lead goes on: they take this share for \
+                "all partitions fail here while most run elsewhere: other participants take over for \
                  ten minutes"
             );
             self.seat = Claim::None;
             self.sharing.seated(false);
         }
-        let again = self.displaced().map(|until| until.is_some_and(|until| until <= now));
-        for (claim, again) in [&mut self.seat, &mut self.count].into_iter().zip(again) {
-            if again {
+        let should_retry = self.retry_times().map(|until| until.is_some_and(|until| until <= now));
+        for (claim, should_retry) in [&mut self.seat, &mut self.count].into_iter().zip(should_retry)
+        {
+            if should_retry {
                 *claim = Claim::None;
             }
         }
-        let (participant, leaves) = (&self.participant, matches!(self.seat, Claim::GivenUp));
+        let participant = &self.participant;
+        let is_leaving = matches!(self.seat, Claim::Released);
         if self.sharing.division().is_foreign() {
             self.count = Claim::None;
-            if !leaves {
+            if !is_leaving {
                 self.seat = Claim::None;
             }
             self.sharing.seated(false);
             return Ok(());
         }
-        if let (Claim::None, false) = (&self.count, leaves)
-            && let Some(says) = self.sharing.count_to_say(now)
+        if let (Claim::None, false) = (&self.count, is_leaving)
+            && let Some(value) = self.sharing.count_to_publish(now)
         {
-            self.count = Claim::ask(0, participant, &participant.count()?, says)?;
+            self.count = Claim::start(0, participant, &participant.count_election()?, value)?;
         }
         if self.sharing.division().is_joined()
-            && !aside
+            && !is_suspended
             && matches!(self.seat, Claim::None)
             && let Some(seat) = self.sharing.free_seat()
         {
-            let election = participant.seat(seat)?;
-            self.seat = Claim::ask(seat, participant, &election, &participant.appetite.to_value())?;
+            let election = participant.seat_election(seat)?;
+            self.seat =
+                Claim::start(seat, participant, &election, &participant.capacity.to_value())?;
         }
         Ok(())
     }
 
-    fn heard(&mut self, event: Event) {
+    fn on_update(&mut self, event: FamilyUpdate) {
         match event {
-            Event::Count(sighting) => {
-                if let Some(leader) = known(sighting) {
-                    self.is_counted = leader.is_some();
-                    let says = leader.map(|leader| (leader.id, leader.value));
-                    self.sharing.counted(says, system::moment());
+            FamilyUpdate::Count(sighting) => {
+                if let Some(leader) = known_leader(sighting) {
+                    self.count_has_leader = leader.is_some();
+                    let value = leader.map(|leader| (leader.id, leader.value));
+                    self.sharing.observe_count(value, system::moment());
                 }
             }
-            Event::Partition(number, sighting) => {
-                if let Some(leader) = known(sighting) {
-                    let who = leader.map(|leader| (leader.id, leader.token));
-                    self.sharing.shown(number, who, system::moment());
+            FamilyUpdate::Partition(number, sighting) => {
+                if let Some(leader) = known_leader(sighting) {
+                    let holder = leader.map(|leader| (leader.id, leader.token));
+                    self.sharing.observe_leader(number, holder, system::moment());
                 } else {
                     self.sharing.unseen(number);
                 }
             }
-            Event::Seat(number, sighting) => {
-                self.seat.seen(number, &sighting, &self.participant.id);
-                if let Some(leader) = known(sighting) {
-                    let who = leader.map(|it| (it.id, Appetite::from_value(&it.value)));
-                    self.sharing.sits(number, who);
+            FamilyUpdate::Seat(number, sighting) => {
+                self.seat.on_seat_update(number, &sighting, &self.participant.id);
+                if let Some(leader) = known_leader(sighting) {
+                    let holder =
+                        leader.map(|leader| (leader.id, Capacity::from_value(&leader.value)));
+                    self.sharing.observe_seat(number, holder);
                 }
             }
         }
     }
 }
 
-/// An election that says something to the others of the family: a seat that this participant is
-/// there, the count how many partitions there are.
+/// A campaign that publishes information to the family: a seat announces a participant, and the
+/// count election announces the number of partitions.
 #[derive(Debug)]
 enum Claim {
     None,
-    Asked(u32, Campaign),
-    Taken(u32, Campaign, Leadership),
-    /// The claim was refused, or another participant of the same elector has made it. An elector
-    /// has one campaign for an election, so both would take it from each other for ever. The claim
-    /// is not made again before this moment.
-    Displaced(Moment),
-    GivenUp,
+    Pending(u32, Campaign),
+    Held(u32, Campaign, Leadership),
+    /// The claim was refused, or replaced by another participant of the same elector. An elector
+    /// has one campaign per election, so without a backoff the two would replace each other
+    /// forever. Contains the time of the next attempt.
+    Backoff(Moment),
+    Released,
 }
 
 impl Claim {
-    fn ask(
+    fn start(
         number: u32,
         participant: &Participant,
         election: &ElectionName,
-        says: &Value,
+        value: &Value,
     ) -> Result<Self, Error> {
-        let campaign = participant.candidate(election).value(says.as_str()).start()?;
-        Ok(Self::Asked(number, campaign))
+        let campaign = participant.candidate(election).value(value.as_str()).start()?;
+        Ok(Self::Pending(number, campaign))
     }
 
-    /// Waits until the claim changes, and says whether it is taken then.
+    /// Waits until the claim changes, and returns whether it is now held.
     ///
     /// Cancel safety: safe.
     async fn changed(&mut self) -> Result<bool, Error> {
         match self {
-            Self::Asked(_, campaign) => {
+            Self::Pending(_, campaign) => {
                 let elected = campaign.elected().await;
                 *self = match (elected, std::mem::replace(self, Self::None)) {
-                    (Ok(leadership), Self::Asked(number, campaign)) => {
-                        Self::Taken(number, campaign, leadership)
+                    (Ok(leadership), Self::Pending(number, campaign)) => {
+                        Self::Held(number, campaign, leadership)
                     }
                     (Err(Error::Closed), _) => return Err(Error::Closed),
-                    (Err(error), _) => Self::after(&error, system::moment()),
+                    (Err(error), _) => Self::after_error(&error, system::moment()),
                     _ => Self::None,
                 };
             }
-            Self::Taken(_, _, leadership) => {
+            Self::Held(_, _, leadership) => {
                 leadership.lost().await;
-                if let Self::Taken(number, campaign, _) = std::mem::replace(self, Self::None) {
+                if let Self::Held(number, campaign, _) = std::mem::replace(self, Self::None) {
                     // The campaign contends again by itself.
-                    *self = Self::Asked(number, campaign);
+                    *self = Self::Pending(number, campaign);
                 }
             }
-            Self::None | Self::Displaced(_) | Self::GivenUp => core::future::pending().await,
+            Self::None | Self::Backoff(_) | Self::Released => core::future::pending().await,
         }
-        Ok(matches!(self, Self::Taken(..)))
+        Ok(matches!(self, Self::Held(..)))
     }
 
-    /// What becomes of one that was not granted. Another seat may do, but the same one may be asked
-    /// for again, and what was refused a moment ago is refused once more.
-    fn after(error: &Error, now: Moment) -> Self {
+    /// The state after a failed campaign. Another seat might work, but the same one may be picked
+    /// again and refused again, so back off.
+    fn after_error(error: &Error, now: Moment) -> Self {
         match error {
-            Error::Left | Error::Refused(_) => Self::Displaced(now + GIVE_WAY),
+            Error::Left | Error::Refused(_) => Self::Backoff(now + CLAIM_BACKOFF),
             _ => Self::None,
         }
     }
 
-    fn displaced(&self) -> Option<Moment> {
+    fn retry_at(&self) -> Option<Moment> {
         match self {
-            Self::Displaced(until) => Some(*until),
+            Self::Backoff(until) => Some(*until),
             _ => None,
         }
     }
 
-    /// Somebody else sits where this participant wanted to.
-    fn seen(&mut self, seat: u32, sighting: &Sighting, me: &CandidateId) {
-        let other = sighting.view.leader().is_some_and(|leader| leader.id != *me);
-        if other && matches!(self, Self::Asked(asked, _) if *asked == seat) {
+    /// Drops a pending claim if another participant has taken that seat.
+    fn on_seat_update(&mut self, seat: u32, sighting: &Sighting, own_id: &CandidateId) {
+        let taken_by_other = sighting.view.leader().is_some_and(|leader| leader.id != *own_id);
+        if taken_by_other && matches!(self, Self::Pending(pending_seat, _) if *pending_seat == seat)
+        {
             *self = Self::None;
         }
     }
 }
 
-/// Who leads, or nobody. Unknown is not no: then what was known goes on.
-fn known(sighting: Sighting) -> Option<Option<Leader>> {
+/// The leader, or `Some(None)` if vacant. `None` means unknown, in which case the caller keeps its
+/// previous state.
+fn known_leader(sighting: Sighting) -> Option<Option<Leader>> {
     match sighting.view {
         View::Led(leader) => Some(Some(leader)),
         View::Vacant => Some(None),
@@ -328,18 +340,18 @@ fn known(sighting: Sighting) -> Option<Option<Leader>> {
     }
 }
 
-/// Tells of every sighting of an election for as long as somebody listens.
+/// Forwards an election's sightings until the receiver is dropped.
 async fn follow(
     elector: Elector,
     election: ElectionName,
-    tell: mpsc::UnboundedSender<Event>,
-    event: impl Fn(Sighting) -> Event,
+    updates_tx: mpsc::UnboundedSender<FamilyUpdate>,
+    event: impl Fn(Sighting) -> FamilyUpdate,
 ) {
     loop {
         match elector.observe(election.as_str()).await {
             Ok(mut observer) => {
                 while let Some(sighting) = observer.changed().await {
-                    if tell.send(event(sighting)).is_err() {
+                    if updates_tx.send(event(sighting)).is_err() {
                         return;
                     }
                 }
@@ -347,7 +359,7 @@ async fn follow(
                 return;
             }
             Err(Error::Closed) => return,
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => tokio::time::sleep(OBSERVE_RETRY_DELAY).await,
         }
     }
 }
@@ -358,13 +370,13 @@ mod tests {
 
     use super::*;
 
-    /// A participant that was banned from its seat asked for it as fast as the store refused it.
+    /// Regression: a participant that was banned from its seat retried in a tight loop.
     #[test]
-    fn what_was_refused_is_asked_for_again_after_a_pause() {
+    fn refused_claim_is_retried_after_backoff() {
         let election = ElectionName::new("orders/seat/0").expect("a name");
         let candidate = CandidateId::new("host-a").expect("a name");
         let refused = Error::Refused(Refusal::Banned { election, candidate });
         let now = Moment::from_nanos(1);
-        assert_eq!(Claim::after(&refused, now).displaced(), Some(now + GIVE_WAY));
+        assert_eq!(Claim::after_error(&refused, now).retry_at(), Some(now + CLAIM_BACKOFF));
     }
 }

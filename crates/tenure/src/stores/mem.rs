@@ -9,8 +9,8 @@ use core::{future::Future, pin::Pin, time::Duration};
 use tenure_core::{
     CandidateId, ElectionName, Moment, SessionId, Token, View,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Connect, ConnectError, Guarantee, Hold,
-        Holding, Slot, StoreError, Word,
+        Answer, Backend, Bid, Capabilities, Change, Connect, ConnectError, ElectionUpdate,
+        Guarantee, Hold, Holding, Slot, StoreError,
     },
     ledger::{Command, EventKind, Ledger, Outcome, Refusal, SessionEnd, Standing},
     timing::Ttl,
@@ -21,58 +21,60 @@ use tokio::sync::{
     oneshot,
 };
 
-use crate::{keeper::Order, system};
+use crate::{lease_worker::WorkerCommand, system};
 
-/// Hints that a slow reader may leave unread before it is told that everything has changed.
-const HINTS: usize = 256;
+/// Notifications that a slow reader may miss before it has to reread everything.
+const NOTIFICATION_CAPACITY: usize = 256;
 
-/// Candidates that take an election from each other for ever are waited for no longer.
-const ROUNDS: usize = 64;
+/// Bounds the wait when candidates keep taking an election from each other.
+const MAX_SETTLE_ROUNDS: usize = 64;
 
-/// All stores of this process. They last as long as it does, so that tokens never fall back.
-static STORES: Mutex<BTreeMap<String, Arc<Store>>> = Mutex::new(BTreeMap::new());
+/// All stores of this process. They are never removed, so that tokens never decrease.
+static STORES: Mutex<BTreeMap<String, Arc<MemStore>>> = Mutex::new(BTreeMap::new());
 
-/// One ledger with its clocks.
+/// A ledger and its lease timers.
 #[derive(Debug)]
-struct Store {
-    state: Mutex<State>,
-    hints: broadcast::Sender<ElectionName>,
+struct MemStore {
+    state: Mutex<MemState>,
+    changes: broadcast::Sender<ElectionName>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct MemState {
     ledger: Ledger,
     leases: BTreeMap<SessionId, (Ttl, Moment)>,
-    /// Revoked tenures, and until when their holders may believe in them.
+    /// Revoked tenures, and until when they are valid locally for their holders.
     evictions: BTreeMap<ElectionName, (Token, Moment)>,
     run_records: BTreeMap<ElectionName, Vec<u8>>,
-    keepers: Vec<WeakUnboundedSender<Order>>,
+    workers: Vec<WeakUnboundedSender<WorkerCommand>>,
 }
 
-/// What a store in memory can do beyond a [`Backend`].
+/// The operations of an in-memory store that go beyond [`Backend`].
 #[derive(Debug, Clone)]
-pub(crate) struct Memory(Arc<Store>);
+pub(crate) struct MemStoreHandle(Arc<MemStore>);
 
-impl Memory {
-    /// Counts an elector among those that [`Memory::settled`] waits for.
-    pub(crate) fn join(&self, orders: &UnboundedSender<Order>) {
-        let keepers = &mut self.0.state().keepers;
-        keepers.retain(|keeper| keeper.strong_count() > 0);
-        keepers.push(orders.downgrade());
+impl MemStoreHandle {
+    /// Registers a lease worker for [`MemStoreHandle::settled`] to wait for.
+    pub(crate) fn register_worker(&self, commands: &UnboundedSender<WorkerCommand>) {
+        let workers = &mut self.0.state().workers;
+        workers.retain(|worker| worker.strong_count() > 0);
+        workers.push(commands.downgrade());
     }
 
-    /// Ready when all electors of this store have done what follows from their orders so far.
+    /// Completes when all electors of this store have fully processed their commands so far.
     pub(crate) fn settled(&self) -> impl Future<Output = ()> + Send + use<> {
         let store = Arc::clone(&self.0);
-        // Now: an elector whose last handle goes next still has orders to carry out.
-        let keepers: Vec<_> = store.state().keepers.iter().filter_map(|it| it.upgrade()).collect();
+        // Upgrade eagerly: an elector whose last handle is dropped next still has commands to
+        // process.
+        let workers: Vec<_> =
+            store.state().workers.iter().filter_map(|worker| worker.upgrade()).collect();
         async move {
-            for _ in 0..ROUNDS {
+            for _ in 0..MAX_SETTLE_ROUNDS {
                 let before = store.state().ledger.revision();
-                for keeper in &keepers {
+                for worker in &workers {
                     let (reply, settled) = oneshot::channel();
-                    // A keeper that has ended drops the reply like one that is done.
-                    let _ = keeper.send(Order::Settle(reply));
+                    // A worker that has exited drops the sender, just like an idle one.
+                    let _ = worker.send(WorkerCommand::Settle(reply));
                     let _ = settled.await;
                 }
                 if store.state().ledger.revision() == before {
@@ -82,21 +84,21 @@ impl Memory {
         }
     }
 
-    /// Carries out an operator's command.
-    pub(crate) fn command(&self, command: Command) -> Outcome {
-        self.0.apply(command)
+    /// Applies an operator's command.
+    pub(crate) fn apply(&self, apply: Command) -> Outcome {
+        self.0.apply(apply)
     }
 
-    /// Ends a session whose holder does not believe in it any more.
-    pub(crate) fn end(&self, session: SessionId) {
-        self.0.end(session);
+    /// Closes a session that its holder has already given up.
+    pub(crate) fn close_session(&self, session: SessionId) {
+        self.0.close_session(session);
     }
 
-    /// Adds what an operator wants of the holder, for which a [`Holding`] has no room.
-    pub(crate) fn complete(&self, word: &mut Word) {
+    /// Adds the handover and revocation flags, which a [`Holding`] cannot carry.
+    pub(crate) fn add_operator_flags(&self, update: &mut ElectionUpdate) {
         let state = self.0.state();
-        let tenure = state.ledger.election(&word.election).and_then(|known| known.tenure());
-        if let Some((seen, tenure)) = word.seen.as_mut().zip(tenure)
+        let tenure = state.ledger.election(&update.election).and_then(|entry| entry.tenure());
+        if let Some((seen, tenure)) = update.seen.as_mut().zip(tenure)
             && seen.holder == Some((tenure.session, tenure.token))
         {
             (seen.handover, seen.revoked) = (tenure.handover.is_some(), tenure.revoked.is_some());
@@ -106,28 +108,30 @@ impl Memory {
 
 /// One connection.
 #[derive(Debug)]
-struct Mem {
-    store: Arc<Store>,
-    hints: tokio::sync::Mutex<broadcast::Receiver<ElectionName>>,
+struct MemBackend {
+    store: Arc<MemStore>,
+    changes: tokio::sync::Mutex<broadcast::Receiver<ElectionName>>,
     capabilities: Capabilities,
 }
 
-/// Connects to the store of that name, and makes it when it is new.
-pub(super) fn connect(connect: &Connect) -> Result<(Arc<dyn Backend>, Memory), ConnectError> {
+/// Connects to the named store, creating it if necessary.
+pub(super) fn connect(
+    connect: &Connect,
+) -> Result<(Arc<dyn Backend>, MemStoreHandle), ConnectError> {
     let name = connect.url.expose().trim_start_matches("mem://");
     if name.contains('?') {
-        let why = String::from("a store in memory has no settings, for example mem://jobs");
-        return Err(connect.url.refused(why));
+        let reason = String::from("a store in memory has no settings, for example mem://jobs");
+        return Err(connect.url.refused(reason));
     }
     let mut stores = STORES.lock().unwrap_or_else(PoisonError::into_inner);
     let store = stores.entry(name.to_owned()).or_insert_with(|| {
-        let hints = broadcast::channel(HINTS).0;
-        Arc::new(Store { state: Mutex::default(), hints })
+        let changes = broadcast::channel(NOTIFICATION_CAPACITY).0;
+        Arc::new(MemStore { state: Mutex::default(), changes })
     });
     let store = Arc::clone(store);
-    let hints = tokio::sync::Mutex::new(store.hints.subscribe());
-    let memory = Memory(Arc::clone(&store));
-    Ok((Arc::new(Mem { store, hints, capabilities: capabilities() }), memory))
+    let changes = tokio::sync::Mutex::new(store.changes.subscribe());
+    let handle = MemStoreHandle(Arc::clone(&store));
+    Ok((Arc::new(MemBackend { store, changes, capabilities: capabilities() }), handle))
 }
 
 fn capabilities() -> Capabilities {
@@ -146,47 +150,47 @@ fn capabilities() -> Capabilities {
     }
 }
 
-impl Store {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl MemStore {
+    fn state(&self) -> MutexGuard<'_, MemState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies a command after whatever has run out by now.
+    /// Processes expired leases and evictions, and then applies the command.
     fn apply(&self, command: Command) -> Outcome {
         let mut state = self.state();
         let now = system::moment();
-        let over = state.leases.iter().filter(|(_, (_, deadline))| *deadline <= now);
-        let over: Vec<_> = over.map(|(session, (ttl, _))| (*session, ttl.get())).collect();
-        for (session, silent) in over {
+        let expired = state.leases.iter().filter(|(_, (_, deadline))| *deadline <= now);
+        let expired: Vec<_> = expired.map(|(session, (ttl, _))| (*session, ttl.get())).collect();
+        for (session, idle) in expired {
             state.leases.remove(&session);
-            let reason = SessionEnd::Expired { silent };
-            self.enter(&mut state, Command::CloseSession { session, reason });
+            let reason = SessionEnd::Expired { silent: idle };
+            self.apply_locked(&mut state, Command::CloseSession { session, reason });
         }
         let evictions = core::mem::take(&mut state.evictions).into_iter();
-        let (over, waiting) = evictions.partition(|(_, (_, until))| *until <= now);
+        let (expired, waiting) = evictions.partition(|(_, (_, valid_until))| *valid_until <= now);
         state.evictions = waiting;
-        for (election, (token, _)) in over {
-            self.enter(&mut state, Command::FinishEviction { election, token });
+        for (election, (token, _)) in expired {
+            self.apply_locked(&mut state, Command::FinishEviction { election, token });
         }
-        self.enter(&mut state, command)
+        self.apply_locked(&mut state, command)
     }
 
-    fn end(&self, session: SessionId) {
+    fn close_session(&self, session: SessionId) {
         self.apply(Command::CloseSession { session, reason: SessionEnd::Closed });
         self.state().leases.remove(&session);
     }
 
-    /// Whether a renewal lengthens this hold. No renewal lengthens one that is revoked: the eviction
-    /// waits only for the lease as it was.
-    fn keeps(&self, hold: &Hold) -> bool {
+    /// Whether a renewal extends this hold. A revoked hold is never extended, because the eviction
+    /// only waits for the lease as it stood.
+    fn is_renewable(&self, hold: &Hold) -> bool {
         let state = self.state();
-        let tenure = state.ledger.election(&hold.election).and_then(|known| known.tenure());
+        let tenure = state.ledger.election(&hold.election).and_then(|entry| entry.tenure());
         tenure.is_some_and(|tenure| {
             (tenure.session, tenure.token) == (hold.session, hold.token) && tenure.revoked.is_none()
         })
     }
 
-    /// Ends whatever the session has of the election: it may have been elected since it was told of its place.
+    /// Withdraws from an election, or resigns if the session was elected in the meantime.
     fn leave(&self, session: SessionId, election: ElectionName) -> Outcome {
         let withdraw = Command::Withdraw { session, election: election.clone() };
         match self.apply(withdraw) {
@@ -197,24 +201,24 @@ impl Store {
         }
     }
 
-    fn enter(&self, state: &mut State, command: Command) -> Outcome {
-        let applied = state.ledger.apply(None, system::wall(), command);
+    fn apply_locked(&self, state: &mut MemState, command: Command) -> Outcome {
+        let applied = state.ledger.apply(None, system::wall_time(), command);
         for event in &applied.events {
             if let EventKind::Revoked { election, token, .. } = &event.kind {
-                let tenure = state.ledger.election(election).and_then(|known| known.tenure());
+                let tenure = state.ledger.election(election).and_then(|entry| entry.tenure());
                 let lease = tenure.and_then(|tenure| state.leases.get(&tenure.session));
-                let until = lease.map(|(_, deadline)| *deadline).unwrap_or_default();
-                state.evictions.insert(election.clone(), (*token, until));
+                let valid_until = lease.map(|(_, deadline)| *deadline).unwrap_or_default();
+                state.evictions.insert(election.clone(), (*token, valid_until));
             }
             if let Some(election) = event.kind.election() {
-                // Nobody may be listening.
-                let _ = self.hints.send(election.clone());
+                // There may be no receivers.
+                let _ = self.changes.send(election.clone());
             }
         }
         applied.outcome
     }
 
-    /// From now on the session lasts for a whole ttl.
+    /// Extends the session to a full TTL from now.
     fn extend(&self, session: SessionId, ttl: Option<Ttl>) -> Result<(), StoreError> {
         let mut state = self.state();
         let now = system::moment();
@@ -227,28 +231,28 @@ impl Store {
         Ok(())
     }
 
-    fn holding(&self, election: &ElectionName, asks: Option<SessionId>) -> Holding {
+    fn holding(&self, election: &ElectionName, session: Option<SessionId>) -> Holding {
         let state = self.state();
         let (view, revision) = state.ledger.view(election);
-        let known = state.ledger.election(election);
-        let tenure = known.and_then(|election| election.tenure());
+        let entry = state.ledger.election(election);
+        let tenure = entry.and_then(|election| election.tenure());
         let holder = match (view, tenure) {
             (View::Led(leader), Some(tenure)) => Some((tenure.session, leader)),
             _ => None,
         };
-        let waiting = known.map(|election| election.waiting()).unwrap_or_default();
-        let position = waiting.iter().position(|waiting| Some(waiting.session) == asks);
+        let waiting = entry.map(|election| election.waiting()).unwrap_or_default();
+        let position = waiting.iter().position(|waiting| Some(waiting.session) == session);
         let lease = holder.as_ref().and_then(|(holder, _)| state.leases.get(holder));
         Holding {
             revision,
-            position: position.map_or(1, |at| u32::try_from(at + 1).unwrap_or(u32::MAX)),
+            position: position.map_or(1, |index| u32::try_from(index + 1).unwrap_or(u32::MAX)),
             again: lease.map(|(_, deadline)| deadline.since(system::moment())),
             holder,
         }
     }
 }
 
-fn refused(outcome: Outcome) -> Result<Outcome, StoreError> {
+fn check_refusal(outcome: Outcome) -> Result<Outcome, StoreError> {
     match outcome {
         Outcome::Refused(Refusal::NoSession { session }) => Err(StoreError::NoSession { session }),
         Outcome::Refused(refusal) => Err(StoreError::Refused { why: refusal.to_string() }),
@@ -260,18 +264,18 @@ fn ready<'a, T: Send + 'a>(result: Result<T, StoreError>) -> Answer<'a, T> {
     Box::pin(core::future::ready(result))
 }
 
-impl Backend for Mem {
+impl Backend for MemBackend {
     fn capabilities(&self) -> &Capabilities {
         &self.capabilities
     }
 
     fn open(&self, session: SessionId, ttl: Ttl) -> Answer<'_, ()> {
         let opened = self.store.apply(Command::OpenSession { session, ttl, supersedes: None });
-        ready(refused(opened).and_then(|_| self.store.extend(session, Some(ttl))))
+        ready(check_refusal(opened).and_then(|_| self.store.extend(session, Some(ttl))))
     }
 
     fn close(&self, session: SessionId) -> Answer<'_, ()> {
-        self.store.end(session);
+        self.store.close_session(session);
         ready(Ok(()))
     }
 
@@ -285,8 +289,8 @@ impl Backend for Mem {
             standing: Standing::default(),
         };
         let extended = self.store.extend(session, None);
-        let entered = extended.and_then(|()| refused(self.store.apply(command)));
-        ready(entered.map(|_| self.store.holding(&election, Some(session))))
+        let applied = extended.and_then(|()| check_refusal(self.store.apply(command)));
+        ready(applied.map(|_| self.store.holding(&election, Some(session))))
     }
 
     fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()> {
@@ -296,8 +300,8 @@ impl Backend for Mem {
 
     fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
         let renewed = self.store.extend(session, None).map(|()| {
-            let lapsed = holds.into_iter().filter(|hold| !self.store.keeps(hold));
-            lapsed.map(|hold| hold.election).collect()
+            let lost = holds.into_iter().filter(|hold| !self.store.is_renewable(hold));
+            lost.map(|hold| hold.election).collect()
         });
         ready(renewed)
     }
@@ -311,7 +315,7 @@ impl Backend for Mem {
             }
             None => Outcome::Done,
         };
-        // A hand-over leaves the candidate in the queue; it contends again when it wants to.
+        // A transfer leaves the candidate in the queue. Remove it: it contends again explicitly.
         let outcome = match outcome {
             Outcome::Refused(Refusal::NotLeader { .. }) => return ready(Ok(false)),
             Outcome::Refused(_) => self.store.apply(Command::Resign { session, election, token }),
@@ -354,15 +358,15 @@ impl Backend for Mem {
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {
         let Slot { election, name, token } = slot;
         let command = Command::Take { election: election.clone(), token, slot: name };
-        ready(refused(self.store.apply(command)).and_then(|outcome| match outcome {
+        ready(check_refusal(self.store.apply(command)).and_then(|outcome| match outcome {
             Outcome::Taken { slot: name, token } => Ok(Slot { election, name, token }),
-            other => Err(StoreError::Refused { why: format!("it answered {other:?}") }),
+            other => Err(StoreError::Refused { why: format!("unexpected response: {other:?}") }),
         }))
     }
 
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
         let state = self.store.state();
-        let slot = state.ledger.election(&election).and_then(|known| known.slot());
+        let slot = state.ledger.election(&election).and_then(|entry| entry.slot());
         let slot = slot.map(|(name, token)| (name.clone(), token));
         drop(state);
         ready(Ok(slot.map(|(name, token)| Slot { election, name, token })))
@@ -374,7 +378,7 @@ impl Backend for Mem {
 
     fn changed(&self) -> Pin<Box<dyn Future<Output = Change> + Send + '_>> {
         Box::pin(async {
-            match self.hints.lock().await.recv().await {
+            match self.changes.lock().await.recv().await {
                 Ok(election) => Change::Elections(vec![election]),
                 Err(_) => Change::Everything,
             }
@@ -388,10 +392,10 @@ mod tests {
 
     use super::*;
 
-    /// A candidate of a process of its own.
+    /// Creates a candidate with its own incarnation.
     async fn candidate(id: &str, process: u64) -> (Arc<dyn Backend>, Bid) {
-        let (process, ttl) =
-            (Incarnation::from_random(process), Ttl::new(Duration::from_secs(60)).unwrap());
+        let process = Incarnation::from_random(process);
+        let ttl = Ttl::new(Duration::from_secs(60)).unwrap();
         let url = String::from("mem://who-leaves").into();
         let connect = Connect { url, process, ttl, timeout: Duration::MAX, only_looks: false };
         let bid = Bid {
@@ -406,10 +410,11 @@ mod tests {
         (store, bid)
     }
 
-    /// The second candidate asks to leave the queue, and is elected before the store hears that.
+    /// The second candidate is elected just before its withdrawal reaches the store.
     #[tokio::test]
-    async fn who_leaves_does_not_lead_on_without_knowing() {
-        let ((first, one), (second, two)) = (candidate("one", 1).await, candidate("two", 2).await);
+    async fn withdrawal_releases_a_concurrent_grant() {
+        let (first, one) = candidate("one", 1).await;
+        let (second, two) = candidate("two", 2).await;
         let (other, three) = candidate("three", 3).await;
         let token = first.acquire(one.clone()).await.unwrap().token_of(one.session).unwrap();
         for (store, bid) in [(&second, &two), (&other, &three)] {

@@ -1,4 +1,4 @@
-//! Which store a URL names.
+//! Selects and connects a store by URL.
 
 #[cfg_attr(not(has = "linux"), path = "no_file.rs")]
 mod file;
@@ -10,16 +10,16 @@ use core::{fmt, pin::Pin};
 use tenure_core::backend::{Backend, Connect, ConnectError};
 
 pub(crate) use file::Locks;
-pub(crate) use mem::Memory;
+pub(crate) use mem::MemStoreHandle;
 
-/// A store that was connected to.
+/// A connected store.
 #[derive(Debug)]
 pub(crate) struct OpenStore {
     pub(crate) backend: Arc<dyn Backend>,
-    /// The locks in files that it keeps its holds by, when it does.
+    /// The file locks, if the store is `file://`.
     pub(crate) locks: Option<Locks>,
     /// The store itself, when it is `mem://`.
-    pub(crate) memory: Option<Memory>,
+    pub(crate) memory: Option<MemStoreHandle>,
 }
 
 impl From<Arc<dyn Backend>> for OpenStore {
@@ -28,28 +28,28 @@ impl From<Arc<dyn Backend>> for OpenStore {
     }
 }
 
-type Opening = Pin<Box<dyn Future<Output = Result<Arc<dyn Backend>, ConnectError>> + Send>>;
+type OpenFuture = Pin<Box<dyn Future<Output = Result<Arc<dyn Backend>, ConnectError>> + Send>>;
 
-/// Connects to a store of the application's own.
-pub(crate) struct Opener(pub(crate) Box<dyn FnOnce(Connect) -> Opening + Send>);
+/// Connects to a custom store.
+pub(crate) struct StoreOpener(pub(crate) Box<dyn FnOnce(Connect) -> OpenFuture + Send>);
 
-impl fmt::Debug for Opener {
+impl fmt::Debug for StoreOpener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Opener").finish_non_exhaustive()
     }
 }
 
-/// Connects to the store that a URL names, and checks what the user demands of it. An elector that
-/// only looks makes nothing there.
+/// Connects to the store that a URL names, and checks the guarantees that the URL requires. A
+/// read-only elector creates nothing in the store.
 pub(crate) async fn connect(
     connect: &Connect,
-    own: Option<Opener>,
+    opener: Option<StoreOpener>,
 ) -> Result<OpenStore, ConnectError> {
     connect.url.check()?;
     let (url, required) = connect.url.without("require");
     let connect = Connect { url, ..connect.clone() };
-    let opened = match (own, connect.url.scheme()) {
-        (Some(Opener(open)), _) => open(connect.clone()).await?.into(),
+    let opened = match (opener, connect.url.scheme()) {
+        (Some(StoreOpener(open)), _) => open(connect.clone()).await?.into(),
         (_, "file") => {
             let (backend, locks) = file::connect(&connect, connect.only_looks)?;
             OpenStore { locks: Some(locks), ..backend.into() }
@@ -62,9 +62,9 @@ pub(crate) async fn connect(
     };
     let backend = &opened.backend;
     for name in required.iter().flat_map(|names| names.split(',')) {
-        backend.capabilities().require(name).map_err(|why| ConnectError::Unusable {
+        backend.capabilities().require(name).map_err(|reason| ConnectError::Unusable {
             store: backend.capabilities().store.clone(),
-            why: format!("the URL requires {name}, but {why}"),
+            why: format!("the URL requires {name}, but {reason}"),
         })?;
     }
     Ok(opened)
@@ -72,7 +72,7 @@ pub(crate) async fn connect(
 
 async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
     let scheme = connect.url.scheme();
-    match feature(scheme) {
+    match required_feature(scheme) {
         #[cfg(has = "etcd")]
         Some("etcd") => tenure_etcd::connect(connect).await,
         #[cfg(has = "zookeeper")]
@@ -83,7 +83,7 @@ async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
         Some("postgres") => tenure_postgres::connect(connect).await,
         #[cfg(has = "kubernetes")]
         Some("kubernetes") => tenure_kubernetes::connect(connect).await,
-        Some(_) if !cfg!(has = "linux") => Err(needs_linux(scheme)),
+        Some(_) if !cfg!(has = "linux") => Err(linux_required_error(scheme)),
         Some("client") => Err(ConnectError::Url {
             what: format!("{scheme}://..."),
             why: String::from(
@@ -99,24 +99,27 @@ async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
             ),
         }),
         None if scheme.is_empty() => Err(ConnectError::Url {
-            // Not repeated: it may hold anything, secrets too.
+            // Do not echo the URL: it may contain secrets.
             what: String::from("this URL"),
-            why: format!("it has no scheme; known are: {}", known()),
+            why: format!("it has no scheme; known are: {}", supported_urls()),
         }),
         None => Err(ConnectError::Url {
             what: format!("{scheme}://..."),
-            why: format!("there is no store of that kind in this build; known are: {}", known()),
+            why: format!(
+                "there is no store of that kind in this build; known are: {}",
+                supported_urls()
+            ),
         }),
     }
 }
 
-fn needs_linux(scheme: &str) -> ConnectError {
-    let why = String::from("this store needs Linux; mem://name elects inside the process");
-    ConnectError::Url { what: format!("{scheme}://..."), why }
+fn linux_required_error(scheme: &str) -> ConnectError {
+    let reason = String::from("this store needs Linux; mem://name elects inside the process");
+    ConnectError::Url { what: format!("{scheme}://..."), why: reason }
 }
 
-/// The feature that a scheme needs, in all the ways in which people write it.
-fn feature(scheme: &str) -> Option<&'static str> {
+/// The Cargo feature that a URL scheme requires, including common aliases of the scheme.
+fn required_feature(scheme: &str) -> Option<&'static str> {
     match scheme {
         "tenure" | "tenure+unix" => Some("client"),
         "etcd" | "etcds" | "http" | "https" => Some("etcd"),
@@ -132,34 +135,34 @@ fn feature(scheme: &str) -> Option<&'static str> {
     }
 }
 
-fn known() -> String {
-    let mut known = vec!["mem://name"];
+fn supported_urls() -> String {
+    let mut urls = vec!["mem://name"];
     if cfg!(has = "linux") {
-        known.insert(0, "file:///directory");
+        urls.insert(0, "file:///directory");
     }
     if cfg!(has = "postgres") {
-        known.push("postgres://user@host/database");
+        urls.push("postgres://user@host/database");
     }
     if cfg!(has = "client") {
-        known.insert(0, "tenure://host:port,host:port");
+        urls.insert(0, "tenure://host:port,host:port");
     }
     if cfg!(has = "etcd") {
-        known.push("etcd://host:port,host:port");
+        urls.push("etcd://host:port,host:port");
     }
     if cfg!(has = "zookeeper") {
-        known.push("zk://host:port,host:port/path");
+        urls.push("zk://host:port,host:port/path");
     }
     if cfg!(has = "redis") {
-        known.push("redis://host:port");
-        known.push("redis+sentinel://host:port,host:port/name");
+        urls.push("redis://host:port");
+        urls.push("redis+sentinel://host:port,host:port/name");
     }
     if cfg!(has = "kubernetes") {
-        known.push("k8s://namespace");
+        urls.push("k8s://namespace");
     }
-    known.join(", ")
+    urls.join(", ")
 }
 
-/// What a quorum of Tenure nodes promises.
+/// The guarantees of a Tenure quorum.
 #[cfg(has = "client")]
 pub(crate) fn quorum_capabilities() -> tenure_core::backend::Capabilities {
     use core::time::Duration;
@@ -178,7 +181,7 @@ pub(crate) fn quorum_capabilities() -> tenure_core::backend::Capabilities {
         queue: true,
         transfer: true,
         pads_leases: true,
-        // The end of a lease and the next grant are written and told.
+        // The time to commit and deliver the expiry and the next grant.
         expiry_delay: Duration::from_millis(150),
     }
 }

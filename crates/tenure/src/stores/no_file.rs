@@ -1,16 +1,16 @@
-//! `file://` rests on locks and notifications that only Linux has.
+//! A stub: `file://` relies on locks and notifications that only Linux has.
 
 use std::sync::Arc;
 
 use tenure_core::backend::{Backend, Connect, ConnectError};
 
-/// There are none.
+/// Uninhabited: there are no file locks on this platform.
 #[derive(Debug, Clone)]
 pub(crate) enum Locks {}
 
 pub(super) fn connect(
     _connect: &Connect,
-    _only_looks: bool,
+    _read_only: bool,
 ) -> Result<(Arc<dyn Backend>, Locks), ConnectError> {
-    Err(super::needs_linux("file"))
+    Err(super::linux_required_error("file"))
 }

@@ -1,4 +1,4 @@
-//! Linux's own clock and timer, which go on while the machine is suspended.
+//! The Linux clock and timer, which keep running while the host is suspended.
 
 use core::time::Duration;
 use std::{io, os::fd::OwnedFd};
@@ -10,81 +10,82 @@ use rustix::time::{
 use tenure_core::Moment;
 use tokio::io::{Interest, unix::AsyncFd};
 
-/// The moment by `CLOCK_BOOTTIME`, which goes on while the machine is suspended; the standard
-/// library's `Instant` does not.
+/// Reads `CLOCK_BOOTTIME`, which, unlike `Instant`, advances while the host is suspended.
 pub(crate) fn moment() -> Moment {
     let time = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Moment::from_nanos(seconds * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// A descriptor whose news can be waited for. Needs a runtime.
+/// Registers a descriptor for read readiness. Needs a runtime.
 ///
-/// The constructor is deprecated because a type could close its descriptor behind the runtime's
-/// back; its successor is `unsafe` and asks for just what `OwnedFd` promises.
+/// The constructor is deprecated because a type could close its descriptor while it is registered.
+/// Its replacement is `unsafe`, and requires exactly what `OwnedFd` guarantees.
 #[allow(deprecated)]
 pub(crate) fn register(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
     AsyncFd::with_interest(fd, Interest::READABLE)
 }
 
-/// An alarm does not ring more often than this, whatever is overdue.
-const PAUSE: Duration = Duration::from_millis(1);
+/// Minimum interval between wakeups, even if a deadline is overdue.
+const MIN_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The timer of a thread that keeps leases.
+/// The lease worker's timer.
 ///
-/// The runtime's own stand still while the machine is suspended, though leases run on. And they wake the
-/// thread twice for what is more than 64 ms away.
+/// Tokio's timers stop while the host is suspended, but leases keep expiring. They also wake the
+/// thread twice for a deadline more than 64 ms away.
 #[derive(Debug)]
-pub(crate) struct Alarm {
-    /// None in a sandbox whose kernel has no such timers.
+pub(crate) struct LeaseTimer {
+    /// `None` in a sandbox without timerfd.
     timer: Option<AsyncFd<OwnedFd>>,
-    /// The moment that the timer is set to, until it rings.
-    at: Option<Moment>,
+    /// The deadline that the timer is armed for, until it fires.
+    armed_for: Option<Moment>,
     not_before: Moment,
 }
 
-impl Alarm {
+impl LeaseTimer {
     /// Needs a runtime.
     pub(crate) fn new() -> Self {
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
         let timer = timerfd_create(TimerfdClockId::Boottime, flags).map_err(io::Error::from);
         let timer = timer.and_then(register);
-        let timer = timer.inspect_err(|error| tracing::debug!(%error, "the runtime's timers do"));
-        // Zero would turn it off.
-        Self { timer: timer.ok(), at: None, not_before: Moment::from_nanos(1) }
+        let timer = timer.inspect_err(
+            |error| tracing::debug!(%error, "timerfd is unavailable; using runtime timers"),
+        );
+        // A zero deadline would disarm the timer.
+        Self { timer: timer.ok(), armed_for: None, not_before: Moment::from_nanos(1) }
     }
 
-    /// Waits until this moment, or for ever. Cancel safe. It may ring earlier, for a moment that was waited for
-    /// before.
-    pub(crate) async fn rings(&mut self, at: Option<Moment>) {
-        let Some(at) = at.map(|at| at.max(self.not_before)) else {
+    /// Waits until the deadline, or forever if there is none. Cancel safe. May return early because
+    /// of a previous deadline.
+    pub(crate) async fn sleep_until(&mut self, deadline: Option<Moment>) {
+        let Some(deadline) = deadline.map(|deadline| deadline.max(self.not_before)) else {
             return core::future::pending().await;
         };
         match &self.timer {
-            Some(timer) if self.at == Some(at) || set(timer, at).is_ok() => {
-                self.at = Some(at);
+            Some(timer) if self.armed_for == Some(deadline) || arm(timer, deadline).is_ok() => {
+                self.armed_for = Some(deadline);
                 match timer.readable().await {
-                    // Nothing is read: each ring is told anew.
+                    // No need to read the timerfd: each expiry triggers a new readiness event.
                     Ok(mut ready) => ready.clear_ready(),
-                    // The runtime ends.
+                    // The runtime is shutting down.
                     Err(_) => core::future::pending().await,
                 }
-                self.at = None;
+                self.armed_for = None;
             }
-            _ => tokio::time::sleep(at.since(moment())).await,
+            _ => tokio::time::sleep(deadline.since(moment())).await,
         }
-        self.not_before = moment() + PAUSE;
+        self.not_before = moment() + MIN_INTERVAL;
     }
 }
 
-fn set(timer: &AsyncFd<OwnedFd>, at: Moment) -> io::Result<()> {
-    let nanos = at.as_nanos();
+fn arm(timer: &AsyncFd<OwnedFd>, deadline: Moment) -> io::Result<()> {
+    let nanos = deadline.as_nanos();
     let it_value = Timespec {
         tv_sec: (nanos / 1_000_000_000).cast_signed(),
         tv_nsec: (nanos % 1_000_000_000).cast_signed(),
     };
-    let when = Itimerspec { it_interval: Timespec::default(), it_value };
-    timerfd_settime(timer.get_ref(), TimerfdTimerFlags::ABSTIME, &when)?;
+    let spec = Itimerspec { it_interval: Timespec::default(), it_value };
+    timerfd_settime(timer.get_ref(), TimerfdTimerFlags::ABSTIME, &spec)?;
     Ok(())
 }
 
@@ -93,14 +94,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_alarm_rings_whatever_was_waited_for_before() {
-        for mut alarm in [Alarm::new(), Alarm { timer: None, ..Alarm::new() }] {
+    async fn timer_fires_regardless_of_previous_deadline() {
+        for mut timer in [LeaseTimer::new(), LeaseTimer { timer: None, ..LeaseTimer::new() }] {
             for before in [0, 1, 2, 3_600_000].map(Duration::from_millis) {
                 let before = Some(moment() + before);
-                let _ = tokio::time::timeout(Duration::from_millis(1), alarm.rings(before)).await;
-                let at = moment() + Duration::from_millis(3);
-                while moment() < at {
-                    alarm.rings(Some(at)).await;
+                let _ =
+                    tokio::time::timeout(Duration::from_millis(1), timer.sleep_until(before)).await;
+                let deadline = moment() + Duration::from_millis(3);
+                while moment() < deadline {
+                    timer.sleep_until(Some(deadline)).await;
                 }
             }
         }

@@ -1,31 +1,31 @@
-//! The clock and the timer of systems other than Linux. They serve `mem://`, where holder and
-//! store read the same clock, so a suspended machine cannot make the two disagree.
+//! The clock and timer for systems other than Linux. They only serve `mem://`, where holder and
+//! store read the same clock, so suspending the host cannot make them disagree.
 
 use core::time::Duration;
 use std::{sync::LazyLock, time::Instant};
 
 use tenure_core::Moment;
 
-/// The moment by the standard library's clock.
+/// Reads the standard library's monotonic clock.
 pub(crate) fn moment() -> Moment {
     static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
-    // Zero stands for "no deadline", and must lie in the past.
+    // Zero means "no deadline", and must be in the past.
     Moment::default() + Duration::from_secs(1) + FIRST.elapsed()
 }
 
-/// The timer of a thread that keeps leases.
+/// The lease worker's timer.
 #[derive(Debug)]
-pub(crate) struct Alarm;
+pub(crate) struct LeaseTimer;
 
-impl Alarm {
+impl LeaseTimer {
     pub(crate) fn new() -> Self {
         Self
     }
 
-    /// Waits until this moment, or for ever. Cancel safe.
-    pub(crate) async fn rings(&mut self, at: Option<Moment>) {
-        match at {
-            Some(at) => tokio::time::sleep(at.since(moment())).await,
+    /// Waits until the deadline, or forever if there is none. Cancel safe.
+    pub(crate) async fn sleep_until(&mut self, deadline: Option<Moment>) {
+        match deadline {
+            Some(deadline) => tokio::time::sleep(deadline.since(moment())).await,
             None => core::future::pending().await,
         }
     }

@@ -1,7 +1,8 @@
-//! Timers for the application's side, on a thread of their own.
+//! Timers for application-facing futures, on a dedicated thread.
 //!
-//! The application's runtime may have no timers, or a clock that a test has paused. The thread that
-//! keeps the leases will not do either: the end of a lease must be told also while that thread hangs.
+//! The application's runtime may have no timers, or a clock that a test has paused. The lease
+//! worker's thread is no option either: a lease's expiry must be reported even if that thread
+//! hangs.
 
 use core::{future::poll_fn, pin::pin, task::Poll, task::Waker, time::Duration};
 use std::{
@@ -13,88 +14,89 @@ use tenure_core::Moment;
 
 use super::{lock, moment};
 
-/// When a timer rings, and a number that tells it from others of that moment.
-type Key = (Moment, u64);
+/// A timer's deadline, and a unique id to break ties.
+type TimerKey = (Moment, u64);
 
-/// The timers of one elector. Their thread begins with the first timer, and ends with this value.
+/// One elector's timers. Their thread starts with the first timer, and exits when this is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Timers(Arc<TimerState>);
+pub(crate) struct Timers(Arc<SharedTimers>);
 
 #[derive(Debug, Default)]
-struct TimerState {
-    state: Mutex<State>,
-    earlier: Condvar,
+struct SharedTimers {
+    state: Mutex<TimerQueue>,
+    wakeup: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    due: BTreeMap<Key, Waker>,
-    numbers: u64,
+struct TimerQueue {
+    due: BTreeMap<TimerKey, Waker>,
+    last_id: u64,
     has_thread: bool,
-    /// When the thread wakes by itself.
+    /// The thread's next scheduled wakeup.
     wakes_at: Option<Moment>,
     is_dropped: bool,
 }
 
-/// One timer, until it is dropped.
+/// A registered timer. Dropping it cancels it.
 struct Timer<'a> {
-    shared: &'a TimerState,
-    key: Key,
+    shared: &'a SharedTimers,
+    key: TimerKey,
     waker: Option<Waker>,
 }
 
 impl Timers {
-    /// Waits so long, in real time.
+    /// Sleeps in real time.
     pub(crate) async fn sleep(&self, duration: Duration) {
         if duration.is_zero() {
             return;
         }
-        let at = moment() + duration;
-        let Some(number) = self.number() else {
-            // The system gives no thread: the caller's runtime is all there is.
+        let deadline = moment() + duration;
+        let Some(id) = self.next_id() else {
+            // The thread could not be spawned, so fall back to the caller's runtime.
             return Box::pin(tokio::time::sleep(duration)).await;
         };
-        let mut timer = Timer { shared: &self.0, key: (at, number), waker: None };
+        let mut timer = Timer { shared: &self.0, key: (deadline, id), waker: None };
         poll_fn(|context| timer.poll(context.waker())).await;
     }
 
-    /// The future's value, unless that takes longer than `limit`.
-    pub(crate) async fn within<T>(
+    /// Returns the future's output, or `None` if it takes longer than `limit`.
+    pub(crate) async fn timeout<T>(
         &self,
         limit: Duration,
         future: impl Future<Output = T>,
     ) -> Option<T> {
-        let (mut future, mut over) = (pin!(future), pin!(self.sleep(limit)));
+        let mut future = pin!(future);
+        let mut sleep = pin!(self.sleep(limit));
         poll_fn(|context| match future.as_mut().poll(context) {
             Poll::Ready(value) => Poll::Ready(Some(value)),
-            Poll::Pending => over.as_mut().poll(context).map(|()| None),
+            Poll::Pending => sleep.as_mut().poll(context).map(|()| None),
         })
         .await
     }
 
-    /// A number for the next timer; none without a thread that would ring it.
-    fn number(&self) -> Option<u64> {
+    /// Allocates a timer id, and spawns the thread if necessary. Returns `None` if that fails.
+    fn next_id(&self) -> Option<u64> {
         let mut state = lock(&self.0.state);
         if !state.has_thread {
             let shared = Arc::clone(&self.0);
             let thread = std::thread::Builder::new().name(String::from("tenure-timers"));
-            thread.spawn(move || shared.ring()).ok()?;
+            thread.spawn(move || shared.run()).ok()?;
             state.has_thread = true;
         }
-        state.numbers += 1;
-        Some(state.numbers)
+        state.last_id += 1;
+        Some(state.last_id)
     }
 }
 
 impl Drop for Timers {
     fn drop(&mut self) {
         lock(&self.0.state).is_dropped = true;
-        self.0.earlier.notify_one();
+        self.0.wakeup.notify_one();
     }
 }
 
-impl TimerState {
-    fn ring(&self) {
+impl SharedTimers {
+    fn run(&self) {
         let mut state = lock(&self.state);
         while !state.is_dropped {
             let now = moment();
@@ -105,13 +107,13 @@ impl TimerState {
                 state = lock(&self.state);
                 continue;
             }
-            state.wakes_at = state.due.first_key_value().map(|((at, _), _)| *at);
+            state.wakes_at = state.due.first_key_value().map(|((deadline, _), _)| *deadline);
             state = match state.wakes_at {
-                Some(at) => {
-                    let woken = self.earlier.wait_timeout(state, at.since(now));
+                Some(deadline) => {
+                    let woken = self.wakeup.wait_timeout(state, deadline.since(now));
                     woken.unwrap_or_else(PoisonError::into_inner).0
                 }
-                None => self.earlier.wait(state).unwrap_or_else(PoisonError::into_inner),
+                None => self.wakeup.wait(state).unwrap_or_else(PoisonError::into_inner),
             };
         }
     }
@@ -119,17 +121,17 @@ impl TimerState {
 
 impl Timer<'_> {
     fn poll(&mut self, waker: &Waker) -> Poll<()> {
-        let (at, _) = self.key;
-        if at <= moment() {
+        let (deadline, _) = self.key;
+        if deadline <= moment() {
             return Poll::Ready(());
         }
-        if !self.waker.as_ref().is_some_and(|known| known.will_wake(waker)) {
-            // The former waker stays in `self` until the lock is free: its end may drop a task.
+        if !self.waker.as_ref().is_some_and(|current| current.will_wake(waker)) {
+            // Keep the old waker until the lock is released: dropping it may drop a task.
             let mut state = lock(&self.shared.state);
             state.due.insert(self.key, waker.clone());
-            if state.wakes_at.is_none_or(|wakes_at| at < wakes_at) {
-                state.wakes_at = Some(at);
-                self.shared.earlier.notify_one();
+            if state.wakes_at.is_none_or(|wakes_at| deadline < wakes_at) {
+                state.wakes_at = Some(deadline);
+                self.shared.wakeup.notify_one();
             }
             drop(state);
             self.waker = Some(waker.clone());
@@ -150,13 +152,14 @@ mod tests {
     use crate::blocking::wait;
 
     #[test]
-    fn an_early_timer_rings_before_a_late_one_that_was_set_first() {
+    fn earlier_timer_fires_before_later_one_set_first() {
         let timers = Timers::default();
-        let (hour, short) = (Duration::from_secs(3600), Duration::from_millis(5));
+        let hour = Duration::from_secs(3600);
+        let short = Duration::from_millis(5);
         for _ in 0..3 {
-            let begun = moment();
-            assert_eq!(wait(timers.within(short, timers.sleep(hour))), None);
-            assert!(moment().since(begun) >= short);
+            let started = moment();
+            assert_eq!(wait(timers.timeout(short, timers.sleep(hour))), None);
+            assert!(moment().since(started) >= short);
         }
         assert!(lock(&timers.0.state).due.is_empty());
     }

@@ -37,16 +37,16 @@ fn decode(election: &ElectionName, bytes: &[u8]) -> Decoded {
         Ok(Document { format, .. }) => format!("it has format {format}, not {FORMAT}"),
         Err(error) => error.to_string(),
     };
-    let why =
+    let reason =
         format!("the run record of {election} is unreadable ({cause}); the next run replaces it");
-    Err(StoreError::Refused { why })
+    Err(StoreError::Refused { why: reason })
 }
 
 async fn with_timeout<T>(
     operation: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
-    let why = || format!("no response within {} s", TIMEOUT.as_secs());
-    timeout(TIMEOUT, operation).await.map_err(|_| StoreError::Unavailable { why: why() })?
+    let reason = || format!("no response within {} s", TIMEOUT.as_secs());
+    timeout(TIMEOUT, operation).await.map_err(|_| StoreError::Unavailable { why: reason() })?
 }
 
 /// Merges a report into the record. An unreadable record is logged and replaced.
@@ -75,8 +75,8 @@ pub(super) async fn write(
                 return Ok(());
             }
         }
-        let why = format!("another client keeps changing the run record of {election}");
-        Err(StoreError::Unavailable { why })
+        let reason = format!("another client keeps changing the run record of {election}");
+        Err(StoreError::Unavailable { why: reason })
     })
     .await
 }
@@ -127,6 +127,6 @@ pub(super) async fn list(
             }
         }
     }
-    jobs.sort_by(|(one, _), (other, _)| one.cmp(other));
+    jobs.sort_by(|(a, _), (b, _)| a.cmp(b));
     Ok(jobs)
 }

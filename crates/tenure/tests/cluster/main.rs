@@ -1,8 +1,9 @@
 //! Three nodes and two candidates in one process, over real sockets and disks.
-#![allow(clippy::unwrap_used)] // a test stops where it fails
+#![allow(clippy::unwrap_used)] // tests may panic
 
+mod close;
+mod events;
 mod runs;
-mod told;
 
 use std::net::TcpListener;
 
@@ -12,16 +13,18 @@ use tenure_core::{
     CandidateId, ElectionName, Incarnation, NodeId, NodeName, RequestId, SessionId, Value,
     ledger::{
         Command, Event, EventKind, Outcome, Standing,
-        records::{Bound, Keys, Operation, Put, Since, Transaction},
+        records::{KeyRange, Operation, Put, SessionBinding, Since, Transaction},
     },
     timing::Ttl,
 };
 use tenure_quorum::{
-    client::{Client, ClientEvent, ClientOptions, Watch, Watched, parse_url},
+    client::{Client, ClientEvent, ClientOptions, Watch, WatchEvent, parse_url},
     node::{Node, NodeConfig, Start},
-    wire::{AboutRecords, ClientFrame, Interest, NodeFrame, Push, Question, RecordsAnswer, Reply},
+    wire::{
+        ClientFrame, ClientRequest, Interest, NodeFrame, Push, RecordsRequest, RecordsResult, Reply,
+    },
 };
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 
 fn free_addresses(count: usize) -> Vec<String> {
     let sockets: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
@@ -33,7 +36,9 @@ async fn start(count: usize, root: &std::path::Path) -> Vec<Node> {
     let peers: Vec<_> = addresses
         .iter()
         .enumerate()
-        .map(|(at, address)| (NodeName::new(format!("n{}", at + 1)).unwrap(), address.clone()))
+        .map(|(index, address)| {
+            (NodeName::new(format!("n{}", index + 1)).unwrap(), address.clone())
+        })
         .collect();
     let mut nodes = Vec::new();
     for (name, address) in &peers {
@@ -50,7 +55,7 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test]
-async fn a_candidate_leads_and_hands_over_when_it_resigns() {
+async fn successor_is_elected_after_resignation() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start(3, root.path()).await;
     let url = format!("tenure://{},{}", nodes[0].address(), nodes[1].address());
@@ -77,9 +82,9 @@ async fn a_candidate_leads_and_hands_over_when_it_resigns() {
     assert!(leadership.token() > token, "SAFETY VIOLATION: the token did not rise");
 }
 
-/// Whoever wanted to leave waited for an answer that nobody could give.
+/// Regression: a withdrawal waited for a response that could not arrive without a quorum.
 #[tokio::test]
-async fn without_a_quorum_a_campaign_that_has_no_session_is_left_at_once() {
+async fn campaign_without_session_withdraws_without_quorum() {
     let root = tempfile::tempdir().unwrap();
     let mut nodes = start(3, root.path()).await;
     let url = format!("tenure://{}", nodes[0].address());
@@ -91,33 +96,39 @@ async fn without_a_quorum_a_campaign_that_has_no_session_is_left_at_once() {
     within(leadership.lost()).await;
     drop(leadership);
     let second = within(elector()).await.unwrap();
-    let never_began = second.campaign("demo", "two").start().unwrap();
-    for campaign in [led, never_began] {
+    let without_session = second.campaign("demo", "two").start().unwrap();
+    for campaign in [led, without_session] {
         within(campaign.withdraw(Duration::from_secs(3600))).await;
     }
 }
 
-/// The second one was taken for the first: it was told that it leads what that one led.
+/// Regression: the second elector was mistaken for the first, and was reported as leading its
+/// election.
 #[tokio::test]
-async fn each_elector_of_a_node_contends_for_itself() {
+async fn electors_on_one_node_are_independent() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start(1, root.path()).await;
     let elector = || Elector::builder().on_node(&nodes[0]);
-    let (first, second) = (within(elector()).await.unwrap(), within(elector()).await.unwrap());
+    let first = within(elector()).await.unwrap();
+    let second = within(elector()).await.unwrap();
     let mut one = first.campaign("one", "first").start().unwrap();
     let leadership = within(one.elected()).await.unwrap();
     let mut other = second.campaign("other", "second").start().unwrap();
-    let its = within(other.elected()).await.unwrap();
-    assert!(its.token() > leadership.token(), "SAFETY VIOLATION: the token did not rise");
-    assert!(leadership.check().is_ok() && its.check().is_ok());
+    let other_leadership = within(other.elected()).await.unwrap();
+    assert!(
+        other_leadership.token() > leadership.token(),
+        "SAFETY VIOLATION: the token did not rise"
+    );
+    assert!(leadership.check().is_ok() && other_leadership.check().is_ok());
 }
 
 #[tokio::test]
-async fn a_held_lease_changes_its_length_both_ways() {
+async fn ttl_of_held_lease_can_shrink_and_grow() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start(3, root.path()).await;
     let url = format!("tenure://{},{}", nodes[0].address(), nodes[1].address());
-    let (short, long) = (Duration::from_secs(1), Duration::from_secs(3));
+    let short = Duration::from_secs(1);
+    let long = Duration::from_secs(3);
     let elector = within(Elector::builder().ttl(long).connect(&url)).await.unwrap();
     let mut campaign = elector.campaign("demo", "one").start().unwrap();
     let leadership = within(campaign.elected()).await.unwrap();
@@ -127,7 +138,7 @@ async fn a_held_lease_changes_its_length_both_ways() {
         elector.set_ttl(ttl..=ttl).unwrap();
         assert_eq!(within(leadership.ttl_other_than(known)).await, ttl);
         assert_eq!(elector.ttl(), ttl);
-        // What the quorum grants follows when it lengthens, and precedes when it shortens.
+        // The quorum's TTL changes after ours when it grows, and before ours when it shrinks.
         let shown = async {
             loop {
                 let sighting = elector.election("demo").leader().await.unwrap();
@@ -143,39 +154,41 @@ async fn a_held_lease_changes_its_length_both_ways() {
         within(shown).await;
         assert!(leadership.check().is_ok());
     }
-    // The renewals count with it by and by.
-    let reaches = async {
+    // Later renewals use the new TTL.
+    let extended = async {
         while leadership.remaining().unwrap() < long * 8 / 10 {
             tokio::task::yield_now().await;
         }
     };
-    within(reaches).await;
+    within(extended).await;
 }
 
-/// Regression: an evicted leader's session is still renewed, and that made its time to stop grow.
+/// Regression: an evicted leader's session is still renewed, which extended its time to stop.
 #[tokio::test]
-async fn an_evicted_leader_has_no_longer_to_stop_than_the_next_one_waits() {
+async fn evicted_leaders_deadline_passes_before_successor_starts() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start(1, root.path()).await;
     let url = format!("tenure://{}", nodes[0].address());
     let elector = || Elector::builder().ttl(Duration::from_secs(1)).connect(&url);
-    let (first, second) = (within(elector()).await.unwrap(), within(elector()).await.unwrap());
+    let first = within(elector()).await.unwrap();
+    let second = within(elector()).await.unwrap();
     let mut campaign = first.campaign("demo", "one").start().unwrap();
     let leadership = within(campaign.elected()).await.unwrap();
-    let mut waits = second.campaign("demo", "two").start().unwrap();
+    let mut waiting = second.campaign("demo", "two").start().unwrap();
     let election = ElectionName::new("demo").unwrap();
     let evict = Command::Evict { election, if_token: None, ban: None };
     within(second.client().unwrap().command(evict)).await.unwrap();
     within(leadership.lost()).await;
-    // The evicted leader never says that its work has stopped.
-    let next = within(waits.elected()).await.unwrap();
+    // The evicted leader never reports that its work has stopped.
+    let next = within(waiting.elected()).await.unwrap();
     assert!(next.token() > leadership.token(), "SAFETY VIOLATION: the token did not rise");
     assert_eq!(leadership.remaining(), None);
 }
 
-/// Candidates, observers and recorders hear the same change, each no more than it asked for.
+/// Candidates, observers and recorders see the same change, each with only the detail it subscribed
+/// to.
 #[tokio::test]
-async fn everybody_is_told_what_they_follow_for() {
+async fn subscribers_receive_updates_matching_their_interest() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start(1, root.path()).await;
     let url = format!("tenure://{}", nodes[0].address());
@@ -183,12 +196,15 @@ async fn everybody_is_told_what_they_follow_for() {
         let endpoints = parse_url(&url).unwrap();
         Client::connect(endpoints, ClientOptions::default()).await.unwrap()
     };
-    let (contending, observing, recording) = (client().await, client().await, client().await);
+    let contending = client().await;
+    let observing = client().await;
+    let recording = client().await;
     let demo = ElectionName::new("demo").unwrap();
     let mut raw = contending.subscribe_raw();
-    let (elections, interest) = (vec![demo.clone()], Interest::Contends);
-    let question = Question::Subscribe { elections, prefix: None, interest };
-    contending.post(ClientFrame { number: 1, question }).unwrap();
+    let elections = vec![demo.clone()];
+    let interest = Interest::Contends;
+    let request = ClientRequest::Subscribe { elections, prefix: None, interest };
+    contending.post(ClientFrame { number: 1, question: request }).unwrap();
     let mut observed = observing.watch(vec![demo.clone()], None).await.unwrap();
     let mut recorded = recording.record(Vec::new(), Some(String::from("de"))).await.unwrap();
 
@@ -196,12 +212,12 @@ async fn everybody_is_told_what_they_follow_for() {
     let mut campaign = elector.campaign("demo", "one").start().unwrap();
     let leadership = within(campaign.elected()).await.unwrap();
     let token = leadership.token();
-    let led = |push: &Push| push.sighting.view.leader().is_some_and(|it| it.token == token);
+    let led = |push: &Push| push.sighting.view.leader().is_some_and(|leader| leader.token == token);
     let holder = loop {
         match within(raw.recv()).await.unwrap() {
-            ClientEvent::Frame(NodeFrame::Contests(contests)) => {
-                assert!(contests.iter().all(|(name, _)| *name == demo));
-                if let Some(holder) = contests.into_iter().find_map(|(_, seen)| seen.holder) {
+            ClientEvent::Frame(NodeFrame::Contests(batch)) => {
+                assert!(batch.iter().all(|(name, _)| *name == demo));
+                if let Some(holder) = batch.into_iter().find_map(|(_, seen)| seen.holder) {
                     break holder;
                 }
             }
@@ -214,7 +230,7 @@ async fn everybody_is_told_what_they_follow_for() {
     for (watch, records) in [(&mut observed, false), (&mut recorded, true)] {
         let push = loop {
             match within(watch.next()).await.unwrap() {
-                Watched::Push(push) if led(&push) => break push,
+                WatchEvent::Push(push) if led(&push) => break push,
                 _ => {}
             }
         };
@@ -224,55 +240,55 @@ async fn everybody_is_told_what_they_follow_for() {
     }
     assert_eq!(elected, [(false, false), (true, true)]);
 
-    // A candidate that begins to wait is news for the recorder alone.
+    // Only the recorder is notified when a candidate joins the queue.
     let other = within(Elector::builder().connect(&url)).await.unwrap();
-    let _waits = other.campaign("demo", "two").start().unwrap();
+    let _waiting = other.campaign("demo", "two").start().unwrap();
     let joined = |event: &Event| match &event.kind {
         EventKind::CandidateJoined { candidate, .. } => candidate.as_str() == "two",
         _ => false,
     };
     while !matches!(within(recorded.next()).await.unwrap(),
-        Watched::Push(push) if push.events.iter().any(joined))
+        WatchEvent::Push(push) if push.events.iter().any(joined))
     {}
     leadership.resign();
-    let Watched::Push(next) = within(observed.next()).await.unwrap() else {
+    let WatchEvent::Push(next) = within(observed.next()).await.unwrap() else {
         panic!("a node is there")
     };
     assert!(next.sighting.view.leader().is_some_and(|leader| leader.token > token), "{next:?}");
     let ClientEvent::Frame(NodeFrame::Contests(next)) = within(raw.recv()).await.unwrap() else {
-        panic!("it is told how contests stand");
+        panic!("expected an election update");
     };
     assert!(next[0].1.holder.is_some_and(|(_, later)| later > token), "{next:?}");
 }
 
-/// The quorum leader and its term, as a node has them.
-async fn standing(node: &Node) -> (Option<NodeId>, u64) {
-    match within(node.client().ask(Question::Cluster)).await {
+/// The quorum leader and its term, as this node sees them.
+async fn leader_and_term(node: &Node) -> (Option<NodeId>, u64) {
+    match within(node.client().ask(ClientRequest::Cluster)).await {
         Ok(Reply::Cluster(view)) => (view.status.leader, view.status.term),
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test]
-async fn when_the_leader_of_the_quorum_has_stopped_another_one_leads_already() {
+async fn quorum_leader_hands_over_before_stopping() {
     let root = tempfile::tempdir().unwrap();
     let mut nodes = start(3, root.path()).await;
     let (leader, term) = loop {
-        if let (Some(leader), term) = standing(&nodes[0]).await {
+        if let (Some(leader), term) = leader_and_term(&nodes[0]).await {
             break (leader, term);
         }
         tokio::task::yield_now().await;
     };
-    let at = nodes.iter().position(|node| node.id() == leader).unwrap();
-    let ended = nodes.remove(at);
+    let index = nodes.iter().position(|node| node.id() == leader).unwrap();
+    let ended = nodes.remove(index);
     tokio::task::spawn_blocking(move || ended.stop()).await.unwrap();
-    let others = [standing(&nodes[0]).await, standing(&nodes[1]).await];
+    let others = [leader_and_term(&nodes[0]).await, leader_and_term(&nodes[1]).await];
     let next = others.iter().find(|(next, _)| next.is_some_and(|next| next != leader));
     assert!(next.is_some_and(|(_, later)| *later == term + 1), "{term}: {others:?}");
 }
 
 #[tokio::test]
-async fn a_lease_that_nobody_chooses_has_one_length_on_every_store() {
+async fn default_ttl_is_the_same_for_quorum_and_mem() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start(1, root.path()).await;
     let elector = within(Elector::builder().on_node(&nodes[0])).await.unwrap();
@@ -282,7 +298,7 @@ async fn a_lease_that_nobody_chooses_has_one_length_on_every_store() {
 }
 
 #[tokio::test]
-async fn bounds_that_cannot_be_used_are_refused() {
+async fn invalid_ttl_bounds_are_rejected() {
     let ms = Duration::from_millis;
     let builder = || Elector::builder().adaptive_ttl(ms(300)..=ms(2000));
     let error = within(builder().connect("mem://fixed")).await.unwrap_err();
@@ -295,9 +311,9 @@ async fn bounds_that_cannot_be_used_are_refused() {
     assert!(matches!(error, Error::TtlRange(_)), "{error}");
 }
 
-/// Two connections of one process with two nodes, as while it moves from one to the other.
+/// One process is connected to two nodes, as happens while it switches between them.
 #[tokio::test]
-async fn a_renewal_is_answered_after_what_the_session_joined_through_another_node() {
+async fn renewal_response_follows_updates_for_campaigns_on_other_nodes() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start(3, root.path()).await;
     let process = Incarnation::from_random(7);
@@ -306,33 +322,34 @@ async fn a_renewal_is_answered_after_what_the_session_joined_through_another_nod
         let options = ClientOptions { process: Some(process), ..ClientOptions::default() };
         async move { within(Client::connect(endpoints, options)).await.unwrap() }
     };
-    let (renewing, contending) = (client(0).await, client(1).await);
+    let renewing = client(0).await;
+    let contending = client(1).await;
     let session = SessionId { process, number: 1 };
-    let wish = |number, command| {
+    let write_request = |number, command| {
         let request = RequestId { process, number };
-        Question::Wish { request, wish: Wish::Command(command) }
+        ClientRequest::Wish { request, wish: WriteRequest::Command(command) }
     };
     let ttl = Ttl::new(Duration::from_secs(10)).unwrap();
-    let open = wish(1, Command::OpenSession { session, ttl, supersedes: None });
+    let open = write_request(1, Command::OpenSession { session, ttl, supersedes: None });
     assert_eq!(within(renewing.ask(open)).await.unwrap(), Reply::Outcome(Outcome::Done));
     let mut raw = renewing.subscribe_raw();
     let mut number = 0;
-    let mut contests_before_renewal = async || {
+    let mut updates_before_renewal = async || {
         number += 1;
-        renewing.post(ClientFrame { number, question: Question::Renew { session } }).unwrap();
-        let mut told = Vec::new();
+        renewing.post(ClientFrame { number, question: ClientRequest::Renew { session } }).unwrap();
+        let mut updates = Vec::new();
         loop {
             match within(raw.recv()).await.unwrap() {
-                ClientEvent::Frame(NodeFrame::Contests(contests)) => told.extend(contests),
+                ClientEvent::Frame(NodeFrame::Contests(batch)) => updates.extend(batch),
                 ClientEvent::Frame(NodeFrame::Answer { reply, .. }) => {
                     assert_eq!(reply, Reply::Renewed);
-                    return told;
+                    return updates;
                 }
                 _ => {}
             }
         }
     };
-    assert_eq!(contests_before_renewal().await, []);
+    assert_eq!(updates_before_renewal().await, []);
     let campaign = Command::Campaign {
         session,
         election: ElectionName::new("demo").unwrap(),
@@ -340,84 +357,88 @@ async fn a_renewal_is_answered_after_what_the_session_joined_through_another_nod
         value: Value::default(),
         standing: Standing::default(),
     };
-    let outcome = within(contending.ask(wish(2, campaign))).await.unwrap();
+    let outcome = within(contending.ask(write_request(2, campaign))).await.unwrap();
     let Reply::Outcome(Outcome::Leading { token }) = outcome else { panic!("{outcome:?}") };
-    let told = contests_before_renewal().await;
-    assert_eq!(told[0].1.holder, Some((session, token)), "{told:?}");
-    assert_eq!(contests_before_renewal().await, [], "it is told once");
+    let updates = updates_before_renewal().await;
+    assert_eq!(updates[0].1.holder, Some((session, token)), "{updates:?}");
+    assert_eq!(updates_before_renewal().await, [], "the update is sent only once");
 }
 
-/// So many that the node tells them by one write.
+/// There are enough observers for the node to notify them with a single write.
 #[tokio::test]
-async fn a_crowd_of_observers_hears_of_each_leader_and_that_its_node_does_not_know() {
+async fn many_observers_see_each_leader_and_quorum_loss() {
     let root = tempfile::tempdir().unwrap();
     let mut nodes = start(3, root.path()).await;
     let url = format!("tenure://{}", nodes[0].address());
-    let mut crowd = Vec::new();
+    let mut watchers = Vec::new();
     for _ in 0..40 {
         let client = within(Client::connect(parse_url(&url).unwrap(), ClientOptions::default()));
         let client = client.await.unwrap();
         let watch = client.watch(vec![ElectionName::new("demo").unwrap()], None).await.unwrap();
-        crowd.push((client, watch));
+        watchers.push((client, watch));
     }
     let elector = within(Elector::builder().connect(&url)).await.unwrap();
     for _ in 0..3 {
         let mut campaign = elector.campaign("demo", "one").start().unwrap();
         let leadership = within(campaign.elected()).await.unwrap();
         let token = leadership.token();
-        everybody(&mut crowd, |view| view.leader().is_some_and(|leader| leader.token == token))
-            .await;
+        wait_for_all(&mut watchers, |view| {
+            view.leader().is_some_and(|leader| leader.token == token)
+        })
+        .await;
         leadership.resign();
-        everybody(&mut crowd, |view| *view == View::Vacant).await;
+        wait_for_all(&mut watchers, |view| *view == View::Vacant).await;
     }
     for node in nodes.drain(1..) {
         node.stop();
     }
-    everybody(&mut crowd, |view| *view == View::Unknown).await;
+    wait_for_all(&mut watchers, |view| *view == View::Unknown).await;
 }
 
-async fn everybody(crowd: &mut [(Client, Watch)], sees: impl Fn(&View) -> bool) {
-    for (_, watch) in crowd {
+async fn wait_for_all(watchers: &mut [(Client, Watch)], predicate: impl Fn(&View) -> bool) {
+    for (_, watch) in watchers {
         while !matches!(within(watch.next()).await.unwrap(),
-            Watched::Push(push) if sees(&push.sighting.view))
+            WatchEvent::Push(push) if predicate(&push.sighting.view))
         {}
     }
 }
 
-/// A port of its process outlives the node, and speaks for no other one.
+/// A port in the same process outlives the node, and must not switch to another one.
 #[tokio::test]
-async fn the_node_of_a_process_is_found_again_by_its_socket_file() {
+async fn client_reconnects_to_restarted_embedded_node() {
     let root = tempfile::tempdir().unwrap();
     let mut nodes = start(3, root.path()).await;
-    let name = |at: usize| NodeName::new(format!("n{}", at + 1)).unwrap();
-    let peers = nodes.iter().enumerate().map(|(at, node)| (name(at), node.address().to_owned()));
+    let name = |index: usize| NodeName::new(format!("n{}", index + 1)).unwrap();
+    let peers =
+        nodes.iter().enumerate().map(|(index, node)| (name(index), node.address().to_owned()));
     let founders = Start::Found { peers: peers.collect(), cluster: None };
     let mut node = nodes.remove(0);
     let socket = node.socket().unwrap().into();
     let client = Client::local_again(node.local_end(), socket, node.cluster());
-    let (dir, address) = (root.path().join("n1"), node.address().to_owned());
+    let dir = root.path().join("n1");
+    let address = node.address().to_owned();
     let config = NodeConfig {
         process: Some(client.process()),
         ..NodeConfig::new(name(0), dir, address, founders)
     };
     for _ in 0..3 {
-        let answered = async {
+        let responding_node = async {
             loop {
                 if let Ok(view) = client.cluster().await {
                     return view.node;
                 }
             }
         };
-        assert_eq!(within(answered).await, name(0));
+        assert_eq!(within(responding_node).await, name(0));
         node.stop();
         node = within(Node::start(config.clone())).await.unwrap();
     }
 }
 
-/// All of them together are longer than a frame may be.
+/// The full list exceeds the maximum frame size.
 #[tokio::test]
-async fn a_long_list_comes_in_pieces() {
-    const MANY: usize = 4200;
+async fn long_election_list_is_paginated() {
+    const COUNT: usize = 4200;
     let root = tempfile::tempdir().unwrap();
     let nodes = start(1, root.path()).await;
     let url = format!("tenure://{}", nodes[0].address());
@@ -425,35 +446,37 @@ async fn a_long_list_comes_in_pieces() {
     let elector = elector.await.unwrap();
     let value = "x".repeat(1000);
     let campaign = |number| elector.campaign(&format!("jobs/{number:05}"), "one").value(&*value);
-    let mut held: Vec<_> = (0..MANY).map(|number| campaign(number).start().unwrap()).collect();
+    let mut held: Vec<_> = (0..COUNT).map(|number| campaign(number).start().unwrap()).collect();
     for campaign in &mut held {
         within(campaign.elected()).await.unwrap().resign();
     }
     let client = within(Client::connect(parse_url(&url).unwrap(), ClientOptions::default()));
     let client = client.await.unwrap();
-    let (mut names, mut answers) = (Vec::<ElectionName>::new(), 0);
+    let mut names = Vec::<ElectionName>::new();
+    let mut pages = 0;
     loop {
         let after = names.last().cloned();
-        let question = Question::List { prefix: String::from("jobs/"), after, most: None };
-        let Reply::List { lines, more } = within(client.ask(question)).await.unwrap() else {
+        let request = ClientRequest::List { prefix: String::from("jobs/"), after, most: None };
+        let Reply::List { lines: summaries, more } = within(client.ask(request)).await.unwrap()
+        else {
             panic!("a list was asked for")
         };
-        names.extend(lines.into_iter().map(|line| line.election));
-        answers += 1;
+        names.extend(summaries.into_iter().map(|summary| summary.election));
+        pages += 1;
         if !more {
             break;
         }
     }
-    assert!(answers > 1);
-    let expected: Vec<_> = (0..MANY).map(|number| format!("jobs/{number:05}")).collect();
+    assert!(pages > 1);
+    let expected: Vec<_> = (0..COUNT).map(|number| format!("jobs/{number:05}")).collect();
     assert!(names.iter().map(ElectionName::as_str).eq(expected.iter().map(String::as_str)));
 }
 
-/// All of it is one revision, and longer than a frame may be. Whoever followed records heard nothing
-/// more.
+/// Regression: the deletion is one revision that exceeds the maximum frame size, and record
+/// watchers received nothing after it.
 #[tokio::test]
-async fn a_long_deletion_is_told_as_a_whole() {
-    const MANY: usize = 100;
+async fn large_deletion_is_delivered_in_one_response() {
+    const COUNT: usize = 100;
     let root = tempfile::tempdir().unwrap();
     let nodes = start(1, root.path()).await;
     let url = format!("tenure://{}", nodes[0].address());
@@ -466,25 +489,28 @@ async fn a_long_deletion_is_told_as_a_whole() {
             other => panic!("{other:?}"),
         }
     };
-    for number in 0..MANY {
-        let (key, value) = (format!("k{number}").into(), Some(vec![0_u8; 60_000].into()));
-        transact(Operation::Put(Put { key, value, session: Bound::Nothing, tell: false })).await;
+    for number in 0..COUNT {
+        let key = format!("k{number}").into();
+        let value = Some(vec![0_u8; 60_000].into());
+        transact(Operation::Put(Put { key, value, session: SessionBinding::Nothing, tell: false }))
+            .await;
     }
-    let keys = Keys::beginning_with(b"k");
+    let keys = KeyRange::beginning_with(b"k");
     let deleted = transact(Operation::Delete { keys: keys.clone(), tell: false }).await;
-    let (since, keys) = (Since::Revision(deleted), Some(keys));
-    let about = Question::Records(AboutRecords::Follow { since, keys });
-    let Reply::Records(reply) = within(client.ask(about)).await.unwrap() else {
+    let since = Since::Revision(deleted);
+    let keys = Some(keys);
+    let request = ClientRequest::Records(RecordsRequest::Follow { since, keys });
+    let Reply::Records(reply) = within(client.ask(request)).await.unwrap() else {
         panic!("something about records")
     };
-    let RecordsAnswer::Changed(changed) = reply.answer else { panic!("{:?}", reply.answer) };
-    assert_eq!(changed.changes.len(), MANY);
+    let RecordsResult::Changed(changed) = reply.answer else { panic!("{:?}", reply.answer) };
+    assert_eq!(changed.changes.len(), COUNT);
 }
 
-/// What the store says about the former campaign, at last that it is over, was taken for the new
-/// one's.
+/// Regression: updates for the previous campaign, including its end, were attributed to the new
+/// one.
 #[tokio::test]
-async fn who_has_just_resigned_may_contend_again_at_once() {
+async fn candidate_can_campaign_immediately_after_resigning() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start(1, root.path()).await;
     let elector = within(Elector::builder().on_node(&nodes[0])).await.unwrap();
@@ -499,9 +525,9 @@ async fn who_has_just_resigned_may_contend_again_at_once() {
     let _withdrawn = elector.campaign("demo", "one").start().unwrap();
 }
 
-/// A cluster that has just begun takes a moment until it keeps settings: the writer waits for that.
+/// A new cluster needs a moment before it supports settings, and the writer waits for that.
 #[tokio::test]
-async fn what_a_leader_publishes_everybody_sees() {
+async fn published_setting_reaches_observers() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start(3, root.path()).await;
     let url = format!("tenure://{}", nodes[1].address());
@@ -519,72 +545,4 @@ async fn what_a_leader_publishes_everybody_sees() {
     let store = Elector::connect("mem://settings").await.unwrap();
     let refused = store.observe_setting("demo/plan").unwrap_err();
     assert!(matches!(refused, Error::NoSettings { .. }) && !refused.is_retryable());
-}
-
-/// The connection ended with the last elector, and nobody but an observer of a quorum noticed.
-#[tokio::test]
-async fn whoever_observes_needs_no_other_handle_of_the_elector() {
-    let root = tempfile::tempdir().unwrap();
-    let nodes = start(1, root.path()).await;
-    let url = format!("tenure://{}", nodes[0].address());
-    let observing = within(Elector::connect(&url)).await.unwrap();
-    let mut observer = within(observing.observe("demo")).await.unwrap();
-    let mut settings = observing.observe_setting("demo/plan").unwrap();
-    drop(observing);
-    let elector = within(Elector::connect(&url)).await.unwrap();
-    let mut campaign = elector.campaign("demo", "one").start().unwrap();
-    let leadership = within(campaign.elected()).await.unwrap();
-    within(leadership.publish("demo/plan", "7")).await.unwrap();
-    while !matches!(within(observer.changed()).await.unwrap().view, View::Led(_)) {}
-    while within(settings.changed()).await.unwrap().value.is_none() {}
-}
-
-/// Of more than may be under way at once, the rest went to the first in the queue.
-#[tokio::test]
-async fn an_elector_that_closes_hands_over_to_whom_it_has_named() {
-    let root = tempfile::tempdir().unwrap();
-    let nodes = start(1, root.path()).await;
-    let contend = async |id: &str, priority| {
-        let elector = within(Elector::builder().on_node(&nodes[0])).await.unwrap();
-        let campaign = |number| elector.campaign(&format!("e{number}"), id).priority(priority);
-        let campaigns: Vec<_> = (0..200).map(|it| campaign(it).start().unwrap()).collect();
-        (elector, campaigns)
-    };
-    let (first, mut held) = contend("first", 0).await;
-    let mut led = Vec::new();
-    for campaign in &mut held {
-        led.push(within(campaign.elected()).await.unwrap());
-    }
-    let (_preferred, (_named, mut named)) =
-        (contend("preferred", 1).await, contend("named", 0).await);
-    let client = nodes[0].client();
-    while within(client.list("")).await.unwrap().iter().any(|line| line.candidates < 3) {}
-    for leadership in led {
-        leadership.transfer(CandidateId::new("named").unwrap());
-    }
-    first.close();
-    for campaign in &mut named {
-        within(campaign.elected()).await.unwrap().resign();
-    }
-}
-
-/// Regression: a campaign was said to be over, and everything else to be worth another try.
-#[tokio::test]
-async fn an_elector_that_was_closed_says_so() {
-    let root = tempfile::tempdir().unwrap();
-    let nodes = start(1, root.path()).await;
-    let elector = within(Elector::builder().on_node(&nodes[0])).await.unwrap();
-    let mut observer = within(elector.observe("demo")).await.unwrap();
-    let mut campaign = elector.campaign("demo", "one").start().unwrap();
-    elector.close();
-    while within(observer.changed()).await.is_some() {}
-    let end = loop {
-        // The campaign may have been elected just before the elector was closed.
-        if let Err(error) = within(campaign.elected()).await {
-            break error;
-        }
-    };
-    assert!(matches!(end, Error::Closed), "{end}");
-    assert!(matches!(within(elector.observe("demo")).await, Err(Error::Closed)));
-    assert!(matches!(within(elector.elections("")).await, Err(Error::Closed)));
 }

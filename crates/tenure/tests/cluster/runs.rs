@@ -1,4 +1,4 @@
-//! Work that runs while it leads, as a service is started, killed and started again.
+//! `run` and `run_until` at a quorum, with a service that is killed and restarted.
 
 use core::{pin::pin, time::Duration};
 use tenure::{Elector, Error, Lead, Refusal, Token};
@@ -11,9 +11,10 @@ async fn work(lead: Lead) -> Result<Token, Error> {
     Ok(lead.check()?)
 }
 
-/// Regression: a restarted service failed, since its id was taken until its former lease was over.
+/// Regression: a restarted service failed, because its id was in use until its previous lease
+/// expired.
 #[tokio::test]
-async fn a_service_that_is_started_again_waits_for_its_former_lease() {
+async fn restarted_service_waits_for_its_previous_lease() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start(1, root.path()).await;
     let url = format!("tenure://{}", nodes[0].address());
@@ -24,51 +25,53 @@ async fn a_service_that_is_started_again_waits_for_its_former_lease() {
     let mut former = candidate(Duration::from_secs(10)).await.start().unwrap();
     let leadership = within(former.elected()).await.unwrap();
 
-    // Whoever has the id after two leases is another process.
-    let twin = candidate(Duration::from_millis(500)).await.run(work);
-    let refused = within(twin).await;
+    // An id that is still in use after two TTLs belongs to another process.
+    let duplicate = candidate(Duration::from_millis(500)).await.run(work);
+    let refused = within(duplicate).await;
     let is_taken = matches!(refused, Err(Error::Refused(Refusal::DuplicateCandidate { .. })));
     assert!(is_taken, "{refused:?}");
 
-    let mut again = pin!(candidate(Duration::from_secs(10)).await.run(work));
-    let waits = tokio::time::timeout(Duration::from_millis(100), &mut again).await;
-    assert!(waits.is_err(), "{waits:?}");
+    let mut restarted = pin!(candidate(Duration::from_secs(10)).await.run(work));
+    let waiting = tokio::time::timeout(Duration::from_millis(100), &mut restarted).await;
+    assert!(waiting.is_err(), "{waiting:?}");
     let token = leadership.token();
     leadership.resign();
-    assert!(within(again).await.unwrap() > token, "SAFETY VIOLATION: the token did not rise");
+    assert!(within(restarted).await.unwrap() > token, "SAFETY VIOLATION: the token did not rise");
 }
 
-/// Regression: `stop` was not heard while the work had time to hand over, and work that waited to
-/// be told of it was dropped.
+/// Regression: `stop` was not polled during a handover's grace period, so work that waited for it
+/// was dropped.
 #[tokio::test]
-async fn work_that_is_to_hand_over_still_hears_that_it_is_to_stop() {
+async fn stop_future_is_polled_during_handover_grace() {
     let root = tempfile::tempdir().unwrap();
     let nodes = start(1, root.path()).await;
     let url = format!("tenure://{}", nodes[0].address());
     let elector = async || within(Elector::connect(&url)).await.unwrap();
-    let (one, two) = (elector().await, elector().await);
-    let (stop, told) = oneshot::channel::<()>();
-    let (tell, heard) = oneshot::channel::<()>();
-    let told = async {
-        told.await.unwrap();
-        tell.send(()).unwrap();
+    let one = elector().await;
+    let two = elector().await;
+    let (stop, shutdown) = oneshot::channel::<()>();
+    let (notify, notified) = oneshot::channel::<()>();
+    let shutdown = async {
+        shutdown.await.unwrap();
+        notify.send(()).unwrap();
     };
-    let mut ends = Some((stop, heard));
+    let mut channels = Some((stop, notified));
     let candidate = one.campaign("demo", "one").grace(Duration::from_secs(3600));
-    let run = candidate.run_until(told, |lead| {
-        let ((stop, heard), two) = (ends.take().unwrap(), two.clone());
+    let run = candidate.run_until(shutdown, |lead| {
+        let (stop, notified) = channels.take().unwrap();
+        let two = two.clone();
         async move {
-            let _waits = two.campaign("demo", "two").start()?;
+            let _waiting = two.campaign("demo", "two").start()?;
             let election = lead.election().clone();
-            let ask = Command::Reserve { election, to: None, if_token: None };
+            let handover = Command::Reserve { election, to: None, if_token: None };
             let client = two.client().unwrap();
-            // Refused until the other one waits.
-            while !matches!(client.command(ask.clone()).await?, Outcome::Asked { .. }) {}
+            // Refused until the other candidate has joined the queue.
+            while !matches!(client.command(handover.clone()).await?, Outcome::Asked { .. }) {}
             lead.handover_asked().await;
-            // Whoever runs the work sees that, too.
+            // Let the runner see the handover request too.
             tokio::task::yield_now().await;
             stop.send(()).unwrap();
-            heard.await.unwrap();
+            notified.await.unwrap();
             Ok::<_, Error>(())
         }
     });

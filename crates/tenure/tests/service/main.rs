@@ -1,10 +1,10 @@
-//! What a service needs around its elections: logs, errors, hand-overs, and tests of its own.
-#![allow(clippy::unwrap_used)] // a test stops where it fails
+//! What a service needs around its elections: logs, errors, handovers, and test helpers.
+#![allow(clippy::unwrap_used)] // tests may panic
 
-mod asking;
-mod ending;
-mod played;
-mod told;
+mod events;
+mod queries;
+mod simulation;
+mod stopping;
 
 use core::time::Duration;
 
@@ -16,7 +16,7 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), future).await.expect("in time")
 }
 
-/// An elector whose lease no busy machine costs.
+/// An elector whose lease is too long to expire on a busy host.
 async fn elector(store: &str) -> Elector {
     Elector::builder().ttl(HOUR).connect(&format!("mem://{store}")).await.unwrap()
 }
@@ -27,8 +27,8 @@ async fn lead(elector: &Elector, id: &str) -> (Campaign, Leadership) {
     (campaign, leadership)
 }
 
-/// The kinds of the events up to the first of this kind.
-async fn until(events: &mut Events, last: &str) -> Vec<&'static str> {
+/// Returns the kinds of all events up to and including the first of this kind.
+async fn events_until(events: &mut Events, last: &str) -> Vec<&'static str> {
     let mut kinds = Vec::new();
     while kinds.last() != Some(&last) {
         kinds.push(within(events.next()).await.unwrap().kind.as_str());

@@ -1,61 +1,61 @@
-//! Watchers of etcd: a stream of its gRPC interface each, on a connection of its own, to one
-//! member after another.
+//! etcd watchers. Each has its own gRPC stream and connection, spread round-robin over the members.
 
 use std::io;
 use std::sync::Arc;
 
-use tenure_testkit::PATIENCE;
+use tenure_testkit::TEST_TIMEOUT;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::etcd::Client;
-use crate::peers::receipts::{Receipts, news, number};
+use crate::peers::receipts::{Receipts, parse_payload, payload};
 
 const KEY: &[u8] = b"leader";
 
-/// What changes the leader.
-pub(in crate::peers) struct Changer(Client);
+/// Triggers leader changes.
+pub(in crate::peers) struct LeaderChanger(Client);
 
 pub(in crate::peers) async fn start(
     url: &str,
     count: usize,
-    heard: &Arc<Receipts>,
+    receipts: &Arc<Receipts>,
     watchers: &mut JoinSet<io::Result<()>>,
-) -> io::Result<Changer> {
+) -> io::Result<LeaderChanger> {
     let members: Vec<_> = url.trim_start_matches("etcd://").split(',').map(str::to_owned).collect();
     let (ready, mut created) = mpsc::unbounded_channel();
     for (_, member) in (0..count).zip(members.iter().cycle()) {
-        watchers.spawn(watch(member.clone(), heard.clone(), ready.clone()));
+        watchers.spawn(watch(member.clone(), receipts.clone(), ready.clone()));
     }
     for _ in 0..count {
-        let gone = || io::Error::other("a watcher of etcd has ended");
-        created.recv().await.ok_or_else(gone)?;
+        let exited = || io::Error::other("a watcher of etcd has ended");
+        created.recv().await.ok_or_else(exited)?;
     }
-    Ok(Changer(Client::connect(&members[0], PATIENCE).await?))
+    Ok(LeaderChanger(Client::connect(&members[0], TEST_TIMEOUT).await?))
 }
 
 async fn watch(
     member: String,
-    heard: Arc<Receipts>,
+    receipts: Arc<Receipts>,
     ready: mpsc::UnboundedSender<()>,
 ) -> io::Result<()> {
-    let mut client = Client::connect(&member, PATIENCE).await?;
-    let (mut watch, mut last) = (client.watch(KEY, 0).await?, 0);
+    let mut client = Client::connect(&member, TEST_TIMEOUT).await?;
+    let mut watch = client.watch(KEY, 0).await?;
+    let mut last = 0;
     loop {
-        let told = watch.next().await?;
-        if told.created {
+        let response = watch.next().await?;
+        if response.created {
             let _ = ready.send(());
         }
-        let values = told.events.into_iter().filter_map(|event| event.kv);
-        for number in values.filter_map(|kv| number(&kv.value)) {
-            heard.note(number, &mut last);
+        let values = response.events.into_iter().filter_map(|event| event.kv);
+        for number in values.filter_map(|kv| parse_payload(&kv.value)) {
+            receipts.record(number, &mut last);
         }
     }
 }
 
-impl Changer {
+impl LeaderChanger {
     pub(in crate::peers) async fn change(&mut self, number: u64) -> io::Result<u64> {
-        self.0.put(KEY, news(number).into_bytes()).await?;
+        self.0.put(KEY, payload(number).into_bytes()).await?;
         Ok(number)
     }
 }

@@ -1,4 +1,4 @@
-//! Who watches at each store, and what changes the leader there.
+//! For each store: its watchers, and a client that triggers leader changes.
 
 pub(super) mod etcd;
 pub(super) mod ours;

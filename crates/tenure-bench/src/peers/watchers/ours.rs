@@ -1,17 +1,17 @@
-//! Watchers of a quorum of ours, each a client of its own, and two candidates that take turns.
+//! Tenure watchers, each with its own client, and two candidates that alternate as leader.
 
 use std::{io, sync::Arc, time::Duration};
 
 use tenure::{Campaign, ElectionName, Elector, Leadership};
-use tenure_quorum::client::{Client, ClientOptions, Endpoint, Watched, parse_url};
+use tenure_quorum::client::{Client, ClientOptions, Endpoint, WatchEvent, parse_url};
 use tokio::{sync::mpsc, task::JoinSet};
 
-use crate::peers::receipts::{LENGTH, Receipts};
+use crate::peers::receipts::{PAYLOAD_LEN, Receipts};
 
 const ELECTION: &str = "leader";
 
 /// A candidate that leads, and one that waits.
-pub(in crate::peers) struct Changer {
+pub(in crate::peers) struct LeaderChanger {
     electors: [Elector; 2],
     leading: usize,
     leadership: Option<Leadership>,
@@ -20,19 +20,19 @@ pub(in crate::peers) struct Changer {
 
 pub(in crate::peers) async fn start(
     url: &str,
-    near: bool,
+    is_local: bool,
     count: usize,
-    heard: &Arc<Receipts>,
+    receipts: &Arc<Receipts>,
     watchers: &mut JoinSet<io::Result<()>>,
-) -> io::Result<Changer> {
+) -> io::Result<LeaderChanger> {
     let endpoints = parse_url(url).map_err(io::Error::other)?;
     let (ready, mut watching) = mpsc::unbounded_channel();
     for (_, endpoint) in (0..count).zip(endpoints.iter().cycle()) {
-        watchers.spawn(watch(endpoint.clone(), near, heard.clone(), ready.clone()));
+        watchers.spawn(watch(endpoint.clone(), is_local, receipts.clone(), ready.clone()));
     }
     for _ in 0..count {
-        let gone = || io::Error::other("a watcher of ours has ended");
-        watching.recv().await.ok_or_else(gone)?;
+        let exited = || io::Error::other("a Tenure watcher has exited");
+        watching.recv().await.ok_or_else(exited)?;
     }
     let elector = || async {
         let elector = Elector::builder().ttl(Duration::from_secs(10)).connect(url).await;
@@ -43,46 +43,46 @@ pub(in crate::peers) async fn start(
     let leadership = first.elected().await.map_err(io::Error::other)?;
     let second = contend(&electors, 1)?;
     let campaigns = [Some(first), Some(second)];
-    Ok(Changer { electors, leading: 0, leadership: Some(leadership), campaigns })
+    Ok(LeaderChanger { electors, leading: 0, leadership: Some(leadership), campaigns })
 }
 
 async fn watch(
     endpoint: Endpoint,
-    near: bool,
-    heard: Arc<Receipts>,
+    is_local: bool,
+    receipts: Arc<Receipts>,
     ready: mpsc::UnboundedSender<()>,
 ) -> io::Result<()> {
-    // Watchers of the peers do not ask every half second whether their server is there, which a
-    // thousand would do while others are measured.
+    // Avoid the default half-second pings. The other stores' watchers do not ping that often, and a
+    // thousand that did would disturb their measurements.
     let silence = Duration::from_secs(60);
-    let options = ClientOptions { local_proof: near, silence, ..ClientOptions::default() };
+    let options = ClientOptions { local_proof: is_local, silence, ..ClientOptions::default() };
     let client = Client::connect(vec![endpoint], options).await.map_err(io::Error::other)?;
     let election = ElectionName::new(ELECTION).map_err(io::Error::other)?;
     let mut watch = client.watch(vec![election], None).await.map_err(io::Error::other)?;
     let mut last = 0;
-    while let Some(news) = watch.next().await {
-        let Watched::Push(push) = news else { continue };
+    while let Some(event) = watch.next().await {
+        let WatchEvent::Push(push) = event else { continue };
         let _ = ready.send(());
         if let Some(leader) = push.sighting.view.leader() {
-            heard.note(leader.token.get(), &mut last);
+            receipts.record(leader.token.get(), &mut last);
         }
     }
     Err(io::ErrorKind::UnexpectedEof.into())
 }
 
-fn contend(electors: &[Elector; 2], which: usize) -> io::Result<Campaign> {
-    let value = format!("{which:0>LENGTH$}");
-    let candidate = electors[which].campaign(ELECTION, &format!("c{which}")).value(value);
+fn contend(electors: &[Elector; 2], index: usize) -> io::Result<Campaign> {
+    let value = format!("{index:0>PAYLOAD_LEN$}");
+    let candidate = electors[index].campaign(ELECTION, &format!("c{index}")).value(value);
     candidate.start().map_err(io::Error::other)
 }
 
-impl Changer {
-    /// Under which the present leader leads.
+impl LeaderChanger {
+    /// The current leader's token.
     pub(in crate::peers) fn token(&self) -> u64 {
         self.leadership.as_ref().map_or(0, |leadership| leadership.token().get())
     }
 
-    /// The leader resigns, and the waiting candidate leads; gives its token.
+    /// Resigns, and waits until the other candidate leads. Returns its token.
     pub(in crate::peers) async fn change(&mut self) -> io::Result<u64> {
         let new = 1 - self.leading;
         if let Some(leadership) = self.leadership.take() {
@@ -95,11 +95,11 @@ impl Changer {
         Ok(token)
     }
 
-    /// The candidate that resigned stands in the queue again, behind the leader.
-    pub(in crate::peers) async fn settle(&mut self) -> io::Result<()> {
+    /// Puts the candidate that resigned back in the queue.
+    pub(in crate::peers) async fn requeue_old_leader(&mut self) -> io::Result<()> {
         let old = 1 - self.leading;
-        if let Some(mut left) = self.campaigns[old].take() {
-            let _ = left.elected().await;
+        if let Some(mut resigned) = self.campaigns[old].take() {
+            let _ = resigned.elected().await;
         }
         self.campaigns[old] = Some(contend(&self.electors, old)?);
         Ok(())

@@ -1,37 +1,37 @@
-//! Watchers of ZooKeeper: a session each, with a watch on the data of one node that is set again
-//! each time, as ZooKeeper's watches are.
+//! ZooKeeper watchers. Each has its own session and a data watch on one znode. Watches are
+//! one-shot, so it is set again after every event.
 
 use std::{io, sync::Arc};
 
 use tokio::{sync::mpsc, task::JoinSet};
 use zookeeper_client::{Acls, Client, CreateMode};
 
-use crate::peers::receipts::{Receipts, news, number};
+use crate::peers::receipts::{Receipts, parse_payload, payload};
 
 const NODE: &str = "/leader";
 
-/// What changes the leader.
-pub(in crate::peers) struct Changer(Client);
+/// Triggers leader changes.
+pub(in crate::peers) struct LeaderChanger(Client);
 
 pub(in crate::peers) async fn start(
     hosts: &str,
     count: usize,
-    heard: &Arc<Receipts>,
+    receipts: &Arc<Receipts>,
     watchers: &mut JoinSet<io::Result<()>>,
-) -> io::Result<Changer> {
+) -> io::Result<LeaderChanger> {
     let client = connect(hosts).await?;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
-    client.create(NODE, news(0).as_bytes(), &options).await.map_err(io::Error::other)?;
-    let all: Vec<_> = hosts.split(',').map(str::to_owned).collect();
+    client.create(NODE, payload(0).as_bytes(), &options).await.map_err(io::Error::other)?;
+    let addresses: Vec<_> = hosts.split(',').map(str::to_owned).collect();
     let (ready, mut watching) = mpsc::unbounded_channel();
-    for (_, host) in (0..count).zip(all.iter().cycle()) {
-        watchers.spawn(watch(host.clone(), heard.clone(), ready.clone()));
+    for (_, host) in (0..count).zip(addresses.iter().cycle()) {
+        watchers.spawn(watch(host.clone(), receipts.clone(), ready.clone()));
     }
     for _ in 0..count {
-        let gone = || io::Error::other("a watcher of ZooKeeper has ended");
-        watching.recv().await.ok_or_else(gone)?;
+        let exited = || io::Error::other("a watcher of ZooKeeper has ended");
+        watching.recv().await.ok_or_else(exited)?;
     }
-    Ok(Changer(client))
+    Ok(LeaderChanger(client))
 }
 
 async fn connect(hosts: &str) -> io::Result<Client> {
@@ -40,27 +40,27 @@ async fn connect(hosts: &str) -> io::Result<Client> {
 
 async fn watch(
     host: String,
-    heard: Arc<Receipts>,
+    receipts: Arc<Receipts>,
     ready: mpsc::UnboundedSender<()>,
 ) -> io::Result<()> {
     let client = connect(&host).await?;
-    // The server that this session is with may not have the node yet.
+    // This session's server may not have the znode yet.
     client.sync("/").await.map_err(io::Error::other)?;
     let mut last = 0;
     loop {
-        let got = client.get_and_watch_data(NODE).await.map_err(io::Error::other)?;
-        let (data, _, watcher) = got;
-        if let Some(number) = number(&data) {
-            heard.note(number, &mut last);
+        let response = client.get_and_watch_data(NODE).await.map_err(io::Error::other)?;
+        let (data, _, watcher) = response;
+        if let Some(number) = parse_payload(&data) {
+            receipts.record(number, &mut last);
         }
         let _ = ready.send(());
         let _ = watcher.changed().await;
     }
 }
 
-impl Changer {
+impl LeaderChanger {
     pub(in crate::peers) async fn change(&mut self, number: u64) -> io::Result<u64> {
-        let set = self.0.set_data(NODE, news(number).as_bytes(), None);
+        let set = self.0.set_data(NODE, payload(number).as_bytes(), None);
         set.await.map_err(io::Error::other)?;
         Ok(number)
     }

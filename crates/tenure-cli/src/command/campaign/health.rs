@@ -18,7 +18,7 @@ pub(super) struct HealthArgs {
     #[arg(long, value_name = "CMD|URL", value_parser = check::parse)]
     check: Option<Check>,
     /// Time between two checks, and the time limit of each
-    #[arg(long, value_name = "DUR", default_value = "2s", value_parser = args::some_time,
+    #[arg(long, value_name = "DUR", default_value = "2s", value_parser = args::positive_duration,
           requires = "check")]
     check_interval: Duration,
     /// Resign and leave the queue after this many failures in a row
@@ -29,7 +29,7 @@ pub(super) struct HealthArgs {
 
 impl HealthArgs {
     /// Waits until the check succeeds. `on_failure` gets the reason for each failure.
-    pub(super) async fn passes(
+    pub(super) async fn wait_until_healthy(
         &self,
         mut on_failure: impl FnMut(String) -> Outcome<()>,
     ) -> Outcome<()> {
@@ -44,8 +44,8 @@ impl HealthArgs {
         }
     }
 
-    /// Waits until the check has failed too often in a row; returns that number and the last reason.
-    pub(super) async fn fails(&self) -> (u32, String) {
+    /// Waits for `--check-fail` consecutive failures. Returns the count and the last reason.
+    pub(super) async fn wait_until_unhealthy(&self) -> (u32, String) {
         let Some(check) = &self.check else { return std::future::pending().await };
         let mut failures = 0;
         let mut next = Instant::now() + self.check_interval;

@@ -1,4 +1,4 @@
-//! Makes certificates. Time is an argument, texts are the result; no file is known here.
+//! Generates certificates. Takes the time as an argument, returns PEM text and does no file I/O.
 
 use std::time::Duration;
 
@@ -9,24 +9,28 @@ use rcgen::{
 use tenure_core::WallTime;
 use tenure_quorum::tls::{Bearer, Certificate};
 
-/// Clocks of other machines may be behind by this much.
-const BEHIND: Duration = Duration::from_secs(3600);
+/// Certificates are backdated by this much, because other hosts' clocks may be behind.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3600);
 
 /// A certificate and its private key, in PEM format.
-pub(super) struct Pair {
+pub(super) struct CertifiedKey {
     pub(super) certificate: String,
     pub(super) key: String,
 }
 
-/// A new CA.
-pub(super) fn found(name: &str, now: WallTime, valid: Duration) -> Result<Pair, Error> {
-    let mut params = params(name, now, valid);
+/// Generates a self-signed CA.
+pub(super) fn create_ca(
+    name: &str,
+    now: WallTime,
+    validity: Duration,
+) -> Result<CertifiedKey, Error> {
+    let mut params = params(name, now, validity);
     // The CA issues certificates of nodes and clients, and no further CAs.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let certificate = params.self_signed(&key)?;
-    Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
+    Ok(CertifiedKey { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
 /// A certificate for a node or a client. It does not outlive its CA.
@@ -35,20 +39,20 @@ pub(super) fn issue(
     ca_key: &str,
     bearer: &Bearer,
     now: WallTime,
-    valid: Duration,
-) -> Result<Pair, Error> {
+    validity: Duration,
+) -> Result<CertifiedKey, Error> {
     let ca_key = KeyPair::from_pem(ca_key)?;
-    // The issuer is only its name and its key.
+    // An issuer needs only a name and a key.
     let name = ca.subject.strip_prefix("CN=").unwrap_or(&ca.subject);
-    let issuer = Issuer::new(params(name, now, valid), ca_key);
+    let issuer = Issuer::new(params(name, now, validity), ca_key);
     let name = match bearer {
         Bearer::Node(name) => name.as_str(),
         Bearer::Client(name) => name,
     };
-    let mut params = params(name, now, valid.min(ca.until.since(now)));
+    let mut params = params(name, now, validity.min(ca.until.since(now)));
     params.subject_alt_names = vec![SanType::URI(bearer.uri().try_into()?)];
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    // A node dials others, too.
+    // A node is also a TLS client of other nodes.
     params.extended_key_usages = match bearer {
         Bearer::Node(_) => {
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
@@ -57,16 +61,16 @@ pub(super) fn issue(
     };
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let certificate = params.signed_by(&key, &issuer)?;
-    Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
+    Ok(CertifiedKey { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
-fn params(name: &str, now: WallTime, valid: Duration) -> CertificateParams {
+fn params(name: &str, now: WallTime, validity: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    let since_1970 = Duration::from_micros(now.as_micros());
-    let start = date_time_ymd(1970, 1, 1);
-    params.not_before = start + since_1970.saturating_sub(BEHIND.min(valid));
-    params.not_after = start + since_1970 + valid;
+    let since_epoch = Duration::from_micros(now.as_micros());
+    let epoch = date_time_ymd(1970, 1, 1);
+    params.not_before = epoch + since_epoch.saturating_sub(MAX_CLOCK_SKEW.min(validity));
+    params.not_after = epoch + since_epoch + validity;
     params
 }

@@ -1,4 +1,4 @@
-//! Files that hold certificates and keys: replaced as a whole, and secret from the first byte.
+//! Certificate and key files: replaced atomically, and created with their final permissions.
 
 use std::{
     fs::{self, DirBuilder, OpenOptions},
@@ -8,42 +8,44 @@ use std::{
 };
 
 use tenure_command::error::{Failure, Outcome};
-use tenure_core::backend::{Pem, pem};
+use tenure_core::backend::{PemKind, normalize_pem};
 
-/// For everybody: a certificate lets others trust its owner, not speak as it.
-pub(super) const PUBLIC: u32 = 0o644;
-/// For its owner only.
-pub(super) const SECRET: u32 = 0o600;
+/// World-readable: a certificate is not enough to impersonate its owner.
+pub(super) const PUBLIC_MODE: u32 = 0o644;
+/// Readable by the owner only.
+pub(super) const SECRET_MODE: u32 = 0o600;
 
-/// Makes a directory that is there when this returns; others may not look in.
-pub(super) fn directory(path: &Path) -> Outcome<()> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(|error| failed("make", path, &error))
+/// Creates a directory with mode 0700, unless it exists.
+pub(super) fn create_dir(path: &Path) -> Outcome<()> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    created.map_err(|error| io_failure("make", path, &error))
 }
 
-/// Writes a file beside its place, then puts it there: meanwhile, readers see the old one.
+/// Writes a temporary file and renames it, so that readers never see a partial file.
 pub(super) fn write(path: &Path, text: &str, mode: u32) -> Outcome<()> {
-    let draft = path.with_extension("new");
-    let written = || {
-        match fs::remove_file(&draft) {
+    let temp_path = path.with_extension("new");
+    let write_and_rename = || {
+        match fs::remove_file(&temp_path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&draft)?;
+        let mut file =
+            OpenOptions::new().write(true).create_new(true).mode(mode).open(&temp_path)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        fs::rename(&draft, path)
+        fs::rename(&temp_path, path)
     };
-    written().map_err(|error| failed("write", path, &error))
+    write_and_rename().map_err(|error| io_failure("write", path, &error))
 }
 
 /// Reads a certificate or key in any form that `--certs` accepts, as plain PEM.
-pub(super) fn read(path: &Path, what: Pem) -> Outcome<String> {
-    let plain = fs::read(path).and_then(|bytes| pem(&bytes, what).map_err(io::Error::other));
-    let plain = plain.map_err(|error| failed("read", path, &error))?;
+pub(super) fn read(path: &Path, kind: PemKind) -> Outcome<String> {
+    let plain =
+        fs::read(path).and_then(|bytes| normalize_pem(&bytes, kind).map_err(io::Error::other));
+    let plain = plain.map_err(|error| io_failure("read", path, &error))?;
     Ok(String::from_utf8_lossy(&plain).into_owned())
 }
 
-fn failed(what: &str, path: &Path, error: &io::Error) -> Failure {
-    Failure::io(format!("cannot {what} {}", path.display()), error, "give another directory")
+fn io_failure(action: &str, path: &Path, error: &io::Error) -> Failure {
+    Failure::io(format!("cannot {action} {}", path.display()), error, "give another directory")
 }

@@ -1,4 +1,4 @@
-//! `tenure cluster backup` and `tenure cluster restore`: what a node remembers, in one file.
+//! `tenure cluster backup` and `tenure cluster restore`: a node's state as a single file.
 
 use std::path::{Path, PathBuf};
 
@@ -7,9 +7,9 @@ use serde_json::json;
 use tenure_command::{
     dirs::default_data_dir,
     error::{Exit, Failure, Outcome},
-    given,
     global::Global,
     output::{Output, human, json, time},
+    sanitize,
 };
 use tenure_core::{
     NodeName,
@@ -19,13 +19,16 @@ use tenure_quorum::{
     clock,
     storage::{self, Backup, DataDir, Identity, StorageError},
 };
-use tenure_replica::Remains;
+use tenure_replica::RecoveredState;
 
 use super::{
-    memory::{self, Memory, NodeChoice},
-    others,
-    owner::Owner,
-    recover::{CLIENTS, Care, asking, new_cluster, random, unfinished},
+    node_data::{self, NodeData, NodeSelector},
+    owner::OwnershipGuard,
+    peer_probe,
+    recover::{
+        RESTART_CLIENTS_NOTICE, SafetyArgs, incomplete_recovery, new_cluster_id, probe_settings,
+        random_id,
+    },
 };
 
 /// Arguments of `tenure cluster restore`.
@@ -37,28 +40,31 @@ pub(super) struct RestoreArgs {
     #[arg(long, env = "TENURE_ID", value_name = "NAME")]
     id: NodeName,
     /// Data directory of that node; must be empty or missing [default: as with tenure node]
-    #[arg(long, env = "TENURE_DATA_DIR", value_name = "DIR", value_parser = given::data_dir())]
+    #[arg(long, env = "TENURE_DATA_DIR", value_name = "DIR", value_parser = sanitize::data_dir())]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
-    care: Care,
+    care: SafetyArgs,
 }
 
 /// Runs `tenure cluster backup`.
-pub(super) fn back_up(file: &Path, whose: NodeChoice, output: Output) -> Outcome {
-    let memory = Memory::read(whose.directory()?)?;
-    let remains = memory.remains()?;
-    let (cluster, node) = (memory.identity.cluster, memory.identity.name.clone());
-    let (at, replaces) = (clock::wall(), storage::replaced(&memory.path));
-    let backup = Backup { cluster, node, at, state: remains.snapshot(), replaces };
+pub(super) fn back_up(file: &Path, selector: NodeSelector, output: Output) -> Outcome {
+    let data = NodeData::read(selector.directory()?)?;
+    let recovered = data.recovered()?;
+    let cluster = data.identity.cluster;
+    let node = data.identity.name.clone();
+    let at = clock::wall();
+    let replaces = storage::replaced(&data.path);
+    let backup = Backup { cluster, node, at, state: recovered.snapshot(), replaces };
     backup.write(file).map_err(|error| {
         let what = format!("cannot write {}", file.display());
         Failure::io(what, &error, "name a file that you may write, on a disk with free space")
     })?;
-    let ledger = remains.ledger();
-    if !storage::is_in_use(&memory.path) {
-        // Also with --quiet, as cron has it: nobody would notice that the backup is always the same.
-        Output { quiet: false, ..output }.talk(&format!(
-            "{} does not run: this is what it knew {} ago. If it was removed, back another one up",
+    let ledger = recovered.ledger();
+    if !storage::is_in_use(&data.path) {
+        // Warn even with --quiet, as under cron: otherwise nobody would notice that the backup
+        // never changes.
+        Output { quiet: false, ..output }.info(&format!(
+            "{} does not run: this is what it knew {} ago. If it was removed, back up another node",
             backup.node,
             time::span(clock::wall().since(ledger.last_change())),
         ));
@@ -72,7 +78,7 @@ pub(super) fn back_up(file: &Path, whose: NodeChoice, output: Output) -> Outcome
             "last_change": time::rfc3339(ledger.last_change()),
         })))?;
     } else {
-        output.talk(&format!("{}\nwritten to {}", memory::summary(&memory), file.display()));
+        output.info(&format!("{}\nwritten to {}", node_data::summary(&data), file.display()));
     }
     Ok(Exit::Yes)
 }
@@ -80,13 +86,15 @@ pub(super) fn back_up(file: &Path, whose: NodeChoice, output: Output) -> Outcome
 /// Runs `tenure cluster restore`.
 pub(super) async fn restore(args: RestoreArgs, global: &Global, output: Output) -> Outcome {
     let RestoreArgs { file, id: name, data_dir, care } = args;
-    let Backup { cluster: before, node, at, state, mut replaces } = memory::open_backup(&file)?;
-    replaces.push(before);
-    let remains = Remains::of_snapshot(state).map_err(|error| memory::unreadable(&file, &error))?;
-    let usual = default_data_dir(&name);
-    let path = data_dir.unwrap_or_else(|| usual.clone());
-    let _owner = Owner::of(&path);
-    let mut directory = DataDir::open(&path, None).map_err(memory::refused)?;
+    let Backup { cluster: old_cluster, node, at, state, mut replaces } =
+        node_data::open_backup(&file)?;
+    replaces.push(old_cluster);
+    let recovered = RecoveredState::from_snapshot(state)
+        .map_err(|error| node_data::unreadable(&file, &error))?;
+    let default_path = default_data_dir(&name);
+    let path = data_dir.unwrap_or_else(|| default_path.clone());
+    let _owner = OwnershipGuard::for_path(&path);
+    let mut directory = DataDir::open(&path, None).map_err(node_data::storage_failure)?;
     if let Some(identity) = directory.identity() {
         return Err(Failure::new(
             Exit::Conflict,
@@ -95,17 +103,20 @@ pub(super) async fn restore(args: RestoreArgs, global: &Global, output: Output) 
             "give another one with --data-dir DIR, or move this one away",
         ));
     }
-    let (now, ledger) = (clock::wall(), remains.ledger());
-    output.talk(&format!(
-        "{node} of cluster {before}, as it was {} ago, with {}",
+    let now = clock::wall();
+    let ledger = recovered.ledger();
+    output.info(&format!(
+        "{node} of cluster {old_cluster}, as it was {} ago, with {}",
         time::span(now.since(at)),
         human::count(ledger.all_elections().len(), "election"),
     ));
-    let (credentials, patience) = asking(global)?;
-    let lives = async || {
-        let other = others::alive(before, &remains, credentials.as_ref(), patience).await?;
+    let (credentials, timeout) = probe_settings(global)?;
+    let is_old_cluster_alive = async || {
+        let other =
+            peer_probe::find_live_quorum(old_cluster, &recovered, credentials.as_ref(), timeout)
+                .await?;
         if let Some(other) = &other {
-            output.talk(&format!(
+            output.info(&format!(
                 "that cluster still runs: {other} has a quorum, and goes on beside the new one. \
                  If only {name} \
                  has lost its data, restore nothing: start it with --join"
@@ -113,56 +124,63 @@ pub(super) async fn restore(args: RestoreArgs, global: &Global, output: Output) 
         }
         Ok::<bool, Failure>(other.is_some())
     };
-    let is_beside = lives().await?;
-    let question = format!("Begin a new cluster with it, and with {name} as its only voter?");
-    let Some(above) = care.take(&remains, &question, output).await? else { return Ok(Exit::No) };
-    // The old cluster may have come back since, or have elected its leader.
-    if is_beside || lives().await? {
-        // Told that it was replaced, each node there would end when it is started the next time.
+    let was_alive = is_old_cluster_alive().await?;
+    let prompt = format!("Start a new cluster from it, with {name} as its only voter?");
+    let Some(token_floor) = care.confirm_and_wait(&recovered, &prompt, output).await? else {
+        return Ok(Exit::No);
+    };
+    // Check again: the old cluster may have come back or elected a leader in the meantime.
+    if was_alive || is_old_cluster_alive().await? {
+        // Do not mark a live cluster as replaced: its nodes would exit at their next start.
         replaces.clear();
     }
 
-    let (cluster, number) = (new_cluster()?, random()?);
+    let cluster = new_cluster_id()?;
+    let directory_id = random_id()?;
     let members = ledger.members();
-    let known = members.find(&name).map(|(id, member)| (id, member.clone()));
-    let (id, known) = known.map_or((members.next_id(), None), |(id, member)| (id, Some(member)));
-    let address = known.as_ref().map(|member| member.address.clone());
+    let existing = members.find(&name).map(|(id, member)| (id, member.clone()));
+    let (id, existing) =
+        existing.map_or((members.next_id(), None), |(id, member)| (id, Some(member)));
+    let address = existing.as_ref().map(|member| member.address.clone());
     let member = Member {
         name: name.clone(),
-        // The node says where it is as soon as it is started.
+        // A placeholder: the node announces its address when it starts.
         address: address.unwrap_or_else(|| String::from("127.0.0.1:7400")),
         role: Role::Voter,
-        directory: Some(number),
-        zone: known.and_then(|member| member.zone),
+        directory: Some(directory_id),
+        zone: existing.and_then(|member| member.zone),
         retiring: false,
     };
-    let state = remains.begin_anew(id, member, above, clock::wall());
-    let identity = Identity { cluster, node: id, name: name.clone(), directory: number };
+    let state = recovered.force_new_cluster(id, member, token_floor, clock::wall());
+    let identity = Identity { cluster, node: id, name: name.clone(), directory: directory_id };
     directory.restore(identity, &replaces, &state).map_err(|error| match error {
-        StorageError::IdentityMissing { .. } => memory::refused(error),
-        _ => unfinished(format!("{name} is not the beginning of a new cluster yet"), &name, &error),
+        StorageError::IdentityMissing { .. } => node_data::storage_failure(error),
+        _ => incomplete_recovery(
+            format!("{name} is not the beginning of a new cluster yet"),
+            &name,
+            &error,
+        ),
     })?;
     if output.json {
         output.data(&json::text(&json!({
             "cluster": cluster.to_string(),
             "replaces": replaces.last().map(ToString::to_string),
             "node": name,
-            "tokens_above": above.get(),
+            "tokens_above": token_floor.get(),
             "directory": path,
         })))?;
     } else {
-        // Without it, another node of that name would found a cluster of its own.
-        let place = match path == usual {
-            true => String::new(),
-            false => format!(" --data-dir {}", path.display()),
+        // Without this flag the node would use the default directory and found a separate cluster.
+        let data_dir_flag = if path == default_path {
+            String::new()
+        } else {
+            format!(" --data-dir {}", path.display())
         };
-        let clients = match replaces.is_empty() {
-            true => String::new(),
-            false => format!("\n{CLIENTS}"),
-        };
-        output.talk(&format!(
-            "{name} is cluster {cluster} now, in {}: start it with tenure node --id {name}{place}, and \
-             with --listen and --certs where it had them{clients}",
+        let client_notice =
+            if replaces.is_empty() { String::new() } else { format!("\n{RESTART_CLIENTS_NOTICE}") };
+        output.info(&format!(
+            "{name} is cluster {cluster} now, in {}: start it with tenure node --id {name}{data_dir_flag}, and \
+             with --listen and --certs where it had them{client_notice}",
             path.display(),
         ));
     }

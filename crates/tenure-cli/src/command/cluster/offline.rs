@@ -1,4 +1,4 @@
-//! What is done with the data of one node of this machine, without a quorum.
+//! Subcommands that work on a local node's data and need no quorum.
 
 use std::path::PathBuf;
 
@@ -10,11 +10,11 @@ use tenure_command::{
     output::Output,
 };
 
-use super::{backup, memory, recover};
+use super::{backup, node_data, recover};
 
-/// The commands.
+/// The offline subcommands of `tenure cluster`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Offline {
+pub(super) enum OfflineCommand {
     /// Start a new quorum from this node after losing most voters for good
     ///
     /// Stop a surviving node and run this on its machine. If several survive, pick the one that
@@ -37,7 +37,7 @@ pub(super) enum Offline {
         /// The file to write; replaces an older backup
         file: PathBuf,
         #[command(flatten)]
-        whose: memory::NodeChoice,
+        whose: node_data::NodeSelector,
     },
     /// Start a new cluster from a backup
     ///
@@ -61,23 +61,23 @@ pub(super) enum Offline {
         /// The directory, or the file of a backup
         path: Option<PathBuf>,
         #[command(flatten)]
-        whose: memory::NodeChoice,
+        whose: node_data::NodeSelector,
     },
 }
 
-/// Flags of every command that say where a cluster is, and how to ask it.
-const OF_A_CLUSTER: &[(&str, &str)] =
+/// Global flags that locate a cluster and configure the connection to it.
+const CONNECTION_FLAGS: &[(&str, &str)] =
     &[("url", "--url"), ("dir", "--dir"), ("certs", "--certs"), ("timeout", "--timeout")];
-/// So many of them only say where it is.
-const WHERE: usize = 2;
+/// The number of leading entries that only locate the cluster.
+const LOCATION_FLAG_COUNT: usize = 2;
 
-impl Offline {
-    /// The flags of every command that would do nothing here.
-    pub(super) fn idle_flags(&self) -> &'static [(&'static str, &'static str)] {
+impl OfflineCommand {
+    /// The global flags that have no effect on this subcommand.
+    pub(super) fn unused_flags(&self) -> &'static [(&'static str, &'static str)] {
         match self {
-            Self::Recover(args) if args.asks_others() => &OF_A_CLUSTER[..WHERE],
-            Self::Restore(_) => &OF_A_CLUSTER[..WHERE],
-            _ => OF_A_CLUSTER,
+            Self::Recover(args) if args.probes_peers() => &CONNECTION_FLAGS[..LOCATION_FLAG_COUNT],
+            Self::Restore(_) => &CONNECTION_FLAGS[..LOCATION_FLAG_COUNT],
+            _ => CONNECTION_FLAGS,
         }
     }
 }
@@ -89,17 +89,17 @@ fn exits(done: &str) -> [(Exit, &str); 6] {
         (Exit::No, "you said no"),
         (Exit::Usage, "the command line makes no sense"),
         (Exit::Conflict, "the node runs, or a quorum is there, or the directory is another node's"),
-        (Exit::NotFound, "there is no such node here, or it remembers nothing"),
+        (Exit::NotFound, "there is no such node here, or it has no log"),
         (Exit::Tool, "tenure itself failed, or the data cannot be read"),
     ]
 }
 
-/// Runs one of them.
-pub(super) async fn run(command: Offline, global: &Global, output: Output) -> Outcome {
+/// Runs an offline subcommand.
+pub(super) async fn run(command: OfflineCommand, global: &Global, output: Output) -> Outcome {
     match command {
-        Offline::Recover(args) => recover::run(args, global, output).await,
-        Offline::Backup { file, whose } => backup::back_up(&file, whose, output),
-        Offline::Restore(args) => backup::restore(args, global, output).await,
-        Offline::Inspect { path, whose } => memory::inspect(path, whose, output),
+        OfflineCommand::Recover(args) => recover::run(args, global, output).await,
+        OfflineCommand::Backup { file, whose } => backup::back_up(&file, whose, output),
+        OfflineCommand::Restore(args) => backup::restore(args, global, output).await,
+        OfflineCommand::Inspect { path, whose } => node_data::inspect(path, whose, output),
     }
 }

@@ -1,4 +1,4 @@
-//! Who is to have the files of a data directory.
+//! Preserves the ownership of a data directory when root writes to it.
 
 use std::{
     fs::{self, File},
@@ -9,63 +9,63 @@ use std::{
 
 use rustix::{fs::OFlags, process::geteuid};
 
-/// Root may work in the directory of a node that runs as somebody else. What it writes there belongs to
-/// that user when this is dropped, also after a failure: the node could not read it otherwise.
+/// Lets root work in the directory of a node that runs as another user. On drop, even after a
+/// failure, chowns root's files to that user. The node could not read them otherwise.
 #[derive(Debug)]
-pub(super) struct Owner {
+pub(super) struct OwnershipGuard {
     path: PathBuf,
-    user: u32,
-    group: u32,
-    /// Directories that were not there yet.
+    uid: u32,
+    gid: u32,
+    /// Directories that did not exist yet.
     missing: Vec<PathBuf>,
 }
 
-impl Owner {
-    /// Looks before anything is written. None when there is nothing to do.
-    pub(super) fn of(path: &Path) -> Option<Self> {
+impl OwnershipGuard {
+    /// Records the owner. Call this before writing anything. Returns `None` if no chown is needed.
+    pub(super) fn for_path(path: &Path) -> Option<Self> {
         let path = std::path::absolute(path).ok().filter(|_| geteuid().is_root())?;
-        let missing = path.ancestors().take_while(|place| !place.exists());
+        let missing = path.ancestors().take_while(|target| !target.exists());
         let missing: Vec<_> = missing.map(Path::to_owned).collect();
-        let there = path.ancestors().nth(missing.len())?;
-        let about = fs::metadata(there).ok().filter(|about| about.uid() != 0)?;
-        Some(Self { path, user: about.uid(), group: about.gid(), missing })
+        let existing = path.ancestors().nth(missing.len())?;
+        let metadata = fs::metadata(existing).ok().filter(|metadata| metadata.uid() != 0)?;
+        Some(Self { path, uid: metadata.uid(), gid: metadata.gid(), missing })
     }
 
-    fn give(&self) -> io::Result<()> {
-        for place in &self.missing {
-            self.give_one(place)?;
+    fn chown_all(&self) -> io::Result<()> {
+        for target in &self.missing {
+            self.chown_entry(target)?;
         }
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             if entry.file_type()?.is_file() {
-                self.give_one(&entry.path())?;
+                self.chown_entry(&entry.path())?;
             }
         }
         Ok(())
     }
 
-    /// By a handle of what was looked at: that user can put something else into its place, or link a
-    /// file there that is root's elsewhere.
-    fn give_one(&self, place: &Path) -> io::Result<()> {
+    /// Checks and chowns through one file descriptor: the user could swap the path in between, or
+    /// hard-link a file of root's into the directory.
+    fn chown_entry(&self, target: &Path) -> io::Result<()> {
         let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
-        let file = File::options().read(true).custom_flags(flags).open(place)?;
-        let about = file.metadata()?;
-        if about.uid() == 0 && (about.is_dir() || about.nlink() == 1) {
-            fchown(&file, Some(self.user), Some(self.group))?;
+        let file = File::options().read(true).custom_flags(flags).open(target)?;
+        let metadata = file.metadata()?;
+        if metadata.uid() == 0 && (metadata.is_dir() || metadata.nlink() == 1) {
+            fchown(&file, Some(self.uid), Some(self.gid))?;
         }
         Ok(())
     }
 }
 
-impl Drop for Owner {
+impl Drop for OwnershipGuard {
     fn drop(&mut self) {
-        if let Err(error) = self.give() {
+        if let Err(error) = self.chown_all() {
             let path = self.path.display();
             tracing::warn!(
                 "some files in {path} belong to root, and the node may not be able to read them \
                  ({error}): chown --recursive {}:{} {path}",
-                self.user,
-                self.group,
+                self.uid,
+                self.gid,
             );
         }
     }

@@ -1,8 +1,8 @@
-//! `tenure cluster promote`: an operator says who votes.
+//! `tenure cluster promote`: makes a node a voter.
 
 use serde_json::json;
 use tenure_command::{
-    ask::{Asker, LONG_PATIENCE, MemberWish, Wish},
+    cluster_client::{ClusterClient, LEADER_ACTION_TIMEOUT, MemberRequest, WriteRequest},
     error::{Exit, Failure, Outcome},
     global::Global,
     output::{Output, json, time},
@@ -11,75 +11,87 @@ use tenure_core::{NodeName, ledger::Role};
 use tenure_quorum::wire::ClusterView;
 use tokio::time::{Duration, Instant, sleep};
 
-use super::find;
+use super::find_member;
 
-/// How often it is asked again for what was not possible yet.
-const AGAIN: Duration = Duration::from_millis(100);
+/// Delay between attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Asks until the node votes, and the one that makes room does not vote any more.
+/// Retries until the node is a voter and the voter that it replaces has been demoted.
 pub(super) async fn run(
-    asker: &Asker,
+    client: &ClusterClient,
     before: &ClusterView,
     node: NodeName,
     instead_of: Option<NodeName>,
     global: &Global,
     output: Output,
 ) -> Outcome {
-    find(before, &node)?;
+    find_member(before, &node)?;
     if let Some(other) = &instead_of {
-        find(before, other)?;
+        find_member(before, other)?;
     }
-    let patience = global.timeout.unwrap_or(LONG_PATIENCE);
-    let begun = Instant::now();
-    let wish = MemberWish::Vote { name: node.clone(), instead_of: instead_of.clone() };
-    let mut last = None;
+    let timeout = global.timeout.unwrap_or(LEADER_ACTION_TIMEOUT);
+    let start = Instant::now();
+    let request = MemberRequest::Vote { name: node.clone(), instead_of: instead_of.clone() };
+    let mut last_error = None;
     loop {
-        let now = asker.cluster().await?;
-        let votes = find(&now, &node)?.role == Role::Voter;
-        if votes && now.members.iter().all(|member| !member.retiring) {
-            // The node may have got its vote by itself, or in the stead of another one.
+        let current = client.cluster().await?;
+        let is_voter = find_member(&current, &node)?.role == Role::Voter;
+        if is_voter && current.members.iter().all(|member| !member.retiring) {
+            // The node may have been promoted automatically, or in place of a different voter.
             if let Some(other) = &instead_of
-                && now.members.iter().any(|it| it.name == *other && it.role == Role::Voter)
+                && current
+                    .members
+                    .iter()
+                    .any(|node_view| node_view.name == *other && node_view.role == Role::Voter)
             {
-                return Err(votes_beside(&node, other));
+                return Err(already_voter(&node, other));
             }
-            return say(before, &now, &node, output);
+            return print_result(before, &current, &node, output);
         }
-        if begun.elapsed() >= patience {
-            let refused = last.filter(|_| !votes);
-            return Err(refused.unwrap_or_else(|| late(&now, &node, votes, patience)));
+        if start.elapsed() >= timeout {
+            let refused = last_error.filter(|_| !is_voter);
+            return Err(refused.unwrap_or_else(|| timed_out(&current, &node, is_voter, timeout)));
         }
-        let asked = match votes {
-            true => Ok(()),
-            false => asker.wish(Wish::Member(wish.clone())).await.map(drop),
+        let result = if is_voter {
+            Ok(())
+        } else {
+            client.write(WriteRequest::Member(request.clone())).await.map(drop)
         };
-        last = asked.err();
-        if let Some(failure) = last.take_if(|failure| failure.exit != Exit::Unavailable)
-            // The node may have got its vote since it was looked at.
-            && find(&asker.cluster().await?, &node)?.role != Role::Voter
+        last_error = result.err();
+        if let Some(failure) = last_error.take_if(|failure| failure.exit != Exit::Unavailable)
+            // The node may have been promoted since the last poll.
+            && find_member(&client.cluster().await?, &node)?.role != Role::Voter
         {
             return Err(failure);
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
-fn say(before: &ClusterView, now: &ClusterView, node: &NodeName, output: Output) -> Outcome {
-    let voted = |member: &&NodeName| {
-        before.members.iter().any(|it| it.name == **member && it.role == Role::Voter)
+fn print_result(
+    before: &ClusterView,
+    current: &ClusterView,
+    node: &NodeName,
+    output: Output,
+) -> Outcome {
+    let was_voter = |member: &&NodeName| {
+        before
+            .members
+            .iter()
+            .any(|node_view| node_view.name == **member && node_view.role == Role::Voter)
     };
-    let relieved = now.members.iter().filter(|member| member.role != Role::Voter);
-    let relieved = relieved.map(|member| &member.name).find(voted);
+    let demoted = current.members.iter().filter(|member| member.role != Role::Voter);
+    let demoted = demoted.map(|member| &member.name).find(was_voter);
     if output.json {
-        output.data(&json::text(&json!({ "promoted": node, "instead_of": relieved })))?;
+        output.data(&json::text(&json!({ "promoted": node, "instead_of": demoted })))?;
     } else {
-        let room = relieved.map(|other| format!(", and {other} does not any more"));
-        output.talk(&format!("{node} votes{}", room.unwrap_or_default()));
+        let suffix = demoted.map(|other| format!(", and {other} does not any more"));
+        output.info(&format!("{node} votes{}", suffix.unwrap_or_default()));
     }
     Ok(Exit::Yes)
 }
 
-fn votes_beside(node: &NodeName, other: &NodeName) -> Failure {
+fn already_voter(node: &NodeName, other: &NodeName) -> Failure {
     Failure::new(
         Exit::Conflict,
         format!("{other} keeps its vote"),
@@ -91,17 +103,22 @@ fn votes_beside(node: &NodeName, other: &NodeName) -> Failure {
     )
 }
 
-fn late(now: &ClusterView, node: &NodeName, votes: bool, patience: Duration) -> Failure {
-    let retiring = now.members.iter().find(|member| member.retiring);
-    let (what, why) = match (votes, retiring) {
+fn timed_out(current: &ClusterView, node: &NodeName, is_voter: bool, timeout: Duration) -> Failure {
+    let retiring = current.members.iter().find(|member| member.retiring);
+    let (what, why) = match (is_voter, retiring) {
         (true, Some(other)) => (
             format!("{node} votes, but {} has not given its vote up", other.name),
             String::from("the other live voters would have no quorum without it"),
         ),
         _ => (
             format!("{node} does not vote yet"),
-            format!("it has not caught up with the log within {}", time::span(patience)),
+            format!("it has not caught up with the log within {}", time::span(timeout)),
         ),
     };
-    Failure::new(Exit::Unavailable, what, why, "it goes on; look again: tenure cluster status")
+    Failure::new(
+        Exit::Unavailable,
+        what,
+        why,
+        "the change continues; check it with tenure cluster status",
+    )
 }

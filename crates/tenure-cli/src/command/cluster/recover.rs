@@ -1,4 +1,4 @@
-//! `tenure cluster recover`: a new quorum after the majority of the old one is gone for good.
+//! `tenure cluster recover`: forms a new quorum after most voters are permanently lost.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -17,34 +17,35 @@ use tenure_core::{
 };
 use tenure_quorum::{
     clock,
-    storage::{self, Addresses, Backup, DataDir, Move, StorageError},
+    storage::{self, AddressChange, Addresses, Backup, DataDir, StorageError},
     tls::Credentials,
     transport::random_u64,
 };
-use tenure_replica::Remains;
+use tenure_replica::RecoveredState;
 use tokio::time::sleep;
 
 use super::{
-    memory::{self, Memory, NodeChoice},
-    others,
-    owner::Owner,
+    node_data::{self, NodeData, NodeSelector},
+    owner::OwnershipGuard,
+    peer_probe,
 };
-use crate::command::evict::confirmed;
+use crate::command::evict::prompt_confirm;
 
-/// Shortest time for the answer of a node that may be gone: with less, one that lives could be taken
-/// for dead.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Highest token that can be asked for: databases and clients of etcd keep them as signed numbers.
-const MOST: u64 = 1 << 62;
-/// A clock that shows the year 2112 is wrong. Readers of JSON tell twice as many numbers apart.
-const LATEST: Revision = Revision::new(1 << 52);
-/// A client stays with the cluster that it found first: another one may have another leader.
-pub(super) const CLIENTS: &str =
+/// Minimum timeout for probing a node. With less, a live node could be mistaken for dead.
+const MIN_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum for `--tokens-above`: databases and etcd clients store tokens as signed integers.
+const MAX_TOKEN_FLOOR: u64 = 1 << 62;
+/// A clock past the year 2112 is wrong. This leaves a factor of two below 2^53, up to which JSON
+/// parsers keep integers exact.
+const MAX_CLOCK_REVISION: Revision = Revision::new(1 << 52);
+/// Clients stay with the first cluster that they found, because another one may have a different
+/// leader.
+pub(super) const RESTART_CLIENTS_NOTICE: &str =
     "once the node runs, restart all candidates and observers: they still look for the old cluster";
 
-/// What recovering and restoring have in common.
+/// Options shared by `recover` and `restore`.
 #[derive(Debug, Args)]
-pub(super) struct Care {
+pub(super) struct SafetyArgs {
     /// The longest --ttl of any candidate (locks and jobs default to 15s). The new cluster waits
     /// this long before it elects
     #[arg(long, value_name = "DUR", value_parser = args::ttl)]
@@ -52,7 +53,7 @@ pub(super) struct Care {
     /// Continue tokens above this one; use it if a resource has seen a higher token than the
     /// cluster knows
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true,
-          value_parser = clap::value_parser!(u64).range(..=MOST))]
+          value_parser = clap::value_parser!(u64).range(..=MAX_TOKEN_FLOOR))]
     tokens_above: u64,
     /// Do not ask for confirmation
     #[arg(short, long)]
@@ -63,37 +64,38 @@ pub(super) struct Care {
 #[derive(Debug, Args)]
 pub(super) struct RecoverArgs {
     #[command(flatten)]
-    whose: NodeChoice,
+    whose: NodeSelector,
     #[command(flatten)]
-    care: Care,
+    care: SafetyArgs,
     /// New addresses, when too many nodes moved to find each other but lost no data:
     /// n1=HOST:PORT,n2=HOST:PORT,... Run this on each node
-    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = args::node_at,
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = args::named_address,
           conflicts_with_all = ["longest_lease", "tokens_above"])]
     moved: Vec<(NodeName, String)>,
 }
 
 impl RecoverArgs {
-    /// Whether the other voters are asked if they are gone. Nodes that moved are not.
-    pub(super) fn asks_others(&self) -> bool {
+    /// Whether the command probes the other voters. With `--moved` it does not.
+    pub(super) fn probes_peers(&self) -> bool {
         self.moved.is_empty()
     }
 }
 
-impl Care {
-    /// Says what comes, asks, and waits until no lease can be believed in any more.
-    pub(super) async fn take(
+impl SafetyArgs {
+    /// Explains the consequences, asks for confirmation and waits until every old lease has
+    /// expired. Returns the token floor, or `None` if the user declines.
+    pub(super) async fn confirm_and_wait(
         &self,
-        remains: &Remains,
-        question: &str,
+        recovered: &RecoveredState,
+        prompt: &str,
         output: Output,
     ) -> Outcome<Option<Revision>> {
         let now = clock::wall();
-        let above = beyond_copies(remains.ledger(), now);
-        let above = above.unwrap_or_else(|| remains.beyond_all(now));
-        let above = above.max(Revision::new(self.tokens_above));
-        let known = remains.ledger().sessions().map(|(_, session)| session.ttl()).max();
-        let Some(told) = self.longest_lease else {
+        let token_floor = token_floor_from_clock(recovered.ledger(), now);
+        let token_floor = token_floor.unwrap_or_else(|| recovered.safe_revision(now));
+        let token_floor = token_floor.max(Revision::new(self.tokens_above));
+        let known = recovered.ledger().sessions().map(|(_, session)| session.ttl()).max();
+        let Some(configured) = self.longest_lease else {
             let longest = known.map_or(Ttl::OF_JOBS, |known| known.max(Ttl::OF_JOBS));
             return Err(Failure::usage(
                 "tenure cannot tell how long a former leader may still act",
@@ -112,113 +114,120 @@ impl Care {
                 ),
             ));
         };
-        let longest = known.map_or(told, |known| known.max(told)).get();
-        // More than the drift that any node can be told to allow for.
+        let longest = known.map_or(configured, |known| known.max(configured)).get();
+        // The extra quarter exceeds the largest drift that a node can be configured with.
         let wait = longest + longest / 4;
-        output.talk(&format!(
+        output.info(&format!(
             "you lose what only the other nodes knew: later leaders, pauses, bans and taken \
-             slots\ntokens go on above {above}, so that resources refuse every earlier leader\nit \
+             slots\ntokens go on above {token_floor}, so that resources refuse every earlier leader\nit \
              takes {}: until then a former leader may still act",
             time::span(wait),
         ));
-        if !self.yes && !confirmed(question, output).await? {
+        if !self.yes && !prompt_confirm(prompt, output).await? {
             return Ok(None);
         }
         sleep(wait).await;
-        Ok(Some(above))
+        Ok(Some(token_floor))
     }
 }
 
-/// The time itself, in microseconds: no cluster makes a million changes in each second of its life. So
-/// all copies of this one lie below, also those that were recovered or restored from the same data before.
-/// None when the clock is wrong.
-fn beyond_copies(ledger: &Ledger, now: WallTime) -> Option<Revision> {
+/// Uses the wall clock in microseconds as the token floor. No cluster averages a million revisions
+/// per second, so this exceeds the tokens of every copy of this cluster, including earlier
+/// recoveries and restores of the same data. Returns `None` if the clock is implausible.
+fn token_floor_from_clock(ledger: &Ledger, now: WallTime) -> Option<Revision> {
     let time = Revision::new(now.as_micros());
-    let is_right = ledger.last_change() < now && ledger.revision() < time && time < LATEST;
-    is_right.then_some(time)
+    let is_plausible =
+        ledger.last_change() < now && ledger.revision() < time && time < MAX_CLOCK_REVISION;
+    is_plausible.then_some(time)
 }
 
 /// Runs the command.
 pub(super) async fn run(args: RecoverArgs, global: &Global, output: Output) -> Outcome {
     let RecoverArgs { whose, care, moved } = args;
     let path = whose.directory()?;
-    let _owner = Owner::of(&path);
-    let mut directory = memory::lock(&path)?;
-    let memory = Memory::read(path)?;
+    let _owner = OwnershipGuard::for_path(&path);
+    let mut directory = node_data::lock(&path)?;
+    let data = NodeData::read(path)?;
     if !moved.is_empty() {
-        return relocate(&directory, &memory, moved, output);
+        return relocate(&directory, &data, moved, output);
     }
-    let remains = memory.remains()?;
-    let own = own_member(&memory, remains)?;
-    let (credentials, patience) = asking(global)?;
-    output.talk(&memory::summary(&memory));
-    let gone = || others::gone(&memory, remains, credentials.as_ref(), patience);
-    output.talk(&format!("of no use any more: {}", gone().await?.join(", ")));
+    let recovered = data.recovered()?;
+    let own = own_member(&data, recovered)?;
+    let (credentials, timeout) = probe_settings(global)?;
+    output.info(&node_data::summary(&data));
+    let ensure_quorum_lost =
+        || peer_probe::ensure_quorum_lost(&data, recovered, credentials.as_ref(), timeout);
+    output.info(&format!("voters to be dropped: {}", ensure_quorum_lost().await?.join(", ")));
 
-    let name = &memory.identity.name;
-    let question = format!("Make {name} the only voter of a new cluster?");
-    let Some(above) = care.take(remains, &question, output).await? else { return Ok(Exit::No) };
-    // The other nodes may have come back since.
-    gone().await?;
+    let name = &data.identity.name;
+    let prompt = format!("Make {name} the only voter of a new cluster?");
+    let Some(token_floor) = care.confirm_and_wait(recovered, &prompt, output).await? else {
+        return Ok(Exit::No);
+    };
+    // Check again: the other nodes may have come back in the meantime.
+    ensure_quorum_lost().await?;
 
-    let (before, at) = (memory.identity.cluster, clock::wall());
-    let kept = memory.path.join(format!("before-{before}.backup"));
-    let (state, replaces) = (remains.snapshot(), storage::replaced(&memory.path));
-    let backup = Backup { cluster: before, node: name.clone(), at, state, replaces };
-    let failed =
-        |error| Failure::io("nothing was changed: no backup can be written", &error, "make room");
-    backup.write(&kept).map_err(failed)?;
-    let cluster = new_cluster()?;
+    let old_cluster = data.identity.cluster;
+    let at = clock::wall();
+    let backup_path = data.path.join(format!("before-{old_cluster}.backup"));
+    let state = recovered.snapshot();
+    let replaces = storage::replaced(&data.path);
+    let backup = Backup { cluster: old_cluster, node: name.clone(), at, state, replaces };
+    let failed = |error| {
+        Failure::io("nothing was changed: no backup can be written", &error, "free disk space")
+    };
+    backup.write(&backup_path).map_err(failed)?;
+    let cluster = new_cluster_id()?;
     let address = own.address.clone();
-    let state = remains.clone().begin_anew(memory.identity.node, own, above, at);
-    directory.begin_anew(cluster, &state).map_err(|error| {
+    let state = recovered.clone().force_new_cluster(data.identity.node, own, token_floor, at);
+    directory.start_new_cluster(cluster, &state).map_err(|error| {
         let what =
             format!("{name} has left its cluster, and is not the beginning of another one yet");
-        unfinished(what, name, &error)
+        incomplete_recovery(what, name, &error)
     })?;
     if output.json {
         output.data(&json::text(&json!({
             "cluster": cluster.to_string(),
-            "replaces": before.to_string(),
+            "replaces": old_cluster.to_string(),
             "node": name,
-            "tokens_above": above.get(),
-            "kept": kept,
+            "tokens_above": token_floor.get(),
+            "kept": backup_path,
         })))?;
     } else {
-        output.talk(&format!(
+        output.info(&format!(
             "{name} is cluster {cluster} now; what it knew before is kept in {}\nstart it as \
              always. It refuses the other nodes with their old data: move their data directories \
              away, and \
-             start them with --join {address}\n{CLIENTS}",
-            kept.display(),
+             start them with --join {address}\n{RESTART_CLIENTS_NOTICE}",
+            backup_path.display(),
         ));
     }
     Ok(Exit::Yes)
 }
 
-/// With what, and for how long, other nodes are asked.
-pub(super) fn asking(global: &Global) -> Outcome<(Option<Credentials>, Duration)> {
+/// The credentials and timeout for probing other nodes.
+pub(super) fn probe_settings(global: &Global) -> Outcome<(Option<Credentials>, Duration)> {
     let credentials = global.certificates().map(Credentials::load).transpose();
     let credentials = credentials.map_err(|error| {
         Failure::usage("the certificates cannot be used", error, "give others with --certs DIR")
     })?;
-    Ok((credentials, global.timeout.unwrap_or(PATIENCE).max(PATIENCE)))
+    Ok((credentials, global.timeout.unwrap_or(MIN_PROBE_TIMEOUT).max(MIN_PROBE_TIMEOUT)))
 }
 
-/// A cluster that nobody was ever in.
-pub(super) fn new_cluster() -> Outcome<ClusterId> {
-    random().map(ClusterId::new)
+/// A fresh cluster id.
+pub(super) fn new_cluster_id() -> Outcome<ClusterId> {
+    random_id().map(ClusterId::new)
 }
 
-/// A number that nobody else draws.
-pub(super) fn random() -> Outcome<u64> {
+/// A random 64-bit id.
+pub(super) fn random_id() -> Outcome<u64> {
     let next = "try again";
     random_u64().map_err(|error| Failure::io("the system gives no random numbers", &error, next))
 }
 
-fn own_member(memory: &Memory, remains: &Remains) -> Outcome<Member> {
-    let identity = &memory.identity;
-    let Some(member) = remains.ledger().members().get(identity.node) else {
+fn own_member(data: &NodeData, recovered: &RecoveredState) -> Outcome<Member> {
+    let identity = &data.identity;
+    let Some(member) = recovered.ledger().members().get(identity.node) else {
         return Err(Failure::new(
             Exit::Conflict,
             format!("{} was removed from its cluster", identity.name),
@@ -226,7 +235,7 @@ fn own_member(memory: &Memory, remains: &Remains) -> Outcome<Member> {
             "do this on a node that was still a member",
         ));
     };
-    let address = Addresses::remembered(&memory.path).map(|it| it.address);
+    let address = Addresses::load(&data.path).map(|addresses| addresses.address);
     Ok(Member {
         address: address.unwrap_or_else(|| member.address.clone()),
         role: Role::Voter,
@@ -236,8 +245,8 @@ fn own_member(memory: &Memory, remains: &Remains) -> Outcome<Member> {
     })
 }
 
-/// Something of the new cluster may be written, and not all.
-pub(super) fn unfinished(what: String, name: &NodeName, error: &StorageError) -> Failure {
+/// The error for a new cluster that may be only partly written.
+pub(super) fn incomplete_recovery(what: String, name: &NodeName, error: &StorageError) -> Failure {
     let next = format!("fix that, and do this again before you start {name}");
     match error {
         StorageError::DiskFull { .. } => Failure::new(Exit::Tool, what, "the disk is full", next),
@@ -246,14 +255,14 @@ pub(super) fn unfinished(what: String, name: &NodeName, error: &StorageError) ->
     }
 }
 
-/// Remembers where the nodes are.
+/// Stores the new addresses of moved nodes.
 fn relocate(
     directory: &DataDir,
-    memory: &Memory,
+    data: &NodeData,
     moved: Vec<(NodeName, String)>,
     output: Output,
 ) -> Outcome {
-    let ledger = memory.remains()?.ledger();
+    let ledger = data.recovered()?.ledger();
     let members = ledger.members();
     let mut moves = BTreeMap::new();
     for (name, now) in moved {
@@ -262,37 +271,38 @@ fn relocate(
             return Err(Failure::new(
                 Exit::NotFound,
                 format!("there is no node {name}"),
-                format!("{} knows {}", memory.identity.name, known.join(", ")),
+                format!("{} knows {}", data.identity.name, known.join(", ")),
                 "give the names that the nodes have always had",
             ));
         };
-        if name == memory.identity.name {
-            relocate_itself(directory, &memory.path, &now)?;
+        if name == data.identity.name {
+            update_own_address(directory, &data.path, &now)?;
         }
-        let (was, revision) = (member.address.clone(), ledger.revision());
-        moves.insert(name, Move { was, now, revision, until: None });
+        let was = member.address.clone();
+        let revision = ledger.revision();
+        moves.insert(name, AddressChange { was, now, revision, until: None });
     }
-    directory.remember_moved(&moves).map_err(memory::refused)?;
+    directory.save_moved(&moves).map_err(node_data::storage_failure)?;
     if output.json {
-        output.data(&json::text(&json!({ "node": memory.identity.name, "moved": moves })))?;
+        output.data(&json::text(&json!({ "node": data.identity.name, "moved": moves })))?;
     } else {
-        output.talk(&format!(
-            "{} looks for {} there. Say the same on each node, then start them without --peers",
-            memory.identity.name,
+        output.info(&format!(
+            "{} looks for {} there. Repeat this on each node, then start them without --peers",
+            data.identity.name,
             human::count(moves.len(), "node"),
         ));
     }
     Ok(Exit::Yes)
 }
 
-fn relocate_itself(directory: &DataDir, path: &Path, now: &str) -> Outcome<()> {
-    let listen = match Addresses::remembered(path) {
-        // The node listens on another address than it is reached at: behind a translation, say.
+fn update_own_address(directory: &DataDir, path: &Path, new_address: &str) -> Outcome<()> {
+    let listen = match Addresses::load(path) {
+        // The listen address differs from the advertised one, for example behind NAT.
         Some(known) if known.listen != known.address => known.listen,
-        _ => now.to_owned(),
+        _ => new_address.to_owned(),
     };
-    let addresses = Addresses { listen, address: now.to_owned() };
-    directory.remember_place(&addresses).map_err(memory::refused)
+    let addresses = Addresses { listen, address: new_address.to_owned() };
+    directory.save_addresses(&addresses).map_err(node_data::storage_failure)
 }
 
 #[cfg(test)]
@@ -303,26 +313,30 @@ mod tests {
         ledger::{Command, Members},
     };
 
-    fn on(day: u64) -> WallTime {
+    fn day_start(day: u64) -> WallTime {
         WallTime::from_micros(day * 86_400_000_000)
     }
 
     fn pause(ledger: &mut Ledger, day: u64) {
         let election = ElectionName::new(format!("e{day}")).unwrap();
-        ledger.apply(None, on(day), Command::Pause { election });
+        ledger.apply(None, day_start(day), Command::Pause { election });
     }
 
     #[test]
-    fn tokens_go_on_above_those_of_every_cluster_that_the_same_data_became() {
+    fn token_floor_exceeds_every_earlier_recovery_of_the_same_data() {
         let mut backup = Ledger::new(Members::default());
         pause(&mut backup, 20_000);
-        let (mut latest, mut given) = (backup.clone(), backup.revision());
-        // Recovered twice, then all is lost, and the backup is restored, twice as well.
+        let mut latest = backup.clone();
+        let mut highest_issued = backup.revision();
+        // Two recoveries, then a total loss and two restores from the backup.
         for (day, is_restored) in [(20_001, false), (20_002, false), (20_003, true), (20_004, true)]
         {
             let mut ledger = if is_restored { backup.clone() } else { latest };
-            let above = beyond_copies(&ledger, on(day)).unwrap();
-            assert!(above > given, "{above} after {given} on day {day}");
+            let token_floor = token_floor_from_clock(&ledger, day_start(day)).unwrap();
+            assert!(
+                token_floor > highest_issued,
+                "{token_floor} after {highest_issued} on day {day}"
+            );
             let node = Member {
                 name: NodeName::new("n1").unwrap(),
                 address: String::from("a:1"),
@@ -331,13 +345,13 @@ mod tests {
                 zone: None,
                 retiring: false,
             };
-            ledger.begin_anew(NodeId::new(1).unwrap(), node, above, on(day));
+            ledger.force_new_cluster(NodeId::new(1).unwrap(), node, token_floor, day_start(day));
             pause(&mut ledger, day);
-            given = ledger.revision();
+            highest_issued = ledger.revision();
             latest = ledger;
         }
-        assert_eq!(beyond_copies(&backup, on(19_999)), None);
-        assert_eq!(beyond_copies(&latest, on(20_003)), None);
-        assert_eq!(beyond_copies(&backup, on(100_000)), None);
+        assert_eq!(token_floor_from_clock(&backup, day_start(19_999)), None);
+        assert_eq!(token_floor_from_clock(&latest, day_start(20_003)), None);
+        assert_eq!(token_floor_from_clock(&backup, day_start(100_000)), None);
     }
 }

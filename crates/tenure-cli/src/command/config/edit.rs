@@ -1,4 +1,4 @@
-//! `tenure config edit`: a setting in an editor.
+//! `tenure config edit`: edits a setting in the user's editor.
 
 use std::{
     env, fs,
@@ -9,16 +9,16 @@ use std::{
 
 use clap::Args;
 use tenure_command::{
-    ask::Asker,
+    cluster_client::ClusterClient,
     error::{Exit, Failure, Outcome},
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::Output,
     runtime::StopSignals,
 };
 use tenure_core::Revision;
 use tenure_quorum::clock;
 
-use super::{find, name::new_name, records::Precondition, records::put, told};
+use super::{fetch_all, name::parse_new_name, records::Precondition, records::put, report_write};
 
 /// Edit a setting in your editor; refuses to overwrite a concurrent change
 #[derive(Debug, Args)]
@@ -26,28 +26,29 @@ use super::{find, name::new_name, records::Precondition, records::put, told};
     &[
         ("tenure config edit billing/plan", "with $VISUAL, $EDITOR or vi"),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "written, or left as it was"),
         (Exit::Conflict, "the setting changed meanwhile; a file keeps your text"),
     ]),
 ))]
 pub(super) struct EditArgs {
     /// The setting; a new one starts empty
-    #[arg(value_parser = new_name)]
+    #[arg(value_parser = parse_new_name)]
     name: String,
 }
 
-pub(super) async fn run(asker: &Asker, args: &EditArgs, output: Output) -> Outcome {
-    let (name, editor) = (&args.name, editor()?);
-    let (found, _) = find(asker, super::keys(Some(name), None), true).await?;
+pub(super) async fn run(client: &ClusterClient, args: &EditArgs, output: Output) -> Outcome {
+    let name = &args.name;
+    let editor = find_editor()?;
+    let (found, _) = fetch_all(client, super::key_range(Some(name), None), true).await?;
     let record = found.first().map(|entry| &entry.record);
     let old = record.map(|record| record.value.to_vec()).unwrap_or_default();
     let revision = record.map_or(Revision::default(), |record| record.changed);
     let failed =
         |error| Failure::io("cannot edit a copy of it", &error, "free space, or set TMPDIR");
-    // Ctrl-C in the editor is the editor's. It must not cost what was typed there.
+    // Catch ctrl-C: it is meant for the editor and must not discard the user's edits.
     let _stop = StopSignals::listen()?;
-    // A text that was kept may be of a process that had the same number.
+    // Add a timestamp: an earlier process with the same pid may have left a file behind.
     let file = format!("tenure-config-{}-{}", std::process::id(), clock::monotonic_nanos());
     let path = env::temp_dir().join(file);
     let mut options = fs::File::options();
@@ -55,11 +56,11 @@ pub(super) async fn run(asker: &Asker, args: &EditArgs, output: Output) -> Outco
     let mut file = options.open(&path).map_err(failed)?;
     file.write_all(&old).map_err(failed)?;
     drop(file);
-    // The words of the variable are the editor's, as everywhere.
+    // Use a shell, because the variable may contain arguments for the editor.
     let status =
         Command::new("sh").args(["-c", &format!("{editor} \"$1\""), "sh"]).arg(&path).status();
-    let new = typed(&old, fs::read(&path).map_err(failed)?);
-    let keep = |failure: Failure| {
+    let new = strip_editor_artifacts(&old, fs::read(&path).map_err(failed)?);
+    let with_saved_path = |failure: Failure| {
         let next = format!("your text is in {}: {}", path.display(), failure.next);
         Failure { next, ..failure }
     };
@@ -69,40 +70,42 @@ pub(super) async fn run(asker: &Asker, args: &EditArgs, output: Output) -> Outco
     if !status.is_ok_and(|status| status.success()) {
         let next = "set VISUAL or EDITOR to a program that works";
         let failure = Failure::new(Exit::Tool, "nothing was written", "the editor failed", next);
-        return Err(if new == old { failure } else { keep(failure) });
+        return Err(if new == old { failure } else { with_saved_path(failure) });
     }
     if new == old {
-        output.talk(&format!("{name} stays as it is"));
+        output.info(&format!("{name} stays as it is"));
         return Ok(Exit::Yes);
     }
-    let only = Precondition { revision: Some(revision), leads: None };
-    let revision = put(asker, name.as_bytes(), new, &only).await.map_err(keep)?;
+    let precondition = Precondition { revision: Some(revision), leads: None };
+    let revision =
+        put(client, name.as_bytes(), new, &precondition).await.map_err(with_saved_path)?;
     let _ = fs::remove_file(&path);
-    told(output, revision, &format!("{name} is written at revision {revision}"))
+    report_write(output, revision, &format!("{name} is written at revision {revision}"))
 }
 
-/// What was typed, without what only the editor has added: the end of the last line, the line ends
-/// of Windows, a byte-order mark. Nobody sees them, but a program that reads the setting does.
-fn typed(old: &[u8], new: Vec<u8>) -> Vec<u8> {
-    const MARK: &[u8] = b"\xef\xbb\xbf";
-    let mut text = match new.strip_prefix(MARK) {
-        Some(text) if !old.starts_with(MARK) => text.to_vec(),
+/// Removes what the editor added: a final newline, CRLF line endings, a byte-order mark. They are
+/// invisible to the user, but not to a program that reads the setting.
+fn strip_editor_artifacts(old: &[u8], new: Vec<u8>) -> Vec<u8> {
+    const BOM: &[u8] = b"\xef\xbb\xbf";
+    let mut text = match new.strip_prefix(BOM) {
+        Some(text) if !old.starts_with(BOM) => text.to_vec(),
         _ => new,
     };
-    let count = |byte: u8| text.iter().filter(|it| **it == byte).count();
-    let (lines, returns) = (count(b'\n'), count(b'\r'));
-    let of_windows = text.windows(2).filter(|pair| **pair == *b"\r\n").count();
-    if returns == lines && of_windows == lines && !old.contains(&b'\r') {
+    let count = |byte: u8| text.iter().filter(|other| **other == byte).count();
+    let lines = count(b'\n');
+    let returns = count(b'\r');
+    let crlf_count = text.windows(2).filter(|pair| **pair == *b"\r\n").count();
+    if returns == lines && crlf_count == lines && !old.contains(&b'\r') {
         text.retain(|byte| *byte != b'\r');
     }
-    // A new text of several lines is one that ends like a file.
+    // A new multi-line value keeps its final newline.
     if !old.ends_with(b"\n") && (lines == 1 || !old.is_empty()) {
         text.pop_if(|last| *last == b'\n');
     }
     text
 }
 
-fn editor() -> Outcome<String> {
+fn find_editor() -> Outcome<String> {
     if !stdin().is_terminal() {
         return Err(Failure::usage(
             "there is no terminal to edit on",
@@ -119,16 +122,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_editor_adds_is_not_written() {
+    fn editor_artifacts_are_stripped() {
         for (old, new, expected) in [
-            // As vi saves what has no end of a line.
+            // vi adds a final newline.
             ("0.19", "0.19\n", "0.19"),
             ("", "0.19\n", "0.19"),
             ("a\nb", "a\nc\n", "a\nc"),
-            // As Windows does.
+            // Windows editors add a BOM and CRLF.
             ("0.19", "\u{feff}0.20\r\n", "0.20"),
             ("a\nb\n", "\u{feff}a\r\nc\r\n", "a\nc\n"),
-            // What was there, or was meant.
+            // Keep what was already there or is intentional.
             ("a\r\nb\r\n", "a\r\nc\r\n", "a\r\nc\r\n"),
             ("\u{feff}a", "\u{feff}b", "\u{feff}b"),
             ("a\n", "b\n", "b\n"),
@@ -137,7 +140,7 @@ mod tests {
             ("a", "a\rb\n", "a\rb"),
             ("a", "b\n\n", "b\n"),
         ] {
-            let text = typed(old.as_bytes(), new.as_bytes().to_vec());
+            let text = strip_editor_artifacts(old.as_bytes(), new.as_bytes().to_vec());
             assert_eq!(String::from_utf8(text).unwrap(), expected, "{old:?} {new:?}");
         }
     }

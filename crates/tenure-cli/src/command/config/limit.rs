@@ -1,18 +1,18 @@
-//! `tenure config limit`: how much room settings have.
+//! `tenure config limit`: shows or changes the size limits for settings.
 
 use clap::Args;
 use serde_json::json;
 use tenure_command::{
     args,
-    ask::Asker,
+    cluster_client::ClusterClient,
     error::{Exit, Outcome},
-    help::{asking, epilogue},
+    help::{client_exits, epilogue},
     output::{Output, json},
 };
 use tenure_core::ledger::{Command, Outcome as Done, records::Limits};
-use tenure_quorum::wire::AboutRecords;
+use tenure_quorum::wire::RecordsRequest;
 
-use super::records::{ask, odd, refused};
+use super::records::{refusal_failure, send_request, unexpected_response};
 
 /// Print how much room settings have, or change it
 ///
@@ -24,22 +24,22 @@ use super::records::{ask, odd, refused};
         ("tenure config limit", "current use and limits"),
         ("tenure config limit --value 256KiB --together 128MiB", ""),
     ],
-    &asking(&[
+    &client_exits(&[
         (Exit::Yes, "printed, or changed"),
         (Exit::Denied, "more than is possible"),
     ]),
 ))]
 pub(super) struct LimitArgs {
     /// Limit for one value
-    #[arg(long, value_name = "SIZE", value_parser = some_room)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_nonzero_size)]
     value: Option<u64>,
     /// Limit for all settings together, names included
-    #[arg(long, value_name = "SIZE", value_parser = some_room)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_nonzero_size)]
     together: Option<u64>,
 }
 
-/// Other programs take 0 for no limit; here nothing could be written any more.
-fn some_room(text: &str) -> Result<u64, String> {
+/// Rejects 0: other programs treat it as unlimited, but here it would block all writes.
+fn parse_nonzero_size(text: &str) -> Result<u64, String> {
     let size = Some(args::size(text)?).filter(|size| *size > 0);
     size.ok_or_else(|| {
         String::from(
@@ -48,24 +48,24 @@ fn some_room(text: &str) -> Result<u64, String> {
     })
 }
 
-pub(super) async fn run(asker: &Asker, args: &LimitArgs, output: Output) -> Outcome {
-    let present = ask(asker, AboutRecords::Leases).await?;
-    let value = args.value.unwrap_or(present.limits.value);
-    let limits = Limits { value, together: args.together.unwrap_or(present.limits.together) };
-    if limits != present.limits {
-        match asker.command(Command::LimitRecords(limits)).await? {
+pub(super) async fn run(client: &ClusterClient, args: &LimitArgs, output: Output) -> Outcome {
+    let current = send_request(client, RecordsRequest::Leases).await?;
+    let value = args.value.unwrap_or(current.limits.value);
+    let limits = Limits { value, together: args.together.unwrap_or(current.limits.together) };
+    if limits != current.limits {
+        match client.command(Command::LimitRecords(limits)).await? {
             Done::Done => {}
-            Done::NotTransacted(refusal) => return Err(refused(&refusal)),
-            _ => return Err(odd()),
+            Done::NotTransacted(refusal) => return Err(refusal_failure(&refusal)),
+            _ => return Err(unexpected_response()),
         }
     }
     let Limits { value, together } = limits;
     if output.json {
-        let numbers = json!({ "value": value, "together": together, "used": present.bytes });
+        let numbers = json!({ "value": value, "together": together, "used": current.bytes });
         output.data(&json::text(&numbers))?;
         return Ok(Exit::Yes);
     }
     output.data(&format!("a value\t{value} bytes"))?;
-    output.data(&format!("together\t{together} bytes, {} are used", present.bytes))?;
+    output.data(&format!("together\t{together} bytes, {} are used", current.bytes))?;
     Ok(Exit::Yes)
 }

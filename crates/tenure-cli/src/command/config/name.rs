@@ -1,15 +1,15 @@
-//! Names of settings as people type them.
+//! Validates setting names from the command line.
 
 use tenure_command::output::plain::is_hidden;
 
-/// The name of a setting that is to be written. One that exists may have any.
-pub(super) fn new_name(text: &str) -> Result<String, String> {
+/// Validates the name of a setting to be written. Existing settings may have any name.
+pub(super) fn parse_new_name(text: &str) -> Result<String, String> {
     if text.is_empty() {
         return Err(String::from("the name is empty; perhaps a variable is not set"));
     }
     if text.contains(is_hidden) {
         return Err(format!(
-            "{text:?} holds an invisible character, such as a Windows line end: remove it"
+            "{text:?} contains an invisible character, such as a Windows line end: remove it"
         ));
     }
     Ok(text.to_owned())
@@ -19,15 +19,15 @@ pub(super) fn new_name(text: &str) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    /// Settings of these names were written, and not found again.
+    /// Regression: settings with these names were written and then could not be found.
     #[test]
-    fn what_is_not_seen_is_in_no_new_name() {
+    fn new_names_reject_invisible_characters() {
         for name in ["", "rate\r", "\u{feff}rate", "a\nb", "\u{200b}"] {
-            assert!(new_name(name).is_err(), "{name:?}");
+            assert!(parse_new_name(name).is_err(), "{name:?}");
         }
-        assert!(new_name("rate\r").unwrap_err().contains(r#""rate\r""#));
+        assert!(parse_new_name("rate\r").unwrap_err().contains(r#""rate\r""#));
         for name in ["it's/größe", "env=test", "a b", "/service/x"] {
-            assert_eq!(new_name(name).as_deref(), Ok(name));
+            assert_eq!(parse_new_name(name).as_deref(), Ok(name));
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Asking a cluster about its records, and writing them under conditions.
+//! Reads records from a cluster and writes them conditionally.
 
 use tenure_command::{
-    ask::{Asker, unexpected},
+    cluster_client::{ClusterClient, unexpected},
     error::{Exit, Failure, Outcome},
 };
 use tenure_core::{
@@ -9,89 +9,96 @@ use tenure_core::{
     ledger::{
         Command, Outcome as Done,
         records::{
-            Blob, Bound, Condition, Keys, KeysEnd, Limits, Operation, Property, Put, RecordRefusal,
-            Relation, StepDone, Transaction,
+            Blob, Condition, KeyRange, Limits, Operation, OperationResult, Property, Put, RangeEnd,
+            RecordRefusal, Relation, SessionBinding, Transaction,
         },
     },
 };
-use tenure_quorum::wire::{AboutRecords, Question, RecordsReply, Reply};
+use tenure_quorum::wire::{ClientRequest, RecordsReply, RecordsRequest, Reply};
 
-/// What must hold for a write.
+/// Preconditions for a write.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Precondition {
-    /// The record was last written then; never, if 0.
+    /// The revision of the record's last write; 0 if it must not exist.
     pub(super) revision: Option<Revision>,
-    /// This tenure lasts.
+    /// The tenure that must still be current.
     pub(super) leads: Option<(ElectionName, Token)>,
 }
 
-/// All records that people and programs write.
-pub(super) fn all() -> Keys {
-    Keys { first: Blob::from(&[1][..]), end: KeysEnd::Open }
+/// All keys except the reserved ones.
+pub(super) fn all_user_keys() -> KeyRange {
+    KeyRange { first: Blob::from(&[1][..]), end: RangeEnd::Open }
 }
 
-pub(super) async fn ask(asker: &Asker, about: AboutRecords) -> Outcome<RecordsReply> {
-    match asker.ask(Question::Records(about)).await? {
+pub(super) async fn send_request(
+    client: &ClusterClient,
+    request: RecordsRequest,
+) -> Outcome<RecordsReply> {
+    match client.request(ClientRequest::Records(request)).await? {
         Reply::Records(reply) => Ok(*reply),
         other => Err(unexpected(&other)),
     }
 }
 
-/// Writes one record; gives the revision.
+/// Writes one record and returns the revision.
 pub(super) async fn put(
-    asker: &Asker,
+    client: &ClusterClient,
     key: &[u8],
     value: Vec<u8>,
-    only: &Precondition,
+    precondition: &Precondition,
 ) -> Outcome<Revision> {
-    let keys = Keys::one(key);
-    let (key, value) = (Blob::from(key), Some(value.into()));
-    let put = Put { key, value, session: Bound::Nothing, tell: false };
-    let (revision, _) = transact(asker, keys, Operation::Put(put), only).await?;
+    let keys = KeyRange::one(key);
+    let key = Blob::from(key);
+    let value = Some(value.into());
+    let put = Put { key, value, session: SessionBinding::Nothing, tell: false };
+    let (revision, _) = transact(client, keys, Operation::Put(put), precondition).await?;
     Ok(revision)
 }
 
-/// Removes records; gives the revision, and how many there were.
+/// Deletes records. Returns the revision and the number deleted.
 pub(super) async fn delete(
-    asker: &Asker,
-    keys: Keys,
-    only: &Precondition,
+    client: &ClusterClient,
+    keys: KeyRange,
+    precondition: &Precondition,
 ) -> Outcome<(Revision, u64)> {
     let delete = Operation::Delete { keys: keys.clone(), tell: false };
-    match transact(asker, keys, delete, only).await? {
-        (revision, StepDone::Deleted { count, .. }) => Ok((revision, count)),
-        _ => Err(odd()),
+    match transact(client, keys, delete, precondition).await? {
+        (revision, OperationResult::Deleted { count, .. }) => Ok((revision, count)),
+        _ => Err(unexpected_response()),
     }
 }
 
 async fn transact(
-    asker: &Asker,
-    keys: Keys,
+    client: &ClusterClient,
+    keys: KeyRange,
     operation: Operation,
-    only: &Precondition,
-) -> Outcome<(Revision, StepDone)> {
+    precondition: &Precondition,
+) -> Outcome<(Revision, OperationResult)> {
     let mut conditions = Vec::new();
-    if let Some((election, token)) = only.leads.clone() {
+    if let Some((election, token)) = precondition.leads.clone() {
         conditions.push(Condition::Leads { election, token });
     }
-    if let Some(revision) = only.revision {
-        let (with, is) = (Property::Changed(revision), Relation::Equal);
+    if let Some(revision) = precondition.revision {
+        let with = Property::Changed(revision);
+        let is = Relation::Equal;
         conditions.push(Condition::Record { keys, with, is });
     }
     let transaction = Transaction { conditions, then: vec![operation], otherwise: Vec::new() };
-    match asker.command(Command::Transact(transaction)).await? {
-        Done::Transacted(it) => match it.done {
-            Some(done) if !done.held => Err(overtaken(only)),
-            Some(mut done) => done.steps.pop().map(|step| (it.revision, step)).ok_or_else(odd),
-            None => Err(odd()),
+    match client.command(Command::Transact(transaction)).await? {
+        Done::Transacted(result) => match result.done {
+            Some(done) if !done.held => Err(precondition_failed(precondition)),
+            Some(mut done) => {
+                done.steps.pop().map(|step| (result.revision, step)).ok_or_else(unexpected_response)
+            }
+            None => Err(unexpected_response()),
         },
-        Done::NotTransacted(refusal) => Err(refused(&refusal)),
-        _ => Err(odd()),
+        Done::NotTransacted(refusal) => Err(refusal_failure(&refusal)),
+        _ => Err(unexpected_response()),
     }
 }
 
-fn overtaken(only: &Precondition) -> Failure {
-    let why = match (&only.leads, only.revision) {
+fn precondition_failed(precondition: &Precondition) -> Failure {
+    let why = match (&precondition.leads, precondition.revision) {
         (Some((election, token)), None) => {
             format!("token {token} does not lead {election} (any more)")
         }
@@ -101,15 +108,14 @@ fn overtaken(only: &Precondition) -> Failure {
         (None, Some(revision)) => format!("it was not last written at revision {revision}"),
         _ => String::from("another candidate leads, or another writer was faster"),
     };
-    let next =
-        "look again: tenure config get NAME --json, tenure leader ELECTION; then decide anew";
+    let next = "check the current state: tenure config get NAME --json, tenure leader ELECTION; then retry if needed";
     Failure::new(Exit::Conflict, "nothing was written", why, next)
 }
 
-pub(super) fn refused(refusal: &RecordRefusal) -> Failure {
+pub(super) fn refusal_failure(refusal: &RecordRefusal) -> Failure {
     let (exit, next) = match refusal {
         RecordRefusal::TooLong { what, length, .. }
-            if what == "the value" && *length <= Limits::HIGHEST.value =>
+            if what == "the value" && *length <= Limits::MAX.value =>
         {
             let next = "tenure config limit --value SIZE allows longer ones; better store large data elsewhere, and its address here";
             (Exit::Denied, next)
@@ -122,13 +128,13 @@ pub(super) fn refused(refusal: &RecordRefusal) -> Failure {
         RecordRefusal::Overtaken => {
             (Exit::Unavailable, "check whether the write happened, then try again")
         }
-        _ => (Exit::Conflict, "look again, then decide anew"),
+        _ => (Exit::Conflict, "check the current state, then retry if needed"),
     };
     Failure::new(exit, "nothing was written", refusal, next)
 }
 
-/// What no node of this version answers.
-pub(super) fn odd() -> Failure {
+/// The error for a response that a node of this version never sends.
+pub(super) fn unexpected_response() -> Failure {
     Failure::new(
         Exit::Tool,
         "the node gave an answer that does not fit the question",

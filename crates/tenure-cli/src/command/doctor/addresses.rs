@@ -1,5 +1,5 @@
-//! Whether a node answers at each address of a URL. One is enough to start, so after machines were replaced
-//! nobody would notice before the last one goes.
+//! Checks that a node responds at every address of a URL. One is enough to connect, so stale
+//! addresses would go unnoticed until the last good one fails.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use tenure_quorum::{
 };
 use tokio::{task::JoinSet, time::timeout};
 
-use super::Check;
+use super::Diagnostic;
 
-/// A node that is there has answered by then.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// A live node responds within this time.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// None unless the URL names a quorum by several addresses.
-pub(super) async fn check(url: &str, global: &Global) -> Option<Check> {
+/// Returns `None` unless the URL names a quorum with several addresses.
+pub(super) async fn check(url: &str, global: &Global) -> Option<Diagnostic> {
     let Address { endpoints, certificates, cluster } = Address::parse(url).ok()?;
     if endpoints.len() < 2 {
         return None;
@@ -26,21 +26,23 @@ pub(super) async fn check(url: &str, global: &Global) -> Option<Check> {
     let files = certificates.or_else(|| global.certificates());
     let credentials = files.map(Credentials::load).transpose().ok()?;
     let options = ClientOptions { cluster, credentials, ..ClientOptions::default() };
-    let mut asking = JoinSet::new();
+    let mut probes = JoinSet::new();
     for endpoint in endpoints.iter().cloned() {
         let options = options.clone();
-        asking.spawn(async move { (ask(endpoint.clone(), options).await, endpoint) });
+        probes.spawn(async move { (probe(endpoint.clone(), options).await, endpoint) });
     }
-    let answers = asking.join_all().await;
-    let silent = answers.iter().filter(|(view, _)| view.is_none());
-    let mut silent: Vec<_> = silent.map(|(_, endpoint)| endpoint.to_string()).collect();
-    silent.sort();
-    let (name, all) = ("addresses", endpoints.len());
-    if silent.is_empty() {
-        return Some(Check::good(name, format!("a node answers at each of the {all}")));
+    let responses = probes.join_all().await;
+    let unreachable = responses.iter().filter(|(view, _)| view.is_none());
+    let mut unreachable: Vec<_> = unreachable.map(|(_, endpoint)| endpoint.to_string()).collect();
+    unreachable.sort();
+    let name = "addresses";
+    let total = endpoints.len();
+    if unreachable.is_empty() {
+        return Some(Diagnostic::ok(name, format!("a node answers at each of the {total}")));
     }
-    let found = format!("no node answers at {} of {all}: {}", silent.len(), silent.join(", "));
-    let view = answers.iter().find_map(|(view, _)| view.as_ref());
+    let found =
+        format!("no node answers at {} of {total}: {}", unreachable.len(), unreachable.join(", "));
+    let view = responses.iter().find_map(|(view, _)| view.as_ref());
     let members = view.iter().flat_map(|view| &view.members);
     let voters = members.filter(|member| member.role == Role::Voter);
     let voters: Vec<_> = voters.map(|member| member.address.as_str()).collect();
@@ -49,10 +51,11 @@ pub(super) async fn check(url: &str, global: &Global) -> Option<Check> {
          addresses of the voters into the URL: {}",
         voters.join(",")
     );
-    Some(Check::unless(true, name, found, advice))
+    Some(Diagnostic::warn_if(true, name, found, advice))
 }
 
-async fn ask(endpoint: Endpoint, options: ClientOptions) -> Option<ClusterView> {
-    let asked = async { Client::connect(vec![endpoint], options).await.ok()?.cluster().await.ok() };
-    timeout(PATIENCE, asked).await.ok()?
+async fn probe(endpoint: Endpoint, options: ClientOptions) -> Option<ClusterView> {
+    let request =
+        async { Client::connect(vec![endpoint], options).await.ok()?.cluster().await.ok() };
+    timeout(PROBE_TIMEOUT, request).await.ok()?
 }

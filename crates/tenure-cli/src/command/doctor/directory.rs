@@ -1,4 +1,4 @@
-//! Whether this user can contend in a directory, found out without changing anything there.
+//! Checks, without modifying it, whether this user can hold elections in a directory.
 
 use std::{
     fs::{self, File},
@@ -12,43 +12,43 @@ use rustix::{
     io::Errno,
     process::geteuid,
 };
-use tenure_command::place::files::{directory_of, is_remote};
+use tenure_command::targets::files::{directory_of, is_remote};
 
-use super::Check;
+use super::Diagnostic;
 
-/// About as long as the record of an election.
-const RECORD: usize = 4096;
+/// The approximate size of an election record, in bytes.
+const RECORD_SIZE: usize = 4096;
 
-/// What is to be said about the directory of a `file://` URL.
-pub(super) fn check(url: &str) -> Option<Check> {
+/// Checks the directory of a `file://` URL.
+pub(super) fn check(url: &str) -> Option<Diagnostic> {
     let path = directory_of(url)?;
-    let wrong = obstacle(&path);
-    let found = match &wrong {
+    let problem = find_problem(&path);
+    let found = match &problem {
         None => format!("{} is local, and this user may contend there", path.display()),
         Some((found, _)) => found.clone(),
     };
-    let advice = wrong.map(|(_, advice)| advice);
-    Some(Check { name: "directory", found, advice })
+    let advice = problem.map(|(_, advice)| advice);
+    Some(Diagnostic { name: "directory", found, advice })
 }
 
-/// Why a record of an election would not be kept: a full disk, a quota, one that fails. The file
-/// that is tried with has no name, so nobody sees it, and it is gone when this returns.
-fn cannot_keep(directory: &Path) -> Option<io::Error> {
+/// Returns the error that writing a record would hit: a full disk, a quota or an I/O error. Uses
+/// `O_TMPFILE`, so the test file is invisible and is removed on return.
+fn test_write(directory: &Path) -> Option<io::Error> {
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let file = match open(directory, flags, Mode::RUSR | Mode::WUSR) {
         Ok(file) => File::from(file),
-        // A disk may have room for bytes, and none for one more file.
+        // A disk may have free blocks but no free inodes.
         Err(error @ (Errno::NOSPC | Errno::DQUOT | Errno::ROFS | Errno::IO)) => {
             return Some(error.into());
         }
-        // Where there are no such files, the rest of the sheet must do.
+        // Skip this test if `O_TMPFILE` is not supported.
         Err(_) => return None,
     };
-    (&file).write_all(&[7; RECORD]).and_then(|()| file.sync_all()).err()
+    (&file).write_all(&[7; RECORD_SIZE]).and_then(|()| file.sync_all()).err()
 }
 
-/// What is in the way, and what to do about it.
-fn obstacle(directory: &Path) -> Option<(String, String)> {
+/// Returns the first problem and the advice for it.
+fn find_problem(directory: &Path) -> Option<(String, String)> {
     let shown = directory.display();
     if is_remote(directory) {
         let advice = "two hosts may both lead: name a directory on a disk of this machine, or \
@@ -60,19 +60,19 @@ fn obstacle(directory: &Path) -> Option<(String, String)> {
         let found = format!("user {user} may not write to {shown}");
         return Some((found, String::from("let its owner allow that, or name another directory")));
     }
-    if let Some(full) = cannot_keep(directory) {
+    if let Some(error) = test_write(directory) {
         let advice = "tenure cannot record a token there, so it elects no leader: free some space, or \
                       name another directory";
-        return Some((format!("nothing can be written to {shown}: {full}"), advice.to_owned()));
+        return Some((format!("nothing can be written to {shown}: {error}"), advice.to_owned()));
     }
-    let about = fs::metadata(directory).ok()?;
-    let sticky = about.mode() & 0o1000 != 0 && user != 0 && about.uid() != user;
+    let metadata = fs::metadata(directory).ok()?;
+    let sticky = metadata.mode() & 0o1000 != 0 && user != 0 && metadata.uid() != user;
     fs::read_dir(directory).ok()?.flatten().find_map(|entry| {
         let path = entry.path();
-        let kind = path.extension()?.to_str()?;
+        let extension = path.extension()?.to_str()?;
         let owner = entry.metadata().ok()?.uid();
         let shown = path.display();
-        match kind {
+        match extension {
             "lock" if access(&path, Access::READ_OK | Access::WRITE_OK).is_err() => Some((
                 format!("user {user} may not write to {shown}, which belongs to user {owner}"),
                 format!("other users cannot contend for it: chmod a+rw {shown}"),

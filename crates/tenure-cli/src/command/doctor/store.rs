@@ -1,4 +1,4 @@
-//! What a store promises, as it is configured, and what that means for a lease of this length.
+//! Reports a store's guarantees as configured, and the resulting timing for a given TTL.
 
 use std::time::{Duration, Instant};
 
@@ -18,87 +18,96 @@ use tenure_core::{
     timing::{Drift, Ttl, holder_deadline},
 };
 
-use super::{Check, addresses, directory, is_risky};
+use super::{Diagnostic, addresses, directory, is_risky};
 
-/// Questions whose answers are timed.
-const QUESTIONS: usize = 9;
+/// Number of timed requests.
+const LATENCY_SAMPLES: usize = 9;
 
-/// What was found.
-pub(super) struct Sheet {
+/// The results for a store.
+pub(super) struct StoreReport {
     capabilities: Capabilities,
     ttl: Duration,
-    renewed_every: Duration,
-    given_up_after: Duration,
-    next_leads_after: Duration,
-    answers_in: Duration,
-    pub(super) checks: Vec<Check>,
+    renew_interval: Duration,
+    holder_timeout: Duration,
+    worst_failover: Duration,
+    median_latency: Duration,
+    pub(super) checks: Vec<Diagnostic>,
 }
 
-/// Connects and asks.
-pub(super) async fn sheet(url: &str, election: &str, ttl: Ttl, global: &Global) -> Outcome<Sheet> {
-    // PostgreSQL tells only a candidate which rights it lacks.
-    let only_looks = !url.starts_with("postgres");
-    let elector = store::elector(global).ttl(ttl.get()).only_looks(only_looks);
+/// Connects to the store and measures it.
+pub(super) async fn probe(
+    url: &str,
+    election: &str,
+    ttl: Ttl,
+    global: &Global,
+) -> Outcome<StoreReport> {
+    // PostgreSQL reports missing privileges only to a candidate.
+    let read_only = !url.starts_with("postgres");
+    let elector = store::elector(global).ttl(ttl.get()).only_looks(read_only);
     let elector = elector.connect(url).await.map_err(|error| store::failed(&error))?;
-    let mut answered = Vec::new();
-    for _ in 0..QUESTIONS {
-        let begun = Instant::now();
+    let mut latencies = Vec::new();
+    for _ in 0..LATENCY_SAMPLES {
+        let start = Instant::now();
         let seen = elector.election(election).leader().await;
         let seen = seen.map_err(|error| store::failed(&error))?;
         if seen.view == View::Unknown {
-            let mut failure = store::unknown_to_it(seen.reason);
+            let mut failure = store::leader_unknown(seen.reason);
             if store::is_kubernetes(&url.into()) {
                 failure.next += "; if your Role allows single Leases, name one with --election";
             }
             return Err(failure);
         }
-        answered.push(begun.elapsed());
+        latencies.push(start.elapsed());
     }
     elector.close();
-    answered.sort_unstable();
-    let (usual, worst) = (answered[QUESTIONS / 2], answered[QUESTIONS - 1]);
-    let mut sheet = Sheet::of(elector.capabilities(), ttl, usual, worst);
-    sheet.checks.extend(directory::check(url));
-    sheet.checks.extend(addresses::check(url, global).await);
-    Ok(sheet)
+    latencies.sort_unstable();
+    let median = latencies[LATENCY_SAMPLES / 2];
+    let worst = latencies[LATENCY_SAMPLES - 1];
+    let mut report = StoreReport::new(elector.capabilities(), ttl, median, worst);
+    report.checks.extend(directory::check(url));
+    report.checks.extend(addresses::check(url, global).await);
+    Ok(report)
 }
 
-impl Sheet {
-    fn of(capabilities: Capabilities, asked: Ttl, answers_in: Duration, worst: Duration) -> Self {
-        // The elector has connected with this ttl, so the store can keep it.
-        let ttl = capabilities.lease(asked).unwrap_or(asked);
-        let drift = match capabilities.pads_leases {
-            true => Drift::default(),
-            false => Drift::default().of_both_sides(),
+impl StoreReport {
+    fn new(
+        capabilities: Capabilities,
+        requested: Ttl,
+        median_latency: Duration,
+        worst: Duration,
+    ) -> Self {
+        // The elector connected with this TTL, so the store supports it.
+        let ttl = capabilities.lease(requested).unwrap_or(requested);
+        let drift = if capabilities.pads_leases {
+            Drift::default()
+        } else {
+            Drift::default().of_both_sides()
         };
         let sent = Moment::default();
         let deadline = holder_deadline(sent, ttl, drift);
-        let checks = checks(&capabilities, ttl, answers_in, worst);
+        let checks = checks(&capabilities, ttl, median_latency, worst);
         Self {
             ttl: ttl.get(),
-            renewed_every: ttl.renew_interval(),
-            given_up_after: deadline.since(sent),
-            next_leads_after: capabilities.worst_failover(ttl),
-            answers_in,
+            renew_interval: ttl.renew_interval(),
+            holder_timeout: deadline.since(sent),
+            worst_failover: capabilities.worst_failover(ttl),
+            median_latency,
             checks,
             capabilities,
         }
     }
 
-    pub(super) fn human(&self, paint: Paint) -> String {
+    pub(super) fn to_text(&self, paint: Paint) -> String {
         let capabilities = &self.capabilities;
         let yes = |yes: bool| String::from(if yes { "yes" } else { "no" });
         let mut lines = vec![paint.strong(&capabilities.store)];
-        lines.extend(self.checks.iter().map(|check| check.human(paint)));
+        lines.extend(self.checks.iter().map(|check| check.to_text(paint)));
         let mut line =
-            |what: &str, found: String| lines.push(format!("        {what:<25}  {found}"));
+            |label: &str, found: String| lines.push(format!("        {label:<25}  {found}"));
         line("lease", span(self.ttl));
-        line("renewed every", span(self.renewed_every));
-        line("holder gives up after", format!("{}, without an answer", span(self.given_up_after)));
-        line(
-            "the next one leads within",
-            format!("{} of a lost host", span(self.next_leads_after)),
-        );
+        line("renewed every", span(self.renew_interval));
+        line("holder gives up after", format!("{}, without an answer", span(self.holder_timeout)));
+        line("the next one leads within", format!("{} of a lost host", span(self.worst_failover)));
         line("shortest lease", span(capabilities.shortest_ttl));
         line("leases end by", capabilities.expired_by.clone());
         line("order of arrival", yes(capabilities.queue));
@@ -106,7 +115,7 @@ impl Sheet {
         lines.join("\n")
     }
 
-    pub(super) fn machine(&self) -> serde_json::Value {
+    pub(super) fn to_json(&self) -> serde_json::Value {
         let capabilities = &self.capabilities;
         let guarantees: serde_json::Map<_, _> = guarantees(capabilities)
             .into_iter()
@@ -119,14 +128,14 @@ impl Sheet {
                 (name.to_owned(), json!({ "holds": holds, "condition": condition }))
             })
             .collect();
-        let checks: Vec<_> = self.checks.iter().map(Check::machine).collect();
+        let checks: Vec<_> = self.checks.iter().map(Diagnostic::to_json).collect();
         json!({
             "store": capabilities.store,
             "ttl_ms": millis(self.ttl),
-            "renewed_every_ms": millis(self.renewed_every),
-            "holder_gives_up_after_ms": millis(self.given_up_after),
-            "worst_failover_ms": millis(self.next_leads_after),
-            "answers_in_us": u64::try_from(self.answers_in.as_micros()).unwrap_or(u64::MAX),
+            "renewed_every_ms": millis(self.renew_interval),
+            "holder_gives_up_after_ms": millis(self.holder_timeout),
+            "worst_failover_ms": millis(self.worst_failover),
+            "answers_in_us": u64::try_from(self.median_latency.as_micros()).unwrap_or(u64::MAX),
             "shortest_ttl_ms": millis(capabilities.shortest_ttl),
             "leases_ended_by": capabilities.expired_by,
             "queue": capabilities.queue,
@@ -137,7 +146,7 @@ impl Sheet {
     }
 }
 
-/// The promises, by the names under which a URL can require them.
+/// The guarantees, under the names by which a URL can require them.
 fn guarantees(capabilities: &Capabilities) -> [(&'static str, &Guarantee); 3] {
     let Capabilities { one_holder, monotonic_token, pushed, .. } = capabilities;
     [("one-holder", one_holder), ("monotonic-token", monotonic_token), ("push", pushed)]
@@ -146,31 +155,31 @@ fn guarantees(capabilities: &Capabilities) -> [(&'static str, &Guarantee); 3] {
 fn checks(
     capabilities: &Capabilities,
     ttl: Ttl,
-    answers_in: Duration,
+    median_latency: Duration,
     worst: Duration,
-) -> Vec<Check> {
-    let found = format!("an answer takes {}, at worst {}", span(answers_in), span(worst));
+) -> Vec<Diagnostic> {
+    let found = format!("an answer takes {}, at worst {}", span(median_latency), span(worst));
     let advice = format!(
         "a renewal may take a twentieth of a lease of {ttl} without putting it at risk: give a \
          longer --ttl, or a store that is nearer"
     );
-    let mut checks = vec![Check::unless(is_risky(worst, ttl), "answers", found, advice)];
+    let mut checks = vec![Diagnostic::warn_if(is_risky(worst, ttl), "answers", found, advice)];
     checks.extend(guarantees(capabilities).map(|(name, guarantee)| {
-        let what = match name {
+        let label = match name {
             "one-holder" => "never two leaders at once",
             "monotonic-token" => "tokens only go up",
             _ => "the store reports changes at once",
         };
         match guarantee {
-            Guarantee::Yes => Check::good(name, format!("yes: {what}")),
-            Guarantee::If(condition) => Check::unless(
-                // A directory has a check of its own; the rest is up to its owner.
+            Guarantee::Yes => Diagnostic::ok(name, format!("yes: {label}")),
+            Guarantee::If(condition) => Diagnostic::warn_if(
+                // A directory has its own check; the remaining conditions are up to its owner.
                 capabilities.store != "file",
                 name,
-                format!("{what}, as long as {condition}"),
+                format!("{label}, as long as {condition}"),
                 "if you cannot rely on that, let the resource check the token: tenure fence --help",
             ),
-            Guarantee::No(reason) => Check::unless(
+            Guarantee::No(reason) => Diagnostic::warn_if(
                 name != "push",
                 name,
                 format!("no: {reason}"),
@@ -188,17 +197,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_sheet_is_for_the_lease_that_the_store_keeps() {
+    async fn report_uses_the_ttl_that_the_store_grants() {
         let elector = Elector::connect("mem://doctor").await.unwrap();
         let ttl = Ttl::new(Duration::from_secs(2)).unwrap();
-        let (usual, slow) = (Duration::from_micros(5), Duration::from_millis(300));
-        let sheet = Sheet::of(elector.capabilities(), ttl, usual, slow);
-        assert!(sheet.given_up_after < sheet.ttl && sheet.ttl <= sheet.next_leads_after);
-        let (human, machine) = (sheet.human(Paint::default()), sheet.machine());
-        assert!(human.contains("leads within") && human.contains("one-holder"), "{human}");
-        assert_eq!(machine["ttl_ms"], 2000);
-        assert_eq!(machine["renewed_every_ms"], 500);
-        assert!(machine["guarantees"]["one-holder"]["holds"].is_string(), "{machine}");
-        assert_eq!(machine["checks"][0]["good"], false, "a slow answer: {machine}");
+        let median = Duration::from_micros(5);
+        let slow = Duration::from_millis(300);
+        let report = StoreReport::new(elector.capabilities(), ttl, median, slow);
+        assert!(report.holder_timeout < report.ttl && report.ttl <= report.worst_failover);
+        let text = report.to_text(Paint::default());
+        let value = report.to_json();
+        assert!(text.contains("leads within") && text.contains("one-holder"), "{text}");
+        assert_eq!(value["ttl_ms"], 2000);
+        assert_eq!(value["renewed_every_ms"], 500);
+        assert!(value["guarantees"]["one-holder"]["holds"].is_string(), "{value}");
+        assert_eq!(value["checks"][0]["good"], false, "a slow answer: {value}");
     }
 }

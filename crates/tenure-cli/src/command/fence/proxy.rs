@@ -1,4 +1,4 @@
-//! `tenure fence proxy`: the guard of a resource that speaks HTTP.
+//! `tenure fence proxy`: a fence in front of an HTTP server.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -12,7 +12,7 @@ use tenure_command::{
     output::Output,
 };
 
-use crate::proxy::{self, Limits, Route, Rules, Settings, Upstream};
+use crate::proxy::{self, Limits, ProxyConfig, Route, RoutingRules, Upstream};
 
 /// Guard an HTTP server: forward only requests with the newest token
 ///
@@ -36,7 +36,7 @@ use crate::proxy::{self, Limits, Route, Rules, Settings, Upstream};
         ),
     ],
     &[
-        (Exit::Yes, "asked to end"),
+        (Exit::Yes, "stopped by a signal"),
         (Exit::Usage, "the command line makes no sense"),
         (Exit::Unavailable, "--follow: --url does not answer"),
         (Exit::Conflict, "the port or the marks are in use"),
@@ -49,7 +49,7 @@ pub(crate) struct ProxyArgs {
     #[arg(long, value_name = "URL", value_parser = Upstream::parse)]
     upstream: Upstream,
     /// Where to listen
-    #[arg(long, value_name = "HOST:PORT", value_parser = args::address_of, default_value = "127.0.0.1:7480")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = args::host_port, default_value = "127.0.0.1:7480")]
     listen: String,
     /// The election whose leader may write to paths that start with PREFIX. Repeatable; the longest
     /// prefix wins
@@ -61,10 +61,10 @@ pub(crate) struct ProxyArgs {
     )]
     elections: Vec<Route>,
     /// The header with the token
-    #[arg(long, value_name = "NAME", value_parser = header, default_value = "Tenure-Token")]
+    #[arg(long, value_name = "NAME", value_parser = parse_header, default_value = "Tenure-Token")]
     token_header: HeaderName,
     /// Methods that pass without a token, like GET,HEAD
-    #[arg(long, value_name = "METHODS", value_delimiter = ',', value_parser = method)]
+    #[arg(long, value_name = "METHODS", value_delimiter = ',', value_parser = parse_method)]
     open: Vec<Method>,
     /// Follow the election at --url, and shut a former leader out as soon as its successor is
     /// elected, not only at the successor's first request
@@ -78,7 +78,7 @@ pub(crate) struct ProxyArgs {
     #[arg(long, value_name = "DUR", value_parser = args::duration, default_value = "5s")]
     drain: Duration,
     /// Longest silence of the upstream, or of a client in the middle of a request
-    #[arg(long, value_name = "DUR", value_parser = args::some_time, default_value = "30s")]
+    #[arg(long, value_name = "DUR", value_parser = args::positive_duration, default_value = "30s")]
     patience: Duration,
     /// Size limit for a request's body, which the proxy streams and does not keep
     #[arg(long, value_name = "SIZE", value_parser = args::size, default_value = "1GiB")]
@@ -87,7 +87,7 @@ pub(crate) struct ProxyArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), default_value_t = 256)]
     connections: u16,
     /// Answer /livez, /readyz and /metrics here
-    #[arg(long, value_name = "HOST:PORT", value_parser = args::address_of)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = args::host_port)]
     status: Option<String>,
     /// Allow an address that other machines can reach. Any of them can then shut the leader out
     /// with a high token
@@ -108,43 +108,44 @@ pub(crate) fn run(args: ProxyArgs, global: &Global, output: Output) -> Outcome {
             ));
         }
     }
-    for (at, guarded) in args.elections.iter().enumerate() {
-        let before = &args.elections[..at];
-        let twice =
-            |other: &&Route| other.election == guarded.election || other.prefix == guarded.prefix;
-        if let Some(other) = before.iter().find(twice) {
+    for (index, route) in args.elections.iter().enumerate() {
+        let earlier = &args.elections[..index];
+        let conflicts =
+            |other: &&Route| other.election == route.election || other.prefix == route.prefix;
+        if let Some(other) = earlier.iter().find(conflicts) {
             return Err(Failure::usage(
                 format!(
                     "{}={} and {}={} get in each other's way",
-                    other.prefix, other.election, guarded.prefix, guarded.election
+                    other.prefix, other.election, route.prefix, route.election
                 ),
                 "a prefix belongs to one election, and an election guards one prefix",
                 "give one of them, or run a second proxy",
             ));
         }
     }
-    let (header, open) = (args.token_header, args.open);
-    let settings = Settings {
+    let header = args.token_header;
+    let open = args.open;
+    let settings = ProxyConfig {
         upstream: args.upstream,
         listen: args.listen,
         status: args.status,
-        rules: Rules { guarded: args.elections, header, open },
+        rules: RoutingRules { routes: args.elections, header, open_methods: open },
         state: args.state,
         follow: args.follow,
         limits: Limits {
-            drain: args.drain,
-            patience: args.patience,
-            body: args.max_body,
-            connections: usize::from(args.connections),
+            drain_timeout: args.drain,
+            idle_timeout: args.patience,
+            max_body_len: args.max_body,
+            max_connections: usize::from(args.connections),
         },
     };
     tenure_command::runtime::block_on(proxy::run(settings, global, output))
 }
 
-fn header(text: &str) -> Result<HeaderName, String> {
-    let about_the_message = ["host", "content-length", "connection", "transfer-encoding", "expect"];
+fn parse_header(text: &str) -> Result<HeaderName, String> {
+    let reserved = ["host", "content-length", "connection", "transfer-encoding", "expect"];
     match text.parse::<HeaderName>() {
-        Ok(name) if about_the_message.contains(&name.as_str()) => {
+        Ok(name) if reserved.contains(&name.as_str()) => {
             Err(format!("{text:?} has another meaning already"))
         }
         Ok(name) => Ok(name),
@@ -152,11 +153,12 @@ fn header(text: &str) -> Result<HeaderName, String> {
     }
 }
 
-fn method(text: &str) -> Result<Method, String> {
-    let known = ["GET", "HEAD", "OPTIONS", "TRACE", "PROPFIND", "REPORT", "SEARCH"];
-    match known.contains(&text) {
-        true => text.parse().map_err(|_| format!("{text:?} is not a method")),
-        false => Err(format!("{text:?} is not one of {}, which change nothing", known.join(", "))),
+fn parse_method(text: &str) -> Result<Method, String> {
+    let safe_methods = ["GET", "HEAD", "OPTIONS", "TRACE", "PROPFIND", "REPORT", "SEARCH"];
+    if safe_methods.contains(&text) {
+        text.parse().map_err(|_| format!("{text:?} is not a method"))
+    } else {
+        Err(format!("{text:?} is not one of {}, which change nothing", safe_methods.join(", ")))
     }
 }
 
@@ -165,8 +167,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_methods_that_change_nothing_are_opened() {
-        assert!(method("GET").is_ok() && method("PUT").is_err() && method("get").is_err());
-        assert!(header("X-My-Token").is_ok() && header("Host").is_err() && header("a b").is_err());
+    fn only_safe_methods_and_unreserved_headers_are_accepted() {
+        assert!(
+            parse_method("GET").is_ok()
+                && parse_method("PUT").is_err()
+                && parse_method("get").is_err()
+        );
+        assert!(
+            parse_header("X-My-Token").is_ok()
+                && parse_header("Host").is_err()
+                && parse_header("a b").is_err()
+        );
     }
 }

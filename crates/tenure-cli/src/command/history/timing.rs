@@ -1,11 +1,11 @@
-//! `tenure history --timing`: where the time between two leaders went, as each node saw it.
+//! `tenure history --timing`: a breakdown of each failover, as seen by each node.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Value, json};
 use tenure_command::{
-    ask,
     cluster::Cluster,
+    cluster_client,
     error::{Exit, Outcome},
     global::Global,
     output::{
@@ -15,25 +15,25 @@ use tenure_command::{
     },
 };
 use tenure_core::{ElectionName, NodeName, Token};
-use tenure_quorum::wire::{ElectionDetail, Timing};
+use tenure_quorum::wire::{ElectionDetail, FailoverTiming};
 
 use crate::command::each_node;
 
-/// Changes that are shown to people.
-const SHOWN: usize = 10;
+/// Maximum number of leader changes in text output.
+const MAX_SHOWN_CHANGES: usize = 10;
 
-/// One change of leaders, and what each node says of it.
+/// One leader change, with each node's timing of it.
 #[derive(Debug)]
-struct Change<'a> {
+struct LeaderChange<'a> {
     token: Token,
     leader: &'a str,
-    /// Who led before, and why that ended.
+    /// The previous leader; `reason` is why its tenure ended.
     former: &'a str,
     reason: &'static str,
-    /// For how long no candidate was ready to follow; zero in a failover.
+    /// How long no candidate was ready to take over; zero in a failover.
     idle: Duration,
-    /// Nothing from a node that was not there yet.
-    seen: BTreeMap<NodeName, Option<Timing>>,
+    /// `None` for a node that was not running at the time.
+    by_node: BTreeMap<NodeName, Option<FailoverTiming>>,
 }
 
 pub(super) async fn run(
@@ -42,68 +42,69 @@ pub(super) async fn run(
     global: &Global,
     output: Output,
 ) -> Outcome {
-    let asked = election.clone();
-    let answers = each_node::ask(cluster, global, move |asker| {
-        let election = asked.clone();
-        async move { asker.brief(&election).await }
+    let name = election.clone();
+    let responses = each_node::query_all(cluster, global, move |client| {
+        let election = name.clone();
+        async move { client.summary(&election).await }
     });
-    let (mut words, mut failed) = (Vec::new(), None);
-    for (node, answer) in answers.await? {
-        match answer {
-            Ok(detail) => words.push((node, detail)),
+    let mut reports = Vec::new();
+    let mut failed = None;
+    for (node, response) in responses.await? {
+        match response {
+            Ok(detail) => reports.push((node, detail)),
             Err(failure) => failed = Some(failure),
         }
     }
-    if words.is_empty() {
-        return Err(failed.unwrap_or_else(|| ask::no_election(election)));
+    if reports.is_empty() {
+        return Err(failed.unwrap_or_else(|| cluster_client::no_election(election)));
     }
-    let changes = changes(&words);
+    let changes = collect_changes(&reports);
     if output.json {
-        for line in changes.iter().flat_map(machines) {
+        for line in changes.iter().flat_map(to_json) {
             output.data(&json::text(&line))?;
         }
     } else if changes.is_empty() {
         let what = "no running node has seen its leader change";
-        output.talk(&format!("{election}: {what}"));
+        output.info(&format!("{election}: {what}"));
     } else {
-        let latest = changes.iter().rev().take(SHOWN);
-        let texts: Vec<_> = latest.map(|change| text(change, output.paint())).collect();
+        let latest = changes.iter().rev().take(MAX_SHOWN_CHANGES);
+        let texts: Vec<_> = latest.map(|change| format_change(change, output.paint())).collect();
         output.data(&texts.join("\n\n"))?;
     }
     Ok(Exit::Yes)
 }
 
-/// Everything that was seen, oldest first.
-fn changes(words: &[(NodeName, ElectionDetail)]) -> Vec<Change<'_>> {
-    let details = || words.iter().map(|(_, detail)| detail);
-    // The node that knows most names the leaders.
+/// All observed leader changes, oldest first.
+fn collect_changes(reports: &[(NodeName, ElectionDetail)]) -> Vec<LeaderChange<'_>> {
+    let details = || reports.iter().map(|(_, detail)| detail);
+    // Take the leaders from the node with the highest revision.
     let Some(latest) = details().max_by_key(|detail| detail.line.sighting.revision) else {
         return Vec::new();
     };
-    let present = latest.line.sighting.view.leader();
-    let present = present.map(|leader| (leader.token, leader.id.as_str(), ""));
+    let current = latest.line.sighting.view.leader();
+    let current = current.map(|leader| (leader.token, leader.id.as_str(), ""));
     let past = latest.history.iter();
     let past = past.map(|past| (past.token, past.candidate.as_str(), past.reason.as_str()));
-    let tenures: Vec<_> = past.chain(present).collect();
-    let timings = words.iter().map(|(node, detail)| (node, detail.timings()));
+    let tenures: Vec<_> = past.chain(current).collect();
+    let timings = reports.iter().map(|(node, detail)| (node, detail.timings()));
     let timings: Vec<_> = timings.collect();
     let mut changes = Vec::new();
     for pair in tenures.windows(2) {
         let [(_, former, reason), (token, leader, _)] = *pair else { continue };
-        let of = |(node, all): &(&NodeName, Vec<Timing>)| {
+        let timing_of = |(node, all): &(&NodeName, Vec<FailoverTiming>)| {
             ((*node).clone(), all.iter().find(|timing| timing.token == token).copied())
         };
-        let seen: BTreeMap<_, _> = timings.iter().map(of).collect();
-        if seen.values().any(Option::is_some) {
+        let by_node: BTreeMap<_, _> = timings.iter().map(timing_of).collect();
+        if by_node.values().any(Option::is_some) {
             let idle = latest.idle_before(token).unwrap_or_default();
-            changes.push(Change { token, leader, former, reason, idle, seen });
+            changes.push(LeaderChange { token, leader, former, reason, idle, by_node });
         }
     }
     changes
 }
 
-/// The steps of a change: a word for machines, one for people, and the time.
-fn steps(timing: &Timing) -> [(&'static str, &'static str, Option<Duration>); 4] {
+/// The steps of a change: JSON key, column heading and elapsed time.
+fn steps(timing: &FailoverTiming) -> [(&'static str, &'static str, Option<Duration>); 4] {
     [
         ("noticed_ms", "saw the death", timing.noticed),
         ("quorum_led_ms", "new quorum leader", timing.quorum_led),
@@ -112,8 +113,8 @@ fn steps(timing: &Timing) -> [(&'static str, &'static str, Option<Duration>); 4]
     ]
 }
 
-fn machines<'a>(change: &'a Change<'a>) -> impl Iterator<Item = Value> + 'a {
-    change.seen.iter().filter_map(move |(node, timing)| {
+fn to_json<'a>(change: &'a LeaderChange<'a>) -> impl Iterator<Item = Value> + 'a {
+    change.by_node.iter().filter_map(move |(node, timing)| {
         let timing = timing.as_ref()?;
         let mut line = json!({
             "token": change.token,
@@ -124,38 +125,41 @@ fn machines<'a>(change: &'a Change<'a>) -> impl Iterator<Item = Value> + 'a {
             "idle_ms": time::precise_millis(change.idle),
             "node": node,
         });
-        for (word, _, length) in steps(timing) {
-            line[word] = length.map(time::precise_millis).into();
+        for (key, _, length) in steps(timing) {
+            line[key] = length.map(time::precise_millis).into();
         }
         Some(line)
     })
 }
 
-fn text(change: &Change<'_>, paint: Paint) -> String {
-    let Change { token, leader, former, reason, idle, seen } = change;
-    let first = seen.values().flatten().next();
+fn format_change(change: &LeaderChange<'_>, paint: Paint) -> String {
+    let LeaderChange { token, leader, former, reason, idle, by_node } = change;
+    let first = by_node.values().flatten().next();
     let mut gap = first.map(|timing| time::span(timing.gap)).unwrap_or_default();
-    if *reason == "expired" && seen.values().flatten().any(|timing| timing.quorum_led.is_some()) {
-        // A new quorum leader cannot know for how long the former leader was silent before.
+    if *reason == "expired" && by_node.values().flatten().any(|timing| timing.quorum_led.is_some())
+    {
+        // A new quorum leader cannot know how long the former leader had already been silent.
         gap = format!("at least {gap}");
     }
     let title = format!("{} follows {former} ({reason}) with token {token}", paint.strong(leader));
     let mut head = vec!["node"];
-    head.extend(first.iter().flat_map(|it| steps(it).map(|(_, word, _)| word)));
-    let rows = seen.iter().map(|(node, timing)| {
-        let times = timing.as_ref().map_or([None; 4], |it| steps(it).map(|(.., length)| length));
+    head.extend(first.iter().flat_map(|value| steps(value).map(|(_, heading, _)| heading)));
+    let rows = by_node.iter().map(|(node, timing)| {
+        let times =
+            timing.as_ref().map_or([None; 4], |value| steps(value).map(|(.., length)| length));
         let times = times.map(|length| {
-            length.map_or_else(|| String::from("-"), |it| format!("+{}", time::span(it)))
+            length.map_or_else(|| String::from("-"), |value| format!("+{}", time::span(value)))
         });
         [vec![node.to_string()], times.to_vec()].concat()
     });
     let table = human::table(&head, &rows.collect::<Vec<_>>(), paint);
-    match idle.is_zero() {
-        true => format!("{title}: {gap} without a leader\n{table}"),
-        false => format!(
+    if idle.is_zero() {
+        format!("{title}: {gap} without a leader\n{table}")
+    } else {
+        format!(
             "{title}: no failover, idle for {}; times count from when {leader} was ready\n{table}",
             time::span(*idle)
-        ),
+        )
     }
 }
 
@@ -166,12 +170,16 @@ mod tests {
         ledger::{EndReason, PastTenure},
         timing::Ttl,
     };
-    use tenure_quorum::wire::{ElectionLine, Trace};
+    use tenure_quorum::wire::{ElectionSummary, FailoverTrace};
 
     use super::*;
 
-    /// What a node says of `b`, who followed `a` 4 ms after its death.
-    fn word(node: &str, noticed: Option<u64>, told: Option<u64>) -> (NodeName, ElectionDetail) {
+    /// A node's report in which `b` took over 4 ms after `a` died.
+    fn node_report(
+        node: &str,
+        noticed: Option<u64>,
+        notified: Option<u64>,
+    ) -> (NodeName, ElectionDetail) {
         let at = |micros: u64| WallTime::from_micros(1_000_000 + micros);
         let leader = Leader {
             id: CandidateId::new("b").unwrap(),
@@ -180,7 +188,8 @@ mod tests {
             ttl: Ttl::new(Duration::from_secs(1)).unwrap(),
             since: at(4000),
         };
-        let (view, revision) = (View::Led(leader), Revision::new(9));
+        let view = View::Led(leader);
+        let revision = Revision::new(9);
         let sighting = Sighting { view, revision, age: Duration::ZERO, reason: None };
         let election = ElectionName::new("billing").unwrap();
         let past = PastTenure {
@@ -191,15 +200,15 @@ mod tests {
             reason: EndReason::Died,
             gap: None,
         };
-        let trace = Trace {
+        let trace = FailoverTrace {
             token: Token::new(9),
             noticed: noticed.map(at),
             quorum_led: None,
             granted: at(5100),
-            told: told.map(at),
+            told: notified.map(at),
         };
         let detail = ElectionDetail {
-            line: ElectionLine {
+            line: ElectionSummary {
                 election,
                 sighting,
                 candidates: 1,
@@ -223,48 +232,49 @@ mod tests {
     }
 
     #[test]
-    fn each_node_says_when_it_saw_what() {
-        let mut late = word("n3", None, None);
+    fn shows_the_timing_of_each_node() {
+        let mut late = node_report("n3", None, None);
         late.1.traces.clear();
-        let words = [word("n1", Some(200), Some(5200)), word("n2", None, None), late];
-        let changes = changes(&words);
-        insta::assert_snapshot!(text(&changes[0], Paint::default()), @r"
+        let reports =
+            [node_report("n1", Some(200), Some(5200)), node_report("n2", None, None), late];
+        let changes = collect_changes(&reports);
+        insta::assert_snapshot!(format_change(&changes[0], Paint::default()), @r"
         b follows a (died) with token 9: 4.0 ms without a leader
         node  saw the death  new quorum leader  granted  told the new leader
         n1    +200 µs        -                  +5.1 ms  +5.2 ms
         n2    -              -                  +5.1 ms  -
         n3    -              -                  -        -
         ");
-        assert_eq!(machines(&changes[0]).count(), 2, "a node that was not there says nothing");
-        let line = machines(&changes[0]).next().unwrap();
+        assert_eq!(to_json(&changes[0]).count(), 2, "a node without a trace has no line");
+        let line = to_json(&changes[0]).next().unwrap();
         assert_eq!((&line["noticed_ms"], &line["told_ms"]), (&0.2.into(), &5.2.into()), "{line}");
     }
 
     /// "new quorum leader +2m 30s" read as if the quorum had needed minutes.
     #[test]
-    fn time_without_a_candidate_is_not_blamed_on_the_quorum() {
-        let mut word = word("n1", Some(200), None);
-        word.1.history[0].ended = WallTime::from_micros(1_001_000);
-        word.1.traces[0].quorum_led = Some(WallTime::from_micros(1_002_000));
-        let words = [word];
-        insta::assert_snapshot!(text(&changes(&words)[0], Paint::default()), @r"
+    fn idle_time_is_not_counted_as_failover() {
+        let mut report = node_report("n1", Some(200), None);
+        report.1.history[0].ended = WallTime::from_micros(1_001_000);
+        report.1.traces[0].quorum_led = Some(WallTime::from_micros(1_002_000));
+        let reports = [report];
+        insta::assert_snapshot!(format_change(&collect_changes(&reports)[0], Paint::default()), @r"
         b follows a (died) with token 9: no failover, idle for 3.0 ms; times count from when b was ready
         node  saw the death  new quorum leader  granted  told the new leader
         n1    -              -                  +1.1 ms  -
         ");
     }
 
-    /// As when all nodes were off for a day.
+    /// For example, when all nodes were down for a day.
     #[test]
-    fn what_was_before_the_quorum_came_back_is_not_claimed_to_be_known() {
-        let mut word = word("n1", None, None);
-        word.1.history[0].reason = EndReason::Expired;
-        let words = [word.clone()];
-        let told = text(&changes(&words)[0], Paint::default());
-        assert!(told.contains("token 9: 4.0 ms without"), "{told}");
-        word.1.traces[0].quorum_led = Some(WallTime::from_micros(1_000_010));
-        let words = [word];
-        let told = text(&changes(&words)[0], Paint::default());
-        assert!(told.contains("token 9: at least 4.0 ms without"), "{told}");
+    fn gap_is_a_lower_bound_after_a_quorum_outage() {
+        let mut report = node_report("n1", None, None);
+        report.1.history[0].reason = EndReason::Expired;
+        let reports = [report.clone()];
+        let rendered = format_change(&collect_changes(&reports)[0], Paint::default());
+        assert!(rendered.contains("token 9: 4.0 ms without"), "{rendered}");
+        report.1.traces[0].quorum_led = Some(WallTime::from_micros(1_000_010));
+        let reports = [report];
+        let rendered = format_change(&collect_changes(&reports)[0], Paint::default());
+        assert!(rendered.contains("token 9: at least 4.0 ms without"), "{rendered}");
     }
 }

@@ -1,72 +1,73 @@
-//! Where a node listens, and where it tells the others that it is.
+//! Chooses a node's listen and advertised addresses.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use tenure_command::args::host;
 use tenure_quorum::{client::is_loopback, storage::Addresses};
 
-/// The port of a node when nobody says one.
-const PORT: u16 = 7400;
+/// The default port of a node.
+const DEFAULT_PORT: u16 = 7400;
 
-/// What is known of a node's addresses.
+/// The inputs for choosing a node's addresses.
 #[derive(Debug, Default)]
-pub(super) struct Sources {
+pub(super) struct AddressSources {
     /// `--listen`.
     pub(super) listen: Option<String>,
     /// `--advertise`.
     pub(super) advertise: Option<String>,
     /// The node's own entry in `--peers`.
     pub(super) listed: Option<String>,
-    /// Where the node was when it last ran.
-    pub(super) before: Option<Addresses>,
+    /// The addresses from the node's last run.
+    pub(super) previous: Option<Addresses>,
 }
 
-/// Where the node listens, and how others reach it if that is known to differ. `outward` is the
-/// address of this machine on the way to the nodes that it joins.
+/// Returns the listen address, and the advertised address if one is known. `outbound_ip` gives this
+/// host's source address for reaching the nodes that it joins.
 pub(super) fn choose(
-    given: Sources,
-    outward: impl FnOnce() -> Option<IpAddr>,
+    sources: AddressSources,
+    outbound_ip: impl FnOnce() -> Option<IpAddr>,
 ) -> (String, Option<String>) {
-    let Sources { listen, advertise, listed, before } = given;
-    if let (Some(at), Some(_), Some(known)) = (&listen, &listed, &before)
+    let AddressSources { listen, advertise, listed, previous } = sources;
+    if let (Some(addr), Some(_), Some(known)) = (&listen, &listed, &previous)
         && known.listen == known.address
-        && is_place(at)
+        && is_dialable(addr)
     {
-        // Others have reached it where it listened. The list is older than that.
-        return (at.clone(), advertise.or_else(|| Some(at.clone())));
+        // The node last advertised its listen address, so keep doing that. The `--peers` entry is
+        // older.
+        return (addr.clone(), advertise.or_else(|| Some(addr.clone())));
     }
-    let before = before.filter(|_| listed.is_none());
-    // Where any free port will do, the one that the others know is the best.
-    let chosen = listen.filter(|listen| before.is_none() || !listen.ends_with(":0"));
+    let previous = previous.filter(|_| listed.is_none());
+    // For port 0, prefer the previous port, which the other nodes already know.
+    let chosen = listen.filter(|listen| previous.is_none() || !listen.ends_with(":0"));
     let listen = chosen
         .or_else(|| listed.clone())
-        .or_else(|| before.as_ref().map(|it| it.listen.clone()))
+        .or_else(|| previous.as_ref().map(|value| value.listen.clone()))
         .unwrap_or_else(|| {
-            let ip = outward().unwrap_or(IpAddr::from([127, 0, 0, 1]));
-            SocketAddr::new(ip, PORT).to_string()
+            let ip = outbound_ip().unwrap_or(IpAddr::from([127, 0, 0, 1]));
+            SocketAddr::new(ip, DEFAULT_PORT).to_string()
         });
-    // What the others were told to dial is what this node is known by.
-    let stays = before.filter(|it| it.listen == listen).map(|it| it.address);
-    (listen, advertise.or(listed).or(stays))
+    // Keep advertising the address that the other nodes already dial.
+    let unchanged = previous.filter(|value| value.listen == listen).map(|value| value.address);
+    (listen, advertise.or(listed).or(unchanged))
 }
 
-/// Whether others can dial it as it stands.
-fn is_place(address: &str) -> bool {
-    let is_everywhere = host(address).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-    !is_everywhere && !address.ends_with(":0")
+/// Whether other nodes can connect to the address as written.
+fn is_dialable(address: &str) -> bool {
+    let is_wildcard = host(address).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+    !is_wildcard && !address.ends_with(":0")
 }
 
-/// The address of this machine from which it reaches these nodes; none when they are on this machine. Nothing is
-/// sent.
-pub(super) fn outward(contacts: &[String]) -> Option<IpAddr> {
+/// This host's source address for reaching these nodes, or `None` if they are local. Sends no
+/// packets.
+pub(super) fn outbound_ip(contacts: &[String]) -> Option<IpAddr> {
     let others = contacts.iter().filter(|contact| !is_loopback(contact));
     let mut found = others.filter_map(|contact| contact.to_socket_addrs().ok()).flatten();
-    found.find_map(|there| {
-        let any = if there.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
+    found.find_map(|remote| {
+        let any = if remote.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         let socket = UdpSocket::bind(any).ok()?;
-        socket.connect(there).ok()?;
-        let here = socket.local_addr().ok()?.ip();
-        (!here.is_loopback() && here != there.ip()).then_some(here)
+        socket.connect(remote).ok()?;
+        let local = socket.local_addr().ok()?.ip();
+        (!local.is_loopback() && local != remote.ip()).then_some(local)
     })
 }
 
@@ -78,43 +79,45 @@ mod tests {
         Some(Addresses { listen: listen.into(), address: address.into() })
     }
 
-    fn place(given: Sources) -> (String, Option<String>) {
-        choose(given, || Some(IpAddr::from([10, 0, 0, 9])))
+    fn resolve(sources: AddressSources) -> (String, Option<String>) {
+        choose(sources, || Some(IpAddr::from([10, 0, 0, 9])))
     }
 
-    fn is(listen: &str, advertise: &str) -> (String, Option<String>) {
-        (listen.to_owned(), Some(advertise.to_owned()).filter(|it| !it.is_empty()))
+    fn addresses(listen: &str, advertise: &str) -> (String, Option<String>) {
+        (listen.to_owned(), Some(advertise.to_owned()).filter(|value| !value.is_empty()))
     }
 
-    /// The list was older, and the others dialled the address that it named.
+    /// Regression: the other nodes kept dialling the outdated address from `--peers`.
     #[test]
-    fn a_node_that_has_moved_is_where_it_listens() {
-        let (old, new) = ("10.0.0.1:7400", "10.0.0.7:7400");
-        let given = |before| Sources {
+    fn moved_node_advertises_its_new_listen_address() {
+        let old = "10.0.0.1:7400";
+        let new = "10.0.0.7:7400";
+        let sources = |previous| AddressSources {
             listen: Some(new.into()),
             listed: Some(old.into()),
-            before,
-            ..Sources::default()
+            previous,
+            ..AddressSources::default()
         };
-        assert_eq!(place(given(known(old, old))), is(new, new));
-        assert_eq!(place(given(known(new, new))), is(new, new), "the next time as well");
-        // A port is forwarded to it: when it founds its cluster, and later.
-        assert_eq!(place(given(None)), is(new, old));
-        assert_eq!(place(given(known(new, old))), is(new, old));
-        let everywhere = Sources { listen: Some("0.0.0.0:7400".into()), ..given(known(old, old)) };
-        assert_eq!(place(everywhere), is("0.0.0.0:7400", old));
+        assert_eq!(resolve(sources(known(old, old))), addresses(new, new));
+        assert_eq!(resolve(sources(known(new, new))), addresses(new, new), "the next time as well");
+        // With port forwarding, both at the first start and later.
+        assert_eq!(resolve(sources(None)), addresses(new, old));
+        assert_eq!(resolve(sources(known(new, old))), addresses(new, old));
+        let everywhere =
+            AddressSources { listen: Some("0.0.0.0:7400".into()), ..sources(known(old, old)) };
+        assert_eq!(resolve(everywhere), addresses("0.0.0.0:7400", old));
     }
 
     /// Regression: a node joined nodes on other machines as 127.0.0.1.
     #[test]
-    fn a_node_that_joins_listens_where_the_others_reach_it() {
-        assert_eq!(place(Sources::default()), is("10.0.0.9:7400", ""));
-        assert_eq!(choose(Sources::default(), || None), is("127.0.0.1:7400", ""));
-        let before = known("127.0.0.1:7001", "127.0.0.1:7001");
+    fn joining_node_listens_on_its_outbound_address() {
+        assert_eq!(resolve(AddressSources::default()), addresses("10.0.0.9:7400", ""));
+        assert_eq!(choose(AddressSources::default(), || None), addresses("127.0.0.1:7400", ""));
+        let previous = known("127.0.0.1:7001", "127.0.0.1:7001");
         assert_eq!(
-            place(Sources { before, ..Sources::default() }),
-            is("127.0.0.1:7001", "127.0.0.1:7001")
+            resolve(AddressSources { previous, ..AddressSources::default() }),
+            addresses("127.0.0.1:7001", "127.0.0.1:7001")
         );
-        assert_eq!(outward(&["127.0.0.1:7400".into(), "localhost:7400".into()]), None);
+        assert_eq!(outbound_ip(&["127.0.0.1:7400".into(), "localhost:7400".into()]), None);
     }
 }

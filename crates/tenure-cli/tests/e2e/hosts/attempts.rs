@@ -7,7 +7,7 @@ use tenure_testkit::assert_safe;
 
 use super::{site::Site, stores::Store};
 
-/// The first attempt works until its host dies. A later one finishes at once.
+/// The first attempt runs until its host dies. Later attempts finish immediately.
 const JOB: &str = r#"log=$(dirname "$0")/$TENURE_ELECTION
 while [ "$TENURE_ATTEMPT" = 1 ]; do echo "$TENURE_ID works" >>"$log"; sleep 0.05; done
 echo "$TENURE_ID finishes" >>"$log""#;
@@ -34,7 +34,7 @@ fn start_cron(site: &mut Site, dir: &Path, host: usize) {
          exec cron -f",
         dir.display()
     );
-    site.hosts.start_other(host, "cron", Path::new("unshare"), "--mount sh -ec", Some(&script));
+    site.hosts.start_program(host, "cron", Path::new("unshare"), "--mount sh -ec", Some(&script));
 }
 
 #[test]
@@ -42,31 +42,33 @@ fn another_host_finishes_the_slot_only_with_attempts() {
     let mut site = Site::empty(Store::Nodes, 3);
     let shared = tempfile::tempdir().unwrap();
     let dir = shared.path();
-    // The hosts also judge the order of tokens, for one election.
-    let acts = format!("if [ $TENURE_ELECTION = retried ]; then ({}) & fi\n", site.hosts.work());
-    fs::write(dir.join("job"), acts + JOB).unwrap();
+    // For one of the elections, also have `Hosts` check the token order.
+    let record_work =
+        format!("if [ $TENURE_ELECTION = retried ]; then ({}) & fi\n", site.hosts.work_script());
+    fs::write(dir.join("job"), record_work + JOB).unwrap();
     let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
     start_cron(&mut site, dir, 1);
     for job in ["retried", "once"] {
-        site.hosts.until("a run on host 1", || read(job).contains("host1 works").then_some(()));
+        site.hosts
+            .wait_until("a run on host 1", || read(job).contains("host1 works").then_some(()));
     }
     [2, 3].into_iter().for_each(|host| start_cron(&mut site, dir, host));
-    let ask = |words: &str| {
-        let response = site.hosts.asks(2, &format!("{words} --json --url {}", site.url));
+    let query = |args: &str| {
+        let response = site.hosts.try_tenure(2, &format!("{args} --json --url {}", site.url));
         serde_json::from_str::<Value>(&response).unwrap_or_default()
     };
     for job in ["retried", "once"] {
-        let waiting = || ask(&format!("status {job}"))["waiting"].as_array().map(Vec::len);
-        site.hosts.until("two waiting hosts", || (waiting() == Some(2)).then_some(()));
+        let waiting = || query(&format!("status {job}"))["waiting"].as_array().map(Vec::len);
+        site.hosts.wait_until("two waiting hosts", || (waiting() == Some(2)).then_some(()));
     }
 
-    site.hosts.plug(1, "down");
-    // The host has a process namespace of its own.
+    site.hosts.set_link(1, "down");
+    // The host has its own PID namespace.
     site.hosts.sh(1, "kill -KILL -1");
 
     let exit_codes = |job| {
         let codes = || [2, 3].map(|host| read(&format!("{job}.{host}")).trim().parse::<u8>().ok());
-        site.hosts.until("both exit codes", || codes().into_iter().collect::<Option<Vec<_>>>())
+        site.hosts.wait_until("both exit codes", || codes().into_iter().collect::<Option<Vec<_>>>())
     };
     assert_eq!(exit_codes("retried"), [0, 0]);
     assert_eq!(exit_codes("once"), [119, 119]);
@@ -82,7 +84,7 @@ fn another_host_finishes_the_slot_only_with_attempts() {
     assert_safe!(second.len() <= 1, "two attempts overlapped, or there was a third: {second:?}");
     assert!(second[0].ends_with("finishes"), "{second:?}");
     let results = |job| {
-        let job = ask(&format!("jobs {job}"));
+        let job = query(&format!("jobs {job}"));
         job["runs"].as_array().unwrap().iter().map(|run| run["result"].clone()).collect::<Vec<_>>()
     };
     assert_eq!(results("retried"), ["lost", "succeeded"]);

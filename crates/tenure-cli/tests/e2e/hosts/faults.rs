@@ -1,94 +1,97 @@
-//! What goes wrong around candidates, wherever their elections are kept.
+//! Fault scenarios that work with any store.
 
 use std::time::Duration;
 
-use crate::support::hosts::{Act, Hosts};
+use crate::support::hosts::{Hosts, WorkRecord};
 
-/// A busy machine starts a program, and lets it run, so much later.
-const BUSY: Duration = Duration::from_secs(2);
+/// Extra time for a loaded host to start and schedule a program.
+const SCHEDULING_SLACK: Duration = Duration::from_secs(2);
 
 pub(super) fn others(hosts: usize, host: usize) -> Vec<usize> {
     (1..=hosts).filter(|other| *other != host).collect()
 }
 
-/// Another one works within the time that `tenure doctor` prints.
+/// Asserts that another candidate takes over within the bound that `tenure doctor` prints.
 #[track_caller]
-pub(super) fn succeeded(hosts: &Hosts, last: &Act, bound: Duration) {
-    let next = hosts.leads_after(last.token);
-    assert_ne!(next.id, last.id, "it is not there");
+pub(super) fn assert_failover(hosts: &Hosts, last: &WorkRecord, bound: Duration) {
+    let next = hosts.wait_for_leader(last.token);
+    assert_ne!(next.id, last.id, "the unreachable leader was re-elected");
     let gap = hosts.longest_gap(last);
-    assert!(gap <= bound + BUSY, "nobody worked for {gap:?}, {bound:?} was promised");
+    assert!(gap <= bound + SCHEDULING_SLACK, "nobody worked for {gap:?}, {bound:?} was promised");
 }
 
-/// Each of these takes the leader of three away from the others, and `bound` is how long they may
-/// be without one.
-pub(super) fn take_the_leader_away(hosts: &Hosts, bound: Duration) {
-    // Nothing comes from the leader's host, and nothing arrives there.
-    let last = hosts.goes_on(1);
-    hosts.plug(last.host(), "down");
-    succeeded(hosts, &last, bound);
-    hosts.plug(last.host(), "up");
+/// Isolates the leader of three hosts in several ways. Each failover must finish within `bound`.
+pub(super) fn isolate_leader(hosts: &Hosts, bound: Duration) {
+    // The leader's link goes down.
+    let last = hosts.wait_for_work(1);
+    hosts.set_link(last.host(), "down");
+    assert_failover(hosts, &last, bound);
+    hosts.set_link(last.host(), "up");
 
-    // The leader stands still for longer than its lease, and wakes with what it was about to do.
-    let last = hosts.goes_on(20);
+    // The leader is paused for longer than its lease, and resumes in the middle of its work.
+    let last = hosts.wait_for_work(20);
     hosts.signal_all(last.host(), "STOP");
-    succeeded(hosts, &last, bound);
+    assert_failover(hosts, &last, bound);
     hosts.signal_all(last.host(), "CONT");
 
-    // The leader is heard, and hears nobody.
-    let last = hosts.goes_on(20);
-    hosts.deafen(last.host(), &others(3, last.host()));
-    succeeded(hosts, &last, bound);
+    // The leader can send but not receive.
+    let last = hosts.wait_for_work(20);
+    hosts.drop_from(last.host(), &others(3, last.host()));
+    assert_failover(hosts, &last, bound);
     hosts.heal();
 
-    // Two halves, and the leader is alone in one of them.
-    let last = hosts.goes_on(20);
+    // A partition leaves the leader on its own.
+    let last = hosts.wait_for_work(20);
     let rest = others(3, last.host());
-    hosts.leave_only(&[(rest[0], rest[1])]);
-    succeeded(hosts, &last, bound);
+    hosts.partition(&[(rest[0], rest[1])]);
+    assert_failover(hosts, &last, bound);
     hosts.heal();
-    hosts.goes_on(20);
+    hosts.wait_for_work(20);
 }
 
-/// So often a leader acts until all connections that a fault has broken are there again. A kernel
-/// repeats an attempt to connect after a second.
-const WHOLE: usize = 40;
+/// How many work records to wait for so that broken connections are re-established. The kernel
+/// retries a connect after one second.
+const RECONNECT_RECORDS: usize = 40;
 
-/// None of these takes more than one of three away from anybody.
-pub(super) fn disturb_the_network(hosts: &Hosts) {
-    // In one direction, between two of three: the third is a way round.
-    let last = hosts.goes_on(1);
-    hosts.deafen(last.host(), &others(3, last.host())[..1]);
-    assert_eq!(hosts.goes_on(60).token, last.token, "that is no outage");
+/// Injects faults that leave every host able to reach at least one of its two peers.
+pub(super) fn degrade_network(hosts: &Hosts) {
+    // One direction fails between two hosts. The third provides another route.
+    let last = hosts.wait_for_work(1);
+    hosts.drop_from(last.host(), &others(3, last.host())[..1]);
+    assert_eq!(
+        hosts.wait_for_work(60).token,
+        last.token,
+        "a one-way cut must not cause a failover"
+    );
     hosts.heal();
 
     // A chain of three, with the leader at its end.
-    let last = hosts.goes_on(WHOLE);
+    let last = hosts.wait_for_work(RECONNECT_RECORDS);
     let rest = others(3, last.host());
-    hosts.leave_only(&[(last.host(), rest[0]), (rest[0], rest[1])]);
-    assert_eq!(hosts.goes_on(60).token, last.token, "there is a way round");
+    hosts.partition(&[(last.host(), rest[0]), (rest[0], rest[1])]);
+    assert_eq!(hosts.wait_for_work(60).token, last.token, "another route exists");
     hosts.heal();
 
-    // What was open is dropped without a word, and new connections get through.
-    let last = hosts.goes_on(WHOLE);
+    // Established connections are silently dropped, but new ones work.
+    let last = hosts.wait_for_work(RECONNECT_RECORDS);
     for host in 1..=3 {
-        hosts.forget_connections(host);
+        hosts.blackhole_connections(host);
     }
-    assert_eq!(hosts.goes_on(80).token, last.token, "its host was well");
+    assert_eq!(hosts.wait_for_work(80).token, last.token, "the leader's host was healthy");
     hosts.heal();
 
-    // Packets get lost everywhere, and one cable has a loose contact.
-    let last = hosts.goes_on(1);
+    // Packet loss on all hosts, and one flapping link.
+    let last = hosts.wait_for_work(1);
     for host in 1..=3 {
         hosts.lose_packets(host, 5);
     }
-    let loose = others(3, last.host())[0];
+    let flapping = others(3, last.host())[0];
     for _ in 0..8 {
-        hosts.plug(loose, "down");
-        hosts.goes_on(6);
-        hosts.plug(loose, "up");
-        hosts.goes_on(6);
+        hosts.set_link(flapping, "down");
+        hosts.wait_for_work(6);
+        hosts.set_link(flapping, "up");
+        hosts.wait_for_work(6);
     }
     hosts.heal();
-    hosts.goes_on(1);
+    hosts.wait_for_work(1);
 }

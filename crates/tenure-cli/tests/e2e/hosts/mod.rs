@@ -1,4 +1,4 @@
-//! What happens to hosts and to the network between them, with hosts of their own.
+//! Host and network faults, tested on simulated hosts.
 
 mod attempts;
 mod defaults;

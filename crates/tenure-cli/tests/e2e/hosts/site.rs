@@ -1,4 +1,4 @@
-//! A store, and every kind of candidate at it. Each kind has an election of its own, and nobody has chosen a time.
+//! A store with every kind of candidate, all with default timings. Each kind has its own election.
 
 use std::{
     path::Path,
@@ -10,11 +10,11 @@ use serde_json::Value;
 use super::stores::{self, Store};
 use crate::support::hosts::Hosts;
 
-/// Longer than the servers of any store need to start on a busy machine.
-const START: Duration = Duration::from_secs(180);
+/// Long enough for any store's servers to start on a loaded host.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Leads through the client for Python, and says when.
-const BY_HTTP: &str = r#"
+/// Campaigns through the Python client, and prints each leadership change.
+const PYTHON_CANDIDATE: &str = r#"
 import json, sys, time
 sys.dont_write_bytecode = True
 sys.path.append(sys.argv[1])
@@ -28,7 +28,7 @@ for leadership in tenure.campaign("127.0.0.1:7480", "Http", sys.argv[2]):
 "#;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum CandidateKind {
     Run,
     Job,
     Campaign,
@@ -36,154 +36,185 @@ pub(super) enum Kind {
     Http,
 }
 
-pub(super) const SERVICES: [Kind; 4] = [Kind::Run, Kind::Campaign, Kind::Library, Kind::Http];
-pub(super) const ALL: [Kind; 5] = [Kind::Run, Kind::Job, Kind::Campaign, Kind::Library, Kind::Http];
+pub(super) const SERVICES: [CandidateKind; 4] =
+    [CandidateKind::Run, CandidateKind::Campaign, CandidateKind::Library, CandidateKind::Http];
+pub(super) const ALL_KINDS: [CandidateKind; 5] = [
+    CandidateKind::Run,
+    CandidateKind::Job,
+    CandidateKind::Campaign,
+    CandidateKind::Library,
+    CandidateKind::Http,
+];
 
-/// Work begins, or is stopped.
+/// A start or stop of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Turn {
+pub(super) struct Transition {
     pub(super) mono_ns: u64,
     pub(super) host: usize,
-    pub(super) begins: bool,
+    pub(super) is_start: bool,
 }
 
 pub(super) struct Site {
     pub(super) hosts: Hosts,
     pub(super) store: Store,
     pub(super) url: String,
-    /// The kinds of candidates that can be had at this store.
-    pub(super) kinds: Vec<Kind>,
+    /// The candidate kinds that this store supports.
+    pub(super) kinds: Vec<CandidateKind>,
 }
 
 impl Site {
-    /// Candidates on the first two hosts, so that those of one host lead all elections. With `--peers`, on three.
-    pub(super) fn new(store: Store, kinds: &[Kind]) -> Self {
-        let can_be_had = |kind: &Kind| match store {
+    /// Starts candidates on two hosts, one host at a time, so that the first leads all elections.
+    /// `--peers` uses three hosts.
+    pub(super) fn new(store: Store, kinds: &[CandidateKind]) -> Self {
+        let is_supported = |kind: &CandidateKind| match store {
             Store::Nodes => true,
-            Store::Peers => *kind == Kind::Run,
-            _ => *kind != Kind::Http,
+            Store::Peers => *kind == CandidateKind::Run,
+            _ => *kind != CandidateKind::Http,
         };
         let mut site = Self::empty(store, 3);
-        site.kinds = kinds.iter().copied().filter(can_be_had).collect();
+        site.kinds = kinds.iter().copied().filter(is_supported).collect();
         assert!(!site.kinds.is_empty(), "{store:?} has none of {kinds:?}");
         for host in 1..=if store == Store::Peers { 3 } else { 2 } {
             site.kinds.clone().into_iter().for_each(|kind| site.start(kind, host));
             if store != Store::Peers {
-                site.settles();
+                site.wait_until_stable();
             }
         }
-        site.settles();
+        site.wait_until_stable();
         site
     }
 
-    /// The store answers, and nobody contends.
+    /// Starts the store, without candidates, and waits until it responds.
     pub(super) fn empty(store: Store, hosts: usize) -> Self {
         let mut hosts = Hosts::new(hosts);
         let url = store.start(&mut hosts);
-        let begun = Instant::now();
-        let asks = format!("run first --wait 20s --url {url} -- echo answers");
-        while store != Store::Peers && hosts.asks(1, &asks).is_empty() {
-            assert!(begun.elapsed() < START, "{store:?} does not answer: {}", hosts.said("n1"));
+        let start = Instant::now();
+        let probe = format!("run first --wait 20s --url {url} -- echo answers");
+        while store != Store::Peers && hosts.try_tenure(1, &probe).is_empty() {
+            assert!(
+                start.elapsed() < STARTUP_TIMEOUT,
+                "{store:?} does not respond: {}",
+                hosts.read_log("n1")
+            );
             std::thread::sleep(Duration::from_secs(1));
         }
         Self { hosts, store, url, kinds: Vec::new() }
     }
 
-    fn start(&mut self, kind: Kind, host: usize) {
-        let (name, url) = (format!("{kind:?}{host}"), &self.url);
-        let place = match self.store {
-            Store::Peers => format!("--node-id n{host} {}", stores::of_node(&self.hosts, host)),
+    fn start(&mut self, kind: CandidateKind, host: usize) {
+        let name = format!("{kind:?}{host}");
+        let url = &self.url;
+        let store_flags = match self.store {
+            Store::Peers => format!("--node-id n{host} {}", stores::node_flags(&self.hosts, host)),
             _ => format!("--url {url}"),
         };
-        let who = format!("{kind:?} --id w{host} {place}");
-        // The hosts judge the acts of one election.
-        let work = if kind == self.kinds[0] { self.work() } else { String::from("exec sleep 1d") };
+        let common_args = format!("{kind:?} --id w{host} {store_flags}");
+        // `Hosts` can check the work records of only one election.
+        let work =
+            if kind == self.kinds[0] { self.work_script() } else { String::from("exec sleep 1d") };
         let tenure = Path::new(env!("CARGO_BIN_EXE_tenure"));
-        let (program, words, last) = match kind {
-            Kind::Run => (tenure.into(), format!("run {who} --forever {COMMAND}"), Some(work)),
-            Kind::Job => {
-                (tenure.into(), format!("lock {who} --on-lost standby {COMMAND}"), Some(work))
+        let (program, args, last_arg) = match kind {
+            CandidateKind::Run => {
+                (tenure.into(), format!("run {common_args} --forever {COMMAND_ARGS}"), Some(work))
             }
-            Kind::Campaign => (tenure.into(), format!("campaign {who} --json"), None),
-            Kind::Library => {
-                let words = format!("{url} {kind:?} w{host} usual");
-                (tenure.with_file_name("testkit-candidate"), words, None)
+            CandidateKind::Job => (
+                tenure.into(),
+                format!("lock {common_args} --on-lost standby {COMMAND_ARGS}"),
+                Some(work),
+            ),
+            CandidateKind::Campaign => {
+                (tenure.into(), format!("campaign {common_args} --json"), None)
             }
-            Kind::Http => {
+            CandidateKind::Library => {
+                let args = format!("{url} {kind:?} w{host} usual");
+                (tenure.with_file_name("testkit-candidate"), args, None)
+            }
+            CandidateKind::Http => {
                 let clients = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients");
-                let script = format!("exec python3 - {clients} w{host} <<'END'{BY_HTTP}END");
+                let script =
+                    format!("exec python3 - {clients} w{host} <<'END'{PYTHON_CANDIDATE}END");
                 ("sh".into(), String::from("-c"), Some(script))
             }
         };
         let program: std::path::PathBuf = program;
-        self.hosts.start_other(host, &name, &program, &words, last.as_deref());
+        self.hosts.start_program(host, &name, &program, &args, last_arg.as_deref());
     }
 
-    /// Work that takes little of the processor: many sites are measured side by side.
-    pub(super) fn work(&self) -> String {
-        self.hosts.work().replace("sleep 0.05", "sleep 0.5")
+    /// A work script that uses little CPU, since many sites are measured in parallel.
+    pub(super) fn work_script(&self) -> String {
+        self.hosts.work_script().replace("sleep 0.05", "sleep 0.5")
     }
 
-    /// What the candidates of a kind have said so far, in the order of time.
-    pub(super) fn turns(&self, kind: Kind) -> Vec<Turn> {
-        let (begins, stops) = match kind {
-            Kind::Run | Kind::Job => ("child_started", "demoting"),
+    /// The transitions of all candidates of a kind so far, in time order.
+    pub(super) fn transitions(&self, kind: CandidateKind) -> Vec<Transition> {
+        let (start_event, stop_event) = match kind {
+            CandidateKind::Run | CandidateKind::Job => ("child_started", "demoting"),
             _ => ("elected", "lost"),
         };
         let of_host = |host: usize| {
-            let turn = |line: &str| {
+            let transition = |line: &str| {
                 let line: Value = serde_json::from_str(line).ok()?;
-                let (event, mono_ns) = (line["event"].as_str()?, line["mono_ns"].as_u64()?);
-                let turn = Turn { mono_ns, host, begins: event == begins };
-                (turn.begins || event.starts_with(stops)).then_some(turn)
+                let event = line["event"].as_str()?;
+                let mono_ns = line["mono_ns"].as_u64()?;
+                let transition = Transition { mono_ns, host, is_start: event == start_event };
+                (transition.is_start || event.starts_with(stop_event)).then_some(transition)
             };
-            self.hosts.said(&format!("{kind:?}{host}")).lines().filter_map(turn).collect::<Vec<_>>()
+            self.hosts
+                .read_log(&format!("{kind:?}{host}"))
+                .lines()
+                .filter_map(transition)
+                .collect::<Vec<_>>()
         };
-        let mut turns: Vec<_> = (1..=3).flat_map(of_host).collect();
-        turns.sort_unstable();
-        turns
+        let mut transitions: Vec<_> = (1..=3).flat_map(of_host).collect();
+        transitions.sort_unstable();
+        transitions
     }
 
-    /// Waits until work goes on that has begun after this moment.
+    /// Waits for work that started after `after` and is still running.
     #[track_caller]
-    pub(super) fn works(&self, kind: Kind, after: u64) -> Turn {
-        self.hosts.until(&format!("work of {kind:?}"), || {
-            let turns = self.turns(kind);
-            let last = *turns.iter().rfind(|turn| turn.begins)?;
-            let of_its_host = turns.iter().rfind(|turn| turn.host == last.host)?;
-            (last.mono_ns > after && *of_its_host == last).then_some(last)
+    pub(super) fn wait_for_start(&self, kind: CandidateKind, after: u64) -> Transition {
+        self.hosts.wait_until(&format!("work of {kind:?}"), || {
+            let transitions = self.transitions(kind);
+            let last = *transitions.iter().rfind(|transition| transition.is_start)?;
+            let host_latest =
+                transitions.iter().rfind(|transition| transition.host == last.host)?;
+            (last.mono_ns > after && *host_latest == last).then_some(last)
         })
     }
 
-    /// Waits until each kind works, and all voters are heard.
+    /// Waits until every kind has a working leader and all voters are reachable.
     #[track_caller]
-    pub(super) fn settles(&self) {
-        self.kinds.iter().for_each(|kind| _ = self.works(*kind, 0));
+    pub(super) fn wait_until_stable(&self) {
+        self.kinds.iter().for_each(|kind| _ = self.wait_for_start(*kind, 0));
         if matches!(self.store, Store::Nodes | Store::Peers) {
             self.hosts.tenure(1, &format!("cluster status --wait 1m --url {}", self.url));
         }
     }
 
-    /// The host of the quorum leader, where the store has one of ours.
+    /// The host of the quorum leader, if the store is a Tenure quorum.
     pub(super) fn quorum_leader(&self) -> Option<usize> {
-        let said = self.hosts.asks(1, &format!("cluster status --json --url {}", self.url));
-        let status: Value = serde_json::from_str(&said).ok()?;
+        let output = self.hosts.try_tenure(1, &format!("cluster status --json --url {}", self.url));
+        let status: Value = serde_json::from_str(&output).ok()?;
         status["quorum_leader"].as_str()?.trim_start_matches('n').parse().ok()
     }
 
     /// How often the work of each kind was stopped so far.
-    pub(super) fn stops(&self) -> Vec<(Kind, usize)> {
-        let stops = |kind| self.turns(kind).iter().filter(|turn| !turn.begins).count();
+    pub(super) fn stops(&self) -> Vec<(CandidateKind, usize)> {
+        let stops =
+            |kind| self.transitions(kind).iter().filter(|transition| !transition.is_start).count();
         self.kinds.iter().map(|kind| (*kind, stops(*kind))).collect()
     }
 
     /// How often the work of each kind was stopped since the count in `before`.
-    pub(super) fn stops_since(&self, before: &[(Kind, usize)]) -> Vec<(Kind, usize)> {
+    pub(super) fn stops_since(
+        &self,
+        before: &[(CandidateKind, usize)],
+    ) -> Vec<(CandidateKind, usize)> {
         let both = self.stops().into_iter().zip(before);
         let stops = both.map(|((kind, now), (_, before))| (kind, now - before));
         stops.filter(|(_, count)| *count > 0).collect()
     }
 }
 
-/// What stands between the flags of a wrapper and its script.
-pub(super) const COMMAND: &str = "--events-fd 1 -- sh -c";
+/// The arguments between a wrapper's flags and its script.
+pub(super) const COMMAND_ARGS: &str = "--events-fd 1 -- sh -c";

@@ -1,11 +1,11 @@
-//! Every store on hosts of its own, with the settings that its makers chose.
+//! Runs each store on simulated hosts, with its default settings.
 
 use std::{path::Path, str::FromStr, time::Duration};
 
 use crate::support::hosts::Hosts;
 
-/// The host of the servers of other stores.
-const SERVERS: usize = 3;
+/// The host that runs third-party stores.
+const SERVER_HOST: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Store {
@@ -14,12 +14,12 @@ pub(super) enum Store {
     /// `tenure run --peers` on each of them.
     Peers,
     Redis,
-    /// Redis for candidates that all say `longest=15s`.
+    /// Redis, with `longest=15s` for all candidates.
     LongRedis,
     /// Three members.
     Etcd,
     ZooKeeper,
-    /// Three servers of ZooKeeper.
+    /// Three ZooKeeper servers.
     Ensemble,
     Postgres,
 }
@@ -43,9 +43,9 @@ impl FromStr for Store {
 }
 
 impl Store {
-    /// Within this time another host does the work of a service whose host was lost. etcd counts whole seconds,
-    /// and ZooKeeper ticks of two.
-    pub(super) fn replaces_within(self) -> Duration {
+    /// The maximum failover time for a service whose host is lost. etcd rounds to whole seconds,
+    /// and ZooKeeper to two-second ticks.
+    pub(super) fn failover_bound(self) -> Duration {
         Duration::from_secs(match self {
             Self::Etcd => 6,
             Self::ZooKeeper => 10,
@@ -54,16 +54,16 @@ impl Store {
         })
     }
 
-    /// The silence that a job outlasts. No lease at Redis is longer than `longest=`.
-    pub(super) fn silence_for_jobs(self) -> Duration {
+    /// The longest store outage that a job survives. Redis leases are capped by `longest=`.
+    pub(super) fn tolerated_job_outage(self) -> Duration {
         Duration::from_secs(if self == Self::Redis { 6 } else { 10 })
     }
 
-    /// Starts its servers, under names that begin with `n`. Gives its URL.
+    /// Starts the store's servers, under names that begin with `n`. Returns its URL.
     pub(super) fn start(self, hosts: &mut Hosts) -> String {
-        let ip = Hosts::ip(SERVERS);
-        let each = |port: &str| [1, 2, 3].map(|n| format!("{ip}:{port}{n}")).join(",");
-        hosts.sh(SERVERS, "mount -t tmpfs none /mnt");
+        let ip = Hosts::ip(SERVER_HOST);
+        let endpoints = |port: &str| [1, 2, 3].map(|n| format!("{ip}:{port}{n}")).join(",");
+        hosts.sh(SERVER_HOST, "mount -t tmpfs none /mnt");
         match self {
             Self::Nodes | Self::Peers => {
                 for host in (1..=3).filter(|_| self == Self::Nodes) {
@@ -78,7 +78,7 @@ impl Store {
             }
             Self::Etcd => {
                 (1..=3).for_each(|number| serve(hosts, number, &etcd(&ip, number)));
-                format!("etcd://{}", each("237"))
+                format!("etcd://{}", endpoints("237"))
             }
             Self::ZooKeeper => {
                 serve(hosts, 1, &zookeeper(1, ""));
@@ -87,7 +87,7 @@ impl Store {
             Self::Ensemble => {
                 let all = [1, 2, 3].map(|n| format!("server.{n}={ip}:288{n}:388{n}")).join(" ");
                 (1..=3).for_each(|number| serve(hosts, number, &zookeeper(number, &all)));
-                format!("zk://{}", each("218"))
+                format!("zk://{}", endpoints("218"))
             }
             Self::Postgres => {
                 serve(hosts, 1, POSTGRES);
@@ -97,25 +97,27 @@ impl Store {
     }
 }
 
-/// The flags of the node of a host, for `tenure node` and `tenure run`.
-pub(super) fn of_node(hosts: &Hosts, host: usize) -> String {
+/// The node flags for a host, for `tenure node` and `tenure run`.
+pub(super) fn node_flags(hosts: &Hosts, host: usize) -> String {
     let peers = [1, 2, 3].map(|n| format!("n{n}={}:7400", Hosts::ip(n))).join(",");
-    let (disk, certs) = (hosts.disk(), hosts.certificates(&format!("n{host}")));
+    let disk = hosts.disk();
+    let certs = hosts.certificates(&format!("n{host}"));
     format!("--peers {peers} --data-dir {}/data --certs {}", disk.display(), certs.display())
 }
 
 pub(super) fn start_node(hosts: &mut Hosts, host: usize) {
-    let words = format!("node --id n{host} --http 127.0.0.1:7480 {}", of_node(hosts, host));
-    hosts.start(host, &format!("n{host}"), &words, None);
+    let args = format!("node --id n{host} --http 127.0.0.1:7480 {}", node_flags(hosts, host));
+    hosts.start(host, &format!("n{host}"), &args, None);
 }
 
 fn serve(hosts: &mut Hosts, number: usize, script: &str) {
-    hosts.start_other(SERVERS, &format!("n{number}"), Path::new("sh"), "-ec", Some(script));
+    hosts.start_program(SERVER_HOST, &format!("n{number}"), Path::new("sh"), "-ec", Some(script));
 }
 
 fn etcd(ip: &str, number: usize) -> String {
     let all = [1, 2, 3].map(|n| format!("e{n}=http://{ip}:238{n}")).join(",");
-    let (clients, peers) = (format!("http://{ip}:237{number}"), format!("http://{ip}:238{number}"));
+    let clients = format!("http://{ip}:237{number}");
+    let peers = format!("http://{ip}:238{number}");
     format!(
         "exec etcd --name e{number} --data-dir /mnt/{number} --initial-cluster {all} \
          --listen-client-urls {clients} --advertise-client-urls {clients} \

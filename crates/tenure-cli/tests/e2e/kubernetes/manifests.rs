@@ -8,7 +8,7 @@ use serde_json::Value;
 use tenure_testkit::servers::{Kubernetes, free_port};
 
 use super::until;
-use crate::support::{cannot, process::Process, tenure, web::Web};
+use crate::support::{process::Process, skip_test, tenure, web::HttpClient};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const APPLY: &str = "apply --validate=strict --warnings-as-errors --output=json -f -";
@@ -20,7 +20,9 @@ fn init_container_cronjob_and_chart_work_in_a_restricted_namespace() {
     server.kubectl(restricted, "").unwrap();
     the_chart_renders_the_shipped_quorum(&server);
     if !Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|exit| exit.success()) {
-        return cannot("no pod can be given the files of its service account: unshare -Urm fails");
+        return skip_test(
+            "no pod can be given the files of its service account: unshare -Urm fails",
+        );
     }
     one_pod_with_a_copied_entrypoint_works(&server);
     two_pods_of_the_cronjob_run_it_once(&server);
@@ -114,7 +116,7 @@ fn one_pod_with_a_copied_entrypoint_works(server: &Kubernetes) {
         until("the probe port", || std::net::TcpStream::connect(&address).is_ok());
         for probe in ["livenessProbe", "readinessProbe"] {
             let path = spec["containers"][0][probe]["httpGet"]["path"].as_str().unwrap();
-            Web::at(&format!("http://{address}")).becomes(path, 200);
+            HttpClient::at(&format!("http://{address}")).wait_for_status(path, 200);
         }
         process
     };
@@ -122,7 +124,7 @@ fn one_pod_with_a_copied_entrypoint_works(server: &Kubernetes) {
     until("work in the first pod", || stdout(server, "mailer-1").contains(" works"));
     let _second = start("mailer-2");
     assert_eq!(stdout(server, "mailer-2"), "");
-    first.ask_to_stop(Signal::TERM);
+    first.request_stop(Signal::TERM);
     until("work in the second pod", || stdout(server, "mailer-2").contains(" works"));
 }
 

@@ -5,12 +5,12 @@ use std::path::Path;
 use serde_json::Value;
 use tenure_testkit::assert_safe;
 
-use super::{page::Recipe, stage::Stage};
+use super::{page::Recipe, sandbox::Sandbox};
 
 const PAGE: &str = include_str!("../../../../../docs/containers.md");
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// Keeps all of Podman's state inside the stage, and builds the image `worker`. Its program ignores
+/// Keeps all of Podman's state inside the sandbox, and builds the image `worker`. Its program ignores
 /// SIGTERM and appends its token to a shared file.
 const PODMAN: &str = r#"set -e
 mount -t tmpfs none /var/lib
@@ -42,86 +42,87 @@ chmod +x image/srv/work
 tar -C image -c . | podman import --quiet --change 'ENV PATH=/bin' - worker
 podman run --rm worker /bin/sh -c true"#;
 
-fn stage_with_podman() -> Option<Stage> {
-    let stage = Stage::without_certificates()?;
-    stage.ok(PODMAN);
-    Some(stage)
+fn sandbox_with_podman() -> Option<Sandbox> {
+    let sandbox = Sandbox::without_certificates()?;
+    sandbox.ok(PODMAN);
+    Some(sandbox)
 }
 
-fn has_standby(stage: &Stage) -> bool {
-    let status: Value = serde_json::from_str(&stage.ok("tenure status worker --json")).unwrap();
+fn has_standby(sandbox: &Sandbox) -> bool {
+    let status: Value = serde_json::from_str(&sandbox.ok("tenure status worker --json")).unwrap();
     !status["waiting"][0].is_null()
 }
 
-fn tokens(stage: &Stage) -> Vec<u64> {
-    stage.read("shared/tokens").lines().filter_map(|line| line.parse().ok()).collect()
+fn tokens(sandbox: &Sandbox) -> Vec<u64> {
+    sandbox.read("shared/tokens").lines().filter_map(|line| line.parse().ok()).collect()
 }
 
 /// Waits until a tenure after `token` has worked for long enough to expose an overlap.
 #[track_caller]
-fn wait_for_successor(stage: &Stage, token: u64) -> u64 {
-    let later = |stage: &Stage| tokens(stage).into_iter().filter(|other| *other > token).count();
-    stage.until("work of the next leader", |stage| later(stage) >= 30);
-    tokens(stage).into_iter().max().unwrap()
+fn wait_for_successor(sandbox: &Sandbox, token: u64) -> u64 {
+    let later =
+        |sandbox: &Sandbox| tokens(sandbox).into_iter().filter(|other| *other > token).count();
+    sandbox.wait_until("work of the next leader", |sandbox| later(sandbox) >= 30);
+    tokens(sandbox).into_iter().max().unwrap()
 }
 
 #[test]
 fn a_container_started_by_local_podman_is_dead_before_its_successor_starts() {
-    let Some(mut stage) = stage_with_podman() else { return };
+    let Some(mut sandbox) = sandbox_with_podman() else { return };
     let mut recipe = Recipe::on(PAGE, "A container as the command");
-    let line = recipe.typed().replace("--forever", "--forever --drain-timeout 1s");
-    stage.start("a", &line);
-    let mut token = wait_for_successor(&stage, 0);
-    stage.start("b", &line);
-    stage.until("a standby", has_standby);
+    let line = recipe.next_block().replace("--forever", "--forever --drain-timeout 1s");
+    sandbox.start("a", &line);
+    let mut token = wait_for_successor(&sandbox, 0);
+    sandbox.start("b", &line);
+    sandbox.wait_until("a standby", has_standby);
 
-    stage.ok("tenure transfer worker --to b");
-    token = wait_for_successor(&stage, token);
-    stage.signal("b", "KILL");
-    wait_for_successor(&stage, token);
-    assert_safe!(tokens(&stage).is_sorted(), "two containers worked at once");
+    sandbox.ok("tenure transfer worker --to b");
+    token = wait_for_successor(&sandbox, token);
+    sandbox.signal("b", "KILL");
+    wait_for_successor(&sandbox, token);
+    assert_safe!(tokens(&sandbox).is_sorted(), "two containers worked at once");
 }
 
 /// The reason for the warning on the page.
 #[test]
 fn a_container_started_by_a_daemon_outlives_its_tenure() {
-    let Some(mut stage) = stage_with_podman() else { return };
-    stage.start("daemon", "podman system service --time 0 unix:///run/engine.sock");
+    let Some(mut sandbox) = sandbox_with_podman() else { return };
+    sandbox.start("daemon", "podman system service --time 0 unix:///run/engine.sock");
     let remote = "podman --url unix:///run/engine.sock";
-    stage.until("the daemon", |stage| stage.sh(&format!("{remote} images")).is_some());
+    sandbox.wait_until("the daemon", |sandbox| sandbox.sh(&format!("{remote} images")).is_some());
     let mut recipe = Recipe::on(PAGE, "A container as the command");
-    let line = recipe.typed().replace("podman", remote);
-    stage.start("a", &line);
-    let token = wait_for_successor(&stage, 0);
-    stage.start("b", &line);
-    stage.signal("a", "KILL");
-    wait_for_successor(&stage, token);
-    assert!(!tokens(&stage).is_sorted());
+    let line = recipe.next_block().replace("podman", remote);
+    sandbox.start("a", &line);
+    let token = wait_for_successor(&sandbox, 0);
+    sandbox.start("b", &line);
+    sandbox.signal("a", "KILL");
+    wait_for_successor(&sandbox, token);
+    assert!(!tokens(&sandbox).is_sorted());
 }
 
 #[test]
 fn with_tenure_inside_the_work_ends_with_the_container() {
-    let Some(mut stage) = stage_with_podman() else { return };
+    let Some(mut sandbox) = sandbox_with_podman() else { return };
     let mut recipe = Recipe::on(PAGE, "Tenure inside the container");
-    let line = recipe.typed().replace("/usr/bin/tenure", "/usr/local/bin/.tenure");
-    stage.start("a", &line);
-    let token = wait_for_successor(&stage, 0);
-    let leader = stage.ok("podman ps --quiet");
-    stage.start("b", &line);
-    stage.until("a standby", has_standby);
-    stage.ok(&format!("kill -KILL $(podman inspect -f {{{{.State.Pid}}}} {})", leader.trim()));
-    wait_for_successor(&stage, token);
-    assert_safe!(tokens(&stage).is_sorted(), "two containers worked at once");
+    let line = recipe.next_block().replace("/usr/bin/tenure", "/usr/local/bin/.tenure");
+    sandbox.start("a", &line);
+    let token = wait_for_successor(&sandbox, 0);
+    let leader = sandbox.ok("podman ps --quiet");
+    sandbox.start("b", &line);
+    sandbox.wait_until("a standby", has_standby);
+    sandbox.ok(&format!("kill -KILL $(podman inspect -f {{{{.State.Pid}}}} {})", leader.trim()));
+    wait_for_successor(&sandbox, token);
+    assert_safe!(tokens(&sandbox).is_sorted(), "two containers worked at once");
 }
 
 #[test]
 fn the_command_lines_of_the_compose_file_elect_one_worker() {
-    let Some(mut stage) = Stage::without_nodes() else { return };
+    let Some(mut sandbox) = Sandbox::without_nodes() else { return };
     let compose = Path::new(ROOT).join("target/servers/deployment/bin/docker-compose");
     let file = Path::new(ROOT).join("examples/compose/compose.yaml");
-    let config = stage.ok(&format!("{compose:?} --file {file:?} config --format json"));
+    let config = sandbox.ok(&format!("{compose:?} --file {file:?} config --format json"));
     let services = serde_json::from_str::<Value>(&config).unwrap()["services"].take();
-    stage.ok("for n in 1 2 3; do echo 10.0.0.$n n$n; done >>/etc/hosts");
+    sandbox.ok("for n in 1 2 3; do echo 10.0.0.$n n$n; done >>/etc/hosts");
     // All containers share one network and one file system here.
     let script = |service: &str, words: &Value, address: &str| {
         let service = &services[service];
@@ -139,23 +140,25 @@ fn the_command_lines_of_the_compose_file_elect_one_worker() {
     };
 
     for (node, address) in [("n1", "10.0.0.1"), ("n2", "10.0.0.2"), ("n3", "10.0.0.3")] {
-        stage.start(node, &script(node, &services[node]["command"], address));
+        sandbox.start(node, &script(node, &services[node]["command"], address));
     }
-    stage.ok(&script("install", &services["install"]["command"], ""));
+    sandbox.ok(&script("install", &services["install"]["command"], ""));
     let replicas = ["a", "b"];
     assert_eq!(services["worker"]["deploy"]["replicas"], replicas.len());
     for replica in replicas {
-        stage.start(replica, &script("worker", &services["worker"]["command"], ""));
+        sandbox.start(replica, &script("worker", &services["worker"]["command"], ""));
     }
     let health_check = services["n1"]["healthcheck"]["test"].as_array().unwrap()[2..].into();
-    stage.until("a healthy node", |stage| stage.sh(&script("n1", &health_check, "")).is_some());
+    sandbox.wait_until("a healthy node", |sandbox| {
+        sandbox.sh(&script("n1", &health_check, "")).is_some()
+    });
 
-    let works = |stage: &Stage, replica: &str| stage.log(replica).contains(" works");
-    stage.until("a worker", |stage| works(stage, "a") || works(stage, "b"));
-    let (leader, standby) = if works(&stage, "a") { ("a", "b") } else { ("b", "a") };
-    assert!(!works(&stage, standby));
-    stage.signal(leader, "TERM");
-    stage.until("the other worker", |stage| works(stage, standby));
+    let works = |sandbox: &Sandbox, replica: &str| sandbox.log(replica).contains(" works");
+    sandbox.wait_until("a worker", |sandbox| works(sandbox, "a") || works(sandbox, "b"));
+    let (leader, standby) = if works(&sandbox, "a") { ("a", "b") } else { ("b", "a") };
+    assert!(!works(&sandbox, standby));
+    sandbox.signal(leader, "TERM");
+    sandbox.wait_until("the other worker", |sandbox| works(sandbox, standby));
 }
 
 fn quoted(word: &Value) -> String {

@@ -1,18 +1,18 @@
-//! The pages that people copy from, line for line, with the real programs. `docs/recipes.md` runs
-//! once more without ours.
+//! Runs the snippets in the manual verbatim, with the real programs. The recipes in
+//! `docs/recipes.md` also run without Tenure, as a control.
 
 mod containers;
 mod machines;
 mod page;
 mod pasted;
 mod postgres;
+mod sandbox;
 mod schedules;
 mod services;
-mod stage;
 mod systemd;
 mod three_machines;
 
-/// The quorum of all recipes.
+/// The quorum that all recipes use.
 const URL: &str = "tenure://10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400";
-/// The certificate of its clients.
+/// The client certificate directory.
 const CERTS: &str = "/etc/tenure/client";

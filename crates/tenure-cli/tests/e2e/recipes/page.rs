@@ -1,9 +1,9 @@
-//! A page's sections, and what is to be typed.
+//! Extracts sections and code blocks from a page of the manual.
 
 use std::collections::BTreeSet;
 
-/// Sections whose lines are run, each by a test of its name.
-const TRIED: [&str; 9] = [
+/// The sections whose code blocks are run by a test.
+const TESTED_SECTIONS: [&str; 9] = [
     "Cron on several hosts",
     "systemd timers",
     "Celery beat",
@@ -25,13 +25,13 @@ pub(super) fn titles(page: &str) -> impl Iterator<Item = &str> {
     sections(page).map(|(title, _)| title)
 }
 
-/// What stands between the fences of a text.
+/// The contents of the fenced code blocks in `text`.
 pub(super) fn blocks(text: &str) -> Vec<&str> {
     let fenced = text.split("```").skip(1).step_by(2);
     fenced.filter_map(|block| Some(block.split_once('\n')?.1)).collect()
 }
 
-/// One recipe. All its lines must have been taken when it is dropped.
+/// One recipe. Panics on drop if any of its code blocks was not used.
 #[derive(Debug)]
 pub(super) struct Recipe {
     title: &'static str,
@@ -52,22 +52,22 @@ impl Recipe {
         Self { title, blocks: blocks(text) }
     }
 
-    /// The file whose first line names it.
+    /// Takes the block whose first line has this file name.
     #[track_caller]
-    pub(super) fn file(&mut self, name: &str) -> &'static str {
-        let names_it = |block: &str| {
+    pub(super) fn take_file(&mut self, name: &str) -> &'static str {
+        let has_name = |block: &str| {
             let first = block.lines().next().unwrap_or_default();
             let path = first.trim_start_matches(['#', '/', ' ']).split([',', ' ']).next();
             path == Some(name.trim_start_matches('/'))
         };
-        let at = self.blocks.iter().position(|block| names_it(block));
-        self.blocks.remove(at.unwrap_or_else(|| panic!("no file {name} in {:?}", self.title)))
+        let index = self.blocks.iter().position(|block| has_name(block));
+        self.blocks.remove(index.unwrap_or_else(|| panic!("no file {name} in {:?}", self.title)))
     }
 
-    /// What is to be typed next.
+    /// Takes the next block.
     #[track_caller]
-    pub(super) fn typed(&mut self) -> &'static str {
-        assert!(!self.blocks.is_empty(), "nothing more is typed in {:?}", self.title);
+    pub(super) fn next_block(&mut self) -> &'static str {
+        assert!(!self.blocks.is_empty(), "no blocks left in {:?}", self.title);
         self.blocks.remove(0)
     }
 }
@@ -75,14 +75,19 @@ impl Recipe {
 impl Drop for Recipe {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            assert!(self.blocks.is_empty(), "not tried in {:?}: {:?}", self.title, self.blocks);
+            assert!(
+                self.blocks.is_empty(),
+                "untested blocks in {:?}: {:?}",
+                self.title,
+                self.blocks
+            );
         }
     }
 }
 
 #[test]
-fn every_recipe_is_tried_and_fits_on_a_screen() {
-    let known: BTreeSet<_> = TRIED.into_iter().collect();
+fn every_recipe_is_tested_and_fits_on_a_screen() {
+    let known: BTreeSet<_> = TESTED_SECTIONS.into_iter().collect();
     assert_eq!(titles(RECIPES).collect::<BTreeSet<_>>(), known);
     for (title, text) in sections(RECIPES) {
         assert!(text.lines().count() <= 50, "{title} is longer than a screen");

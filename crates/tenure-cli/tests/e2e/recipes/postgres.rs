@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use super::{page::Recipe, stage::Stage};
+use super::{page::Recipe, sandbox::Sandbox};
 
 const HOSTS: [&str; 2] = ["10.0.0.11", "10.0.0.12"];
-/// Two elections, a promotion and a copy of a whole server.
-const LONG: Duration = Duration::from_secs(60);
+/// Allows for two elections, a promotion and a base backup.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Two hosts, of which each has a `/srv/pg` of its own.
+/// Two hosts, each with its own `/srv/pg`.
 struct Servers {
-    stage: Stage,
+    stage: Sandbox,
 }
 
 impl Servers {
-    /// What is typed on a host, as the user of the server.
+    /// The command line that runs `script` on a host as the `postgres` user.
     fn on(&self, host: &str, script: &str) -> String {
         let number = host.rsplit('.').next().unwrap();
         self.stage.write(&format!("{number}/typed"), script);
@@ -25,30 +25,32 @@ impl Servers {
     }
 
     fn sql(&self, host: &str, query: &str) -> Option<String> {
-        let said = self
+        let output = self
             .stage
             .sh(&format!("psql -XqAt -U postgres -h {host} -d postgres -c \"{query}\""))?;
-        Some(said.trim().to_owned())
+        Some(output.trim().to_owned())
     }
 
     fn is_primary(&self, host: &str) -> bool {
         self.sql(host, "select pg_is_in_recovery()").as_deref() == Some("f")
     }
 
-    fn becomes_primary(&self, host: &str) {
-        self.stage.within(LONG, &format!("primary at {host}"), |_| self.is_primary(host));
+    fn wait_for_primary(&self, host: &str) {
+        self.stage.wait_within(FAILOVER_TIMEOUT, &format!("primary at {host}"), |_| {
+            self.is_primary(host)
+        });
     }
 
-    fn has(&self, host: &str, notes: &str) {
-        self.stage.within(LONG, &format!("{notes:?} at {host}"), |_| {
+    fn wait_for_notes(&self, host: &str, notes: &str) {
+        self.stage.wait_within(FAILOVER_TIMEOUT, &format!("{notes:?} at {host}"), |_| {
             self.sql(host, "select string_agg(note, ' ' order by note) from notes").as_deref()
                 == Some(notes)
         });
     }
 
     fn write(&self, host: &str, note: &str) {
-        let done = self.sql(host, &format!("insert into notes values ('{note}')"));
-        assert!(done.is_some(), "{note} cannot be written at {host}");
+        let result = self.sql(host, &format!("insert into notes values ('{note}')"));
+        assert!(result.is_some(), "{note} cannot be written at {host}");
     }
 
     fn start(&mut self, host: &str, line: &str) {
@@ -56,7 +58,7 @@ impl Servers {
         self.stage.start(host, &line);
     }
 
-    /// All processes of a host get these signals. They are those in its namespace of mounts.
+    /// Sends these signals to all processes in the host's mount namespace.
     fn signal(&self, host: &str, signals: &str) {
         let script = format!(
             "mine=$(readlink /proc/$(cat /srv/{host}/pid)/ns/mnt)\n\
@@ -67,93 +69,95 @@ impl Servers {
         self.stage.ok(&script);
     }
 
-    /// Nobody there is left to start anything while the others are killed.
-    fn lose(&self, host: &str) {
+    /// Stops all processes before killing them, so that none can spawn another in between.
+    fn kill(&self, host: &str) {
         self.signal(host, "STOP STOP KILL");
     }
 }
 
 #[test]
-fn only_a_complete_server_becomes_the_primary_and_the_old_one_rejoins() {
-    let Some(stage) = Stage::new() else { return };
+fn only_an_up_to_date_server_is_promoted_and_the_old_primary_rejoins() {
+    let Some(stage) = Sandbox::new() else { return };
     let mut recipe = Recipe::of("A PostgreSQL primary");
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let member = std::fs::read_to_string(root.join("examples/postgres-primary/member.sh")).unwrap();
     stage.write("member.sh", &member);
     let programs = stage.ok("ls -d /usr/lib/postgresql/*/bin | tail -n 1").trim().to_owned();
     for name in ["initdb", "postgres", "pg_ctl", "pg_rewind", "pg_basebackup", "psql"] {
-        stage.program(name, &format!("exec {programs}/{name} \"$@\""));
+        stage.install_script(name, &format!("exec {programs}/{name} \"$@\""));
     }
-    stage.program("member.sh", "exec /srv/member.sh \"$@\"");
+    stage.install_script("member.sh", "exec /srv/member.sh \"$@\"");
     stage.ok("mkdir /srv/pg /srv/pg-11 /srv/pg-12; chown postgres /srv/pg*; chmod 700 /srv/pg-*; \
               mkdir -m 777 /run/postgresql");
     let mut servers = Servers { stage };
     let [a, b] = HOSTS;
 
-    let typed = recipe.typed();
-    let (prepare, first) = typed.trim().rsplit_once('\n').unwrap();
-    let other = recipe.typed().trim();
-    // Both hosts have one network here: each server listens at the address of its own.
+    let block = recipe.next_block();
+    let (prepare, first) = block.trim().rsplit_once('\n').unwrap();
+    let other = recipe.next_block().trim();
+    // The hosts share a network namespace here, so each server binds only its own address.
     for host in HOSTS {
-        let own = format!("listen_addresses = '{host}'\nunix_socket_directories = ''\n");
-        servers.stage.write(&format!("pg-{}/own.conf", &host[7..]), &own);
+        let config = format!("listen_addresses = '{host}'\nunix_socket_directories = ''\n");
+        servers.stage.write(&format!("pg-{}/own.conf", &host[7..]), &config);
     }
-    let own = "echo \"include_if_exists '/srv/pg/own.conf'\" >>/srv/pg/data/postgresql.conf";
-    let prepare = servers.on(a, &format!("{prepare}\n{own}"));
+    let config = "echo \"include_if_exists '/srv/pg/own.conf'\" >>/srv/pg/data/postgresql.conf";
+    let prepare = servers.on(a, &format!("{prepare}\n{config}"));
     servers.stage.ok(&prepare);
     servers.start(a, first);
-    servers.becomes_primary(a);
+    servers.wait_for_primary(a);
     servers.sql(a, "create table notes (note text)").unwrap();
     servers.write(a, "1");
     servers.start(b, other);
-    servers.has(b, "1");
+    servers.wait_for_notes(b, "1");
 
     // The host of the primary is lost.
-    servers.lose(a);
-    servers.becomes_primary(b);
+    servers.kill(a);
+    servers.wait_for_primary(b);
     servers.write(b, "2");
     servers.start(a, first);
-    servers.has(a, "1 2");
+    servers.wait_for_notes(a, "1 2");
     assert!(!servers.is_primary(a));
 
-    // The primary stands still for longer than its lease. Nobody writes to it after that.
+    // The primary is paused for longer than its lease. It receives no writes afterwards.
     servers.signal(b, "STOP");
-    servers.becomes_primary(a);
+    servers.wait_for_primary(a);
     servers.write(a, "3");
     servers.signal(b, "CONT");
-    servers.has(b, "1 2 3");
+    servers.wait_for_notes(b, "1 2 3");
     assert!(!servers.is_primary(b));
 
-    // A server that lacks something is not promoted, also when there is no other.
-    servers.lose(b);
+    // A server that is behind is not promoted, even if it is the only one.
+    servers.kill(b);
     servers.write(a, "4");
     let position = "select pg_current_wal_flush_lsn() - '0/0'";
     let written: u64 = servers.sql(a, position).unwrap().parse().unwrap();
-    servers.stage.until("record of the position", |stage| {
-        let said = stage.sh("tenure config get pg/position");
-        said.and_then(|said| said.trim().parse::<u64>().ok()).is_some_and(|at| at >= written)
+    servers.stage.wait_until("record of the position", |stage| {
+        let output = stage.sh("tenure config get pg/position");
+        output
+            .and_then(|output| output.trim().parse::<u64>().ok())
+            .is_some_and(|recorded| recorded >= written)
     });
-    servers.lose(a);
+    servers.kill(a);
     servers.start(b, other);
-    servers.stage.until("an answer of b", |_| servers.sql(b, "select 1").is_some());
+    servers.stage.wait_until("response from b", |_| servers.sql(b, "select 1").is_some());
     servers
         .stage
-        .until("the end of the old tenure", |stage| stage.sh("tenure leader pg").is_none());
+        .wait_until("the end of the old tenure", |stage| stage.sh("tenure leader pg").is_none());
     servers.start(a, first);
-    servers.becomes_primary(a);
-    servers.has(b, "1 2 3 4");
+    servers.wait_for_primary(a);
+    servers.wait_for_notes(b, "1 2 3 4");
     assert!(!servers.is_primary(b));
 
-    // What a script does that asks nobody: both are written to, and what they have differs. First b has to be
-    // done with following the leader, or it would undo that.
-    servers.stage.until("b follows the present leader", |stage| {
+    // Control: a promotion that bypasses the election causes split brain. First wait until b has
+    // finished following the leader, or that step would undo the promotion.
+    servers.stage.wait_until("b follows the present leader", |stage| {
         let leader = stage.sh("tenure leader pg").unwrap_or_default();
         let token = leader.split_whitespace().nth(2);
-        stage.sh("cat /srv/pg-12/data.follows").is_some_and(|said| Some(said.trim()) == token)
+        stage.sh("cat /srv/pg-12/data.follows").is_some_and(|output| Some(output.trim()) == token)
     });
     let promote = servers.on(b, "exec pg_ctl promote -D /srv/pg/data");
     servers.stage.ok(&promote);
-    servers.becomes_primary(b);
+    servers.wait_for_primary(b);
     assert!(servers.is_primary(a));
     servers.write(a, "5 at a");
     servers.write(b, "5 at b");

@@ -1,51 +1,51 @@
-//! Jobs at a time of day, and schedulers: two hosts do the same, and one of them works.
+//! Scheduled jobs and schedulers: two hosts have the same setup, and only one does the work.
 
 use tenure_testkit::assert_safe;
 
-use super::{page::Recipe, stage::Stage};
+use super::{page::Recipe, sandbox::Sandbox};
 
-/// What people have in `/etc/passwd`, and what their machines do without.
-const A_USER: &str = "grep -v ^app: /etc/passwd >passwd\n\
+/// Adds the `app` user and mounts an empty `/run`.
+const ADD_APP_USER: &str = "grep -v ^app: /etc/passwd >passwd\n\
     echo 'app:*:4711:4711::/srv/app:/bin/sh' >>passwd\n\
     mount --bind passwd /etc/passwd\n\
     mount -t tmpfs none /run";
 
 const HOSTS: [&str; 2] = ["a", "b"];
 
-/// The job of the recipes: it leaves a line.
-fn job(stage: &Stage) {
+/// Installs the recipes' job, which appends a line to a file.
+fn install_job(stage: &Sandbox) {
     stage.write("app/nightly", "#!/bin/sh\necho done >>/srv/app/done\n");
     stage.ok("chown -R 4711 /srv/app");
 }
 
-fn done(stage: &Stage) -> usize {
+fn run_count(stage: &Sandbox) -> usize {
     stage.read("app/done").lines().count()
 }
 
-/// Both hosts come to the job, and one of them does it; without us both do.
+/// Asserts that both hosts trigger the job but only one runs it, and that both do without Tenure.
 #[track_caller]
-fn is_done_once(stage: &mut Stage, start: impl Fn(&mut Stage, &str)) {
+fn assert_runs_once(stage: &mut Sandbox, start: impl Fn(&mut Sandbox, &str)) {
     HOSTS.iter().for_each(|host| start(stage, host));
-    stage.had_leaders("nightly", HOSTS.len());
-    assert_safe!(done(stage) <= 1, "the job ran twice");
-    assert_eq!(done(stage), 1);
+    stage.wait_for_history("nightly", HOSTS.len());
+    assert_safe!(run_count(stage) <= 1, "the job ran twice");
+    assert_eq!(run_count(stage), 1);
     HOSTS.iter().for_each(|host| stage.signal(host, "KILL"));
     stage.without_tenure();
     HOSTS.iter().for_each(|host| start(stage, host));
-    stage.until("job on each host", |stage| done(stage) == 1 + HOSTS.len());
+    stage.wait_until("job on each host", |stage| run_count(stage) == 1 + HOSTS.len());
 }
 
 #[test]
-fn cron_on_two_hosts_does_a_job_once() {
-    let Some(mut stage) = Stage::new() else { return };
+fn cron_on_two_hosts_runs_a_job_once() {
+    let Some(mut stage) = Sandbox::new() else { return };
     let mut recipe = Recipe::of("Cron on several hosts");
-    job(&stage);
-    stage.at_night("cron", "/usr/sbin/cron");
-    let table = recipe.file("/etc/cron.d/nightly");
-    is_done_once(&mut stage, |stage, host| {
-        stage.write(&format!("{host}/cron.d/nightly"), table);
+    install_job(&stage);
+    stage.fake_time_for("cron", "/usr/sbin/cron");
+    let crontab = recipe.take_file("/etc/cron.d/nightly");
+    assert_runs_once(&mut stage, |stage, host| {
+        stage.write(&format!("{host}/cron.d/nightly"), crontab);
         let script = format!(
-            "{A_USER}\nmkdir -p tabs\n: >crontab\nmount --bind crontab /etc/crontab\n\
+            "{ADD_APP_USER}\nmkdir -p tabs\n: >crontab\nmount --bind crontab /etc/crontab\n\
              mount --bind cron.d /etc/cron.d\nmount --bind tabs /var/spool/cron/crontabs\n\
              exec cron -f"
         );
@@ -54,15 +54,15 @@ fn cron_on_two_hosts_does_a_job_once() {
     });
 }
 
-/// A real systemd is the first process of each host.
+/// Each host runs a real systemd as PID 1.
 #[test]
-fn timers_of_systemd_on_two_hosts_do_a_job_once() {
-    let Some(mut stage) = Stage::new() else { return };
+fn systemd_timers_on_two_hosts_run_a_job_once() {
+    let Some(mut stage) = Sandbox::new() else { return };
     let mut recipe = Recipe::of("systemd timers");
-    job(&stage);
+    install_job(&stage);
     let units = [
-        ("nightly.service", recipe.file("/etc/systemd/system/nightly.service")),
-        ("nightly.timer", recipe.file("/etc/systemd/system/nightly.timer")),
+        ("nightly.service", recipe.take_file("/etc/systemd/system/nightly.service")),
+        ("nightly.timer", recipe.take_file("/etc/systemd/system/nightly.timer")),
         // The test cannot wait for three o'clock.
         ("nightly.timer.d/soon.conf", "[Timer]\nOnActiveSec=1ms\nAccuracySec=1ms\n"),
         ("timers.target", "[Unit]\n"),
@@ -70,87 +70,97 @@ fn timers_of_systemd_on_two_hosts_do_a_job_once() {
         ("sysinit.target", "[Unit]\n"),
         ("shutdown.target", "[Unit]\n"),
     ];
-    let version_2 = "awk '$3 == \"cgroup2\" { print $2; exit }' /proc/mounts";
-    let groups = stage.ok(version_2).trim().to_owned();
+    let find_cgroup2 = "awk '$3 == \"cgroup2\" { print $2; exit }' /proc/mounts";
+    let groups = stage.ok(find_cgroup2).trim().to_owned();
     if groups.is_empty() || stage.sh("test -x /lib/systemd/systemd").is_none() {
-        return crate::support::cannot("systemd does not run here");
+        return crate::support::skip_test("systemd does not run here");
     }
     let group = format!("{groups}/tenure-recipe-{}", std::process::id());
     stage.ok(&format!("mkdir {group}"));
-    is_done_once(&mut stage, |stage, host| {
+    assert_runs_once(&mut stage, |stage, host| {
         for (name, text) in units {
             stage.write(&format!("{host}/system/{name}"), text);
         }
         let script = format!(
-            "{A_USER}\nmount --bind system /etc/systemd/system\nmount -t cgroup2 none /sys/fs/cgroup\n\
+            "{ADD_APP_USER}\nmount --bind system /etc/systemd/system\nmount -t cgroup2 none /sys/fs/cgroup\n\
              mount --bind /dev/null /dev/console\n\
              export container=recipe SYSTEMD_UNIT_PATH=/etc/systemd/system\n\
              SYSTEMD_OFFLINE=1 systemctl enable nightly.timer\n\
              exec /lib/systemd/systemd --system --unit=timers.target"
         );
         stage.write(&format!("{host}/boot"), &script);
-        let spaces = "--mount --uts --pid --fork --kill-child --mount-proc --cgroup";
+        let namespaces = "--mount --uts --pid --fork --kill-child --mount-proc --cgroup";
         let enter = format!(
-            "own=$(mktemp -d -p {group}); echo $$ >$own/cgroup.procs; exec unshare {spaces} sh -e boot"
+            "own=$(mktemp -d -p {group}); echo $$ >$own/cgroup.procs; exec unshare {namespaces} sh -e boot"
         );
         stage.start(host, &format!("sh -ec '{enter}'"));
     });
     HOSTS.iter().for_each(|host| stage.signal(host, "KILL"));
-    stage.until("end of both", |stage| {
+    stage.wait_until("end of both", |stage| {
         stage.sh(&format!("find {group} -depth -type d -exec rmdir {{}} +")).is_some()
     });
 }
 
-/// Two hosts start a scheduler; one works, the other one goes on when that is killed. `sent` counts
-/// what they have done. Without us both work.
+/// Asserts that only one of two schedulers is active, that the other takes over when it is killed,
+/// and that both are active without Tenure. `sent` counts the tasks that they have sent.
 #[track_caller]
-fn one_schedules(stage: &mut Stage, line: &str, election: &str, sent: impl Fn(&Stage) -> usize) {
+fn assert_single_scheduler(
+    stage: &mut Sandbox,
+    line: &str,
+    election: &str,
+    sent: impl Fn(&Sandbox) -> usize,
+) {
     HOSTS.iter().for_each(|host| stage.start(host, line));
-    stage.until("work of the leader", |stage| sent(stage) > 0);
+    stage.wait_until("work of the leader", |stage| sent(stage) > 0);
     let leader = stage.ok(&format!("tenure leader {election} -q")).trim().to_owned();
     stage.signal(&leader, "KILL");
-    stage.until("work of the next one", |stage| sent(stage) > 1);
+    stage.wait_until("work of the next one", |stage| sent(stage) > 1);
     assert_eq!(sent(stage), 2, "both have worked");
     let second = HOSTS.into_iter().find(|host| *host != leader).unwrap();
     stage.signal(second, "TERM");
-    stage.had_leaders(election, 2);
+    stage.wait_for_history(election, 2);
     stage.without_tenure();
-    // The night is the same again, and Celery remembers that it has worked.
+    // The fake clock restarts at the same time, and Celery would remember that it already ran.
     stage.ok("rm -f /srv/*/celerybeat-schedule*");
     HOSTS.iter().for_each(|host| stage.start(host, line));
-    stage.until("work of both", |stage| sent(stage) == 4);
+    stage.wait_until("work of both", |stage| sent(stage) == 4);
 }
 
 #[test]
-fn one_celery_beat_of_two_sends_tasks() {
-    let Some(mut stage) = Stage::new() else { return };
+fn only_one_of_two_celery_beats_sends_tasks() {
+    let Some(mut stage) = Sandbox::new() else { return };
     let mut recipe = Recipe::of("Celery beat");
     stage.start_redis();
-    stage.at_night("celery", "/usr/bin/python3 -m celery");
-    let tasks = recipe.file("tasks.py");
+    stage.fake_time_for("celery", "/usr/bin/python3 -m celery");
+    let tasks = recipe.take_file("tasks.py");
     for host in HOSTS.iter().chain(&["worker"]) {
         stage.write(&format!("{host}/tasks.py"), tasks);
     }
-    one_schedules(&mut stage, recipe.typed(), "beat", |stage| stage.queued("celery"));
+    assert_single_scheduler(&mut stage, recipe.next_block(), "beat", |stage| {
+        stage.queued("celery")
+    });
     stage.start("worker", "celery -A tasks worker --pool solo --loglevel warning");
-    let written = |stage: &Stage| stage.log("worker").matches("the report is written").count();
-    stage.until("work of a worker", |stage| written(stage) == 4);
+    let written = |stage: &Sandbox| stage.log("worker").matches("the report is written").count();
+    stage.wait_until("work of a worker", |stage| written(stage) == 4);
 }
 
 #[test]
-fn one_clock_of_two_gives_sidekiq_its_jobs() {
-    let Some(mut stage) = Stage::new() else { return };
+fn only_one_of_two_clocks_enqueues_sidekiq_jobs() {
+    let Some(mut stage) = Sandbox::new() else { return };
     let mut recipe = Recipe::of("Sidekiq");
     stage.start_redis();
-    stage.at_night("ruby", "/usr/bin/ruby");
-    let (jobs, clock) = (recipe.file("jobs.rb"), recipe.file("clock.rb"));
+    stage.fake_time_for("ruby", "/usr/bin/ruby");
+    let jobs = recipe.take_file("jobs.rb");
+    let clock = recipe.take_file("clock.rb");
     for host in HOSTS.iter().chain(&["worker"]) {
         stage.write(&format!("{host}/jobs.rb"), jobs);
         stage.write(&format!("{host}/clock.rb"), clock);
     }
-    one_schedules(&mut stage, recipe.typed(), "clock", |stage| stage.queued("queue:default"));
+    assert_single_scheduler(&mut stage, recipe.next_block(), "clock", |stage| {
+        stage.queued("queue:default")
+    });
     stage.start("worker", "sidekiq -r ./jobs.rb");
     let written =
-        |stage: &Stage| stage.log("worker").matches("the report of 03:00 is written").count();
-    stage.until("work of a worker", |stage| written(stage) == 4);
+        |stage: &Sandbox| stage.log("worker").matches("the report of 03:00 is written").count();
+    stage.wait_until("work of a worker", |stage| written(stage) == 4);
 }

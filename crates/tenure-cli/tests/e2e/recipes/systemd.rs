@@ -22,13 +22,13 @@ time.sleep(0.2)
 "#;
 
 /// Accepts one connection as sd_listen_fds(3) describes.
-const ACTIVATED: &str = r#"# /srv/activated.py
+const SOCKET_ACTIVATED: &str = r#"# /srv/activated.py
 import os, socket
 is_mine = os.environ["LISTEN_PID"] == str(os.getpid())
 socket.socket(fileno=3).accept()[0].send(b"served" if is_mine else b"not mine")
 "#;
 
-fn service(machines: &Machines, name: &str, settings: &str, arguments: &str) {
+fn install_service(machines: &Machines, name: &str, settings: &str, arguments: &str) {
     let unit = format!(
         "# /etc/systemd/system/{name}.service\n[Service]\nType=notify\n{settings}\n\
          ExecStart={RUN} {arguments}\n"
@@ -37,31 +37,31 @@ fn service(machines: &Machines, name: &str, settings: &str, arguments: &str) {
 }
 
 fn show(machines: &Machines, property: &str, unit: &str) -> String {
-    machines.typed(HOST, &format!("systemctl show -P {property} {unit}")).trim().to_owned()
+    machines.run_lines(HOST, &format!("systemctl show -P {property} {unit}")).trim().to_owned()
 }
 
-fn stop_is_no_failure(machines: &Machines) {
+fn stop_is_not_a_failure(machines: &Machines) {
     for name in ["leader", "standby"] {
-        service(machines, name, "", "plain --forever -- sleep 1000");
+        install_service(machines, name, "", "plain --forever -- sleep 1000");
     }
-    machines.typed(HOST, "systemctl start leader");
-    machines.until("a leader", || {
+    machines.run_lines(HOST, "systemctl start leader");
+    machines.wait_until("a leader", || {
         show(machines, "StatusText", "leader").contains("leads").then_some(())
     });
-    machines.typed(HOST, "systemctl start standby");
+    machines.run_lines(HOST, "systemctl start standby");
     for name in ["standby", "leader"] {
-        machines.typed(HOST, &format!("systemctl stop {name}"));
+        machines.run_lines(HOST, &format!("systemctl stop {name}"));
         assert_eq!(show(machines, "Result", name), "success", "{name}");
     }
 }
 
 fn socket_reaches_the_command(machines: &Machines) {
-    machines.save(HOST, ACTIVATED);
-    service(machines, "activated", "", "activated -- /usr/bin/python3 /srv/activated.py");
+    machines.save(HOST, SOCKET_ACTIVATED);
+    install_service(machines, "activated", "", "activated -- /usr/bin/python3 /srv/activated.py");
     let socket = "# /etc/systemd/system/activated.socket\n[Socket]\nListenStream=127.0.0.1:8123\n";
     machines.save(HOST, socket);
     let response =
-        machines.typed(HOST, "systemctl start activated.socket; cat </dev/tcp/127.0.0.1/8123");
+        machines.run_lines(HOST, "systemctl start activated.socket; cat </dev/tcp/127.0.0.1/8123");
     assert_eq!(response, "served");
 }
 
@@ -70,25 +70,26 @@ fn watchdog_follows_the_command_and_spares_a_standby(machines: &Machines) {
     let settings = "WatchdogSec=4s\nKillMode=mixed\nTimeoutStartSec=30s";
     for name in ["first", "second"] {
         let arguments = "daemon --forever --notify pass -- /usr/bin/python3 /srv/daemon.py";
-        service(machines, name, settings, arguments);
-        machines.typed(HOST, &format!("systemctl start {name}"));
+        install_service(machines, name, settings, arguments);
+        machines.run_lines(HOST, &format!("systemctl start {name}"));
     }
-    service(machines, "shares", settings, "shares --partitions 2 -- sleep 1000");
-    machines.typed(HOST, "systemctl start shares; touch /run/exit-once");
+    install_service(machines, "shares", settings, "shares --partitions 2 -- sleep 1000");
+    machines.run_lines(HOST, "systemctl start shares; touch /run/exit-once");
     // Nothing may happen for longer than the watchdog's interval.
-    machines.typed(HOST, "sleep 6; test ! -e /run/exit-once");
+    machines.run_lines(HOST, "sleep 6; test ! -e /run/exit-once");
     for name in ["first", "second", "shares"] {
         assert_eq!(show(machines, "ActiveState", name), "active", "{name}");
     }
-    machines.typed(HOST, "touch /run/hang");
-    machines
-        .until("the watchdog", || (show(machines, "Result", "first") == "watchdog").then_some(()));
+    machines.run_lines(HOST, "touch /run/hang");
+    machines.wait_until("the watchdog", || {
+        (show(machines, "Result", "first") == "watchdog").then_some(())
+    });
 }
 
 #[test]
 fn systemd_sees_the_wrapper_as_it_would_see_the_command() {
     let Some(machines) = Machines::only(&[HOST]) else { return };
-    stop_is_no_failure(&machines);
+    stop_is_not_a_failure(&machines);
     socket_reaches_the_command(&machines);
     watchdog_follows_the_command_and_spares_a_standby(&machines);
 }

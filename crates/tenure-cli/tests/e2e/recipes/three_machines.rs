@@ -25,9 +25,9 @@ const REPLACE: &str = "Replace a machine";
 const RENEW: &str = "Renew the certificates";
 const UPGRADE: &str = "Upgrade";
 
-/// Packs the shipped scripts, settings and units as `cargo xtask dist` does. The program is a link
-/// to the one under test, which is too large to copy to five machines.
-const PACK: &str = r#"set -e; umask 022
+/// Packages the shipped scripts, settings and units like `cargo xtask dist`. The binary is a
+/// symlink to the one under test, which is too large to copy to five hosts.
+const BUILD_PACKAGE: &str = r#"set -e; umask 022
 stage=$(mktemp -d -p .); chmod 755 $stage
 install -D -t $stage/DEBIAN "$0"/debian/postinst "$0"/debian/prerm "$0"/debian/postrm
 sed "s/@VERSION@/$1/; s/@ARCH@/all/; s/@SIZE@/1/" "$0"/debian/control >$stage/DEBIAN/control
@@ -38,7 +38,7 @@ mkdir -p $stage/usr/bin $stage/etc/tenure/run
 ln -s /usr/lib/tenure-under-test $stage/usr/bin/tenure
 dpkg-deb --root-owner-group --build $stage tenure_$1_amd64.deb >/dev/null"#;
 
-/// The reader's own programs, and a mailer for cron.
+/// Stand-ins for the user's programs, and a mailer for cron.
 const PROGRAMS: &str = r#"cd /usr/local/bin
 printf '#!/bin/sh\nwhile echo "serves $TENURE_TOKEN $(hostname)"; do sleep 0.2; done\n' >serve
 printf '#!/bin/sh\nsleep 1; echo "nightly ran" >>/srv/log\n' >nightly
@@ -46,8 +46,8 @@ rm -f /usr/sbin/sendmail
 printf '#!/bin/sh\nsed "s/^/mail: /" >>/srv/log\n' >/usr/sbin/sendmail
 chmod 755 serve nightly /usr/sbin/sendmail"#;
 
-/// Starts cron just before three o'clock, with a second job that tells when that has come.
-const NIGHT: &str = r#"echo '0 3 * * * root touch /run/three' >/etc/cron.d/three
+/// Starts cron just before 03:00, with a second job that signals when that time is reached.
+const START_CRON: &str = r#"echo '0 3 * * * root touch /run/three' >/etc/cron.d/three
 echo "LD_PRELOAD=$(ls /usr/lib/*/faketime/libfaketime.so.1)" >>/etc/default/cron
 echo 'FAKETIME=@2026-01-01 02:59:57' >>/etc/default/cron
 systemctl start cron"#;
@@ -56,11 +56,11 @@ fn step(title: &'static str) -> Recipe {
     Recipe::on(PAGE, title)
 }
 
-/// Builds a package, and gives its path on the machines.
+/// Builds a package and returns its path on the hosts.
 fn package(machines: &Machines, version: &str) -> String {
     let packaging = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging");
     let mut pack = Command::new("sh");
-    pack.args(["-c", PACK]).arg(packaging).arg(version).current_dir(machines.shared());
+    pack.args(["-c", BUILD_PACKAGE]).arg(packaging).arg(version).current_dir(machines.shared());
     assert!(pack.status().unwrap().success());
     format!("/srv/tenure_{version}_amd64.deb")
 }
@@ -75,84 +75,84 @@ fn served(machines: &Machines) -> Vec<(u64, String)> {
 }
 
 #[track_caller]
-fn serves_after(machines: &Machines, token: u64) -> (u64, String) {
-    machines.until(&format!("service after token {token}"), || {
+fn wait_for_service(machines: &Machines, token: u64) -> (u64, String) {
+    machines.wait_until(&format!("service after token {token}"), || {
         served(machines).pop().filter(|last| last.0 > token)
     })
 }
 
 #[track_caller]
-fn three_vote(machines: &Machines, asked: &str) {
-    machines.until("three voters", || {
-        let status = machines.sh(asked, "tenure cluster status --json").ok()?;
+fn wait_for_voters(machines: &Machines, host: &str) {
+    machines.wait_until("three voters", || {
+        let status = machines.sh(host, "tenure cluster status --json").ok()?;
         let status: Value = serde_json::from_str(&status).ok()?;
-        let votes = |node: &&Value| node["role"] == "voter" && node["reachable"] == true;
-        let voters = status["members"].as_array()?.iter().filter(votes);
+        let is_voter = |node: &&Value| node["role"] == "voter" && node["reachable"] == true;
+        let voters = status["members"].as_array()?.iter().filter(is_voter);
         let voters: BTreeSet<_> = voters.filter_map(|node| node["node"].as_str()).collect();
         (voters == HOSTS.into()).then_some(())
     });
 }
 
 #[track_caller]
-fn prometheus_sees(machines: &Machines, nodes: usize) {
-    machines.until(&format!("{nodes} nodes in Prometheus"), || {
-        let ask = "curl -fs localhost:9090/api/v1/query -d 'query=sum(up{job=\"tenure\"})'";
-        let answer: Value = serde_json::from_str(&machines.sh("prometheus", ask).ok()?).ok()?;
-        (answer["data"]["result"][0]["value"][1].as_str()?.parse() == Ok(nodes)).then_some(())
+fn wait_for_targets(machines: &Machines, nodes: usize) {
+    machines.wait_until(&format!("{nodes} nodes in Prometheus"), || {
+        let query = "curl -fs localhost:9090/api/v1/query -d 'query=sum(up{job=\"tenure\"})'";
+        let response: Value = serde_json::from_str(&machines.sh("prometheus", query).ok()?).ok()?;
+        (response["data"]["result"][0]["value"][1].as_str()?.parse() == Ok(nodes)).then_some(())
     });
 }
 
-/// Steps 2 to 5. Gives the lines that look at the service and move it.
+/// Runs steps 2 to 5. Returns the lines that inspect the service and move its leadership.
 fn set_up(machines: &Machines, hosts: &[&str], other_settings: Option<&str>) -> &'static str {
-    let type_on_each = |lines| hosts.iter().for_each(|host| _ = machines.typed(host, lines));
+    let run_on_each = |lines| hosts.iter().for_each(|host| _ = machines.run_lines(host, lines));
     let save_on_each = |file| hosts.iter().for_each(|host| machines.save(host, file));
-    type_on_each(PROGRAMS);
-    type_on_each(step(INSTALL).typed());
+    run_on_each(PROGRAMS);
+    run_on_each(step(INSTALL).next_block());
 
     let mut nodes = step(NODES);
-    let settings = nodes.file(NODE_SETTINGS);
+    let settings = nodes.take_file(NODE_SETTINGS);
     save_on_each(other_settings.unwrap_or(settings));
-    type_on_each(nodes.typed());
-    type_on_each(nodes.typed());
-    three_vote(machines, hosts[0]);
+    run_on_each(nodes.next_block());
+    run_on_each(nodes.next_block());
+    wait_for_voters(machines, hosts[0]);
 
     let mut service = step(SERVICE);
-    save_on_each(service.file("/etc/tenure/run/web"));
-    type_on_each(service.typed());
+    save_on_each(service.take_file("/etc/tenure/run/web"));
+    run_on_each(service.next_block());
     let mut job = step(JOB);
-    save_on_each(job.file("/etc/cron.d/nightly"));
-    // Its command is typed after the night.
-    job.typed();
-    service.typed()
+    save_on_each(job.take_file("/etc/cron.d/nightly"));
+    // This block is run later, after the job.
+    job.next_block();
+    service.next_block()
 }
 
-fn one_host_does_the_nightly_job_and_none_sends_mail(machines: &Machines) {
+fn one_host_runs_the_nightly_job_and_none_sends_mail(machines: &Machines) {
     for host in HOSTS {
-        machines.typed(host, NIGHT);
+        machines.run_lines(host, START_CRON);
     }
     for host in HOSTS {
         let ended = "test -e /run/three; ! pgrep -P $(systemctl show -P MainPID cron)";
-        machines.until("end of the night", || machines.sh(host, ended).ok());
-        machines.typed(host, "systemctl stop cron");
+        machines.wait_until("end of the night", || machines.sh(host, ended).ok());
+        machines.run_lines(host, "systemctl stop cron");
     }
     let log = machines.log();
     let night = |line: &&str| line.starts_with("nightly ") || line.starts_with("mail: ");
     assert_safe!(log.matches("nightly ran").count() <= 1, "the job ran twice: {log}");
     assert_eq!(log.lines().filter(night).collect::<Vec<_>>(), ["nightly ran"]);
     let mut job = step(JOB);
-    job.file("/etc/cron.d/nightly");
-    let runs = machines.typed("host2", job.typed());
+    job.take_file("/etc/cron.d/nightly");
+    let runs = machines.run_lines("host2", job.next_block());
     assert!(runs.contains("succeeded") && runs.contains("host"), "{runs}");
 }
 
 fn prometheus_has_metrics_and_alerts(machines: &Machines) {
     let mut metrics = step(METRICS);
-    machines.typed("desk", "scp http-token root@prometheus:");
-    machines.typed("prometheus", metrics.typed());
-    machines.save("prometheus", metrics.file("/etc/prometheus/prometheus.yml"));
-    machines.typed("prometheus", metrics.typed());
-    prometheus_sees(machines, 3);
-    let rules = machines.typed("prometheus", "curl -fs localhost:9090/api/v1/rules");
+    machines.run_lines("desk", "scp http-token root@prometheus:");
+    machines.run_lines("prometheus", metrics.next_block());
+    machines.save("prometheus", metrics.take_file("/etc/prometheus/prometheus.yml"));
+    machines.run_lines("prometheus", metrics.next_block());
+    wait_for_targets(machines, 3);
+    let rules = machines.run_lines("prometheus", "curl -fs localhost:9090/api/v1/rules");
     for alert in ["ElectionLeaderless", "JobFailed", "JobOverdue"] {
         assert!(rules.contains(alert), "{rules}");
     }
@@ -161,39 +161,40 @@ fn prometheus_has_metrics_and_alerts(machines: &Machines) {
 
 fn host3_loses_its_data_and_then_is_replaced(machines: &mut Machines, resign: &str) {
     let mut replace = step(REPLACE);
-    let (copy, settings) = (replace.typed(), replace.file(NODE_SETTINGS));
+    let (copy, settings) = (replace.next_block(), replace.take_file(NODE_SETTINGS));
 
-    // The unit starts the node with TENURE_PEERS before anybody has read the page.
-    machines.typed("host3", "systemctl stop tenure-node; rm -rf /var/lib/tenure/node");
-    machines.typed("host3", "systemctl start --no-block tenure-node");
-    machines.until("refusal", || machines.sh("host3", "systemctl is-failed tenure-node").ok());
+    // The unit restarts the node with TENURE_PEERS before an operator can intervene.
+    machines.run_lines("host3", "systemctl stop tenure-node; rm -rf /var/lib/tenure/node");
+    machines.run_lines("host3", "systemctl start --no-block tenure-node");
+    machines.wait_until("refusal", || machines.sh("host3", "systemctl is-failed tenure-node").ok());
     machines.save("host3", settings);
-    machines.typed("host3", replace.typed());
-    machines.typed("host3", "tenure cluster status --wait 1m --url tenure://10.0.0.3:7400");
-    three_vote(machines, "host3");
+    machines.run_lines("host3", replace.next_block());
+    machines.run_lines("host3", "tenure cluster status --wait 1m --url tenure://10.0.0.3:7400");
+    wait_for_voters(machines, "host3");
 
-    let mut leader = serves_after(machines, 0);
+    let mut leader = wait_for_service(machines, 0);
     while leader.1 != "host3" {
-        machines.typed("host1", resign);
-        leader = serves_after(machines, leader.0);
+        machines.run_lines("host1", resign);
+        leader = wait_for_service(machines, leader.0);
     }
-    machines.lose("host3");
-    serves_after(machines, leader.0);
-    prometheus_sees(machines, 2);
+    machines.destroy("host3");
+    wait_for_service(machines, leader.0);
+    wait_for_targets(machines, 2);
 
     machines.boot("host3");
-    machines.typed("desk", copy);
+    machines.run_lines("desk", copy);
     set_up(machines, &["host3"], Some(settings));
-    prometheus_sees(machines, 3);
+    wait_for_targets(machines, 3);
 }
 
 fn renewed_certificates_reach_every_host(machines: &Machines) {
     let installed =
-        |host| machines.typed(host, "cat /etc/tenure/certs/tls.crt /etc/tenure/client/tls.crt");
+        |host| machines.run_lines(host, "cat /etc/tenure/certs/tls.crt /etc/tenure/client/tls.crt");
     let before = HOSTS.map(installed);
-    machines.typed("desk", step(RENEW).typed());
+    machines.run_lines("desk", step(RENEW).next_block());
     for (host, before) in HOSTS.into_iter().zip(before) {
-        let issued = machines.typed("desk", &format!("cat certs/{host}/tls.crt certs/app/tls.crt"));
+        let issued =
+            machines.run_lines("desk", &format!("cat certs/{host}/tls.crt certs/app/tls.crt"));
         assert_ne!(issued, before);
         assert_eq!(installed(host), issued);
     }
@@ -201,68 +202,70 @@ fn renewed_certificates_reach_every_host(machines: &Machines) {
 
 /// The restarts also show that the services can read the renewed certificates.
 fn an_upgrade_restarts_every_process(machines: &Machines) {
-    let (next, upgrade) = (package(machines, "0.2.0"), step(UPGRADE).typed());
-    let (token, _) = serves_after(machines, 0);
+    let (next, upgrade) = (package(machines, "0.2.0"), step(UPGRADE).next_block());
+    let (token, _) = wait_for_service(machines, 0);
     for host in HOSTS {
         let processes =
-            || machines.typed(host, "systemctl show -P MainPID tenure-node tenure-run@web");
+            || machines.run_lines(host, "systemctl show -P MainPID tenure-node tenure-run@web");
         let before = processes();
-        machines.typed(host, &format!("cp {next} .\n{upgrade}"));
+        machines.run_lines(host, &format!("cp {next} .\n{upgrade}"));
         let now = processes();
         let is_old = |id| id == "0" || before.split_whitespace().any(|old| old == id);
         assert!(!now.split_whitespace().any(is_old), "{before} {now}");
     }
-    serves_after(machines, token);
-    three_vote(machines, "host3");
+    wait_for_service(machines, token);
+    wait_for_voters(machines, "host3");
 }
 
-/// The rest of the year (`../year`) that needs the real units.
-fn the_units_bear_a_new_name_a_broken_program_and_a_removal(machines: &Machines) {
+/// The maintenance scenarios (see `../year`) that need the real systemd units.
+fn units_survive_rename_broken_binary_and_removal(machines: &Machines) {
     let restart = "systemctl restart tenure-node";
-    let is_whole = |wait| format!("tenure cluster status --wait {wait}");
-    machines.typed("host2", &format!("hostname web-2\n{restart}\n{}", is_whole("1m")));
-    let status = machines.typed("host2", "systemctl show -P StatusText tenure-node");
+    let status_command = |wait| format!("tenure cluster status --wait {wait}");
+    machines.run_lines("host2", &format!("hostname web-2\n{restart}\n{}", status_command("1m")));
+    let status = machines.run_lines("host2", "systemctl show -P StatusText tenure-node");
     assert_eq!(status, "follows a quorum\n");
 
-    // Each of the two commands stops a script at the first node. The former program brings that node back.
-    machines.typed("host1", "ln -sf /bin/false /usr/bin/tenure");
+    // Both commands fail, so a rolling script stops at the first node. Restoring the binary brings
+    // that node back.
+    machines.run_lines("host1", "ln -sf /bin/false /usr/bin/tenure");
     assert!(machines.sh("host1", restart).is_err());
-    let said = machines.sh("host2", &is_whole("300ms")).unwrap_err();
-    assert!(said.contains("not all voters are heard"), "{said}");
-    machines.typed("host1", "ln -sf /usr/lib/tenure-under-test /usr/bin/tenure");
-    machines.typed("host2", &is_whole("1m"));
+    let output = machines.sh("host2", &status_command("300ms")).unwrap_err();
+    assert!(output.contains("not all voters are heard"), "{output}");
+    machines.run_lines("host1", "ln -sf /usr/lib/tenure-under-test /usr/bin/tenure");
+    machines.run_lines("host2", &status_command("1m"));
 
-    assert_eq!(machines.typed("host1", "tenure cluster backup -q backup 2>&1"), "");
+    assert_eq!(machines.run_lines("host1", "tenure cluster backup -q backup 2>&1"), "");
 
-    // Nobody disables the unit of a removed node, and it stays down all the same.
-    machines.typed("host1", "tenure cluster remove host3 --yes");
-    machines
-        .until("end of the unit", || machines.sh("host3", "systemctl is-failed tenure-node").ok());
-    assert_eq!(machines.typed("host3", "systemctl show -P ExecMainStatus tenure-node"), "7\n");
+    // A removed node stays down even if its unit is not disabled.
+    machines.run_lines("host1", "tenure cluster remove host3 --yes");
+    machines.wait_until("end of the unit", || {
+        machines.sh("host3", "systemctl is-failed tenure-node").ok()
+    });
+    assert_eq!(machines.run_lines("host3", "systemctl show -P ExecMainStatus tenure-node"), "7\n");
 }
 
 #[test]
-fn three_machines_work_as_the_page_says() {
+fn three_machines_guide_works_as_documented() {
     let all = [CERTIFICATES, INSTALL, NODES, SERVICE, JOB, METRICS, REPLACE, RENEW, UPGRADE];
     assert_eq!(titles(PAGE).collect::<Vec<_>>(), all);
     assert!(!PAGE.split("\n## ").next().unwrap().contains("```"), "lines before the first step");
     let Some(mut machines) = Machines::new() else { return };
     let package = package(&machines, env!("CARGO_PKG_VERSION"));
     let desk = format!("ln -sf /usr/lib/tenure-under-test /usr/local/bin/tenure; cp {package} .");
-    machines.typed("desk", &desk);
-    machines.typed("desk", step(CERTIFICATES).typed());
+    machines.run_lines("desk", &desk);
+    machines.run_lines("desk", step(CERTIFICATES).next_block());
 
     let resign = set_up(&machines, &HOSTS, None);
-    let first = serves_after(&machines, 0);
-    assert!(machines.typed("host2", resign).contains(&first.1), "the status names the leader");
-    assert_ne!(serves_after(&machines, first.0).1, first.1);
+    let first = wait_for_service(&machines, 0);
+    assert!(machines.run_lines("host2", resign).contains(&first.1), "the status names the leader");
+    assert_ne!(wait_for_service(&machines, first.0).1, first.1);
 
-    one_host_does_the_nightly_job_and_none_sends_mail(&machines);
+    one_host_runs_the_nightly_job_and_none_sends_mail(&machines);
     prometheus_has_metrics_and_alerts(&machines);
     host3_loses_its_data_and_then_is_replaced(&mut machines, resign);
     renewed_certificates_reach_every_host(&machines);
     an_upgrade_restarts_every_process(&machines);
-    the_units_bear_a_new_name_a_broken_program_and_a_removal(&machines);
+    units_survive_rename_broken_binary_and_removal(&machines);
 
     assert_safe!(served(&machines).is_sorted_by_key(|line| line.0), "two served at once");
 }

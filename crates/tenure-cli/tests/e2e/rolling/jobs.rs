@@ -7,12 +7,12 @@ use tenure_testkit::{
     servers::{Etcd, Kubernetes, Postgres, Redis, ZooKeeper},
 };
 
-use super::{TODAY, released};
-use crate::support::{cluster::Plan, process::program_at};
+use super::{CURRENT_BINARY, released_binary};
+use crate::support::{cluster::ClusterSpec, process::program_at};
 
 #[track_caller]
 fn share_a_job(old: &Path, url: &str) {
-    let new = Path::new(TODAY);
+    let new = Path::new(CURRENT_BINARY);
     let run = |program: &Path, arguments: &str| {
         let mut command = program_at(program);
         let output = command.env("TENURE_URL", url).args(arguments.split(' ')).output().unwrap();
@@ -37,7 +37,7 @@ fn share_a_job(old: &Path, url: &str) {
 
 #[test]
 fn old_and_new_programs_share_a_job_on_every_store() {
-    let Some(old) = released() else { return };
+    let Some(old) = released_binary() else { return };
     let dirs = [(); 4].map(|()| tempfile::tempdir().unwrap());
     share_a_job(&old, &format!("file://{}/elections", dirs[0].path().display()));
     share_a_job(&old, &Redis::start(dirs[1].path(), &["save", ""]).unwrap().url());
@@ -45,7 +45,7 @@ fn old_and_new_programs_share_a_job_on_every_store() {
     share_a_job(&old, &ZooKeeper::start(dirs[3].path(), 1).unwrap().url());
     share_a_job(&old, &Postgres::start(&[]).unwrap().url());
     share_a_job(&old, &Kubernetes::start().unwrap().url());
-    let cluster = Plan::new(3).without_candidates().start();
-    cluster.founding();
+    let cluster = ClusterSpec::new(3).without_candidates().start();
+    cluster.founding_id();
     share_a_job(&old, &cluster.url());
 }

@@ -1,4 +1,4 @@
-//! A real browser, steered through the pipe that Chromium has for that.
+//! A headless Chromium, driven through its remote debugging pipe.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -9,17 +9,17 @@ use std::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
 /// One tab.
 #[derive(Debug)]
 pub(crate) struct Browser {
     process: Child,
-    to: ChildStdin,
-    from: BufReader<ChildStdout>,
+    stdin: ChildStdin,
+    stdout: BufReader<ChildStdout>,
     session: Option<String>,
-    last: u64,
-    /// What went wrong in the page.
+    last_id: u64,
+    /// Errors reported by the page.
     errors: Vec<String>,
     _profile: TempDir,
 }
@@ -47,21 +47,22 @@ impl Browser {
         }
         let mut process =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("chromium");
-        let (to, from) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
+        let stdin = process.stdin.take().unwrap();
+        let stdout = process.stdout.take().unwrap();
         let mut browser = Self {
             process,
-            to,
-            from: BufReader::new(from),
+            stdin,
+            stdout: BufReader::new(stdout),
             session: None,
-            last: 0,
+            last_id: 0,
             errors: Vec::new(),
             _profile: profile,
         };
         let targets = browser.call("Target.getTargets", &json!({}));
         let mut targets = targets["targetInfos"].as_array().unwrap().iter();
         let page = targets.find(|target| target["type"] == "page").expect("a tab");
-        let to = json!({ "targetId": page["targetId"], "flatten": true });
-        let attached = browser.call("Target.attachToTarget", &to);
+        let params = json!({ "targetId": page["targetId"], "flatten": true });
+        let attached = browser.call("Target.attachToTarget", &params);
         browser.session = attached["sessionId"].as_str().map(str::to_owned);
         browser.call("Runtime.enable", &json!({}));
         browser.call("Log.enable", &json!({}));
@@ -72,59 +73,59 @@ impl Browser {
 
     #[track_caller]
     pub(crate) fn call(&mut self, method: &str, params: &Value) -> Value {
-        self.last += 1;
-        let mut question = json!({ "id": self.last, "method": method, "params": params });
+        self.last_id += 1;
+        let mut request = json!({ "id": self.last_id, "method": method, "params": params });
         if let Some(session) = &self.session {
-            question["sessionId"] = json!(session);
+            request["sessionId"] = json!(session);
         }
-        self.to.write_all(format!("{question}\0").as_bytes()).unwrap();
+        self.stdin.write_all(format!("{request}\0").as_bytes()).unwrap();
         loop {
             let mut bytes = Vec::new();
-            self.from.read_until(0, &mut bytes).unwrap();
-            assert_eq!(bytes.pop(), Some(0), "the browser has ended");
-            let mut told: Value = serde_json::from_slice(&bytes).unwrap();
-            if told["id"] == self.last {
-                assert!(told["error"].is_null(), "{method}: {told}");
-                return told["result"].take();
+            self.stdout.read_until(0, &mut bytes).unwrap();
+            assert_eq!(bytes.pop(), Some(0), "the browser exited");
+            let mut message: Value = serde_json::from_slice(&bytes).unwrap();
+            if message["id"] == self.last_id {
+                assert!(message["error"].is_null(), "{method}: {message}");
+                return message["result"].take();
             }
-            let is_error = told["method"] == "Runtime.exceptionThrown"
-                || told["method"] == "Log.entryAdded"
-                    && told["params"]["entry"]["level"] == "error";
+            let is_error = message["method"] == "Runtime.exceptionThrown"
+                || message["method"] == "Log.entryAdded"
+                    && message["params"]["entry"]["level"] == "error";
             if is_error {
-                self.errors.push(told["params"].to_string());
+                self.errors.push(message["params"].to_string());
             }
         }
     }
 
-    /// What an expression gives in the page.
+    /// Evaluates an expression in the page.
     #[track_caller]
     pub(crate) fn eval(&mut self, script: &str) -> Value {
-        let how = json!({ "expression": script, "awaitPromise": true, "returnByValue": true });
-        let mut done = self.call("Runtime.evaluate", &how);
-        assert!(done["exceptionDetails"].is_null(), "{script}: {done}");
-        done["result"]["value"].take()
+        let params = json!({ "expression": script, "awaitPromise": true, "returnByValue": true });
+        let mut response = self.call("Runtime.evaluate", &params);
+        assert!(response["exceptionDetails"].is_null(), "{script}: {response}");
+        response["result"]["value"].take()
     }
 
     /// Waits until the page shows this text.
     #[track_caller]
-    pub(crate) fn shows(&mut self, text: &str) {
-        self.until(&format!("document.body?.innerText.includes({})", json!(text)));
+    pub(crate) fn wait_for_text(&mut self, text: &str) {
+        self.wait_until(&format!("document.body?.innerText.includes({})", json!(text)));
     }
 
-    /// Waits until an expression is true in the page; it is looked at with each frame.
+    /// Polls until a JavaScript expression is true.
     #[track_caller]
-    pub(crate) fn until(&mut self, condition: &str) {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) fn wait_until(&mut self, condition: &str) {
+        let deadline = Instant::now() + TIMEOUT;
         while self.eval(&format!("Boolean({condition})")) != true {
             if Instant::now() > deadline {
                 let page = self.eval("document.body?.innerText");
-                panic!("never: {condition}\n{}", page.as_str().unwrap_or_default());
+                panic!("timed out waiting for {condition}\n{}", page.as_str().unwrap_or_default());
             }
             self.eval("new Promise((done) => setTimeout(done, 5))");
         }
     }
 
-    /// Presses a key, as a person does who has no mouse.
+    /// Simulates a key press.
     #[track_caller]
     pub(crate) fn press(&mut self, key: &str) {
         let text = match key {
@@ -147,10 +148,10 @@ impl Browser {
         }
     }
 
-    /// Clicks on what a selector names first, as a person does who has a mouse.
+    /// Simulates a mouse click on the first element that matches `selector`.
     #[track_caller]
     pub(crate) fn click(&mut self, selector: &str) {
-        let place = self.eval(&format!(
+        let center = self.eval(&format!(
             "(() => {{\
                 const found = document.querySelector({});\
                 found.scrollIntoView({{ block: 'center' }});\
@@ -160,14 +161,14 @@ impl Browser {
             json!(selector)
         ));
         for kind in ["mousePressed", "mouseReleased"] {
-            let (x, y) = (&place[0], &place[1]);
+            let x = &center[0];
+            let y = &center[1];
             let event = json!({ "type": kind, "x": x, "y": y, "button": "left", "clickCount": 1 });
             self.call("Input.dispatchMouseEvent", &event);
         }
     }
 
-    /// What went wrong in the page so far: scripts that failed, and what it was not allowed to
-    /// load.
+    /// The page's errors so far: uncaught exceptions and blocked resources.
     pub(crate) fn errors(&self) -> &[String] {
         &self.errors
     }
@@ -175,7 +176,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // Chromium's other processes end with the pipe.
+        // Chromium's other processes exit when the pipe closes.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

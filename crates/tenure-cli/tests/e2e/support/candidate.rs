@@ -1,14 +1,14 @@
-//! `tenure campaign` as a process of its own.
+//! `tenure campaign` as a child process.
 
 use std::{path::Path, sync::Arc};
 
 use super::{
     DEMO,
-    journal::{Journal, Line},
+    journal::{Entry, Journal},
     process::{Process, program},
 };
 
-/// A candidate that is no node.
+/// A candidate that runs as a client, outside any node.
 #[derive(Debug)]
 pub(crate) struct Candidate {
     pub(crate) process: Process,
@@ -16,33 +16,34 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// Starts to contend for the usual election.
+    /// Starts a campaign for the `DEMO` election.
     pub(crate) fn start(
         id: &str,
         url: &str,
-        more: &str,
+        extra_args: &str,
         dir: &Path,
         journal: &Arc<Journal>,
     ) -> Self {
         let mut command = program();
         command.args(["campaign", DEMO, "--json", "--id", id, "--url", url]);
-        command.args(more.split_whitespace());
-        let said = dir.join(format!("{id}.log"));
-        let process = Process::start(id, command, &said, journal);
+        command.args(extra_args.split_whitespace());
+        let log_path = dir.join(format!("{id}.log"));
+        let process = Process::start(id, command, &log_path, journal);
         Self { process, journal: journal.clone() }
     }
 
-    /// Waits until it says this.
+    /// Waits until the candidate emits `event`.
     #[track_caller]
-    pub(crate) fn says(&self, event: &str) -> Line {
-        self.says_from(0, event)
+    pub(crate) fn wait_for(&self, event: &str) -> Entry {
+        self.wait_from(0, event)
     }
 
-    /// Waits until it says this from a place of the journal on.
+    /// Waits for `event`, starting at journal position `from`.
     #[track_caller]
-    pub(crate) fn says_from(&self, from: usize, event: &str) -> Line {
-        let (name, run) = (&self.process.name, self.process.pid());
-        let what = format!("{event:?} of {name}");
-        self.journal.wait(from, &what, |line| line.run == run && line.event == event)
+    pub(crate) fn wait_from(&self, from: usize, event: &str) -> Entry {
+        let name = &self.process.name;
+        let pid = self.process.pid();
+        let description = format!("{event:?} of {name}");
+        self.journal.wait(from, &description, |line| line.pid == pid && line.event == event)
     }
 }

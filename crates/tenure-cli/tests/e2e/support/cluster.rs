@@ -12,36 +12,36 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{
-    Candidate, DEMO, PATIENCE,
-    command::{Call, tenure},
+    Candidate, DEMO, TIMEOUT,
+    command::{Invocation, tenure},
     exclusivity,
     gate::Permit,
-    journal::{Journal, Line},
+    journal::{Entry, Journal},
     ports::free_address,
     process::{Process, program, program_at},
     proxy::Links,
 };
 
-/// What a cluster is to be.
+/// The configuration of a test cluster.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
+pub(crate) struct ClusterSpec {
     nodes: usize,
     ttl: Duration,
     campaign: bool,
     links: bool,
     pub(crate) zones: usize,
     certificates: bool,
-    more: Vec<String>,
-    /// What nodes are started with, if not the program under test.
+    extra_args: Vec<String>,
+    /// The binary that nodes run, if not the one under test.
     pub(crate) program: Option<PathBuf>,
 }
 
-/// Who leads, as all live nodes show it.
+/// The leader that all live nodes agree on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Leader {
     /// The leader's id.
     pub(crate) id: String,
-    /// With which token.
+    /// The fencing token.
     pub(crate) token: u64,
 }
 
@@ -52,23 +52,23 @@ struct Node {
     start: String,
     process: Option<Process>,
     paused: bool,
-    /// Removed from the cluster; what it shows does not count.
-    gone: bool,
+    /// Removed from the cluster, so its view is ignored.
+    removed: bool,
 }
 
-/// A cluster whose nodes contend for one election. Exclusivity is judged when it is dropped.
+/// A cluster whose nodes contend for one election. Mutual exclusion is checked on drop.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) journal: Arc<Journal>,
-    pub(crate) plan: Plan,
+    pub(crate) plan: ClusterSpec,
     pub(crate) links: Option<Links>,
     nodes: BTreeMap<String, Node>,
     dir: TempDir,
     _permit: Permit,
 }
 
-impl Plan {
-    /// This many nodes, each a candidate, with a ttl of one second.
+impl ClusterSpec {
+    /// `nodes` nodes, each a candidate, with a TTL of one second.
     pub(crate) fn new(nodes: usize) -> Self {
         let ttl = Duration::from_secs(1);
         Self {
@@ -78,12 +78,11 @@ impl Plan {
             links: false,
             zones: 0,
             certificates: false,
-            more: Vec::new(),
+            extra_args: Vec::new(),
             program: None,
         }
     }
 
-    /// With another ttl.
     pub(crate) fn with_ttl(self, ttl: Duration) -> Self {
         Self { ttl, ..self }
     }
@@ -93,34 +92,34 @@ impl Plan {
         Self { campaign: false, ..self }
     }
 
-    /// The nodes reach each other only through links that can be cut, and no death is proved.
+    /// Routes peer traffic through proxies that can be cut, and disables proof of death.
     pub(crate) fn with_links(self) -> Self {
         Self { links: true, ..self }
     }
 
-    /// The nodes are dealt out to so many zones in the order of their numbers: n1 is in z1.
+    /// Assigns nodes to `zones` zones round-robin, starting with n1 in z1.
     pub(crate) fn with_zones(self, zones: usize) -> Self {
         Self { zones, ..self }
     }
 
-    /// Nodes have certificates, and talk with each other over TCP also on this one machine.
+    /// Gives nodes certificates, and makes them use TCP although they share a host.
     pub(crate) fn with_certificates(self) -> Self {
-        Self { certificates: true, ..self }.with("--local-proof=off")
+        Self { certificates: true, ..self }.with_args("--local-proof=off")
     }
 
-    /// More arguments for every node.
-    pub(crate) fn with(mut self, words: &str) -> Self {
-        self.more.extend(words.split_whitespace().map(str::to_owned));
+    /// Appends arguments to every node's command line.
+    pub(crate) fn with_args(mut self, args: &str) -> Self {
+        self.extra_args.extend(args.split_whitespace().map(str::to_owned));
         self
     }
 
-    /// Starts the nodes, and waits until all show the same leader if they contend.
+    /// Starts the nodes and, if they campaign, waits until all report the same leader.
     #[track_caller]
     pub(crate) fn start(self) -> Cluster {
-        let permit = Permit::take();
+        let permit = Permit::acquire();
         let named: Vec<(String, String)> =
             (1..=self.nodes).map(|number| (format!("n{number}"), free_address())).collect();
-        let peers: Vec<_> = named.iter().map(|(name, at)| format!("{name}={at}")).collect();
+        let peers: Vec<_> = named.iter().map(|(name, addr)| format!("{name}={addr}")).collect();
         let start = format!("--peers={}", peers.join(","));
         let links = self.links.then(|| Links::between(&named));
         let node = |address| Node {
@@ -128,7 +127,7 @@ impl Plan {
             start: start.clone(),
             process: None,
             paused: false,
-            gone: false,
+            removed: false,
         };
         let nodes = named.into_iter().map(|(name, address)| (name, node(address)));
         let mut cluster = Cluster {
@@ -181,16 +180,16 @@ impl Cluster {
         self.nodes.keys().cloned().collect()
     }
 
-    /// Nodes that run and are not stopped.
+    /// The nodes that are running, and neither paused nor removed.
     pub(crate) fn live(&self) -> Vec<String> {
-        let live = |node: &Node| node.process.is_some() && !node.paused && !node.gone;
+        let live = |node: &Node| node.process.is_some() && !node.paused && !node.removed;
         self.nodes.iter().filter(|(_, node)| live(node)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Any live node but these.
-    pub(crate) fn another(&self, than: &[&str]) -> String {
+    /// Any live node that is not in `excluded`.
+    pub(crate) fn another(&self, excluded: &[&str]) -> String {
         let live = self.live();
-        live.into_iter().find(|name| !than.contains(&name.as_str())).expect("one more node")
+        live.into_iter().find(|name| !excluded.contains(&name.as_str())).expect("one more node")
     }
 
     #[track_caller]
@@ -203,16 +202,16 @@ impl Cluster {
         self.dir.path().join("certs").join(name)
     }
 
-    /// `tenure certs`, where those of this cluster are.
-    pub(crate) fn certs(&self, command: &str, words: &str) -> Call {
+    /// `tenure certs` on this cluster's certificate directory.
+    pub(crate) fn certs(&self, command: &str, args: &str) -> Invocation {
         let dir = self.dir.path().join("certs");
-        tenure(&format!("certs {command} {words} --dir {}", dir.display()))
+        tenure(&format!("certs {command} {args} --dir {}", dir.display()))
     }
 
     /// The command line of a node, without `--json`.
     pub(crate) fn arguments(&self, name: &str) -> Vec<String> {
         let node = &self.nodes[name];
-        let mut words = vec![
+        let mut args = vec![
             String::from("node"),
             format!("--id={name}"),
             format!("--data-dir={}", self.data_dir(name).display()),
@@ -222,23 +221,23 @@ impl Cluster {
             format!("--die-with-parent={}", std::process::id()),
         ];
         if self.plan.campaign {
-            words.push(format!("--campaign={DEMO}"));
-            // The end of the lease is what a late `lost` is judged by.
-            words.push(String::from("--lease-events"));
+            args.push(format!("--campaign={DEMO}"));
+            // The exclusivity check needs the lease deadline to accept a late `lost`.
+            args.push(String::from("--lease-events"));
         }
         if let Some(links) = &self.links {
-            words.push(String::from("--local-proof=off"));
-            words.extend(links.dial(name));
+            args.push(String::from("--local-proof=off"));
+            args.extend(links.dial_flags(name));
         }
         if self.plan.zones > 0 {
-            words.push(format!("--zone={}", self.zone(name)));
+            args.push(format!("--zone={}", self.zone(name)));
         }
         if self.plan.certificates {
-            words.push(format!("--certs={}", self.certificates(name).display()));
+            args.push(format!("--certs={}", self.certificates(name).display()));
         }
-        words.extend(self.plan.more.iter().cloned());
-        words.retain(|word| !word.is_empty());
-        words
+        args.extend(self.plan.extra_args.iter().cloned());
+        args.retain(|arg| !arg.is_empty());
+        args
     }
 
     /// The zone that a node is started in.
@@ -247,107 +246,108 @@ impl Cluster {
         format!("z{}", (number - 1) % self.plan.zones + 1)
     }
 
-    /// Starts a node that does not run, and waits until it listens.
+    /// Starts a stopped node and waits until it listens.
     #[track_caller]
     pub(crate) fn start_node(&mut self, name: &str) {
-        let from = self.journal.mark();
+        let from = self.journal.position();
         let pid = self.spawn(name);
         self.journal.wait(from, &format!("start of {name}"), |line| {
-            line.run == pid && line.event == "node_started"
+            line.pid == pid && line.event == "node_started"
         });
     }
 
-    /// Starts a node that does not run; it may end at once.
+    /// Starts a stopped node without waiting. It may exit immediately.
     pub(crate) fn spawn(&mut self, name: &str) -> u32 {
         let mut command = self.plan.program.as_deref().map_or_else(program, program_at);
         command.args(self.arguments(name)).arg("--json");
-        let said = self.dir.path().join(format!("{name}.log"));
-        let process = Process::start(name, command, &said, &self.journal);
+        let log_path = self.dir.path().join(format!("{name}.log"));
+        let process = Process::start(name, command, &log_path, &self.journal);
         let pid = process.pid();
         let node = self.nodes.get_mut(name).unwrap();
         (node.process, node.paused) = (Some(process), false);
         pid
     }
 
-    /// Adds a node that joins through all live ones; it does not run yet.
-    pub(crate) fn plan_node(&mut self, name: &str) {
-        let contacts: Vec<_> = self.live().iter().map(|at| self.address(at).to_owned()).collect();
+    /// Adds a node that will join through the live ones, without starting it.
+    pub(crate) fn add_node(&mut self, name: &str) {
+        let contacts: Vec<_> =
+            self.live().iter().map(|node| self.address(node).to_owned()).collect();
         let start = format!("--join={}", contacts.join(","));
-        let (address, process) = (free_address(), None);
-        let node = Node { address, start, process, paused: false, gone: false };
+        let address = free_address();
+        let process = None;
+        let node = Node { address, start, process, paused: false, removed: false };
         self.nodes.insert(name.to_owned(), node);
     }
 
-    /// A node that does not run will listen elsewhere, and knows its cluster from its directory
-    /// alone.
+    /// Gives a stopped node a new address and drops its `--peers` or `--join` flag.
     pub(crate) fn move_node(&mut self, name: &str) {
         self.move_node_to(name, free_address());
     }
 
-    /// Like `move_node`, to an address that is known: where the node was before, say.
+    /// Like `move_node`, but to a given address, such as the node's previous one.
     pub(crate) fn move_node_to(&mut self, name: &str, address: String) {
         let node = self.nodes.get_mut(name).unwrap();
         (node.address, node.start) = (address, String::new());
     }
 
-    /// Kills a node. Gives the moment before.
+    /// Kills a node. Returns the time just before the signal.
     pub(crate) fn kill(&mut self, name: &str) -> u64 {
         let node = self.nodes.get_mut(name).unwrap();
         node.process.take().expect("it runs").kill()
     }
 
-    /// Kills several nodes, as much at once as one process can.
+    /// Kills several nodes as close to simultaneously as possible.
     pub(crate) fn kill_all(&mut self, names: &[String]) -> u64 {
-        let at = names.iter().map(|name| self.process(name).strike()).max().unwrap();
+        let time = names.iter().map(|name| self.process(name).send_kill()).max().unwrap();
         for name in names {
             drop(self.nodes.get_mut(name).unwrap().process.take());
         }
-        at
+        time
     }
 
-    /// Stops a node with SIGSTOP. Gives the moment before.
+    /// Sends SIGSTOP to a node. Returns the time just before the signal.
     pub(crate) fn pause(&mut self, name: &str) -> u64 {
         let node = self.nodes.get_mut(name).unwrap();
         node.paused = true;
         let process = node.process.as_ref().expect("it runs");
-        let at = self.journal.note(name, process.pid(), "paused");
+        let time = self.journal.note(name, process.pid(), "paused");
         process.signal(Signal::STOP);
-        at
+        time
     }
 
-    /// Lets a stopped node go on. Gives the moment before.
-    pub(crate) fn go_on(&mut self, name: &str) -> u64 {
+    /// Sends SIGCONT to a node. Returns the time just before the signal.
+    pub(crate) fn resume(&mut self, name: &str) -> u64 {
         let node = self.nodes.get_mut(name).unwrap();
         node.paused = false;
         let process = node.process.as_ref().expect("it runs");
-        let at = self.journal.note(name, process.pid(), "goes_on");
+        let time = self.journal.note(name, process.pid(), "goes_on");
         process.signal(Signal::CONT);
-        at
+        time
     }
 
-    /// Asks a node to end, and waits for it. Gives the moment before, and its exit code.
+    /// Signals a node and waits for it. Returns the time just before the signal, and the exit code.
     #[track_caller]
     pub(crate) fn terminate(&mut self, name: &str, signal: Signal) -> (u64, i32) {
         let mut process = self.nodes.get_mut(name).unwrap().process.take().expect("it runs");
-        let at = process.ask_to_stop(signal);
-        (at, process.exit_code())
+        let time = process.request_stop(signal);
+        (time, process.exit_code())
     }
 
-    /// What this node shows does not count any more, although it runs.
-    pub(crate) fn leave_out(&mut self, name: &str) {
-        self.nodes.get_mut(name).unwrap().gone = true;
+    /// Ignores this node's view from now on, although it is still running.
+    pub(crate) fn mark_removed(&mut self, name: &str) {
+        self.nodes.get_mut(name).unwrap().removed = true;
     }
 
-    /// A node that is expected to end by itself: its exit code and what it said.
+    /// Waits for a node to exit on its own. Returns its exit code and stderr.
     #[track_caller]
-    pub(crate) fn ended(&mut self, name: &str) -> (i32, String) {
+    pub(crate) fn wait_for_exit(&mut self, name: &str) -> (i32, String) {
         let node = self.nodes.get_mut(name).unwrap();
         let mut process = node.process.take().expect("it was started");
         let code = process.exit_code();
         (code, process.stderr())
     }
 
-    fn runs(&self) -> Vec<(String, u32)> {
+    fn live_pids(&self) -> Vec<(String, u32)> {
         let run = |name: String| {
             let pid = self.nodes[&name].process.as_ref().map_or(0, Process::pid);
             (name, pid)
@@ -355,68 +355,71 @@ impl Cluster {
         self.live().into_iter().map(run).collect()
     }
 
-    /// Who leads: waits until all live nodes show the same.
+    /// Waits until all live nodes report the same leader.
     #[track_caller]
     pub(crate) fn leader(&self) -> Leader {
         self.leader_after(0)
     }
 
-    /// Who leads with a higher token than this: waits until all live nodes show the same.
+    /// Waits until all live nodes report the same leader, with a token above `token`.
     #[track_caller]
     pub(crate) fn leader_after(&self, token: u64) -> Leader {
-        let runs = self.runs();
+        let live_pids = self.live_pids();
         self.journal.wait_until(&format!("leader after token {token}"), |lines| {
-            let mut shown = runs.iter().map(|(_, run)| view(lines, *run)?.leader());
+            let mut shown = live_pids.iter().map(|(_, pid)| view(lines, *pid)?.leader());
             let (id, first) = shown.next()??;
             let agree = shown.all(|other| other == Some((id.clone(), first)));
-            // The leader's own word may be read later than what others say about it.
-            let says = |line: &Line| line.is("elected", DEMO) && line.number("token") == first;
-            let agree = agree && first > token && lines.iter().any(says);
+            // The leader's own event may be read after the other nodes' views.
+            let elected = |line: &Entry| line.is("elected", DEMO) && line.number("token") == first;
+            let agree = agree && first > token && lines.iter().any(elected);
             agree.then_some(Leader { id, token: first })
         })
     }
 
-    /// Waits until all live nodes show this word about the election; gives one of the lines.
+    /// Waits until all live nodes report this election state. Returns one of the events.
     #[track_caller]
-    pub(crate) fn all_show(&self, word: &str) -> Line {
-        let runs = self.runs();
-        self.journal.wait_until(&format!("view {word:?} on all live nodes"), |lines| {
-            let views = runs.iter().map(|(_, run)| view(lines, *run));
+    pub(crate) fn wait_for_view(&self, state: &str) -> Entry {
+        let live_pids = self.live_pids();
+        self.journal.wait_until(&format!("view {state:?} on all live nodes"), |lines| {
+            let views = live_pids.iter().map(|(_, pid)| view(lines, *pid));
             let views: Option<Vec<_>> = views.collect();
             let views = views?;
-            views.iter().all(|view| view.text("view") == word).then(|| views[0].clone())
+            views.iter().all(|view| view.text("view") == state).then(|| views[0].clone())
         })
     }
 
-    /// The quorum leader: waits until all live nodes name the same.
+    /// Waits until all live nodes report the same quorum leader.
     #[track_caller]
     pub(crate) fn raft_leader(&self) -> String {
-        let runs = self.runs();
+        let live_pids = self.live_pids();
         self.journal.wait_until("quorum leader", |lines| {
-            let roles: Option<Vec<_>> = runs.iter().map(|(_, run)| role(lines, *run)).collect();
+            let roles: Option<Vec<_>> =
+                live_pids.iter().map(|(_, pid)| role(lines, *pid)).collect();
             let mut roles = roles?;
-            // Relays know of no term.
+            // Relays have no term.
             roles.retain(|line| line.text("role") != "member");
-            let leads = |line: &&&Line| line.text("role") == "leader";
+            let leads = |line: &&&Entry| line.text("role") == "leader";
             let leader = roles.iter().filter(leads).max_by_key(|line| line.number("term"))?;
-            let (term, id) = (leader.number("term"), &leader.body["leader"]);
-            let follow = |line: &&Line| line.number("term") == term && line.body["leader"] == *id;
-            // And a quorum has confirmed it: that word must not be taken for a later leader's.
-            let proved = |line: &Line| line.event == "quorum_leader" && line.number("term") == term;
-            let agree = roles.iter().all(follow) && lines.iter().any(proved);
+            let term = leader.number("term");
+            let id = &leader.body["leader"];
+            let follow = |line: &&Entry| line.number("term") == term && line.body["leader"] == *id;
+            // Consume its confirmation too, so that it is not mistaken for a later leader's.
+            let confirmed =
+                |line: &Entry| line.event == "quorum_leader" && line.number("term") == term;
+            let agree = roles.iter().all(follow) && lines.iter().any(confirmed);
             agree.then(|| leader.node.clone())
         })
     }
 
-    /// When this tenure began, by its holder's own word.
+    /// Waits for the holder's own `elected` event for this token.
     #[track_caller]
-    pub(crate) fn elected(&self, token: u64) -> Line {
-        self.journal.wait(0, &format!("word of the holder of token {token}"), |line| {
+    pub(crate) fn elected(&self, token: u64) -> Entry {
+        self.journal.wait(0, &format!("elected event for token {token}"), |line| {
             line.is("elected", DEMO) && line.number("token") == token
         })
     }
 
-    /// Gives the lead of the quorum to this node.
+    /// Transfers Raft leadership to this node.
     #[track_caller]
     pub(crate) fn move_raft_leader(&self, to: &str) {
         if self.raft_leader() != to {
@@ -425,15 +428,15 @@ impl Cluster {
         }
     }
 
-    /// Gives the election to this node. Gives the new token.
+    /// Transfers the election to this node. Returns the new token.
     #[track_caller]
     pub(crate) fn move_leader(&self, to: &str) -> u64 {
         let before = self.leader();
         if before.id == to {
             return before.token;
         }
-        // Where it was restarted, its former session may have to end first.
-        self.contends(to);
+        // If the node was restarted, its previous session may have to end first.
+        self.wait_for_candidate(to);
         self.tenure(&format!("transfer {DEMO} --to {to}")).ok();
         let after = self.leader_after(before.token);
         assert_eq!(after.id, to);
@@ -442,12 +445,13 @@ impl Cluster {
 
     /// `--url` of these nodes.
     pub(crate) fn url_of(&self, names: &[String]) -> String {
-        let at: Vec<_> = names.iter().map(|name| self.address(name)).collect();
-        let certificates = match self.plan.certificates {
-            true => format!("?certs={}", self.certificates("ops").display()),
-            false => String::new(),
+        let addrs: Vec<_> = names.iter().map(|name| self.address(name)).collect();
+        let certificates = if self.plan.certificates {
+            format!("?certs={}", self.certificates("ops").display())
+        } else {
+            String::new()
         };
-        format!("tenure://{}{certificates}", at.join(","))
+        format!("tenure://{}{certificates}", addrs.join(","))
     }
 
     /// `--url` of all live nodes.
@@ -455,28 +459,29 @@ impl Cluster {
         self.url_of(&self.live())
     }
 
-    /// A command that asks any live node.
-    pub(crate) fn tenure(&self, words: &str) -> Call {
-        tenure(words).url(&self.url())
+    /// A command sent to any live node.
+    pub(crate) fn tenure(&self, args: &str) -> Invocation {
+        tenure(args).url(&self.url())
     }
 
-    /// A command that asks this node.
-    pub(crate) fn tenure_at(&self, name: &str, words: &str) -> Call {
-        tenure(words).url(&self.url_of(&[name.to_owned()]))
+    /// A command sent to this node.
+    pub(crate) fn tenure_at(&self, name: &str, args: &str) -> Invocation {
+        tenure(args).url(&self.url_of(&[name.to_owned()]))
     }
 
-    /// The present members: their roles by name, as a live node shows them.
+    /// The role of each member by name, as reported by a live node.
     #[track_caller]
     pub(crate) fn members(&self) -> BTreeMap<String, String> {
-        self.of_members("role")
+        self.member_field("role")
     }
 
-    /// Waits until the log says where this node is now. Before that, another one that moves may lose it.
+    /// Waits until the log has this node's new address. Until then, another node that moves may
+    /// lose it.
     #[track_caller]
-    pub(crate) fn is_found(&self, name: &str) {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) fn wait_for_address(&self, name: &str) {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let addresses = self.of_members("addr");
+            let addresses = self.member_field("addr");
             if addresses.get(name).map(String::as_str) == Some(self.address(name)) {
                 return;
             }
@@ -485,22 +490,22 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn of_members(&self, field: &str) -> BTreeMap<String, String> {
-        // A node that has just joined knows less than the others.
-        let asked = self.live().into_iter().find_map(|name| {
-            let done = self.tenure_at(&name, "cluster status --json").run();
-            (done.code == Some(0)).then(|| done.json())
+    fn member_field(&self, field: &str) -> BTreeMap<String, String> {
+        // A node that has just joined may not be able to respond yet.
+        let response = self.live().into_iter().find_map(|name| {
+            let output = self.tenure_at(&name, "cluster status --json").run();
+            (output.code == Some(0)).then(|| output.json())
         });
-        let status = asked.expect("a node that knows the quorum leader");
+        let status = response.expect("a node that knows the quorum leader");
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let members = status["members"].as_array().cloned().unwrap_or_default();
         members.iter().map(|member| (text(&member["node"]), text(&member[field]))).collect()
     }
 
-    /// Waits until a node is a member in this role.
+    /// Waits until a node has this role.
     #[track_caller]
-    pub(crate) fn becomes(&self, name: &str, role: &str) {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) fn wait_for_role(&self, name: &str, role: &str) {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let members = self.members();
             if members.get(name).map(String::as_str) == Some(role) {
@@ -510,50 +515,53 @@ impl Cluster {
         }
     }
 
-    /// Waits until this candidate leads or waits.
+    /// Waits until this candidate is the leader or in the queue.
     #[track_caller]
-    pub(crate) fn contends(&self, id: &str) {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) fn wait_for_candidate(&self, id: &str) {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let status = self.tenure(&format!("status {DEMO} --json")).run().json();
             let waiting = status["waiting"].as_array().cloned().unwrap_or_default();
-            if status["leader"]["id"] == id || waiting.iter().any(|one| one["id"] == id) {
+            if status["leader"]["id"] == id || waiting.iter().any(|candidate| candidate["id"] == id)
+            {
                 return;
             }
             assert!(Instant::now() < deadline, "{id} does not contend: {status}");
         }
     }
 
-    /// `leader demo --all --json`: every live node gives this leader, and nobody else answers.
+    /// Asserts that in `leader demo --all --json` exactly the live nodes respond, all with this
+    /// leader.
     #[track_caller]
-    pub(crate) fn everybody_says(&self, leader: &Leader) {
+    pub(crate) fn assert_all_report(&self, leader: &Leader) {
         let roles = self.members();
-        let words = self.tenure(&format!("leader {DEMO} --all --json")).ok().json();
-        let words = words.as_array().unwrap();
-        let nodes: Vec<_> = words.iter().map(|word| word["node"].as_str().unwrap()).collect();
-        assert_eq!(nodes, self.live(), "each live node has its word, once");
-        for word in words {
-            assert_eq!(word["view"], "led", "{word}");
-            assert_eq!(word["leader"]["id"], leader.id, "{word}");
-            assert_eq!(word["leader"]["token"], leader.token, "{word}");
-            assert!(word["revision"].as_u64() >= Some(leader.token), "{word}");
-            let age = Duration::from_millis(word["age_ms"].as_u64().unwrap());
-            // A member hears of the quorum with its keepalives, and shows that for longer.
-            let member = roles.get(word["node"].as_str().unwrap()).is_some_and(|it| it == "member");
+        let views = self.tenure(&format!("leader {DEMO} --all --json")).ok().json();
+        let views = views.as_array().unwrap();
+        let nodes: Vec<_> = views.iter().map(|view| view["node"].as_str().unwrap()).collect();
+        assert_eq!(nodes, self.live(), "each live node responds once");
+        for view in views {
+            assert_eq!(view["view"], "led", "{view}");
+            assert_eq!(view["leader"]["id"], leader.id, "{view}");
+            assert_eq!(view["leader"]["token"], leader.token, "{view}");
+            assert!(view["revision"].as_u64() >= Some(leader.token), "{view}");
+            let age = Duration::from_millis(view["age_ms"].as_u64().unwrap());
+            // A relay is only updated by keepalives, so its view may be older.
+            let member =
+                roles.get(view["node"].as_str().unwrap()).is_some_and(|role| role == "member");
             let fresh = self.election_timeout() * if member { 6 } else { 1 };
-            assert!(age <= fresh, "{word}");
+            assert!(age <= fresh, "{view}");
         }
     }
 
-    /// The past tenures, the latest last.
+    /// The past tenures, oldest first.
     #[track_caller]
     pub(crate) fn history(&self) -> Vec<Value> {
         self.tenure(&format!("history {DEMO} --json")).ok().json_lines()
     }
 
-    /// A candidate that is no node, connected with these nodes.
-    pub(crate) fn candidate(&self, id: &str, at: &[String], more: &str) -> Candidate {
-        Candidate::start(id, &self.url_of(at), more, self.path(), &self.journal)
+    /// Starts a client candidate that connects to these nodes.
+    pub(crate) fn candidate(&self, id: &str, nodes: &[String], extra_args: &str) -> Candidate {
+        Candidate::start(id, &self.url_of(nodes), extra_args, self.path(), &self.journal)
     }
 }
 
@@ -569,21 +577,21 @@ impl Drop for Cluster {
         for (name, node) in &mut self.nodes {
             let Some(process) = node.process.take() else { continue };
             if failed {
-                let said = process.stderr();
-                let from = said.len().saturating_sub(4000);
-                let from = (from..said.len()).find(|at| said.is_char_boundary(*at)).unwrap_or(0);
-                println!("--- {name}: {}", &said[from..]);
+                let stderr = process.stderr();
+                let from = stderr.len().saturating_sub(4000);
+                let from = (from..stderr.len()).find(|i| stderr.is_char_boundary(*i)).unwrap_or(0);
+                println!("--- {name}: {}", &stderr[from..]);
             }
         }
     }
 }
 
-/// What a process last showed about the election.
-fn view(lines: &[Line], run: u32) -> Option<&Line> {
-    lines.iter().rev().find(|line| line.run == run && line.is("view", DEMO))
+/// The last `view` event of a process.
+fn view(lines: &[Entry], pid: u32) -> Option<&Entry> {
+    lines.iter().rev().find(|line| line.pid == pid && line.is("view", DEMO))
 }
 
-/// What a process last said about its part in the Raft group.
-fn role(lines: &[Line], run: u32) -> Option<&Line> {
-    lines.iter().rev().find(|line| line.run == run && line.event == "role")
+/// The last Raft `role` event of a process.
+fn role(lines: &[Entry], pid: u32) -> Option<&Entry> {
+    lines.iter().rev().find(|line| line.pid == pid && line.event == "role")
 }

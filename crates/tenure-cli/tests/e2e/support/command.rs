@@ -1,4 +1,4 @@
-//! One command of `tenure`, from start to exit code.
+//! Runs one `tenure` command and captures its output and exit code.
 
 use std::{
     fs::File,
@@ -12,50 +12,51 @@ use serde_json::Value;
 
 use super::process::{program, wait};
 
-/// Longer than any command may take.
-const LONGEST: Duration = Duration::from_secs(40);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// A command that is about to run.
+/// A command that has not been run yet.
 #[derive(Debug)]
-pub(crate) struct Call {
+pub(crate) struct Invocation {
     command: Command,
-    words: String,
+    args: String,
 }
 
 /// `tenure` with these arguments, separated by spaces.
-pub(crate) fn tenure(words: &str) -> Call {
+pub(crate) fn tenure(args: &str) -> Invocation {
     let mut command = program();
-    command.args(words.split_whitespace());
-    // Nothing of the person who runs the tests is to be found by the program.
+    command.args(args.split_whitespace());
+    // Isolate the program from the state of the user who runs the tests.
     command.env("XDG_RUNTIME_DIR", "/nonexistent/runtime");
     command.env("XDG_STATE_HOME", "/nonexistent/state").env("HOME", "/nonexistent/home");
     command.env("TENURE_ELECTIONS", "/nonexistent/state/tenure/elections");
-    Call { command, words: words.to_owned() }
+    Invocation { command, args: args.to_owned() }
 }
 
-/// Runs a command on a terminal, which `script` makes, until it asks. Gives what it has said, too.
+/// Runs a command on a pty, using `script`, until it prompts. Returns the process and its output so
+/// far.
 #[track_caller]
-pub(crate) fn until_it_asks(words: &str) -> (Child, String) {
+pub(crate) fn run_until_prompt(args: &str) -> (Child, String) {
     let mut terminal = Command::new("script");
-    terminal.args(["-qec", &format!("{} {words}", env!("CARGO_BIN_EXE_tenure")), "/dev/null"]);
+    terminal.args(["-qec", &format!("{} {args}", env!("CARGO_BIN_EXE_tenure")), "/dev/null"]);
     let mut terminal = terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let (mut said, mut byte) = (String::new(), [0]);
-    while !said.contains("[y/N]") {
+    let mut output = String::new();
+    let mut byte = [0];
+    while !output.contains("[y/N]") {
         let length = terminal.stdout.as_mut().unwrap().read(&mut byte).unwrap();
-        assert_eq!(length, 1, "it ended: {said}");
-        said.push(char::from(byte[0]));
+        assert_eq!(length, 1, "exited early: {output}");
+        output.push(char::from(byte[0]));
     }
-    (terminal, said)
+    (terminal, output)
 }
 
-impl Call {
+impl Invocation {
     pub(crate) fn env(mut self, name: &str, value: impl AsRef<std::ffi::OsStr>) -> Self {
         self.command.env(name, value);
         self
     }
 
-    /// Elections of this user on this machine are there.
-    pub(crate) fn own_elections(self, dir: &Path) -> Self {
+    /// Keeps the user's local elections under `dir`.
+    pub(crate) fn elections_dir(self, dir: &Path) -> Self {
         self.env("TENURE_ELECTIONS", dir.join("tenure/elections"))
     }
 
@@ -67,71 +68,72 @@ impl Call {
         self.env("TENURE_DIR", dir)
     }
 
-    /// This call as another user, who has this copy of the program.
-    pub(crate) fn by(self, user: u32, program: &Path) -> Self {
-        let mut starter = Command::new("setpriv");
-        starter.args([format!("--reuid={user}"), format!("--regid={user}")]);
-        starter.arg("--clear-groups").arg(program).current_dir("/");
-        self.from(starter)
+    /// Runs `program`, a copy of the binary, as another user.
+    pub(crate) fn with_user(self, user: u32, program: &Path) -> Self {
+        let mut launcher = Command::new("setpriv");
+        launcher.args([format!("--reuid={user}"), format!("--regid={user}")]);
+        launcher.arg("--clear-groups").arg(program).current_dir("/");
+        self.wrap_in(launcher)
     }
 
-    /// This call, started by a program that becomes `tenure`; `words` are its name and arguments.
-    pub(crate) fn started_by(self, words: &str) -> Self {
-        let mut words = words.split_whitespace();
-        let mut starter = Command::new(words.next().unwrap());
-        starter.args(words).arg(self.command.get_program());
-        self.from(starter)
+    /// Runs the command through a launcher that execs it. `args` is the launcher's command line.
+    pub(crate) fn started_by(self, args: &str) -> Self {
+        let mut args = args.split_whitespace();
+        let mut launcher = Command::new(args.next().unwrap());
+        launcher.args(args).arg(self.command.get_program());
+        self.wrap_in(launcher)
     }
 
-    fn from(mut self, mut starter: Command) -> Self {
-        starter.args(self.command.get_args());
+    fn wrap_in(mut self, mut launcher: Command) -> Self {
+        launcher.args(self.command.get_args());
         for (name, value) in self.command.get_envs() {
             match value {
-                Some(value) => starter.env(name, value),
-                None => starter.env_remove(name),
+                Some(value) => launcher.env(name, value),
+                None => launcher.env_remove(name),
             };
         }
-        starter.stdin(Stdio::null());
-        self.command = starter;
+        launcher.stdin(Stdio::null());
+        self.command = launcher;
         self
     }
 
-    /// Reads this file as its standard input.
+    /// Redirects stdin from this file.
     pub(crate) fn input(mut self, path: &Path) -> Self {
         self.command.stdin(File::open(path).unwrap());
         self
     }
 
-    /// One more argument, which may hold spaces.
-    pub(crate) fn arg(mut self, word: impl AsRef<std::ffi::OsStr>) -> Self {
-        self.words.push_str(&format!(" {}", word.as_ref().to_string_lossy()));
-        self.command.arg(word);
+    /// Appends an argument, which may contain spaces.
+    pub(crate) fn arg(mut self, arg: impl AsRef<std::ffi::OsStr>) -> Self {
+        self.args.push_str(&format!(" {}", arg.as_ref().to_string_lossy()));
+        self.command.arg(arg);
         self
     }
 
     #[track_caller]
-    pub(crate) fn run(mut self) -> Done {
-        let (mut out, mut err) = (tempfile::tempfile().unwrap(), tempfile::tempfile().unwrap());
+    pub(crate) fn run(mut self) -> CliOutput {
+        let mut out = tempfile::tempfile().unwrap();
+        let mut err = tempfile::tempfile().unwrap();
         self.command.stdout(out.try_clone().unwrap()).stderr(err.try_clone().unwrap());
         let mut child = self.command.spawn().unwrap();
-        let status = wait(&mut child, LONGEST);
+        let status = wait(&mut child, COMMAND_TIMEOUT);
         if status.is_none() {
             let _ = child.kill();
             let _ = child.wait();
         }
-        let done = Done {
-            words: self.words,
+        let output = CliOutput {
+            args: self.args,
             code: status.and_then(|status| status.code()),
             out: read(&mut out),
             err: read(&mut err),
         };
-        assert!(status.is_some(), "no end within {LONGEST:?}: {done:?}");
-        done
+        assert!(status.is_some(), "did not exit within {COMMAND_TIMEOUT:?}: {output:?}");
+        output
     }
 
     /// Runs it and expects success.
     #[track_caller]
-    pub(crate) fn ok(self) -> Done {
+    pub(crate) fn ok(self) -> CliOutput {
         self.run().expect(0)
     }
 }
@@ -143,19 +145,19 @@ fn read(file: &mut File) -> String {
     String::from_utf8(bytes).unwrap()
 }
 
-/// A command that has ended.
+/// The result of a finished command.
 #[derive(Debug)]
-pub(crate) struct Done {
-    /// For the reader of a failure.
+pub(crate) struct CliOutput {
+    /// Only read by `Debug`, in failure messages.
     #[allow(dead_code)]
-    words: String,
-    /// None when a signal ended it.
+    args: String,
+    /// `None` if the process was killed by a signal.
     pub(crate) code: Option<i32>,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Done {
+impl CliOutput {
     #[track_caller]
     pub(crate) fn expect(self, code: i32) -> Self {
         assert_eq!(self.code, Some(code), "{self:#?}");
@@ -176,25 +178,25 @@ impl Done {
         self.out.lines().map(parse).collect()
     }
 
-    /// Standard error is one message: what, why, what next; each of these words is in it.
+    /// Asserts that stderr has one error message (error, why, next) that contains all `fragments`.
     #[track_caller]
-    pub(crate) fn explains(&self, words: &[&str]) {
-        explains(&self.err, words);
+    pub(crate) fn assert_error(&self, fragments: &[&str]) {
+        assert_error(&self.err, fragments);
     }
 }
 
-/// Whether a text ends with one message of three parts, and holds these words. Log lines may
-/// come before it.
+/// Asserts that `text` ends with one three-part error message that contains all `fragments`. Log
+/// lines may precede it.
 #[track_caller]
-pub(crate) fn explains(text: &str, words: &[&str]) {
+pub(crate) fn assert_error(text: &str, fragments: &[&str]) {
     let parts = ["error: ", "  why: ", "  next: "];
     for part in parts {
         let count = text.lines().filter(|line| line.starts_with(part)).count();
         assert_eq!(count, 1, "one line begins with {part:?} in {text:?}");
     }
     let message = &text[text.find("error: ").unwrap_or(0)..];
-    for word in words {
-        assert!(message.contains(word), "{word:?} is not in {message:?}");
+    for fragment in fragments {
+        assert!(message.contains(fragment), "{fragment:?} is not in {message:?}");
     }
     assert!(!text.contains("panicked"), "{text}");
 }

@@ -9,48 +9,48 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{
-    command::{Call, tenure},
+    command::{Invocation, tenure},
     exclusivity,
     gate::Permit,
     journal::Journal,
-    process::{Other, Process, program},
+    process::{PidFd, Process, program},
 };
 
-/// A local cluster. Exclusivity is judged when it is dropped.
+/// A local cluster. Mutual exclusion is checked on drop.
 #[derive(Debug)]
-pub(crate) struct Dev {
+pub(crate) struct DevCluster {
     pub(crate) journal: Arc<Journal>,
     pub(crate) process: Process,
     root: TempDir,
     _permit: Permit,
 }
 
-impl Dev {
-    /// Starts one with these further arguments, and waits until it is ready.
+impl DevCluster {
+    /// Starts a cluster with extra arguments and waits until it is ready.
     #[track_caller]
-    pub(crate) fn start(more: &str) -> Self {
-        let permit = Permit::take();
+    pub(crate) fn start(extra_args: &str) -> Self {
+        let permit = Permit::acquire();
         let root = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
         let journal = Arc::new(Journal::default());
-        let process = spawn(root.path(), more, &journal);
+        let process = spawn(root.path(), extra_args, &journal);
         let dev = Self { journal, process, root, _permit: permit };
-        dev.ready(0);
+        dev.wait_until_ready(0);
         dev
     }
 
     /// Starts it again in the same directory.
     #[track_caller]
-    pub(crate) fn again(&mut self, more: &str) {
-        let from = self.journal.mark();
-        self.process = spawn(self.root.path(), more, &self.journal);
-        self.ready(from);
+    pub(crate) fn restart(&mut self, extra_args: &str) {
+        let from = self.journal.position();
+        self.process = spawn(self.root.path(), extra_args, &self.journal);
+        self.wait_until_ready(from);
     }
 
     #[track_caller]
-    fn ready(&self, from: usize) {
-        let run = self.process.pid();
+    fn wait_until_ready(&self, from: usize) {
+        let pid = self.process.pid();
         self.journal.wait(from, "ready cluster", |line| {
-            assert!(!(line.run == run && line.event == "?"), "{line:?}");
+            assert!(!(line.pid == pid && line.event == "?"), "{line:?}");
             line.event == "ready"
         });
     }
@@ -59,9 +59,9 @@ impl Dev {
         self.root.path().join("dev")
     }
 
-    /// A command in the directory of this cluster, found by TENURE_DIR.
-    pub(crate) fn tenure(&self, words: &str) -> Call {
-        tenure(words).dir(&self.dir())
+    /// A command that finds this cluster through `TENURE_DIR`.
+    pub(crate) fn tenure(&self, args: &str) -> Invocation {
+        tenure(args).dir(&self.dir())
     }
 
     /// `tenure dev status --json`.
@@ -70,7 +70,7 @@ impl Dev {
         self.tenure("dev status --json").ok().json()
     }
 
-    /// Process ids of the nodes that run, by name.
+    /// The name and PID of each running node.
     #[track_caller]
     pub(crate) fn pids(&self) -> Vec<(String, u32)> {
         let status = self.status();
@@ -87,21 +87,23 @@ impl Dev {
         self.pids().into_iter().find(|(node, _)| node == name).expect("it runs").1
     }
 
-    /// From now on this process is not believed to hold anything: the test has it killed.
-    pub(crate) fn about_to_strike(&self, name: &str) {
+    /// Records that the test is about to kill this node, which ends its tenure for the exclusivity
+    /// check.
+    pub(crate) fn record_kill(&self, name: &str) {
         self.journal.note(name, self.pid_of(name), "killed");
     }
 
-    /// From now on no node is believed to hold anything. Gives their processes.
-    pub(crate) fn about_to_end(&self) -> Vec<Other> {
+    /// Records that all nodes are about to stop, which ends their tenures for the exclusivity
+    /// check. Returns their processes.
+    pub(crate) fn record_shutdown(&self) -> Vec<PidFd> {
         let end = |(name, pid): (String, u32)| {
             self.journal.note(&name, pid, "asked_to_stop");
-            Other::new(pid)
+            PidFd::new(pid)
         };
         self.pids().into_iter().map(end).collect()
     }
 
-    /// Who leads, as the supervisor knows it.
+    /// The leader according to the supervisor.
     #[track_caller]
     pub(crate) fn leader(&self) -> (String, u64) {
         let status = self.status();
@@ -118,7 +120,7 @@ impl Dev {
     }
 }
 
-impl Drop for Dev {
+impl Drop for DevCluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             println!("{}", self.journal.tail(120));
@@ -126,15 +128,15 @@ impl Drop for Dev {
             println!("--- tenure dev: {}", self.process.stderr());
         } else {
             exclusivity::check(&self.journal);
-            // The nodes are no children of the test: they must be gone before their directory.
+            // The nodes are not our children. Stop them before their directory is deleted.
             self.tenure("dev down").run();
         }
     }
 }
 
-fn spawn(root: &Path, more: &str, journal: &Arc<Journal>) -> Process {
+fn spawn(root: &Path, extra_args: &str, journal: &Arc<Journal>) -> Process {
     let mut command = program();
     command.arg("dev").arg("--json").arg("--dir").arg(root.join("dev"));
-    command.args(more.split_whitespace());
+    command.args(extra_args.split_whitespace());
     Process::start("dev", command, &root.join("dev.log"), journal)
 }

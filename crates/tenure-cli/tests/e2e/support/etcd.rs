@@ -1,4 +1,4 @@
-//! Clients of etcd against our port, and a real etcd to compare with.
+//! A minimal etcd client, and a real etcd server to compare against.
 
 use std::{
     collections::BTreeMap,
@@ -11,10 +11,10 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::{Cluster, PATIENCE, ports::free_address};
+use super::{Cluster, TIMEOUT, ports::free_address};
 
-/// Where a node of ours serves clients of etcd.
-pub(crate) fn port_of(cluster: &Cluster, node: &str) -> String {
+/// The address of a node's etcd-compatible listener.
+pub(crate) fn etcd_addr(cluster: &Cluster, node: &str) -> String {
     let url = cluster.journal.wait_until("port for clients of etcd", |lines| {
         let mut lines = lines.iter().rev();
         let line = lines.find(|line| line.event == "etcd_started" && line.node == node)?;
@@ -23,34 +23,36 @@ pub(crate) fn port_of(cluster: &Cluster, node: &str) -> String {
     url.split_once("://").expect("a scheme").1.to_owned()
 }
 
-/// A real etcd, alone. It is killed when this is dropped.
+/// A real single-member etcd. Killed on drop.
 pub(crate) struct Etcd {
     process: Child,
     pub(crate) address: String,
 }
 
 impl Etcd {
-    /// Debian's, which is 3.4.
+    /// Starts Debian's etcd, version 3.4.
     pub(crate) fn start(dir: &Path) -> Self {
         Self::run(Path::new("etcd"), &dir.join("etcd"), "true")
     }
 
-    /// Like `start`, with the data of an earlier start and without the JSON interface: Debian's
-    /// etcd has none either when it is started with a file of settings.
+    /// Like `start`, on the same data directory but without the JSON gateway. Debian's etcd also
+    /// disables the gateway when it is started with a config file.
     pub(crate) fn start_without_json(dir: &Path) -> Self {
         Self::run(Path::new("etcd"), &dir.join("etcd"), "false")
     }
 
-    /// 3.7, which `cargo xtask test` fetches.
-    pub(crate) fn start_later(dir: &Path) -> Self {
+    /// Starts etcd 3.7, which `cargo xtask test` downloads.
+    pub(crate) fn start_v3_7(dir: &Path) -> Self {
         let program = "../../target/servers/etcd-3.7.2";
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join(program);
         Self::run(&program, &dir.join("etcd-3.7"), "true")
     }
 
     fn run(program: &Path, data: &Path, json: &str) -> Self {
-        let (address, peer) = (free_address(), free_address());
-        let (client, peer) = (format!("http://{address}"), format!("http://{peer}"));
+        let address = free_address();
+        let peer = free_address();
+        let client = format!("http://{address}");
+        let peer = format!("http://{peer}");
         let mut command = Command::new(program);
         command.arg("--data-dir").arg(data).args(["--name", "n1"]);
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
@@ -59,7 +61,7 @@ impl Etcd {
         command.arg(format!("--enable-grpc-gateway={json}"));
         let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let etcd = Self { process, address };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !get(&etcd.address, "/health").is_some_and(|health| health["health"] == "true") {
             assert!(Instant::now() < deadline, "etcd does not start");
             std::thread::sleep(Duration::from_millis(50));
@@ -75,15 +77,15 @@ impl Drop for Etcd {
     }
 }
 
-/// A whole answer: its status and its body.
+/// Sends a raw request and returns the response's status and body.
 pub(crate) fn exchange(address: &str, request: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
     stream.write_all(request.as_bytes()).ok()?;
-    read_answer(&mut BufReader::new(stream))
+    read_response(&mut BufReader::new(stream))
 }
 
-fn read_answer(reader: &mut impl BufRead) -> Option<(u16, String)> {
+fn read_response(reader: &mut impl BufRead) -> Option<(u16, String)> {
     let (status, length) = read_head(reader)?;
     let mut body = Vec::new();
     match length {
@@ -100,7 +102,7 @@ fn read_answer(reader: &mut impl BufRead) -> Option<(u16, String)> {
     Some((status, String::from_utf8(body).ok()?))
 }
 
-/// The status, and the length of the body when it is known.
+/// Reads the response headers. Returns the status and the content length, if present.
 pub(crate) fn read_head(reader: &mut impl BufRead) -> Option<(u16, Option<usize>)> {
     let mut line = String::new();
     reader.read_line(&mut line).ok()?;
@@ -112,9 +114,11 @@ pub(crate) fn read_head(reader: &mut impl BufRead) -> Option<(u16, Option<usize>
         if line.trim().is_empty() {
             return Some((status, length));
         }
-        // As those clients look for it that read the head by themselves.
-        length =
-            line.strip_prefix("Content-Length: ").map(|it| it.trim().parse().unwrap()).or(length);
+        // Match case-sensitively, like clients that parse the headers themselves.
+        length = line
+            .strip_prefix("Content-Length: ")
+            .map(|value| value.trim().parse().unwrap())
+            .or(length);
     }
 }
 
@@ -144,42 +148,45 @@ pub(crate) fn post_request(path: &str, body: &Value) -> String {
 /// Calls etcd's JSON interface.
 #[track_caller]
 pub(crate) fn post(address: &str, path: &str, body: &Value) -> (u16, Value) {
-    let answer = exchange(address, &post_request(path, body));
-    let (status, text) = answer.unwrap_or_else(|| panic!("no answer to {path} {body}"));
-    let last = text.lines().next().unwrap_or_default();
-    (status, serde_json::from_str(last).unwrap_or_else(|_| json!({ "text": text })))
+    let response = exchange(address, &post_request(path, body));
+    let (status, text) = response.unwrap_or_else(|| panic!("no response to {path} {body}"));
+    let first_line = text.lines().next().unwrap_or_default();
+    (status, serde_json::from_str(first_line).unwrap_or_else(|_| json!({ "text": text })))
 }
 
 /// Like `post`, but fails the test unless the call succeeds.
 #[track_caller]
-pub(crate) fn ask(address: &str, path: &str, body: &Value) -> Value {
-    let (status, answer) = post(address, path, body);
-    assert_eq!(status, 200, "{path}: {answer}");
-    answer
+pub(crate) fn post_ok(address: &str, path: &str, body: &Value) -> Value {
+    let (status, response) = post(address, path, body);
+    assert_eq!(status, 200, "{path}: {response}");
+    response
 }
 
-/// A text in base64, as bytes travel in JSON.
+/// Encodes `text` as base64, which is how etcd's JSON API represents bytes.
 pub(crate) fn base64(text: &str) -> String {
-    const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let letters = text.as_bytes().chunks(3).flat_map(|three| {
-        let bits = three.iter().fold(0_u32, |bits, byte| bits << 8 | u32::from(*byte));
-        let bits = bits << (8 * (3 - three.len()));
-        (0..4).map(move |at| match at <= three.len() {
-            true => char::from(LETTERS[(bits >> (18 - 6 * at) & 63) as usize]),
-            false => '=',
+    const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let encoded = text.as_bytes().chunks(3).flat_map(|chunk| {
+        let bits = chunk.iter().fold(0_u32, |bits, byte| bits << 8 | u32::from(*byte));
+        let bits = bits << (8 * (3 - chunk.len()));
+        (0..4).map(move |i| {
+            if i <= chunk.len() {
+                char::from(ALPHABET[(bits >> (18 - 6 * i) & 63) as usize])
+            } else {
+                '='
+            }
         })
     });
-    letters.collect()
+    encoded.collect()
 }
 
-/// Numbers of revisions, by the order in which they were first said: what two servers have in
-/// common.
+/// Numbers revisions in order of first appearance, so that the responses of two servers can be
+/// compared.
 #[derive(Debug, Default)]
 pub(crate) struct Revisions(BTreeMap<String, usize>);
 
 impl Revisions {
-    /// An answer without what is every server's own.
-    pub(crate) fn common(&mut self, value: Value) -> Value {
+    /// Drops the header from a response and replaces revisions with `@N` placeholders.
+    pub(crate) fn normalize(&mut self, value: Value) -> Value {
         match value {
             Value::Object(fields) => {
                 let fields = fields.into_iter().filter(|(name, _)| name != "header");
@@ -189,30 +196,31 @@ impl Revisions {
                         let known = *self.0.entry(number).or_insert(next);
                         (name, json!(format!("@{known}")))
                     }
-                    value => (name, self.common(value)),
+                    value => (name, self.normalize(value)),
                 });
                 Value::Object(fields.collect())
             }
-            Value::Array(all) => all.into_iter().map(|value| self.common(value)).collect(),
+            Value::Array(items) => items.into_iter().map(|value| self.normalize(value)).collect(),
             value => value,
         }
     }
 
-    /// A request in the numbers of this server, and with bytes as they travel.
-    pub(crate) fn own(&self, value: &Value) -> Value {
+    /// Replaces a request's `@N` placeholders with this server's revisions, and base64-encodes its
+    /// byte fields.
+    pub(crate) fn denormalize(&self, value: &Value) -> Value {
         match value {
             Value::Object(fields) => {
-                let own = |(name, value): (&String, &Value)| match value {
+                let convert = |(name, value): (&String, &Value)| match value {
                     Value::String(text)
                         if ["key", "range_end", "value", "name"].contains(&&**name) =>
                     {
                         (name.clone(), json!(base64(text)))
                     }
-                    value => (name.clone(), self.own(value)),
+                    value => (name.clone(), self.denormalize(value)),
                 };
-                Value::Object(fields.iter().map(own).collect())
+                Value::Object(fields.iter().map(convert).collect())
             }
-            Value::Array(all) => all.iter().map(|value| self.own(value)).collect(),
+            Value::Array(items) => items.iter().map(|value| self.denormalize(value)).collect(),
             Value::String(text) if text.starts_with('@') => {
                 let known = self.0.iter().find(|(_, known)| format!("@{known}") == *text);
                 known.map_or(json!("0"), |(number, _)| json!(number))

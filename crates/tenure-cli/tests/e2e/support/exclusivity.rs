@@ -1,20 +1,20 @@
-//! The one rule that no scenario may break: an election has one holder at a time, and tokens
-//! only go up.
+//! The invariant of every scenario: an election has at most one holder at a time, and tokens only
+//! increase.
 //!
-//! Judged by what the processes themselves said, with one clock:
-//! - a tenure begins with `elected`;
-//! - it ends with `lost` or `hand_over`, which the holder stamps before it gives anything up,
-//!   or just before the test killed its process, or asked it to stop;
-//! - a holder that was stopped or cut off says `lost` late, and that harms nobody: what it
-//!   believed ended with its lease, whose end it said in its last `lease` line.
+//! The check uses the processes' own events, which share one clock:
+//! - A tenure begins with `elected`.
+//! - It ends with `lost` or `hand_over`, which the holder timestamps before it releases anything,
+//!   or just before the test kills the process or asks it to stop.
+//! - A paused or partitioned holder reports `lost` late. That is harmless: its lease was only
+//!   valid locally until the deadline in its last `lease` event.
 //!
-//! A tenure without an end holds for ever, so the next leader is one too many.
+//! A tenure with no end lasts forever, so any later leader is a violation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_testkit::safety::VIOLATION;
 
-use super::journal::{Journal, Line};
+use super::journal::{Entry, Journal};
 
 #[derive(Debug, Clone)]
 struct Tenure {
@@ -24,35 +24,35 @@ struct Tenure {
     ended: u64,
 }
 
-/// Checks what was said about all elections. Gives the number of tenures that were looked at.
+/// Checks all elections in the journal. Returns the number of tenures checked.
 #[track_caller]
 pub(crate) fn check(journal: &Journal) -> usize {
     let lines = journal.lines();
-    let mut looked_at = 0;
+    let mut checked = 0;
     for election in elections(&lines) {
         let tenures = tenures(&lines, election);
-        looked_at += tenures.len();
-        if let Some(broken) = overlap(&tenures) {
-            panic!("{VIOLATION}: {election}: {broken}\n{tenures:#?}\n{}", journal.tail(200));
+        checked += tenures.len();
+        if let Some(violation) = overlap(&tenures) {
+            panic!("{VIOLATION}: {election}: {violation}\n{tenures:#?}\n{}", journal.tail(200));
         }
     }
-    if let Some(broken) = views_go_back(&lines) {
-        panic!("{VIOLATION}: {broken}\n{}", journal.tail(200));
+    if let Some(violation) = view_regression(&lines) {
+        panic!("{VIOLATION}: {violation}\n{}", journal.tail(200));
     }
-    looked_at
+    checked
 }
 
 /// For a test that is already failing: prints a violation, so that a retry does not hide it.
 pub(crate) fn report(journal: &Journal) {
-    if let Some(broken) = proven_violation(&journal.lines()) {
-        println!("{VIOLATION}: {broken}");
+    if let Some(violation) = proven_violation(&journal.lines()) {
+        println!("{VIOLATION}: {violation}");
     }
 }
 
 /// The journal of an aborted test is incomplete, so a tenure without an end counts only until
 /// its holder last reported a valid lease.
-fn proven_violation(lines: &[Line]) -> Option<String> {
-    let broken = elections(lines).into_iter().find_map(|election| {
+fn proven_violation(lines: &[Entry]) -> Option<String> {
+    let violation = elections(lines).into_iter().find_map(|election| {
         let mut tenures = tenures(lines, election);
         for tenure in tenures.iter_mut().filter(|tenure| tenure.ended == u64::MAX) {
             let valid = lines.iter().filter(|line| {
@@ -62,17 +62,17 @@ fn proven_violation(lines: &[Line]) -> Option<String> {
             });
             tenure.ended = valid.map(|line| line.mono_ns).max().unwrap_or(tenure.began);
         }
-        overlap(&tenures).map(|broken| format!("{election}: {broken}"))
+        overlap(&tenures).map(|violation| format!("{election}: {violation}"))
     });
-    broken.or_else(|| views_go_back(lines))
+    violation.or_else(|| view_regression(lines))
 }
 
-fn elections(lines: &[Line]) -> BTreeSet<&str> {
+fn elections(lines: &[Entry]) -> BTreeSet<&str> {
     let elected = lines.iter().filter(|line| line.event == "elected");
     elected.map(|line| line.text("election")).collect()
 }
 
-fn tenures(lines: &[Line], election: &str) -> Vec<Tenure> {
+fn tenures(lines: &[Entry], election: &str) -> Vec<Tenure> {
     let mut tenures: Vec<_> = lines
         .iter()
         .filter(|line| line.is("elected", election))
@@ -82,7 +82,7 @@ fn tenures(lines: &[Line], election: &str) -> Vec<Tenure> {
                 node: line.node.clone(),
                 token,
                 began: line.mono_ns,
-                ended: end(lines, election, line.run, token),
+                ended: tenure_end(lines, election, line.pid, token),
             }
         })
         .collect();
@@ -90,37 +90,38 @@ fn tenures(lines: &[Line], election: &str) -> Vec<Tenure> {
     tenures
 }
 
-fn end(lines: &[Line], election: &str, run: u32, token: u64) -> u64 {
-    let mut given_up = u64::MAX;
+fn tenure_end(lines: &[Entry], election: &str, pid: u32, token: u64) -> u64 {
+    let mut released = u64::MAX;
     let mut lost = None;
     let mut lease = None;
-    for line in lines.iter().filter(|line| line.run == run) {
-        let about = |event| line.is(event, election) && line.number("token") == token;
+    for line in lines.iter().filter(|line| line.pid == pid) {
+        let is_event = |event| line.is(event, election) && line.number("token") == token;
         if line.event == "killed"
             || line.event == "asked_to_stop"
-            || about("hand_over")
-            || about("handover")
-            || about("resigned")
+            || is_event("hand_over")
+            || is_event("handover")
+            || is_event("resigned")
         {
-            given_up = given_up.min(line.mono_ns);
-        } else if about("lost") {
+            released = released.min(line.mono_ns);
+        } else if is_event("lost") {
             lost = Some(line.mono_ns);
-        } else if about("lease") && line.number("remaining_ms") > 0 {
+        } else if is_event("lease") && line.number("remaining_ms") > 0 {
             let until = line.mono_ns + line.number("remaining_ms") * 1_000_000;
             lease = lease.max(Some(until));
         }
     }
     match (lost, lease) {
-        // A leader that was paused or cut off believed for no longer than its lease.
-        (Some(lost), Some(lease)) => given_up.min(lost).min(lease),
-        (Some(lost), None) => given_up.min(lost),
-        (None, _) => given_up,
+        // A paused or partitioned leader stopped leading at its lease deadline at the latest.
+        (Some(lost), Some(lease)) => released.min(lost).min(lease),
+        (Some(lost), None) => released.min(lost),
+        (None, _) => released,
     }
 }
 
 fn overlap(tenures: &[Tenure]) -> Option<String> {
     tenures.windows(2).find_map(|pair| {
-        let (a, b) = (&pair[0], &pair[1]);
+        let a = &pair[0];
+        let b = &pair[1];
         if a.token >= b.token {
             return Some(format!("token {} was followed by {}", a.token, b.token));
         }
@@ -134,12 +135,12 @@ fn overlap(tenures: &[Tenure]) -> Option<String> {
     })
 }
 
-/// A process never shows an older leader after a newer one.
-fn views_go_back(lines: &[Line]) -> Option<String> {
+/// Finds a process that reported an older revision after a newer one.
+fn view_regression(lines: &[Entry]) -> Option<String> {
     let mut latest: BTreeMap<(u32, &str), u64> = BTreeMap::new();
     for line in lines.iter().filter(|line| line.event == "view") {
         let revision = line.body["revision"].as_u64().unwrap_or(0);
-        let seen = latest.entry((line.run, line.text("election"))).or_default();
+        let seen = latest.entry((line.pid, line.text("election"))).or_default();
         if revision < *seen {
             return Some(format!("{} went back from revision {seen} to {revision}", line.node));
         }
@@ -148,49 +149,49 @@ fn views_go_back(lines: &[Line]) -> Option<String> {
     None
 }
 
-/// The checker itself must find what is wrong.
+/// Tests that the checker detects violations.
 mod tests {
     use super::super::journal::Journal;
 
-    fn say(journal: &Journal, run: u32, at: u64, rest: &str) {
-        let line = format!(r#"{{"election":"e","mono_ns":{at},{rest}}}"#);
-        journal.hear(&format!("n{run}"), run, &line);
+    fn emit(journal: &Journal, pid: u32, mono_ns: u64, rest: &str) {
+        let line = format!(r#"{{"election":"e","mono_ns":{mono_ns},{rest}}}"#);
+        journal.record(&format!("n{pid}"), pid, &line);
     }
 
-    fn verdict(journal: &Journal) -> Option<String> {
+    fn find_violation(journal: &Journal) -> Option<String> {
         let lines = journal.lines();
-        super::overlap(&super::tenures(&lines, "e")).or_else(|| super::views_go_back(&lines))
+        super::overlap(&super::tenures(&lines, "e")).or_else(|| super::view_regression(&lines))
     }
 
     const ELECTED: &str = r#""event":"elected","token":"#;
     const LOST: &str = r#""event":"lost","reason":"x","token":"#;
 
-    fn elected(journal: &Journal, run: u32, at: u64, token: u64) {
-        say(journal, run, at, &format!("{ELECTED}{token}"));
+    fn elected(journal: &Journal, pid: u32, mono_ns: u64, token: u64) {
+        emit(journal, pid, mono_ns, &format!("{ELECTED}{token}"));
     }
 
-    fn lost(journal: &Journal, run: u32, at: u64, token: u64) {
-        say(journal, run, at, &format!("{LOST}{token}"));
+    fn lost(journal: &Journal, pid: u32, mono_ns: u64, token: u64) {
+        emit(journal, pid, mono_ns, &format!("{LOST}{token}"));
     }
 
     #[test]
-    fn one_after_another_is_fine() {
+    fn consecutive_tenures_pass() {
         let journal = Journal::default();
         elected(&journal, 1, 10, 5);
         lost(&journal, 1, 20, 5);
         elected(&journal, 2, 20, 6);
-        assert_eq!(verdict(&journal), None);
+        assert_eq!(find_violation(&journal), None);
         assert_eq!(super::check(&journal), 2);
     }
 
     #[test]
-    fn two_at_once_are_found() {
+    fn overlapping_tenures_are_detected() {
         let journal = Journal::default();
         elected(&journal, 1, 10, 5);
         elected(&journal, 2, 20, 6);
-        assert!(verdict(&journal).unwrap().contains("both led"), "never lost");
+        assert!(find_violation(&journal).unwrap().contains("both led"), "never lost");
         lost(&journal, 1, 21, 5);
-        assert!(verdict(&journal).unwrap().contains("both led"), "lost too late");
+        assert!(find_violation(&journal).unwrap().contains("both led"), "lost too late");
     }
 
     #[test]
@@ -199,41 +200,41 @@ mod tests {
         elected(&journal, 1, 10, 5);
         elected(&journal, 2, 20, 6);
         assert_eq!(super::proven_violation(&journal.lines()), None, "the first may be paused");
-        say(&journal, 1, 30, r#""event":"lease","token":5,"remaining_ms":1"#);
+        emit(&journal, 1, 30, r#""event":"lease","token":5,"remaining_ms":1"#);
         assert!(super::proven_violation(&journal.lines()).unwrap().contains("both led"));
     }
 
     #[test]
-    fn tokens_that_do_not_rise_are_found() {
+    fn non_increasing_tokens_are_detected() {
         let journal = Journal::default();
         elected(&journal, 1, 10, 5);
         lost(&journal, 1, 20, 5);
         elected(&journal, 2, 30, 5);
-        assert!(verdict(&journal).unwrap().contains("followed by"));
+        assert!(find_violation(&journal).unwrap().contains("followed by"));
     }
 
     #[test]
-    fn a_sleeper_held_until_the_end_of_its_lease() {
+    fn paused_leader_holds_until_lease_expiry() {
         let lease = r#""event":"lease","token":5,"remaining_ms":1"#;
         let journal = Journal::default();
         elected(&journal, 1, 10, 5);
-        say(&journal, 1, 10, lease);
+        emit(&journal, 1, 10, lease);
         elected(&journal, 2, 1_000_011, 6);
         lost(&journal, 1, 9_000_000, 5);
-        assert_eq!(verdict(&journal), None);
+        assert_eq!(find_violation(&journal), None);
         let journal = Journal::default();
         elected(&journal, 1, 10, 5);
-        say(&journal, 1, 10, lease);
+        emit(&journal, 1, 10, lease);
         elected(&journal, 2, 1_000_009, 6);
         lost(&journal, 1, 9_000_000, 5);
-        assert!(verdict(&journal).unwrap().contains("both led"));
+        assert!(find_violation(&journal).unwrap().contains("both led"));
     }
 
     #[test]
-    fn a_view_that_goes_back_is_found() {
+    fn view_regression_is_detected() {
         let journal = Journal::default();
-        say(&journal, 1, 10, r#""event":"view","revision":7"#);
-        say(&journal, 1, 11, r#""event":"view","revision":6"#);
-        assert!(verdict(&journal).unwrap().contains("went back"));
+        emit(&journal, 1, 10, r#""event":"view","revision":7"#);
+        emit(&journal, 1, 11, r#""event":"view","revision":6"#);
+        assert!(find_violation(&journal).unwrap().contains("went back"));
     }
 }

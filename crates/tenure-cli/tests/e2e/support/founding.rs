@@ -1,14 +1,14 @@
-//! The founding id, which a cluster gets a moment after its first quorum.
+//! The founding id, which a cluster gets shortly after it first reaches quorum.
 
 use std::time::Instant;
 
-use super::{Cluster, PATIENCE};
+use super::{Cluster, TIMEOUT};
 
 impl Cluster {
-    /// The founding id: waits until the cluster has one.
+    /// Waits until the cluster has a founding id, and returns it.
     #[track_caller]
-    pub(crate) fn founding(&self) -> String {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) fn founding_id(&self) -> String {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let status = self.tenure("cluster status --json").run().json();
             if let Some(id) = status["founding"].as_str() {

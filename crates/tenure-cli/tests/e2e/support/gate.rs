@@ -1,22 +1,23 @@
-//! How many clusters run at once: more would measure the machine and not the program.
+//! Limits the number of concurrent clusters, so that timings do not depend on host load.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
-const CLUSTERS: usize = 2;
+const MAX_CLUSTERS: usize = 2;
 
 static RUNNING: Mutex<usize> = Mutex::new(0);
-static LEFT: Condvar = Condvar::new();
+static RELEASED: Condvar = Condvar::new();
 
-/// The right to run a cluster, until it is dropped.
+/// A permit to run one cluster. Released on drop.
 #[derive(Debug)]
 pub(crate) struct Permit(());
 
 impl Permit {
-    /// Waits for a free place.
-    pub(crate) fn take() -> Self {
+    /// Blocks until a permit is available.
+    pub(crate) fn acquire() -> Self {
         let running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-        let full = |running: &mut usize| *running >= CLUSTERS;
-        let mut running = LEFT.wait_while(running, full).unwrap_or_else(PoisonError::into_inner);
+        let full = |running: &mut usize| *running >= MAX_CLUSTERS;
+        let mut running =
+            RELEASED.wait_while(running, full).unwrap_or_else(PoisonError::into_inner);
         *running += 1;
         Self(())
     }
@@ -25,6 +26,6 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         *RUNNING.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
-        LEFT.notify_one();
+        RELEASED.notify_one();
     }
 }

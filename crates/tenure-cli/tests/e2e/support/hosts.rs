@@ -1,9 +1,8 @@
-//! Hosts of their own on one machine: each has its network, its processes, its boot and its disk,
-//! and a switch between them can be cut. They are made of namespaces, for which this must be root
-//! on Linux.
+//! Simulated hosts, each with its own network, processes, boot ID and disk, connected by a bridge
+//! that can be partitioned. They are built from namespaces, which requires root on Linux.
 //!
-//! What is judged is what acts: each leader writes its token into one file, again and again, with
-//! the time. A line with a lower token behind one with a higher one is two leaders at work.
+//! Safety is checked on the actual work: each leader repeatedly appends its token and the time to a
+//! shared file. A lower token after a higher one means that two leaders were active.
 
 use std::{
     collections::BTreeMap,
@@ -18,108 +17,107 @@ use tempfile::TempDir;
 use tenure_testkit::{assert_safe, safety::VIOLATION};
 
 use super::{
-    PATIENCE,
+    TIMEOUT,
     command::tenure,
     gate::Permit,
     process::{children, program, wait},
 };
 
-/// Namespaces that live until this is dropped, or until the test is killed.
+/// Namespaces that live until this is dropped or the test is killed.
 #[derive(Debug)]
 struct Namespaces {
-    keeper: Child,
-    /// The first process in the namespaces, as this machine counts.
-    first: u32,
+    anchor: Child,
+    /// The PID of the first process in the namespaces, as seen from outside.
+    init_pid: u32,
 }
 
 impl Namespaces {
-    /// The first process prepares the namespaces with this script.
+    /// Creates the namespaces, whose first process runs `script` to set them up.
     #[track_caller]
     fn new(kinds: &[&str], script: &str) -> Self {
         let mut command = Command::new("unshare");
-        // The first process ends with its input, and so with the test. Until then it buries
-        // orphans, as that of a machine does.
+        // The first process exits when its stdin closes, and so with the test. Until then it reaps
+        // orphans, like init.
         let script = format!("set -e; {script}; echo ready; exec >/dev/null; read -r _ || :; exit");
         command.args(kinds).args(["--net", "bash", "-c", &script]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut keeper = command.spawn().unwrap();
-        let mut word = String::new();
-        let _ = keeper.stdout.take().unwrap().take(6).read_to_string(&mut word);
+        let mut anchor = command.spawn().unwrap();
+        let mut ready = String::new();
+        let _ = anchor.stdout.take().unwrap().take(6).read_to_string(&mut ready);
         assert_eq!(
-            word, "ready\n",
-            "no hosts can be made: these tests need root on Linux, and unshare, nsenter, ip and nft"
+            ready, "ready\n",
+            "cannot create hosts: these tests need root on Linux, and unshare, nsenter, ip and nft"
         );
         let forks = kinds.contains(&"--fork");
-        let first = match forks {
-            true => children(keeper.id())[0],
-            false => keeper.id(),
-        };
-        Self { keeper, first }
+        let init_pid = if forks { children(anchor.id())[0] } else { anchor.id() };
+        Self { anchor, init_pid }
     }
 
-    /// Something is to run in these namespaces of it.
+    /// A command that runs in the given namespaces.
     fn enter(&self, kinds: &[&str]) -> Command {
         let mut command = Command::new("nsenter");
-        command.args(["--target", &self.first.to_string()]).args(kinds).arg("--");
+        command.args(["--target", &self.init_pid.to_string()]).args(kinds).arg("--");
         command.stdin(Stdio::null());
         command
     }
 
-    /// With its first process, the kernel ends all others there.
-    fn end(&mut self) {
-        drop(self.keeper.stdin.take());
-        let _ = self.keeper.wait();
+    /// Stops the first process, which makes the kernel kill all others in its PID namespace.
+    fn shutdown(&mut self) {
+        drop(self.anchor.stdin.take());
+        let _ = self.anchor.wait();
     }
 }
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
-        self.end();
+        self.shutdown();
     }
 }
 
-const ALL: [&str; 3] = ["--net", "--mount", "--pid"];
+const ALL_NAMESPACES: [&str; 3] = ["--net", "--mount", "--pid"];
 
-/// A host, and what was started there, by name.
+/// A host and its running processes, by name.
 #[derive(Debug)]
 struct Host {
-    spaces: Namespaces,
+    namespaces: Namespaces,
     running: BTreeMap<String, Child>,
 }
 
-/// Passes on what two devices receive, later.
-const DELAY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/clients/delay.py");
+/// Forwards packets between two devices with a delay.
+const DELAY_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/clients/delay.py");
 
-/// All hosts of a test. Drop this to judge what has acted.
+/// All hosts of a test. Mutual exclusion is checked on drop.
 #[derive(Debug)]
 pub(crate) struct Hosts {
     hosts: Vec<Host>,
-    /// The long cables among theirs.
-    cables: Vec<Child>,
+    /// The processes that add latency to links.
+    delay_procs: Vec<Child>,
     switch: Namespaces,
     dir: TempDir,
     _permit: Permit,
 }
 
-/// One word of a leader.
+/// One line that a leader appended to the shared file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Act {
+pub(crate) struct WorkRecord {
     pub(crate) token: u64,
     /// The leader's name.
     pub(crate) id: String,
-    /// When, since the machine was started.
+    /// The time since boot.
     at: Duration,
 }
 
-impl Act {
-    /// `w2` works on the second host.
+impl WorkRecord {
+    /// The leader's host number: `w2` runs on host 2.
     pub(crate) fn host(&self) -> usize {
         self.id.trim_start_matches('w').parse().unwrap()
     }
 
-    fn read(line: &str) -> Option<Self> {
-        let mut words = line.split(' ');
-        let (token, id, at) = (words.next()?, words.next()?, words.next()?);
+    fn parse(line: &str) -> Option<Self> {
+        let mut fields = line.split(' ');
+        let token = fields.next()?;
+        let id = fields.next()?;
+        let at = fields.next()?;
         let at = Duration::try_from_secs_f64(at.parse().ok()?).ok()?;
         Some(Self { token: token.parse().ok()?, id: id.to_owned(), at })
     }
@@ -128,29 +126,29 @@ impl Act {
 #[track_caller]
 fn run(command: &mut Command) -> String {
     let output = command.output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{command:?}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{command:?}: {stderr}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 impl Hosts {
-    /// So many, numbered from 1, each with certificates for a node of the name `n1`, `n2`, ...
+    /// Creates `count` hosts, numbered from 1, with node certificates for `n1`, `n2` and so on.
     #[track_caller]
     pub(crate) fn new(count: usize) -> Self {
-        let permit = Permit::take();
+        let permit = Permit::acquire();
         let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
         let path = dir.path().display().to_string();
-        let certs = |words: &str| _ = tenure(&format!("certs {words} --dir {path}/certs")).ok();
+        let certs = |args: &str| _ = tenure(&format!("certs {args} --dir {path}/certs")).ok();
         certs("init");
         let names: Vec<_> = (1..=count).map(|host| format!("n{host}")).collect();
         certs(&format!("issue {}", names.join(" ")));
         certs("issue --client ops");
         let switch = Namespaces::new(&[], "ip link add br0 type bridge; ip link set br0 up");
         let host = |number: usize| {
-            fs::create_dir(dir.path().join("disk")).or_else(exists).unwrap();
+            fs::create_dir(dir.path().join("disk")).or_else(ignore_already_exists).unwrap();
             let boot = dir.path().join(format!("boot{number}"));
             fs::write(&boot, format!("boot-{number}-{}\n", std::process::id())).unwrap();
-            // By the number of a process, readers of the logs know its host.
+            // Give each host its own PID range, so that a PID in a log identifies the host.
             let script = format!(
                 "ip link set lo up; mount -t tmpfs -o size=8m none {path}/disk; \
                  mount --bind {} /proc/sys/kernel/random/boot_id; \
@@ -158,19 +156,19 @@ impl Hosts {
                 boot.display()
             );
             let kinds = ["--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
-            let spaces = Namespaces::new(&kinds, &script);
+            let namespaces = Namespaces::new(&kinds, &script);
             let link = format!(
                 "ip link add v{number} type veth peer name eth0 netns {} && \
                  ip link set v{number} master br0 up",
-                spaces.first
+                namespaces.init_pid
             );
             run(switch.enter(&["--net"]).args(["sh", "-c", &link]));
-            Host { spaces, running: BTreeMap::new() }
+            Host { namespaces, running: BTreeMap::new() }
         };
         let hosts = (1..=count).map(host).collect();
-        let hosts = Self { hosts, cables: Vec::new(), switch, dir, _permit: permit };
+        let hosts = Self { hosts, delay_procs: Vec::new(), switch, dir, _permit: permit };
         for number in 1..=count {
-            hosts.place_at(number, &Self::ip(number));
+            hosts.set_ip(number, &Self::ip(number));
         }
         hosts
     }
@@ -179,15 +177,15 @@ impl Hosts {
         format!("10.77.0.{host}")
     }
 
-    /// From now on this is its only address.
+    /// Replaces the host's addresses with `ip`.
     #[track_caller]
-    pub(crate) fn place_at(&self, host: usize, ip: &str) {
-        let words =
+    pub(crate) fn set_ip(&self, host: usize, ip: &str) {
+        let script =
             format!("ip addr flush dev eth0; ip addr add {ip}/24 dev eth0; ip link set eth0 up");
-        self.sh(host, &words);
+        self.sh(host, &script);
     }
 
-    /// Where each host has a disk of its own.
+    /// The mount point of each host's private disk.
     pub(crate) fn disk(&self) -> PathBuf {
         self.dir.path().join("disk")
     }
@@ -196,154 +194,159 @@ impl Hosts {
         self.dir.path().join("certs").join(name)
     }
 
-    /// Runs something there, and waits for it.
+    /// Runs a script on a host and returns its stdout.
     #[track_caller]
     pub(crate) fn sh(&self, host: usize, script: &str) -> String {
-        run(self.hosts[host - 1].spaces.enter(&ALL).args(["sh", "-c", script]))
+        run(self.hosts[host - 1].namespaces.enter(&ALL_NAMESPACES).args(["sh", "-c", script]))
     }
 
-    /// `tenure` with these words there; gives its output.
+    /// Runs `tenure` on a host, asserts success and returns its stdout.
     #[track_caller]
-    pub(crate) fn tenure(&self, host: usize, words: &str) -> String {
-        run(&mut self.call(host, words))
+    pub(crate) fn tenure(&self, host: usize, args: &str) -> String {
+        run(&mut self.command(host, args))
     }
 
-    /// Like `tenure`, but gives the output whatever the exit code is.
-    pub(crate) fn asks(&self, host: usize, words: &str) -> String {
-        let output = self.call(host, words).output().unwrap();
+    /// Like `tenure`, but ignores the exit code.
+    pub(crate) fn try_tenure(&self, host: usize, args: &str) -> String {
+        let output = self.command(host, args).output().unwrap();
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    fn call(&self, host: usize, words: &str) -> Command {
-        let mut command = self.hosts[host - 1].spaces.enter(&ALL);
-        command.arg(program().get_program()).args(words.split_whitespace());
-        forget_settings(&mut command)
+    fn command(&self, host: usize, args: &str) -> Command {
+        let mut command = self.hosts[host - 1].namespaces.enter(&ALL_NAMESPACES);
+        command.arg(program().get_program()).args(args.split_whitespace());
+        clear_tenure_env(&mut command)
             .env("XDG_STATE_HOME", self.dir.path().join(format!("state{host}")));
         command
     }
 
-    /// Starts `tenure` there under a name; `last` is one more argument, which may hold spaces.
-    pub(crate) fn start(&mut self, host: usize, name: &str, words: &str, last: Option<&str>) {
-        self.start_other(host, name, program().get_program().as_ref(), words, last);
+    /// Starts `tenure` on a host under `name`. `last_arg` is an extra argument that may contain
+    /// spaces.
+    pub(crate) fn start(&mut self, host: usize, name: &str, args: &str, last_arg: Option<&str>) {
+        self.start_program(host, name, program().get_program().as_ref(), args, last_arg);
     }
 
     /// Like `start`, with another program.
-    pub(crate) fn start_other(
+    pub(crate) fn start_program(
         &mut self,
         host: usize,
         name: &str,
         program: &Path,
-        words: &str,
-        last: Option<&str>,
+        args: &str,
+        last_arg: Option<&str>,
     ) {
-        let log = File::options().create(true).append(true).open(self.log(name)).unwrap();
-        let number = self.number(name);
-        let mut command = self.hosts[host - 1].spaces.enter(&ALL);
-        let script = format!("echo $$ >{}; exec \"$@\"", number.display());
+        let log = File::options().create(true).append(true).open(self.log_path(name)).unwrap();
+        let pid_file = self.pid_file(name);
+        let mut command = self.hosts[host - 1].namespaces.enter(&ALL_NAMESPACES);
+        let script = format!("echo $$ >{}; exec \"$@\"", pid_file.display());
         command.args(["sh", "-c", &script, "x"]).arg(program);
-        command.args(words.split_whitespace()).args(last);
-        forget_settings(&mut command)
+        command.args(args.split_whitespace()).args(last_arg);
+        clear_tenure_env(&mut command)
             .env("XDG_STATE_HOME", self.dir.path().join(format!("state{host}")));
         let child = command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
         self.hosts[host - 1].running.insert(name.to_owned(), child);
     }
 
-    /// A file with the number of that process, as its host counts.
-    fn number(&self, name: &str) -> PathBuf {
+    /// The file that holds the process's PID within its host's namespace.
+    fn pid_file(&self, name: &str) -> PathBuf {
         self.dir.path().join(format!("{name}.pid"))
     }
 
-    fn log(&self, name: &str) -> PathBuf {
+    fn log_path(&self, name: &str) -> PathBuf {
         self.dir.path().join(format!("{name}.log"))
     }
 
-    /// What the process of this name has said so far.
-    pub(crate) fn said(&self, name: &str) -> String {
-        fs::read_to_string(self.log(name)).unwrap_or_default()
+    /// The output of the named process so far.
+    pub(crate) fn read_log(&self, name: &str) -> String {
+        fs::read_to_string(self.log_path(name)).unwrap_or_default()
     }
 
-    /// Waits until the process of this name has said these words.
+    /// Waits until the output of the named process contains `text`.
     #[track_caller]
-    pub(crate) fn says(&self, name: &str, words: &str) {
-        self.until(&format!("{words:?} of {name}"), || {
-            self.said(name).contains(words).then_some(())
+    pub(crate) fn wait_for_log(&self, name: &str, text: &str) {
+        self.wait_until(&format!("{text:?} of {name}"), || {
+            self.read_log(name).contains(text).then_some(())
         });
     }
 
-    /// Ends what was started under this name, with a signal.
+    /// Sends a signal to the named process and waits for it to exit.
     #[track_caller]
-    pub(crate) fn end(&mut self, host: usize, name: &str, signal: &str) {
-        self.sh(host, &format!("kill -{signal} $(cat {})", self.number(name).display()));
+    pub(crate) fn kill(&mut self, host: usize, name: &str, signal: &str) {
+        self.sh(host, &format!("kill -{signal} $(cat {})", self.pid_file(name).display()));
         let mut child = self.hosts[host - 1].running.remove(name).unwrap();
         child.wait().unwrap();
     }
 
-    /// Waits for the end of what was started under this name, which ends by itself.
-    pub(crate) fn ends(&mut self, host: usize, name: &str) {
+    /// Waits for the named process to exit on its own.
+    pub(crate) fn wait_for_exit(&mut self, host: usize, name: &str) {
         let mut child = self.hosts[host - 1].running.remove(name).unwrap();
-        assert!(wait(&mut child, PATIENCE).is_some(), "{name} goes on: {}", self.said(name));
+        assert!(
+            wait(&mut child, TIMEOUT).is_some(),
+            "{name} did not exit: {}",
+            self.read_log(name)
+        );
     }
 
-    // What goes wrong
+    // Fault injection
 
-    /// Pulls the plug of a host, or puts it back.
+    /// Sets a host's link "down" or "up".
     #[track_caller]
-    pub(crate) fn plug(&self, host: usize, state: &str) {
+    pub(crate) fn set_link(&self, host: usize, state: &str) {
         run(self.switch.enter(&["--net"]).args(["ip", "link", "set", &format!("v{host}"), state]));
     }
 
-    /// Nothing arrives at any host any more ("down"), or all does again ("up").
+    /// Sets the bridge "down", which isolates every host, or "up".
     #[track_caller]
-    pub(crate) fn network(&self, state: &str) {
+    pub(crate) fn set_bridge(&self, state: &str) {
         run(self.switch.enter(&["--net"]).args(["ip", "link", "set", "br0", state]));
     }
 
-    /// The host does not hear these others any more; they may hear it.
+    /// Drops the packets that `host` receives from these hosts. The other direction still works.
     #[track_caller]
-    pub(crate) fn deafen(&self, host: usize, to: &[usize]) {
-        let to: Vec<_> = to.iter().map(|host| Self::ip(*host)).collect();
-        self.filter(host, &format!("ip saddr {{ {} }} drop", to.join(", ")));
+    pub(crate) fn drop_from(&self, host: usize, sources: &[usize]) {
+        let sources: Vec<_> = sources.iter().map(|host| Self::ip(*host)).collect();
+        self.filter(host, &format!("ip saddr {{ {} }} drop", sources.join(", ")));
     }
 
-    /// Only these pairs still hear each other.
+    /// Blocks all traffic except between these pairs.
     #[track_caller]
-    pub(crate) fn leave_only(&self, pairs: &[(usize, usize)]) {
+    pub(crate) fn partition(&self, pairs: &[(usize, usize)]) {
         for host in 1..=self.hosts.len() {
-            let hears =
+            let connected =
                 |other: &usize| pairs.contains(&(host, *other)) || pairs.contains(&(*other, host));
-            let others = (1..=self.hosts.len()).filter(|other| *other != host && !hears(other));
+            let others = (1..=self.hosts.len()).filter(|other| *other != host && !connected(other));
             let others: Vec<_> = others.collect();
             if !others.is_empty() {
-                self.deafen(host, &others);
+                self.drop_from(host, &others);
             }
         }
     }
 
-    /// So many of a hundred packets do not arrive there.
+    /// Drops `percent` percent of the host's incoming packets.
     #[track_caller]
     pub(crate) fn lose_packets(&self, host: usize, percent: u32) {
         self.filter(host, &format!("numgen random mod 100 < {percent} drop"));
     }
 
-    /// From now on everything takes so much longer on its way from there to the switch, and back.
+    /// Delays packets between the host and the bridge, in both directions.
     #[track_caller]
-    pub(crate) fn lengthen_cable(&mut self, host: usize, by: Duration) {
+    pub(crate) fn add_latency(&mut self, host: usize, delay: Duration) {
         let link = format!(
             "ip link add d{host} type veth peer name e{host} && ip link set d{host} up && \
              ip link set e{host} master br0 up && ip link set v{host} nomaster"
         );
         run(self.switch.enter(&["--net"]).args(["sh", "-c", &link]));
         let mut command = self.switch.enter(&["--net"]);
-        command.args(["python3", DELAY]).args([format!("v{host}"), format!("d{host}")]);
-        command.arg(by.as_millis().to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut cable = command.spawn().unwrap();
-        let mut word = String::new();
-        let _ = cable.stdout.take().unwrap().take(6).read_to_string(&mut word);
-        assert_eq!(word, "ready\n", "no long cable can be made: this needs python3");
-        self.cables.push(cable);
+        command.args(["python3", DELAY_SCRIPT]).args([format!("v{host}"), format!("d{host}")]);
+        command.arg(delay.as_millis().to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut delay_proc = command.spawn().unwrap();
+        let mut ready = String::new();
+        let _ = delay_proc.stdout.take().unwrap().take(6).read_to_string(&mut ready);
+        assert_eq!(ready, "ready\n", "cannot add latency: this needs python3");
+        self.delay_procs.push(delay_proc);
     }
 
-    /// So many loops for each processor of this machine run until the end of the test.
+    /// Runs `loops` busy loops per CPU until the test ends.
     #[track_caller]
     pub(crate) fn keep_busy(&self, loops: usize) {
         let processors = std::thread::available_parallelism().map_or(1, |count| count.get());
@@ -351,16 +354,17 @@ impl Hosts {
         self.sh(1, &format!("for n in $(seq {}); do {each} done", loops * processors));
     }
 
-    /// A firewall there forgets all connections that there are: not even a refusal comes back.
+    /// Silently drops the packets of all established connections, like a firewall that lost its
+    /// state.
     #[track_caller]
-    pub(crate) fn forget_connections(&self, host: usize) {
+    pub(crate) fn blackhole_connections(&self, host: usize) {
         let open = self.sh(host, "ss -Htn state established | awk '{print $3, $4}'");
         let ports = open.lines().filter_map(|line| {
-            let (ours, theirs) = line.split_once(' ')?;
-            Some((ours.rsplit_once(':')?.1.to_owned(), theirs.rsplit_once(':')?.1.to_owned()))
+            let (local, remote) = line.split_once(' ')?;
+            Some((local.rsplit_once(':')?.1.to_owned(), remote.rsplit_once(':')?.1.to_owned()))
         });
         let rules: Vec<_> = ports
-            .map(|(ours, theirs)| format!("tcp dport {ours} tcp sport {theirs} drop"))
+            .map(|(local, remote)| format!("tcp dport {local} tcp sport {remote} drop"))
             .collect();
         assert!(!rules.is_empty(), "nobody is connected");
         self.filter(host, &rules.join("; "));
@@ -371,7 +375,7 @@ impl Hosts {
         self.sh(host, &format!("nft 'table inet cut {{ chain in {{ {chain} {rules}; }}; }}'"));
     }
 
-    /// Everything that was filtered arrives again.
+    /// Removes all packet filters.
     #[track_caller]
     pub(crate) fn heal(&self) {
         for host in 1..=self.hosts.len() {
@@ -379,18 +383,19 @@ impl Hosts {
         }
     }
 
-    /// All that was started there stands still (STOP) or goes on (CONT).
+    /// Sends a signal (STOP or CONT) to every process started on the host.
     #[track_caller]
     pub(crate) fn signal_all(&self, host: usize, signal: &str) {
-        self.signal_those(host, "", signal);
+        self.signal_matching(host, "", signal);
     }
 
-    /// Like `signal_all`, for the processes whose names begin with `begins`.
+    /// Like `signal_all`, for the processes whose names begin with `prefix`.
     #[track_caller]
-    pub(crate) fn signal_those(&self, host: usize, begins: &str, signal: &str) {
-        let started = self.hosts[host - 1].running.keys().filter(|name| name.starts_with(begins));
-        let started: Vec<_> = started.map(|name| self.number(name).display().to_string()).collect();
-        // A process that stands still starts no other: each before its children.
+    pub(crate) fn signal_matching(&self, host: usize, prefix: &str, signal: &str) {
+        let started = self.hosts[host - 1].running.keys().filter(|name| name.starts_with(prefix));
+        let started: Vec<_> =
+            started.map(|name| self.pid_file(name).display().to_string()).collect();
+        // Signal parents before their children: a stopped process cannot fork.
         let script = format!(
             "each() {{ kill -{signal} $1 || return 0; for it in $(cat /proc/$1/task/*/children); do \
              each $it; done; }}; for it in $(cat {}); do each $it; done",
@@ -398,101 +403,107 @@ impl Hosts {
         );
         self.sh(host, &script);
         if signal == "CONT" {
-            // `nsenter` stands still with what it has started, and nobody there can wake it.
+            // `nsenter` stops when its child does, and cannot be signalled from inside the
+            // namespace.
             let waiting = self.hosts[host - 1].running.values().map(|child| child.id().to_string());
             run(Command::new("kill").arg("-CONT").args(waiting));
         }
     }
 
-    // Who acts
+    // Work records
 
-    /// The work of a leader.
-    pub(crate) fn work(&self) -> String {
-        let acts = self.dir.path().join("acts");
+    /// The script that a leader runs.
+    pub(crate) fn work_script(&self) -> String {
+        let path = self.dir.path().join("acts");
         format!(
             "while read -r now _ </proc/uptime; do echo \"$TENURE_TOKEN $TENURE_ID $now\" >>{}; sleep 0.05; \
              done",
-            acts.display()
+            path.display()
         )
     }
 
-    pub(crate) fn acts(&self) -> Vec<Act> {
+    pub(crate) fn work_records(&self) -> Vec<WorkRecord> {
         let text = fs::read_to_string(self.dir.path().join("acts")).unwrap_or_default();
-        text.lines().filter_map(Act::read).collect()
+        text.lines().filter_map(WorkRecord::parse).collect()
     }
 
-    /// Since the machine was started, as acts are counted.
+    /// The time since boot, the clock that work records use.
     pub(crate) fn uptime() -> Duration {
         let now = fs::read_to_string("/proc/uptime").unwrap();
         Duration::from_secs_f64(now.split(' ').next().unwrap().parse().unwrap())
     }
 
-    /// The longest time without anybody at work, from that act on.
-    pub(crate) fn longest_gap(&self, from: &Act) -> Duration {
-        let acts = self.acts();
-        let acts: Vec<_> = acts.iter().skip_while(|act| *act != from).collect();
-        acts.windows(2).map(|pair| pair[1].at.saturating_sub(pair[0].at)).max().unwrap_or_default()
+    /// The longest gap between two work records, starting at `from`.
+    pub(crate) fn longest_gap(&self, from: &WorkRecord) -> Duration {
+        let work_records = self.work_records();
+        let work_records: Vec<_> =
+            work_records.iter().skip_while(|record| *record != from).collect();
+        work_records
+            .windows(2)
+            .map(|pair| pair[1].at.saturating_sub(pair[0].at))
+            .max()
+            .unwrap_or_default()
     }
 
-    /// Waits until somebody acts with a higher token than this.
+    /// Waits for a work record with a token above `token`.
     #[track_caller]
-    pub(crate) fn leads_after(&self, token: u64) -> Act {
-        self.until(&format!("leader after token {token}"), || {
-            self.acts().pop().filter(|last| last.token > token)
+    pub(crate) fn wait_for_leader(&self, token: u64) -> WorkRecord {
+        self.wait_until(&format!("leader after token {token}"), || {
+            self.work_records().pop().filter(|last| last.token > token)
         })
     }
 
-    /// Waits until the present leader, or the next one, has acted so many times more.
+    /// Waits for `count` more work records, from any leader. Returns the last one.
     #[track_caller]
-    pub(crate) fn goes_on(&self, times: usize) -> Act {
-        let before = self.acts().len();
-        self.until("more work of the leader", || {
-            let mut acts = self.acts();
-            (acts.len() >= before + times).then(|| acts.pop()).flatten()
+    pub(crate) fn wait_for_work(&self, count: usize) -> WorkRecord {
+        let before = self.work_records().len();
+        self.wait_until("more work of the leader", || {
+            let mut work_records = self.work_records();
+            (work_records.len() >= before + count).then(|| work_records.pop()).flatten()
         })
     }
 
-    /// Waits until nobody has worked for so long.
+    /// Waits until no work has been recorded for `length`.
     #[track_caller]
-    pub(crate) fn rests_for(&self, length: Duration) {
-        self.until("end of all work", || {
-            (Self::uptime() >= self.acts().pop()?.at + length).then_some(())
+    pub(crate) fn wait_for_idle(&self, length: Duration) {
+        self.wait_until("end of all work", || {
+            (Self::uptime() >= self.work_records().pop()?.at + length).then_some(())
         });
     }
 
     #[track_caller]
-    pub(crate) fn until<T>(&self, what: &str, look: impl Fn() -> Option<T>) -> T {
-        let begun = Instant::now();
+    pub(crate) fn wait_until<T>(&self, description: &str, poll: impl Fn() -> Option<T>) -> T {
+        let start = Instant::now();
         loop {
-            if let Some(found) = look() {
+            if let Some(found) = poll() {
                 return found;
             }
             assert!(
-                begun.elapsed() < PATIENCE,
-                "no {what} within {PATIENCE:?}\n{}",
-                self.all_said()
+                start.elapsed() < TIMEOUT,
+                "no {description} within {TIMEOUT:?}\n{}",
+                self.log_tails()
             );
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    fn all_said(&self) -> String {
+    fn log_tails(&self) -> String {
         let names = self.hosts.iter().flat_map(|host| host.running.keys());
         let last = |name: &String| {
-            let said = self.said(name);
-            let lines: Vec<_> = said.lines().rev().take(12).collect();
+            let log = self.read_log(name);
+            let lines: Vec<_> = log.lines().rev().take(12).collect();
             format!("== {name}\n{}\n", lines.into_iter().rev().collect::<Vec<_>>().join("\n"))
         };
         names.map(last).collect()
     }
 }
 
-fn exists(error: std::io::Error) -> std::io::Result<()> {
+fn ignore_already_exists(error: std::io::Error) -> std::io::Result<()> {
     if error.kind() == std::io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) }
 }
 
-/// Nothing that the tests were started with counts there.
-fn forget_settings(command: &mut Command) -> &mut Command {
+/// Isolates the command from the test's environment.
+fn clear_tenure_env(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("TENURE_") {
             command.env_remove(name);
@@ -503,26 +514,26 @@ fn forget_settings(command: &mut Command) -> &mut Command {
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        let acts = self.acts();
-        for cable in &mut self.cables {
-            drop(cable.stdin.take());
-            let _ = cable.wait();
+        let work_records = self.work_records();
+        for delay_proc in &mut self.delay_procs {
+            drop(delay_proc.stdin.take());
+            let _ = delay_proc.wait();
         }
         for host in &mut self.hosts {
-            host.spaces.end();
+            host.namespaces.shutdown();
             for child in host.running.values_mut() {
                 let _ = child.kill();
                 let _ = child.wait();
             }
         }
-        let both = acts.windows(2).find(|pair| pair[0].token > pair[1].token);
+        let inversion = work_records.windows(2).find(|pair| pair[0].token > pair[1].token);
         if std::thread::panicking() {
-            if let Some(both) = both {
-                println!("{VIOLATION}: two led at once, or a token fell: {both:?}");
+            if let Some(inversion) = inversion {
+                println!("{VIOLATION}: two led at once, or a token fell: {inversion:?}");
             }
         } else {
-            assert_safe!(both.is_none(), "two led at once, or a token fell: {both:?}");
-            assert!(!acts.is_empty(), "nobody ever led");
+            assert_safe!(inversion.is_none(), "two led at once, or a token fell: {inversion:?}");
+            assert!(!work_records.is_empty(), "nobody ever led");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Everything that the processes of one test say, in the order in which it was read.
+//! The events of all processes of a test, in the order in which they were read.
 
 use std::{
     fmt::Write,
@@ -8,24 +8,24 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
-/// One line of a process, or a note of the test about it.
+/// An output line of a process, or a note that the test recorded about it.
 #[derive(Debug, Clone)]
-pub(crate) struct Line {
-    /// The process or node that it is about.
+pub(crate) struct Entry {
+    /// The name of the process or node.
     pub(crate) node: String,
-    /// Which start of its process: its number, unique in the short life of a test.
-    pub(crate) run: u32,
-    /// When, by the clock of this machine.
+    /// The PID, which distinguishes restarts. A test is too short for PIDs to be reused.
+    pub(crate) pid: u32,
+    /// The timestamp on the host's monotonic clock.
     pub(crate) mono_ns: u64,
-    /// What.
+    /// The event name.
     pub(crate) event: String,
-    /// The rest.
+    /// The full JSON object.
     pub(crate) body: Value,
 }
 
-impl Line {
+impl Entry {
     pub(crate) fn text(&self, key: &str) -> &str {
         self.body[key].as_str().unwrap_or_default()
     }
@@ -34,108 +34,126 @@ impl Line {
         self.body[key].as_u64().unwrap_or_else(|| panic!("no {key} in {self:?}"))
     }
 
-    /// The token of a leader that a view names.
+    /// The leader's id and token in a `view` event.
     pub(crate) fn leader(&self) -> Option<(String, u64)> {
         let leader = self.body.get("leader")?;
         Some((leader["id"].as_str()?.to_owned(), leader["token"].as_u64()?))
     }
 
-    /// Whether this is that event about that election.
+    /// Whether this is `event` for `election`.
     pub(crate) fn is(&self, event: &str, election: &str) -> bool {
         self.event == event && self.text("election") == election
     }
 }
 
-/// What was said and noted so far.
+/// All entries so far.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
-    lines: Mutex<Vec<Line>>,
-    more: Condvar,
+    lines: Mutex<Vec<Entry>>,
+    appended: Condvar,
 }
 
 impl Journal {
-    fn lock(&self) -> MutexGuard<'_, Vec<Line>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<Entry>> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in one line of a process; what is no event is kept for the eyes of people.
-    pub(crate) fn hear(&self, node: &str, run: u32, text: &str) {
+    /// Records an output line. Lines that are not JSON are kept as text.
+    pub(crate) fn record(&self, node: &str, source_pid: u32, text: &str) {
         let body: Value = serde_json::from_str(text).unwrap_or_else(|_| json!({ "text": text }));
         let event = body["event"].as_str().unwrap_or("?").to_owned();
         let mono_ns = body["mono_ns"].as_u64().unwrap_or_else(now);
-        // `tenure dev` passes on what its nodes say.
-        let run = body["pid"].as_u64().and_then(|pid| pid.try_into().ok()).unwrap_or(run);
+        // `tenure dev` forwards the events of its nodes.
+        let source_pid =
+            body["pid"].as_u64().and_then(|pid| pid.try_into().ok()).unwrap_or(source_pid);
         let node = body["node"].as_str().unwrap_or(node).to_owned();
-        self.push(Line { node, run, mono_ns, event, body });
+        self.push(Entry { node, pid: source_pid, mono_ns, event, body });
     }
 
-    /// Notes what the test did to a process, just before it does it.
-    pub(crate) fn note(&self, node: &str, run: u32, event: &str) -> u64 {
+    /// Records what the test is about to do to a process. Returns the timestamp.
+    pub(crate) fn note(&self, node: &str, pid: u32, event: &str) -> u64 {
         let mono_ns = now();
-        let (node, event) = (node.to_owned(), event.to_owned());
-        self.push(Line { node, run, mono_ns, event, body: Value::Null });
+        let node = node.to_owned();
+        let event = event.to_owned();
+        self.push(Entry { node, pid, mono_ns, event, body: Value::Null });
         mono_ns
     }
 
-    fn push(&self, line: Line) {
+    fn push(&self, line: Entry) {
         self.lock().push(line);
-        self.more.notify_all();
+        self.appended.notify_all();
     }
 
-    /// The place behind the last line.
-    pub(crate) fn mark(&self) -> usize {
+    /// The index of the next entry.
+    pub(crate) fn position(&self) -> usize {
         self.lock().len()
     }
 
-    pub(crate) fn lines(&self) -> Vec<Line> {
+    pub(crate) fn lines(&self) -> Vec<Entry> {
         self.lock().clone()
     }
 
-    /// Waits for a line from this place on.
+    /// Waits for a matching entry at or after index `from`.
     #[track_caller]
-    pub(crate) fn wait(&self, from: usize, what: &str, is_it: impl Fn(&Line) -> bool) -> Line {
-        self.wait_until(what, |lines| lines.get(from..)?.iter().find(|line| is_it(line)).cloned())
+    pub(crate) fn wait(
+        &self,
+        from: usize,
+        description: &str,
+        matches: impl Fn(&Entry) -> bool,
+    ) -> Entry {
+        self.wait_until(description, |lines| {
+            lines.get(from..)?.iter().find(|line| matches(line)).cloned()
+        })
     }
 
-    /// Waits until what was said adds up to something.
+    /// Waits until `check` returns a value for the entries so far.
     #[track_caller]
-    pub(crate) fn wait_until<T>(&self, what: &str, look: impl Fn(&[Line]) -> Option<T>) -> T {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) fn wait_until<T>(
+        &self,
+        description: &str,
+        check: impl Fn(&[Entry]) -> Option<T>,
+    ) -> T {
+        let deadline = Instant::now() + TIMEOUT;
         let mut lines = self.lock();
         loop {
-            if let Some(found) = look(&lines) {
+            if let Some(found) = check(&lines) {
                 return found;
             }
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 drop(lines);
-                panic!("no {what} within {PATIENCE:?}\n{}", self.tail(60));
+                panic!("no {description} within {TIMEOUT:?}\n{}", self.tail(60));
             }
-            lines = self.more.wait_timeout(lines, left).unwrap_or_else(PoisonError::into_inner).0;
+            lines = self
+                .appended
+                .wait_timeout(lines, remaining)
+                .unwrap_or_else(PoisonError::into_inner)
+                .0;
         }
     }
 
-    /// The last lines, for a test that failed; not the answers, of which there are hundreds a second.
+    /// The last entries, for failure messages. Omits `answer` events, which arrive by the hundred
+    /// each second.
     pub(crate) fn tail(&self, count: usize) -> String {
         let all = self.lock();
         let lines: Vec<_> = all.iter().filter(|line| line.event != "answer").collect();
         let mut text = String::new();
         let first = lines.first().map_or(0, |line| line.mono_ns);
         for line in &lines[lines.len().saturating_sub(count)..] {
-            let at = Duration::from_nanos(line.mono_ns.saturating_sub(first)).as_secs_f64();
+            let secs = Duration::from_nanos(line.mono_ns.saturating_sub(first)).as_secs_f64();
             let mut body = line.body.clone();
             if let Some(body) = body.as_object_mut() {
                 for noise in ["v", "event", "at", "mono_ns", "node", "pid"] {
                     body.remove(noise);
                 }
             }
-            let _ = writeln!(text, "{at:>9.4} {}#{} {} {body}", line.node, line.run, line.event);
+            let _ = writeln!(text, "{secs:>9.4} {}#{} {} {body}", line.node, line.pid, line.event);
         }
         text
     }
 }
 
-/// The clock of all events.
+/// The current time on the clock that all events use.
 pub(crate) fn now() -> u64 {
     tenure_quorum::clock::monotonic_nanos()
 }

@@ -1,32 +1,32 @@
-//! Ports on the loopback that nobody uses.
+//! Allocates unused loopback ports.
 
 use std::{
     net::TcpListener,
     sync::atomic::{AtomicU32, Ordering},
 };
 
-/// Below the ports that the kernel gives out by itself and that `tenure dev` takes, so that a
-/// port stays free while its node is down.
-const RANGE: std::ops::Range<u32> = 10_000..19_000;
+/// Below the ephemeral range and the ports of `tenure dev`, so that a port stays free while its
+/// node is down.
+const PORT_RANGE: std::ops::Range<u32> = 10_000..19_000;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// A free address; no other call of this process gives the same one.
+/// Returns a free address that no other call in this process returns.
 pub(crate) fn free_address() -> String {
-    let span = RANGE.end - RANGE.start;
-    // Several test processes begin at different places.
+    let span = PORT_RANGE.end - PORT_RANGE.start;
+    // Concurrent test processes start at different offsets.
     let start = std::process::id().wrapping_mul(7919) % span;
     for _ in 0..span {
-        let port = RANGE.start + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % span;
+        let port = PORT_RANGE.start + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % span;
         let address = format!("127.0.0.1:{port}");
         if TcpListener::bind(&address).is_ok() {
             return address;
         }
     }
-    panic!("no free port from {} to {}", RANGE.start, RANGE.end);
+    panic!("no free port from {} to {}", PORT_RANGE.start, PORT_RANGE.end);
 }
 
-/// The first of so many free ports, one behind the other.
+/// Returns the first of `count` consecutive free ports.
 pub(crate) fn free_ports(count: u16) -> u16 {
     let port = || -> u16 { free_address().rsplit_once(':').unwrap().1.parse().unwrap() };
     let mut first = port();

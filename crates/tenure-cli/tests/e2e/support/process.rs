@@ -16,9 +16,9 @@ use rustix::{
     process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal},
 };
 
-use super::{PATIENCE, journal::Journal};
+use super::{TIMEOUT, journal::Journal};
 
-/// The program under test, without settings from the environment of the tests.
+/// The binary under test, with all `TENURE_*` variables removed from its environment.
 pub(crate) fn program() -> Command {
     program_at(Path::new(env!("CARGO_BIN_EXE_tenure")))
 }
@@ -35,39 +35,41 @@ pub(crate) fn program_at(path: &Path) -> Command {
     command
 }
 
-/// A process of the test. It is killed when this is dropped.
+/// A child process. Killed on drop.
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) name: String,
     child: Child,
     reader: Option<JoinHandle<()>>,
-    said: PathBuf,
+    log_path: PathBuf,
     journal: Arc<Journal>,
 }
 
 impl Process {
-    /// Starts it. Must be called on the thread of the test: a child that was started with
-    /// `--die-with-parent` ends with the *thread* that started it.
+    /// Spawns the process. Must be called on the test's thread: a child started with
+    /// `--die-with-parent` exits with the *thread* that spawned it.
     pub(crate) fn start(
         name: &str,
         mut command: Command,
-        said: &Path,
+        log_path: &Path,
         journal: &Arc<Journal>,
     ) -> Self {
-        let log = File::options().create(true).append(true).open(said).unwrap();
+        let log = File::options().create(true).append(true).open(log_path).unwrap();
         let mut child = command.stdout(Stdio::piped()).stderr(log).spawn().unwrap();
-        let (run, stdout) = (child.id(), child.stdout.take().unwrap());
-        let (heard, who) = (journal.clone(), name.to_owned());
+        let child_pid = child.id();
+        let stdout = child.stdout.take().unwrap();
+        let sink = journal.clone();
+        let source = name.to_owned();
         let reader = std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                heard.hear(&who, run, &line);
+                sink.record(&source, child_pid, &line);
             }
         });
         Self {
             name: name.to_owned(),
             child,
             reader: Some(reader),
-            said: said.to_owned(),
+            log_path: log_path.to_owned(),
             journal: journal.clone(),
         }
     }
@@ -76,45 +78,44 @@ impl Process {
         self.child.id()
     }
 
-    /// Sends a signal. The child is not waited for before this value has its end, so the
-    /// number is its own.
+    /// Sends a signal. The child is only reaped through this value, so its PID has not been reused.
     pub(crate) fn signal(&self, signal: Signal) {
         let _ = kill_process(pid(&self.child), signal);
     }
 
-    /// Kills it without waiting for its end. Gives the moment before.
-    pub(crate) fn strike(&self) -> u64 {
-        let at = self.journal.note(&self.name, self.pid(), "killed");
+    /// Sends SIGKILL without waiting. Returns the time just before the signal.
+    pub(crate) fn send_kill(&self) -> u64 {
+        let time = self.journal.note(&self.name, self.pid(), "killed");
         self.signal(Signal::KILL);
-        at
+        time
     }
 
-    /// Kills it. Gives the moment before.
+    /// Kills and reaps the process. Returns the time just before the signal.
     pub(crate) fn kill(&mut self) -> u64 {
-        let at = self.strike();
+        let time = self.send_kill();
         self.wait();
-        at
+        time
     }
 
-    /// Asks it to end. Gives the moment before.
-    pub(crate) fn ask_to_stop(&self, signal: Signal) -> u64 {
-        let at = self.journal.note(&self.name, self.pid(), "asked_to_stop");
+    /// Asks the process to stop. Returns the time just before the signal.
+    pub(crate) fn request_stop(&self, signal: Signal) -> u64 {
+        let time = self.journal.note(&self.name, self.pid(), "asked_to_stop");
         self.signal(signal);
-        at
+        time
     }
 
-    /// Waits for its end, and for its last words.
+    /// Waits until the process has exited and its output has been read.
     #[track_caller]
     pub(crate) fn wait(&mut self) -> ExitStatus {
-        let status = wait(&mut self.child, PATIENCE)
-            .unwrap_or_else(|| panic!("{} did not end within {PATIENCE:?}", self.name));
+        let status = wait(&mut self.child, TIMEOUT)
+            .unwrap_or_else(|| panic!("{} did not exit within {TIMEOUT:?}", self.name));
         if let Some(reader) = self.reader.take() {
             let _ = reader.join();
         }
         status
     }
 
-    /// The exit code of the process, once it has ended by itself.
+    /// Waits for the exit code. Panics if the process was killed by a signal.
     #[track_caller]
     pub(crate) fn exit_code(&mut self) -> i32 {
         let status = self.wait();
@@ -127,14 +128,14 @@ impl Process {
 
     /// What the process wrote to standard error.
     pub(crate) fn stderr(&self) -> String {
-        String::from_utf8_lossy(&std::fs::read(&self.said).unwrap_or_default()).into_owned()
+        String::from_utf8_lossy(&std::fs::read(&self.log_path).unwrap_or_default()).into_owned()
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
         if self.is_running() {
-            self.strike();
+            self.send_kill();
         }
         let _ = self.child.wait();
         if let Some(reader) = self.reader.take() {
@@ -143,57 +144,58 @@ impl Drop for Process {
     }
 }
 
-/// Runs a program until it has said this on standard error, and kills it then. Gives all that it said there.
+/// Runs a program until its stderr contains `text`, then kills it. Returns its stderr.
 #[track_caller]
-pub(crate) fn said_until(mut command: Command, words: &str) -> String {
+pub(crate) fn run_until_stderr(mut command: Command, text: &str) -> String {
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut from = child.stderr.take().unwrap();
-    let (mut said, mut bytes) = (String::new(), [0; 4096]);
-    while !said.contains(words) {
-        let length = from.read(&mut bytes).unwrap();
-        assert_ne!(length, 0, "it ended: {said}");
-        said.push_str(&String::from_utf8_lossy(&bytes[..length]));
+    let mut pipe = child.stderr.take().unwrap();
+    let mut stderr = String::new();
+    let mut bytes = [0; 4096];
+    while !stderr.contains(text) {
+        let length = pipe.read(&mut bytes).unwrap();
+        assert_ne!(length, 0, "exited early: {stderr}");
+        stderr.push_str(&String::from_utf8_lossy(&bytes[..length]));
     }
     child.kill().unwrap();
     child.wait().unwrap();
-    said
+    stderr
 }
 
 fn pid(child: &Child) -> Pid {
     Pid::from_child(child)
 }
 
-/// Waits for the end of a child, at most this long.
-pub(crate) fn wait(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
+/// Waits up to `timeout` for a child to exit.
+pub(crate) fn wait(child: &mut Child, timeout: Duration) -> Option<ExitStatus> {
     if let Ok(Some(status)) = child.try_wait() {
         return Some(status);
     }
     let handle = pidfd_open(pid(child), PidfdFlags::empty()).unwrap();
-    if has_ended(&handle, limit) { child.wait().ok() } else { None }
+    if poll_exit(&handle, timeout) { child.wait().ok() } else { None }
 }
 
-/// What the first thread of a process has started, and still runs.
-pub(crate) fn children(of: u32) -> Vec<u32> {
-    let all = std::fs::read_to_string(format!("/proc/{of}/task/{of}/children"));
+/// The children of a process's main thread.
+pub(crate) fn children(parent: u32) -> Vec<u32> {
+    let all = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"));
     all.unwrap_or_default().split_whitespace().map(|pid| pid.parse().unwrap()).collect()
 }
 
-/// A process that is no child of the test.
+/// A handle to a process that is not a child of the test.
 #[derive(Debug)]
-pub(crate) struct Other {
+pub(crate) struct PidFd {
     pid: u32,
     handle: OwnedFd,
 }
 
-impl Other {
-    /// The process must run now.
+impl PidFd {
+    /// The process must be running.
     pub(crate) fn new(pid: u32) -> Self {
         let number = i32::try_from(pid).ok().and_then(Pid::from_raw).unwrap();
         Self { pid, handle: pidfd_open(number, PidfdFlags::empty()).unwrap() }
     }
 
-    pub(crate) fn runs(&self) -> bool {
-        !has_ended(&self.handle, Duration::ZERO)
+    pub(crate) fn is_running(&self) -> bool {
+        !poll_exit(&self.handle, Duration::ZERO)
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -201,18 +203,18 @@ impl Other {
     }
 
     #[track_caller]
-    pub(crate) fn ends(&self) {
-        assert!(has_ended(&self.handle, PATIENCE), "process {} lives on", self.pid);
+    pub(crate) fn wait_for_exit(&self) {
+        assert!(poll_exit(&self.handle, TIMEOUT), "process {} did not exit", self.pid);
     }
 }
 
-/// Waits for the end of a process, at most this long.
-fn has_ended(handle: &OwnedFd, limit: Duration) -> bool {
-    let deadline = Instant::now() + limit;
+/// Waits up to `timeout` for a process to exit.
+fn poll_exit(handle: &OwnedFd, timeout: Duration) -> bool {
+    let deadline = Instant::now() + timeout;
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let left = Timespec::try_from(left).unwrap();
-        match poll(&mut [PollFd::new(handle, PollFlags::IN)], Some(&left)) {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let remaining = Timespec::try_from(remaining).unwrap();
+        match poll(&mut [PollFd::new(handle, PollFlags::IN)], Some(&remaining)) {
             Ok(count) if count > 0 => return true,
             _ if Instant::now() >= deadline => return false,
             _ => {}

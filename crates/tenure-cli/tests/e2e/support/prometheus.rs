@@ -1,4 +1,4 @@
-//! The real Prometheus, set up as the manual says, with the rules that are shipped, in a hurry.
+//! A real Prometheus, configured as in the manual, running the shipped rules on a faster clock.
 
 use std::{
     path::Path,
@@ -9,45 +9,45 @@ use std::{
 
 use serde_json::Value;
 
-use super::{PATIENCE, journal::Journal, ports::free_address, process::Process, web::Web};
+use super::{TIMEOUT, journal::Journal, ports::free_address, process::Process, web::HttpClient};
 
 pub(crate) const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../monitoring");
-/// So long lasts a minute of the rules.
+/// The real duration of one minute in the rules.
 pub(crate) const MINUTE: Duration = Duration::from_millis(1500);
-/// What the rules count in seconds lasts so long: a busy machine may be that late.
-const SHORTEST: Duration = Duration::from_secs(4);
-/// The slowest rule has made up its mind by then.
-const SLOWEST: Duration = Duration::from_secs(60);
+/// The lower bound on scaled durations, which allows for delays on a loaded host.
+const MIN_RULE_DURATION: Duration = Duration::from_secs(4);
+/// Long enough for the slowest rule to fire or resolve.
+const ALERT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Somebody else's program, which works in this directory.
+/// Starts a third-party program with `dir` as its working directory.
 pub(crate) fn server(program: &str, arguments: &[String], dir: &Path) -> Process {
     let mut command = Command::new(program);
     command.args(arguments).current_dir(dir);
-    let said = dir.join(program).with_extension("log");
-    Process::start(program, command, &said, &Arc::new(Journal::default()))
+    let log_path = dir.join(program).with_extension("log");
+    Process::start(program, command, &log_path, &Arc::new(Journal::default()))
 }
 
-/// Asks again and again: these programs tell nobody by themselves.
+/// Polls until `poll` returns a value, for programs that emit no events.
 #[track_caller]
-pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+pub(crate) fn poll_until<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < deadline, "never: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for: {description}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
-/// These rules with shorter waits (`for: 10m`) and ranges (`[15m]`).
-fn hurried(rules: &str) -> String {
+/// Shortens the durations (`for: 10m`) and ranges (`[15m]`) in these rules.
+fn speed_up(rules: &str) -> String {
     let shorter = |length: &str| {
         let (number, unit) = length.split_at_checked(length.len().checked_sub(1)?)?;
         let number: u32 = number.parse().ok()?;
         let minutes = [("s", 0), ("m", number), ("h", number * 60)];
         let (_, minutes) = minutes.into_iter().find(|(known, _)| *known == unit)?;
-        Some(format!("{}ms", (MINUTE * minutes).max(SHORTEST).as_millis()))
+        Some(format!("{}ms", (MINUTE * minutes).max(MIN_RULE_DURATION).as_millis()))
     };
     let replace = |text: &str, begin: &str, end: char| {
         let pieces = text.split(begin).map(|piece| {
@@ -62,16 +62,17 @@ fn hurried(rules: &str) -> String {
 }
 
 pub(crate) struct Prometheus {
-    web: Web,
+    web: HttpClient,
     _process: Process,
 }
 
 impl Prometheus {
-    /// Returns when all targets were scraped. The `slow` ones lose their store, and answer only after seconds then.
+    /// Returns once all targets have been scraped. `slow` targets will lose their store, and then
+    /// take seconds to respond.
     #[track_caller]
     pub(crate) fn start(targets: &[&str], slow: &[&str], dir: &Path) -> Self {
         let rules = std::fs::read_to_string(format!("{MONITORING}/alerts.yml")).unwrap();
-        std::fs::write(dir.join("alerts.yml"), hurried(&rules)).unwrap();
+        std::fs::write(dir.join("alerts.yml"), speed_up(&rules)).unwrap();
         let config = format!(
             "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\n\
              rule_files: [alerts.yml]\n\
@@ -87,60 +88,63 @@ impl Prometheus {
             format!("--web.listen-address={address}"),
         ];
         let process = server("prometheus", &arguments, dir);
-        until("Prometheus listens", || std::net::TcpStream::connect(&address).ok());
-        let web = Web::at(&address);
-        until("Prometheus is ready", || (web.get("/-/ready").status == 200).then_some(()));
+        poll_until("Prometheus listens", || std::net::TcpStream::connect(&address).ok());
+        let web = HttpClient::at(&address);
+        poll_until("Prometheus is ready", || (web.get("/-/ready").status == 200).then_some(()));
         let prometheus = Self { web, _process: process };
-        prometheus.finds(&format!("sum(up) == {}", targets.len() + slow.len()), true);
+        prometheus.wait_for_query(&format!("sum(up) == {}", targets.len() + slow.len()), true);
         prometheus
     }
 
     #[track_caller]
     pub(crate) fn query(&self, expression: &str) -> Value {
         let escaped: String = expression.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        let answer = self.web.get(&format!("/api/v1/query?query={escaped}"));
-        assert_eq!(answer.status, 200, "{expression}: {answer:?}");
-        answer.json()["data"]["result"].take()
+        let response = self.web.get(&format!("/api/v1/query?query={escaped}"));
+        assert_eq!(response.status, 200, "{expression}: {response:?}");
+        response.json()["data"]["result"].take()
     }
 
-    /// Waits until there is something for this expression, or nothing.
+    /// Waits until the query's result is non-empty, or empty if `non_empty` is false.
     #[track_caller]
-    pub(crate) fn finds(&self, expression: &str, something: bool) {
-        let deadline = Instant::now() + SLOWEST;
-        while self.query(expression)[0].is_object() != something {
+    pub(crate) fn wait_for_query(&self, expression: &str, non_empty: bool) {
+        let deadline = Instant::now() + ALERT_TIMEOUT;
+        while self.query(expression)[0].is_object() != non_empty {
             let all = || self.query("count by (alertname, alertstate) (ALERTS)");
-            assert!(Instant::now() < deadline, "{expression} is never {something}: {}", all());
+            assert!(Instant::now() < deadline, "{expression} is never {non_empty}: {}", all());
             std::thread::sleep(Duration::from_millis(200));
         }
     }
 
     /// Waits until this alert fires, with these labels.
     #[track_caller]
-    pub(crate) fn alerts(&self, name: &str, labels: &str) {
-        self.finds(&format!("ALERTS{{alertname={name:?}, alertstate=\"firing\", {labels}}}"), true);
+    pub(crate) fn wait_for_alert(&self, name: &str, labels: &str) {
+        self.wait_for_query(
+            &format!("ALERTS{{alertname={name:?}, alertstate=\"firing\", {labels}}}"),
+            true,
+        );
     }
 
-    /// Waits until it is over.
+    /// Waits until this alert is neither pending nor firing.
     #[track_caller]
-    pub(crate) fn is_silent(&self, name: &str, labels: &str) {
-        self.finds(&format!("ALERTS{{alertname={name:?}, {labels}}}"), false);
+    pub(crate) fn wait_until_resolved(&self, name: &str, labels: &str) {
+        self.wait_for_query(&format!("ALERTS{{alertname={name:?}, {labels}}}"), false);
     }
 
-    /// Waits until no alert has been on its way for some rounds.
+    /// Waits until no alert has been pending or firing for a few evaluations.
     #[track_caller]
-    pub(crate) fn comes_to_rest(&self) {
-        self.finds(&format!("max_over_time(ALERTS{{{OURS}}}[3s])"), false);
+    pub(crate) fn wait_until_quiet(&self) {
+        self.wait_for_query(&format!("max_over_time(ALERTS{{{ALERT_FILTER}}}[3s])"), false);
     }
 
-    /// The alerts that have ever been "pending", or "firing".
+    /// The alerts that have ever been in `state`, "pending" or "firing".
     #[track_caller]
-    pub(crate) fn ever(&self, state: &str) -> Vec<String> {
-        let all = format!("max_over_time(ALERTS{{alertstate={state:?}, {OURS}}}[1h])");
+    pub(crate) fn alerts_seen(&self, state: &str) -> Vec<String> {
+        let all = format!("max_over_time(ALERTS{{alertstate={state:?}, {ALERT_FILTER}}}[1h])");
         let found = self.query(&format!("count by (alertname) ({all})"));
         let name = |alert: &Value| alert["metric"]["alertname"].as_str().unwrap().to_owned();
         found.as_array().unwrap().iter().map(name).collect()
     }
 }
 
-/// The disk of the machine that runs the tests may well be slow.
-const OURS: &str = "alertname!=\"DiskSlow\"";
+/// Ignores `DiskSlow`: the test host's disk may really be slow.
+const ALERT_FILTER: &str = "alertname!=\"DiskSlow\"";

@@ -1,8 +1,8 @@
-//! Links between nodes that can be cut, each direction by itself.
+//! Links between nodes that can be cut, separately in each direction.
 //!
-//! A cut link is a black hole: no byte passes, no connection ends, a new connection is taken by
-//! the kernel and never answered. What was under way arrives when the link is mended, as TCP
-//! has it.
+//! A cut link is a black hole: no bytes pass, no connection closes, and new connections are
+//! accepted by the kernel but get no response. As with TCP, data in flight is delivered once the
+//! link heals.
 
 use std::{
     collections::BTreeMap,
@@ -23,41 +23,41 @@ use tokio::{
     sync::{oneshot, watch},
 };
 
-/// From one node to another.
+/// Source and destination node.
 type Pair = (String, String);
 
-/// One direction of one link, as the tasks that pass bytes see it.
+/// The forwarding tasks' side of one direction of a link.
 #[derive(Debug, Clone)]
-struct Way {
+struct Direction {
     open: watch::Receiver<bool>,
-    /// How often bytes were held up.
-    held: Arc<AtomicU64>,
+    /// How many times traffic was blocked.
+    blocked: Arc<AtomicU64>,
 }
 
-impl Way {
-    /// Waits until bytes may pass. False when the test is over.
+impl Direction {
+    /// Waits until the direction is open. Returns false when the test is over.
     async fn wait(&mut self) -> bool {
         if !*self.open.borrow() {
-            self.held.fetch_add(1, Ordering::Relaxed);
+            self.blocked.fetch_add(1, Ordering::Relaxed);
         }
         self.open.wait_for(|open| *open).await.is_ok()
     }
 }
 
-/// One direction of one link, as the test sees it.
+/// The test's side of one direction of a link.
 #[derive(Debug)]
 struct Switch {
     open: watch::Sender<bool>,
-    held: Arc<AtomicU64>,
+    blocked: Arc<AtomicU64>,
 }
 
 impl Switch {
     fn new() -> Self {
-        Self { open: watch::Sender::new(true), held: Arc::default() }
+        Self { open: watch::Sender::new(true), blocked: Arc::default() }
     }
 
-    fn way(&self) -> Way {
-        Way { open: self.open.subscribe(), held: self.held.clone() }
+    fn direction(&self) -> Direction {
+        Direction { open: self.open.subscribe(), blocked: self.blocked.clone() }
     }
 }
 
@@ -66,14 +66,14 @@ impl Switch {
 pub(crate) struct Links {
     /// Whether bytes pass, by direction.
     switches: BTreeMap<Pair, Switch>,
-    /// Where the first reaches the second.
+    /// The proxy address through which the source reaches the destination.
     address: BTreeMap<Pair, String>,
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Links {
-    /// Links between all of these nodes, by name and address. All are open.
+    /// Creates open links between all nodes, given as name and address.
     pub(crate) fn between(nodes: &[(String, String)]) -> Self {
         let mut switches = BTreeMap::new();
         for (from, _) in nodes {
@@ -82,20 +82,20 @@ impl Links {
             }
         }
         let mut address = BTreeMap::new();
-        let mut work = Vec::new();
-        for (pair @ (from, to), forth) in &switches {
-            let back = switches[&(to.clone(), from.clone())].way();
+        let mut proxies = Vec::new();
+        for (pair @ (from, to), forward) in &switches {
+            let reverse = switches[&(to.clone(), from.clone())].direction();
             let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
             address.insert(pair.clone(), listener.local_addr().unwrap().to_string());
             let (_, target) = nodes.iter().find(|(name, _)| name == to).unwrap();
-            work.push((listener, target.parse().unwrap(), forth.way(), back));
+            proxies.push((listener, target.parse().unwrap(), forward.direction(), reverse));
         }
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.unwrap().block_on(async {
-                for (listener, target, forth, back) in work {
-                    tokio::spawn(serve(listener, target, forth, back));
+                for (listener, target, forward, reverse) in proxies {
+                    tokio::spawn(serve(listener, target, forward, reverse));
                 }
                 let _ = stopped.await;
             });
@@ -103,34 +103,34 @@ impl Links {
         Self { switches, address, stop: Some(stop), thread: Some(thread) }
     }
 
-    /// `--dial` for one node: all others through their proxies.
-    pub(crate) fn dial(&self, from: &str) -> Vec<String> {
-        let mine = self.address.iter().filter(|((a, _), _)| a == from);
-        mine.map(|((_, to), address)| format!("--dial={to}={address}")).collect()
+    /// The `--dial` flags that route one node's peer connections through the proxies.
+    pub(crate) fn dial_flags(&self, from: &str) -> Vec<String> {
+        let outgoing = self.address.iter().filter(|((a, _), _)| a == from);
+        outgoing.map(|((_, to), address)| format!("--dial={to}={address}")).collect()
     }
 
     fn set(&self, from: &str, to: &str, open: bool) {
         self.switches[&(from.to_owned(), to.to_owned())].open.send_replace(open);
     }
 
-    /// Nothing passes from the one to the other.
+    /// Blocks traffic from `from` to `to`.
     pub(crate) fn cut_one_way(&self, from: &str, to: &str) {
         self.set(from, to, false);
     }
 
-    /// Nothing passes between these two.
+    /// Blocks traffic in both directions.
     pub(crate) fn cut(&self, a: &str, b: &str) {
         self.set(a, b, false);
         self.set(b, a, false);
     }
 
-    /// Everything passes again. A cut that held nothing up was none, and proves nothing.
+    /// Reopens all links. Fails if a cut blocked no traffic, because it then tested nothing.
     #[track_caller]
-    pub(crate) fn mend(&self) {
+    pub(crate) fn heal(&self) {
         for ((from, to), switch) in &self.switches {
             let was_open = switch.open.send_replace(true);
-            let held = switch.held.swap(0, Ordering::Relaxed);
-            assert!(was_open || held > 0, "the cut from {from} to {to} held nothing up");
+            let blocked = switch.blocked.swap(0, Ordering::Relaxed);
+            assert!(was_open || blocked > 0, "the cut from {from} to {to} blocked no traffic");
         }
     }
 }
@@ -142,33 +142,43 @@ impl Drop for Links {
     }
 }
 
-async fn serve(listener: std::net::TcpListener, target: SocketAddr, forth: Way, back: Way) {
+async fn serve(
+    listener: std::net::TcpListener,
+    target: SocketAddr,
+    forward: Direction,
+    reverse: Direction,
+) {
     listener.set_nonblocking(true).unwrap();
     let listener = TcpListener::from_std(listener).unwrap();
-    while let Ok((dialler, _)) = listener.accept().await {
-        tokio::spawn(connect(dialler, target, forth.clone(), back.clone()));
+    while let Ok((client, _)) = listener.accept().await {
+        tokio::spawn(connect(client, target, forward.clone(), reverse.clone()));
     }
 }
 
-async fn connect(dialler: TcpStream, target: SocketAddr, mut forth: Way, back: Way) {
-    if !forth.wait().await {
+async fn connect(
+    client: TcpStream,
+    target: SocketAddr,
+    mut forward: Direction,
+    reverse: Direction,
+) {
+    if !forward.wait().await {
         return;
     }
-    // The dialler sees a connection that ends at once when nobody is there.
+    // If the target is down, the client sees its connection close immediately.
     let Ok(target) = TcpStream::connect(target).await else { return };
-    let _ = (dialler.set_nodelay(true), target.set_nodelay(true));
-    let (from_dialler, to_dialler) = dialler.into_split();
+    let _ = (client.set_nodelay(true), target.set_nodelay(true));
+    let (from_client, to_client) = client.into_split();
     let (from_target, to_target) = target.into_split();
-    tokio::spawn(pump(from_dialler, to_target, forth));
-    pump(from_target, to_dialler, back).await;
+    tokio::spawn(pump(from_client, to_target, forward));
+    pump(from_target, to_client, reverse).await;
 }
 
-/// Passes bytes, and the end of the stream, while the direction is open.
-async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut way: Way) {
+/// Forwards data and EOF while the direction is open.
+async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut direction: Direction) {
     let mut buffer = vec![0; 16 << 10];
     loop {
         let read = from.read(&mut buffer).await;
-        if !way.wait().await {
+        if !direction.wait().await {
             return;
         }
         match read {

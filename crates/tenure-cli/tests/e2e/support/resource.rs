@@ -1,4 +1,4 @@
-//! A resource that speaks HTTP, knows nothing of tokens and does what it is told; and a client.
+//! An HTTP resource that ignores fencing tokens and executes every request, and a client for it.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -9,19 +9,19 @@ use std::{
     },
 };
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
-/// What the resource was asked to do, in the order in which it was done.
+/// A request that the resource has executed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Done {
+pub(crate) struct HandledRequest {
     pub(crate) path: String,
     pub(crate) head: String,
     pub(crate) body: String,
 }
 
-/// Paths that begin with `/hold` are done and not answered before [`Resource::release`];
-/// `/leave` goes away without an answer, `/echo` answers with what it was sent, `/early` begins to
-/// answer before it has all of that.
+/// A mock upstream. The path prefix selects its behaviour: `/hold` executes the request but delays
+/// the response until [`Resource::release`], `/leave` closes without responding, `/echo` returns
+/// the body, and `/early` starts to respond before it has read the body.
 #[derive(Debug)]
 pub(crate) struct Resource {
     pub(crate) address: String,
@@ -31,7 +31,7 @@ pub(crate) struct Resource {
 
 #[derive(Debug, Default)]
 struct Inner {
-    done: Mutex<Vec<Done>>,
+    handled: Mutex<Vec<HandledRequest>>,
     released: Mutex<bool>,
     on_release: Condvar,
 }
@@ -41,40 +41,45 @@ impl Resource {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let inner = Arc::<Inner>::default();
-        let (tell, events) = channel();
+        let (event_tx, events) = channel();
         let shared = Arc::clone(&inner);
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
-                let (inner, tell) = (Arc::clone(&shared), tell.clone());
-                std::thread::spawn(move || inner.serve(&stream, &tell));
+                let inner = Arc::clone(&shared);
+                let event_tx = event_tx.clone();
+                std::thread::spawn(move || inner.serve(&stream, &event_tx));
             }
         });
         Self { address, inner, events }
     }
 
-    /// What the resource has done so far.
-    pub(crate) fn done(&self) -> Vec<Done> {
-        self.inner.done.lock().unwrap().clone()
+    /// The requests executed so far, in order.
+    pub(crate) fn handled(&self) -> Vec<HandledRequest> {
+        self.inner.handled.lock().unwrap().clone()
     }
 
-    /// The bodies of what was done to a path.
+    /// The bodies of the executed requests for `path`.
     pub(crate) fn bodies(&self, path: &str) -> Vec<String> {
-        self.done().into_iter().filter(|done| done.path == path).map(|done| done.body).collect()
+        self.handled()
+            .into_iter()
+            .filter(|request| request.path == path)
+            .map(|request| request.body)
+            .collect()
     }
 
-    /// Waits until it has begun (`begun PATH`), done (`done PATH`) or lost (`broken PATH`) that.
+    /// Waits for an event: `begun PATH`, `done PATH` or `broken PATH`.
     #[track_caller]
-    pub(crate) fn has(&self, what: &str) {
+    pub(crate) fn wait_for(&self, expected: &str) {
         loop {
-            match self.events.recv_timeout(PATIENCE) {
-                Ok(event) if event == what => return,
+            match self.events.recv_timeout(TIMEOUT) {
+                Ok(event) if event == expected => return,
                 Ok(_) => {}
-                Err(_) => panic!("the resource has not {what}"),
+                Err(_) => panic!("the resource did not report {expected}"),
             }
         }
     }
 
-    /// Answers what is held.
+    /// Sends the responses to all `/hold` requests.
     pub(crate) fn release(&self) {
         *self.inner.released.lock().unwrap() = true;
         self.inner.on_release.notify_all();
@@ -82,23 +87,27 @@ impl Resource {
 }
 
 impl Inner {
-    fn serve(&self, stream: &TcpStream, tell: &Sender<String>) {
+    fn serve(&self, stream: &TcpStream, event_tx: &Sender<String>) {
         let mut reader = BufReader::new(stream);
-        let Some((head, length)) = head(&mut reader) else { return };
+        let Some((head, length)) = read_head(&mut reader) else { return };
         let path = head.split(' ').nth(1).unwrap_or_default().to_owned();
-        let _ = tell.send(format!("begun {path}"));
+        let _ = event_tx.send(format!("begun {path}"));
         let mut out = stream;
         let is_early = path.starts_with("/early");
         if is_early {
             let _ = out.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n");
         }
-        let Some(body) = body(&mut reader, &head, length) else {
-            let _ = tell.send(format!("broken {path}"));
+        let Some(body) = read_body(&mut reader, &head, length) else {
+            let _ = event_tx.send(format!("broken {path}"));
             return;
         };
         let body = String::from_utf8_lossy(&body).into_owned();
-        self.done.lock().unwrap().push(Done { path: path.clone(), head, body: body.clone() });
-        let _ = tell.send(format!("done {path}"));
+        self.handled.lock().unwrap().push(HandledRequest {
+            path: path.clone(),
+            head,
+            body: body.clone(),
+        });
+        let _ = event_tx.send(format!("done {path}"));
         if path.starts_with("/hold") {
             let released = self.released.lock().unwrap();
             drop(self.on_release.wait_while(released, |released| !*released).unwrap());
@@ -106,20 +115,19 @@ impl Inner {
         if path.starts_with("/leave") {
             return;
         }
-        let answer = if path.starts_with("/echo") { body.as_str() } else { "done" };
-        let length = answer.len();
-        let text = match is_early {
-            true => answer.to_owned(),
-            false => format!(
-                "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\nX-Mine: yes\r\n\r\n{answer}"
-            ),
+        let reply = if path.starts_with("/echo") { body.as_str() } else { "done" };
+        let length = reply.len();
+        let text = if is_early {
+            reply.to_owned()
+        } else {
+            format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\nX-Mine: yes\r\n\r\n{reply}")
         };
         let _ = out.write_all(text.as_bytes());
     }
 }
 
-/// Reads a body of this length, or one that comes in chunks; none when it breaks off.
-fn body(reader: &mut impl BufRead, head: &str, length: usize) -> Option<Vec<u8>> {
+/// Reads a fixed-length or chunked body. Returns `None` if it is truncated.
+fn read_body(reader: &mut impl BufRead, head: &str, length: usize) -> Option<Vec<u8>> {
     if !head.to_ascii_lowercase().contains("transfer-encoding: chunked") {
         let mut body = vec![0; length];
         return reader.read_exact(&mut body).ok().map(|()| body);
@@ -129,7 +137,7 @@ fn body(reader: &mut impl BufRead, head: &str, length: usize) -> Option<Vec<u8>>
         let mut line = String::new();
         reader.read_line(&mut line).ok()?;
         let size = usize::from_str_radix(line.trim(), 16).ok()?;
-        // With the end of its line.
+        // Including the trailing CRLF.
         let mut chunk = vec![0; size + 2];
         reader.read_exact(&mut chunk).ok()?;
         if size == 0 {
@@ -139,8 +147,8 @@ fn body(reader: &mut impl BufRead, head: &str, length: usize) -> Option<Vec<u8>>
     }
 }
 
-/// Reads up to the empty line; gives it with the length of the body.
-fn head(reader: &mut impl BufRead) -> Option<(String, usize)> {
+/// Reads the request or response head. Returns it with the content length.
+fn read_head(reader: &mut impl BufRead) -> Option<(String, usize)> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         if reader.read_line(&mut head).ok()? == 0 {
@@ -154,22 +162,22 @@ fn head(reader: &mut impl BufRead) -> Option<(String, usize)> {
     Some((head, length.unwrap_or(0)))
 }
 
-/// An answer of the proxy.
+/// A response from the proxy.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) head: String,
     pub(crate) body: String,
 }
 
-impl Answer {
-    /// A field of a problem.
+impl Response {
+    /// The body, parsed as `application/problem+json`.
     pub(crate) fn problem(&self) -> serde_json::Value {
         assert!(self.head.contains("application/problem+json"), "{self:?}");
         serde_json::from_str(&self.body).unwrap()
     }
 
-    /// The code of a problem, also told by a header.
+    /// The problem's code. Asserts that the `tenure-fence` header matches.
     #[track_caller]
     pub(crate) fn code(&self) -> String {
         let code = self.problem()["code"].as_str().unwrap().to_owned();
@@ -178,17 +186,17 @@ impl Answer {
     }
 }
 
-/// A request on a connection of its own.
+/// A request on its own connection.
 #[derive(Debug)]
 pub(crate) struct Request {
     stream: TcpStream,
 }
 
 impl Request {
-    /// Sends the head, and as much of the body as is given.
+    /// Sends the request line and headers.
     pub(crate) fn begin(address: &str, line: &str, headers: &str, length: usize) -> Self {
         let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let text = format!(
             "{line} HTTP/1.1\r\nHost: resource\r\nContent-Length: {length}\r\n{headers}\r\n"
         );
@@ -200,38 +208,38 @@ impl Request {
         self.stream.write_all(body.as_bytes()).unwrap();
     }
 
-    /// Waits for the beginning of an answer.
+    /// Reads the start of the response and asserts that it equals `prefix`.
     #[track_caller]
-    pub(crate) fn hears(&self, words: &str) {
-        let mut heard = vec![0; words.len()];
-        (&self.stream).read_exact(&mut heard).expect("the beginning of an answer");
-        assert_eq!(String::from_utf8_lossy(&heard), words);
+    pub(crate) fn expect_prefix(&self, prefix: &str) {
+        let mut received = vec![0; prefix.len()];
+        (&self.stream).read_exact(&mut received).expect("the start of a response");
+        assert_eq!(String::from_utf8_lossy(&received), prefix);
     }
 
     #[track_caller]
-    pub(crate) fn answer(self) -> Answer {
+    pub(crate) fn response(self) -> Response {
         let mut reader = BufReader::new(&self.stream);
         let (head, length) = loop {
-            let (head, length) = head(&mut reader).expect("an answer");
-            // The leave to go on, for a client that has asked for it.
+            let (head, length) = read_head(&mut reader).expect("a response");
+            // Skip `100 Continue`.
             if !head.starts_with("HTTP/1.1 100") {
                 break (head, length);
             }
         };
         let mut body = vec![0; length];
-        reader.read_exact(&mut body).expect("the whole answer");
+        reader.read_exact(&mut body).expect("the response body");
         let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap();
-        Answer { status, head, body: String::from_utf8(body).unwrap() }
+        Response { status, head, body: String::from_utf8(body).unwrap() }
     }
 }
 
-/// Sends a whole request under a token, and gives the answer.
+/// Sends a PUT with a fencing token and returns the response.
 #[track_caller]
-pub(crate) fn put(address: &str, path: &str, token: u64, body: &str) -> Answer {
-    begin_put(address, path, token, body).answer()
+pub(crate) fn put(address: &str, path: &str, token: u64, body: &str) -> Response {
+    begin_put(address, path, token, body).response()
 }
 
-/// Sends a whole request under a token.
+/// Sends a PUT with a fencing token without reading the response.
 pub(crate) fn begin_put(address: &str, path: &str, token: u64, body: &str) -> Request {
     let headers = format!("Tenure-Token: {token}\r\n");
     let mut request = Request::begin(address, &format!("PUT {path}"), &headers, body.len());

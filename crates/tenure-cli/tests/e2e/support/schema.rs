@@ -1,60 +1,62 @@
-//! Whether an answer is what our OpenAPI file says: the part of JSON Schema that it uses.
+//! Validates responses against our OpenAPI file, for the subset of JSON Schema that it uses.
 
 use serde_json::Value;
 
-/// The file, as a node serves it.
+/// The OpenAPI document that a node serves.
 #[derive(Debug)]
-pub(crate) struct Description(pub(crate) Value);
+pub(crate) struct OpenApiSpec(pub(crate) Value);
 
-impl Description {
-    /// What is wrong with a value, at which place.
-    pub(crate) fn check(&self, schema: &Value, value: &Value, place: &str) -> Result<(), String> {
-        let wrong = |why: &str| Err(format!("{place}: {why}: {value} is not {schema}"));
+impl OpenApiSpec {
+    /// Validates `value` against `schema`. `path` locates the value in error messages.
+    pub(crate) fn check(&self, schema: &Value, value: &Value, path: &str) -> Result<(), String> {
+        let mismatch = |reason: &str| Err(format!("{path}: {reason}: {value} is not {schema}"));
         if let Some(name) = schema["$ref"].as_str() {
-            let named = self.0.pointer(name.trim_start_matches('#'));
-            return self.check(named.expect(name), value, place);
+            let target = self.0.pointer(name.trim_start_matches('#'));
+            return self.check(target.expect(name), value, path);
         }
         for part in schema["allOf"].as_array().into_iter().flatten() {
-            self.check(part, value, place)?;
+            self.check(part, value, path)?;
         }
         if let Some(choices) = schema["anyOf"].as_array()
-            && !choices.iter().any(|choice| self.check(choice, value, place).is_ok())
+            && !choices.iter().any(|choice| self.check(choice, value, path).is_ok())
         {
-            return wrong("none of them");
+            return mismatch("no anyOf match");
         }
-        if let Some(words) = schema["enum"].as_array()
-            && !words.contains(value)
+        if let Some(variants) = schema["enum"].as_array()
+            && !variants.contains(value)
         {
-            return wrong("another word");
+            return mismatch("not in the enum");
         }
         let types = match &schema["type"] {
             Value::Null => Vec::new(),
             Value::Array(types) => types.iter().filter_map(Value::as_str).collect(),
-            one => vec![one.as_str().expect("a type")],
+            single => vec![single.as_str().expect("a type")],
         };
-        if !types.is_empty() && !types.iter().any(|kind| is(value, kind)) {
-            return wrong("another type");
+        if !types.is_empty() && !types.iter().any(|kind| has_type(value, kind)) {
+            return mismatch("wrong type");
         }
         for name in schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
             if value.get(name).is_none() {
-                return wrong(&format!("{name} is missing"));
+                return mismatch(&format!("{name} is missing"));
             }
         }
         for (name, schema) in schema["properties"].as_object().into_iter().flatten() {
             if let Some(value) = value.get(name) {
-                self.check(schema, value, &format!("{place}.{name}"))?;
+                self.check(schema, value, &format!("{path}.{name}"))?;
             }
         }
-        let (items, all) = (&schema["items"], value.as_array().into_iter().flatten());
+        let items = &schema["items"];
+        let elements = value.as_array().into_iter().flatten();
         if !items.is_null() {
-            all.enumerate()
-                .try_for_each(|(at, value)| self.check(items, value, &format!("{place}[{at}]")))?;
+            elements
+                .enumerate()
+                .try_for_each(|(i, value)| self.check(items, value, &format!("{path}[{i}]")))?;
         }
         Ok(())
     }
 }
 
-fn is(value: &Value, kind: &str) -> bool {
+fn has_type(value: &Value, kind: &str) -> bool {
     match kind {
         "null" => value.is_null(),
         "boolean" => value.is_boolean(),

@@ -1,4 +1,4 @@
-//! The port for HTTP, as any program speaks to it.
+//! A minimal client for the HTTP API.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -8,48 +8,48 @@ use std::{
 
 use serde_json::Value;
 
-use super::{Cluster, PATIENCE};
+use super::{Cluster, TIMEOUT};
 
-/// An address that answers HTTP.
+/// A client for one HTTP address.
 #[derive(Debug, Clone)]
-pub(crate) struct Web(pub(crate) String);
+pub(crate) struct HttpClient(pub(crate) String);
 
-/// An answer.
+/// A complete response.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(crate) head: String,
     pub(crate) text: String,
 }
 
-impl Page {
+impl HttpResponse {
     #[track_caller]
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// The data, provided that it went well.
+    /// Asserts status 200 and returns the JSON body.
     #[track_caller]
     pub(crate) fn ok(&self) -> Value {
         assert_eq!(self.status, 200, "{self:?}");
         self.json()
     }
 
-    /// A message with all its parts; gives the word for programs.
+    /// Asserts that this is a complete problem response with `status`. Returns its error code.
     #[track_caller]
     pub(crate) fn problem(&self, status: u16) -> String {
-        let told = self.json();
-        assert_eq!((self.status, &told["status"]), (status, &Value::from(status)), "{self:?}");
+        let body = self.json();
+        assert_eq!((self.status, &body["status"]), (status, &Value::from(status)), "{self:?}");
         assert!(self.head.contains("application/problem+json"), "{self:?}");
         for part in ["title", "detail", "next"] {
-            assert!(!told[part].as_str().unwrap().is_empty(), "{part}: {self:?}");
+            assert!(!body[part].as_str().unwrap().is_empty(), "{part}: {self:?}");
         }
-        told["code"].as_str().unwrap().to_owned()
+        body["code"].as_str().unwrap().to_owned()
     }
 }
 
-impl Web {
-    /// The port for HTTP of a node.
+impl HttpClient {
+    /// A client for a node's HTTP listener.
     #[track_caller]
     pub(crate) fn of(cluster: &Cluster, node: &str) -> Self {
         let started = cluster.journal.wait_until("address for HTTP", |lines| {
@@ -67,67 +67,71 @@ impl Web {
         format!("http://{}{path}", self.0)
     }
 
-    /// Sends a request as it is, and gives the connection.
+    /// Sends a raw request and returns the connection.
     #[track_caller]
-    pub(crate) fn send(&self, first: &str, headers: &str, body: &str) -> TcpStream {
+    pub(crate) fn send(&self, request_line: &str, headers: &str, body: &str) -> TcpStream {
         let mut stream = TcpStream::connect(&self.0).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let length = body.len();
-        // An answer to this version has no pieces, and ends with its connection.
+        // An HTTP/1.0 response is not chunked, and ends when the connection closes.
         let request =
-            format!("{first} HTTP/1.0\r\nContent-Length: {length}\r\n{headers}\r\n{body}");
+            format!("{request_line} HTTP/1.0\r\nContent-Length: {length}\r\n{headers}\r\n{body}");
         stream.write_all(request.as_bytes()).unwrap();
         stream
     }
 
     #[track_caller]
-    pub(crate) fn ask(&self, first: &str, headers: &str, body: &str) -> Page {
-        let mut all = String::new();
-        self.send(first, headers, body).read_to_string(&mut all).unwrap();
-        let (head, text) = all.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{first}: {all:?}"));
+    pub(crate) fn request(&self, request_line: &str, headers: &str, body: &str) -> HttpResponse {
+        let mut raw = String::new();
+        self.send(request_line, headers, body).read_to_string(&mut raw).unwrap();
+        let (head, text) =
+            raw.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{request_line}: {raw:?}"));
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-        Page { status: status.unwrap(), head: head.to_lowercase(), text: text.to_owned() }
+        HttpResponse { status: status.unwrap(), head: head.to_lowercase(), text: text.to_owned() }
     }
 
     #[track_caller]
-    pub(crate) fn get(&self, path: &str) -> Page {
-        self.ask(&format!("GET {path}"), "", "")
+    pub(crate) fn get(&self, path: &str) -> HttpResponse {
+        self.request(&format!("GET {path}"), "", "")
     }
 
-    /// Asks until the answer has this status.
+    /// Polls until the response has this status.
     #[track_caller]
-    pub(crate) fn becomes(&self, path: &str, status: u16) {
-        let begun = Instant::now();
+    pub(crate) fn wait_for_status(&self, path: &str, status: u16) {
+        let start = Instant::now();
         while self.get(path).status != status {
-            assert!(begun.elapsed() < PATIENCE, "{path} is never answered with {status}");
+            assert!(start.elapsed() < TIMEOUT, "{path} never returned {status}");
         }
     }
 
     #[track_caller]
-    pub(crate) fn post(&self, path: &str, body: &str) -> Page {
-        self.ask(&format!("POST {path}"), "Content-Type: application/json\r\n", body)
+    pub(crate) fn post(&self, path: &str, body: &str) -> HttpResponse {
+        self.request(&format!("POST {path}"), "Content-Type: application/json\r\n", body)
     }
 
-    /// Follows events, behind the one with this number if there is any.
+    /// Opens an event stream, resuming after event `last_id` unless that is empty.
     #[track_caller]
-    pub(crate) fn follow(&self, path: &str, last: &str) -> Events {
-        let last = match last {
+    pub(crate) fn subscribe(&self, path: &str, last_id: &str) -> EventStream {
+        let last_id = match last_id {
             "" => String::new(),
-            last => format!("Last-Event-ID: {last}\r\n"),
+            last_id => format!("Last-Event-ID: {last_id}\r\n"),
         };
-        Events { lines: BufReader::new(self.send(&format!("GET {path}"), &last, "")), id: last }
+        EventStream {
+            lines: BufReader::new(self.send(&format!("GET {path}"), &last_id, "")),
+            id: last_id,
+        }
     }
 }
 
 /// Server-sent events.
 #[derive(Debug)]
-pub(crate) struct Events {
+pub(crate) struct EventStream {
     lines: BufReader<TcpStream>,
-    /// The number of the last one.
+    /// The ID of the last event.
     pub(crate) id: String,
 }
 
-impl Events {
+impl EventStream {
     /// The next event.
     #[track_caller]
     pub(crate) fn next(&mut self) -> Value {
@@ -143,7 +147,7 @@ impl Events {
         }
     }
 
-    /// The next one of this kind about this election.
+    /// Skips to the next `event` for `election`.
     #[track_caller]
     pub(crate) fn wait(&mut self, event: &str, election: &str) -> Value {
         loop {

@@ -1,4 +1,4 @@
-//! `tenure run` as a process of its own, and a witness of what its command does.
+//! `tenure run` as a child process, and a detector for overlapping commands.
 
 use std::{
     fs::File,
@@ -13,16 +13,16 @@ use rustix::fs::{FlockOperation, flock};
 use tenure_testkit::assert_safe;
 
 use super::{
-    DEMO, PATIENCE,
+    DEMO, TIMEOUT,
     cluster::Cluster,
-    journal::{Journal, Line},
+    journal::{Entry, Journal},
     process::{Process, program},
 };
 
-/// Settings under which a second is enough to lose a lease and stop a command inside it.
-pub(crate) const FAST: &str = "--ttl 1s --stop-timeout 300ms --kill-margin 150ms";
+/// Timings that stop a command within a one-second lease.
+pub(crate) const FAST_TIMINGS: &str = "--ttl 1s --stop-timeout 300ms --kill-margin 150ms";
 
-/// A wrapper. Its events come on its standard output, between the lines of its command.
+/// A `tenure run` process. Its events are interleaved with the command's output on stdout.
 #[derive(Debug)]
 pub(crate) struct Wrapper {
     pub(crate) process: Process,
@@ -30,105 +30,108 @@ pub(crate) struct Wrapper {
 }
 
 impl Wrapper {
-    /// Starts `tenure run` for the usual election; the command is a shell script.
-    pub(crate) fn start(cluster: &Cluster, id: &str, more: &str, script: &str) -> Self {
-        Self::with(cluster, id, &format!("{FAST} {more}"), script)
+    /// Starts `tenure run` for the `DEMO` election, with a shell script as the command.
+    pub(crate) fn start(cluster: &Cluster, id: &str, extra_args: &str, script: &str) -> Self {
+        Self::with_args(cluster, id, &format!("{FAST_TIMINGS} {extra_args}"), script)
     }
 
-    /// Like `start`, with other times than the fast ones.
-    pub(crate) fn with(cluster: &Cluster, id: &str, words: &str, script: &str) -> Self {
-        let words = format!("--url {} {words}", cluster.url());
-        Self::spawn(cluster.path(), &cluster.journal, id, DEMO, &words, script)
+    /// Like `start`, but without `FAST_TIMINGS`.
+    pub(crate) fn with_args(cluster: &Cluster, id: &str, args: &str, script: &str) -> Self {
+        let args = format!("--url {} {args}", cluster.url());
+        Self::spawn(cluster.path(), &cluster.journal, id, DEMO, &args, script)
     }
 
-    /// Like `with`, for any election, wherever it is kept.
+    /// Like `with`, for any election and store.
     pub(crate) fn spawn(
         dir: &Path,
         journal: &Arc<Journal>,
         id: &str,
         election: &str,
-        words: &str,
+        args: &str,
         script: &str,
     ) -> Self {
-        Self::of(program(), dir, journal, id, election, words, script)
+        Self::with_program(program(), dir, journal, id, election, args, script)
     }
 
     /// Like `spawn`, with another build of the program.
-    pub(crate) fn of(
+    pub(crate) fn with_program(
         mut command: Command,
         dir: &Path,
         journal: &Arc<Journal>,
         id: &str,
         election: &str,
-        words: &str,
+        args: &str,
         script: &str,
     ) -> Self {
         command.args(["run", election, "--id", id, "--events-fd", "1"]);
-        command.args(words.split_whitespace()).args(["--", "sh", "-c", script]);
+        command.args(args.split_whitespace()).args(["--", "sh", "-c", script]);
         command.env("XDG_STATE_HOME", dir.join("state"));
         command.env("TENURE_ELECTIONS", dir.join("state/tenure/elections"));
         let process = Process::start(id, command, &dir.join(format!("{id}.log")), journal);
         Self { process, journal: journal.clone() }
     }
 
-    /// Waits until it says this.
+    /// Waits until the wrapper emits `event`.
     #[track_caller]
-    pub(crate) fn says(&self, event: &str) -> Line {
-        self.says_from(0, event)
+    pub(crate) fn wait_for(&self, event: &str) -> Entry {
+        self.wait_from(0, event)
     }
 
-    /// Waits until it says this from a place of the journal on.
+    /// Waits for `event`, starting at journal position `from`.
     #[track_caller]
-    pub(crate) fn says_from(&self, from: usize, event: &str) -> Line {
-        let (name, run) = (&self.process.name, self.process.pid());
-        let what = format!("{event:?} of {name}; it said {}", self.process.stderr());
-        self.journal.wait(from, &what, |line| line.run == run && line.event == event)
+    pub(crate) fn wait_from(&self, from: usize, event: &str) -> Entry {
+        let name = &self.process.name;
+        let pid = self.process.pid();
+        let description = format!("{event:?} of {name}; stderr: {}", self.process.stderr());
+        self.journal.wait(from, &description, |line| line.pid == pid && line.event == event)
     }
 
-    /// Waits until its command has said this.
+    /// Waits until the command prints this line.
     #[track_caller]
-    pub(crate) fn command_says(&self, text: &str) {
-        let (name, run) = (self.process.name.clone(), self.process.pid());
+    pub(crate) fn wait_for_output(&self, text: &str) {
+        let name = self.process.name.clone();
+        let pid = self.process.pid();
         self.journal.wait(0, &format!("{text:?} of the command of {name}"), |line| {
-            line.run == run && line.text("text") == text
+            line.pid == pid && line.text("text") == text
         });
     }
 
     /// The wrapper's events so far.
-    pub(crate) fn events(&self) -> Vec<Line> {
-        let run = self.process.pid();
-        self.journal.lines().into_iter().filter(|line| line.run == run).collect()
+    pub(crate) fn events(&self) -> Vec<Entry> {
+        let pid = self.process.pid();
+        self.journal.lines().into_iter().filter(|line| line.pid == pid).collect()
     }
 
     /// The process that holds the lease.
     #[track_caller]
     pub(crate) fn supervisor(&self) -> u32 {
-        u32::try_from(self.says("campaigning").number("warden")).unwrap()
+        u32::try_from(self.wait_for("campaigning").number("warden")).unwrap()
     }
 }
 
-/// What the commands of one election leave behind: a lock that the kernel gives up only when
-/// the last of them, and the last descendant, is dead.
+/// Detects overlapping commands with a file lock, which the kernel only releases when a command and
+/// all its descendants have exited.
 #[derive(Debug)]
-pub(crate) struct Witness(PathBuf);
+pub(crate) struct OverlapDetector(PathBuf);
 
-impl Witness {
+impl OverlapDetector {
     pub(crate) fn new(dir: &Path) -> Self {
         Self(dir.to_owned())
     }
 
-    /// A script that is an overlap when another one, or a descendant of it, still runs.
-    pub(crate) fn script(&self, rest: &str) -> String {
+    /// Prefixes a script with code that records an overlap if another command or its descendant is
+    /// still running.
+    pub(crate) fn script(&self, body: &str) -> String {
         let dir = self.0.display();
         format!(
             "exec 9>>{dir}/held; flock -n 9 || echo $TENURE_ID >>{dir}/overlaps\n\
-             echo $TENURE_TOKEN >>{dir}/tokens\n{rest}"
+             echo $TENURE_TOKEN >>{dir}/tokens\n{body}"
         )
     }
 
-    /// Two commands never ran at once.
+    /// Asserts that no two commands ran at once.
     #[track_caller]
-    pub(crate) fn saw_no_overlap(&self) {
+    pub(crate) fn assert_no_overlap(&self) {
         let overlaps = self.read("overlaps");
         assert_safe!(overlaps.is_empty(), "these started while another one was alive: {overlaps}");
     }
@@ -137,10 +140,10 @@ impl Witness {
         std::fs::read_to_string(self.0.join(name)).unwrap_or_default()
     }
 
-    /// Two commands never ran at once, and tokens only went up.
+    /// Asserts that `starts` commands ran, without overlap and with increasing tokens.
     #[track_caller]
-    pub(crate) fn saw_one_at_a_time(&self, starts: usize) {
-        self.saw_no_overlap();
+    pub(crate) fn assert_sequential(&self, starts: usize) {
+        self.assert_no_overlap();
         let tokens: Vec<u64> =
             self.read("tokens").lines().map(|line| line.parse().unwrap()).collect();
         assert_safe!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
@@ -152,40 +155,39 @@ impl Witness {
         flock(file.as_fd(), FlockOperation::NonBlockingLockExclusive).is_ok()
     }
 
-    /// Nothing of any command is alive at this moment.
+    /// Asserts that no command or descendant is running now.
     #[track_caller]
-    pub(crate) fn nothing_is_left(&self) {
+    pub(crate) fn assert_all_exited(&self) {
         assert!(self.is_free(), "a descendant of a command is alive");
     }
 
-    /// Nothing of any command stays alive.
+    /// Waits until no command or descendant is running.
     #[track_caller]
-    pub(crate) fn nothing_stays(&self) {
-        let deadline = Instant::now() + PATIENCE;
+    pub(crate) fn wait_all_exited(&self) {
+        let deadline = Instant::now() + TIMEOUT;
         while !self.is_free() {
-            assert!(Instant::now() < deadline, "a descendant of a command lives on");
+            assert!(Instant::now() < deadline, "a descendant of a command did not exit");
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 }
 
-/// Ignores what asks it to stop, and so does a grandchild in a session of its own.
-pub(crate) const STUBBORN: &str = "trap '' TERM INT HUP\n\
+/// A script that ignores stop signals, as does the grandchild that it starts in a new session.
+pub(crate) const IGNORES_TERM: &str = "trap '' TERM INT HUP\n\
     setsid sh -c 'trap \"\" TERM INT HUP; while :; do sleep 0.05; done' &\n\
     echo runs; while :; do sleep 0.05; done";
-/// Stops when it is asked to.
-pub(crate) const MEEK: &str = "echo runs; exec sleep 1000";
+/// A script that sleeps until it is signalled.
+pub(crate) const SLEEPER: &str = "echo runs; exec sleep 1000";
 
-/// A check that never ends, and a file that is there as soon as it has begun.
-pub(crate) fn endless_check(dir: &Path) -> (String, String) {
-    let [check, begun] = ["check", "checks"].map(|name| dir.join(name));
-    let text = format!("#!/bin/sh\ntouch {}\nexec sleep 1000\n", begun.display());
+/// Writes a check that never exits. Returns its path, and that of a file that it creates on start.
+pub(crate) fn hanging_check(dir: &Path) -> (String, String) {
+    let [check, started] = ["check", "checks"].map(|name| dir.join(name));
+    let text = format!("#!/bin/sh\ntouch {}\nexec sleep 1000\n", started.display());
     std::fs::write(&check, text).unwrap();
     make_executable(&check);
-    (check.display().to_string(), begun.display().to_string())
+    (check.display().to_string(), started.display().to_string())
 }
 
-/// Lets a script be run.
 pub(crate) fn make_executable(path: &Path) {
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(path, mode).unwrap();

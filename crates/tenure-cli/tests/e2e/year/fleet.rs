@@ -1,4 +1,5 @@
-//! Nodes that are set up as the package does it, by their environment, and the services that use them.
+//! Nodes configured through the environment, as the package does it, and the services that use
+//! them.
 
 use std::{
     collections::BTreeMap,
@@ -12,20 +13,20 @@ use tempfile::TempDir;
 use tenure::Elector;
 
 use crate::support::{
-    PATIENCE,
-    command::{Call, tenure},
+    TIMEOUT,
+    command::{Invocation, tenure},
     exclusivity,
     gate::Permit,
     journal::Journal,
     ports::free_address,
     process::{Process, program},
-    wrapper::{MEEK, Wrapper},
+    wrapper::{SLEEPER, Wrapper},
 };
 
 pub(super) struct Machine {
     pub(super) address: String,
     pub(super) http: String,
-    /// What `/etc/default/tenure-node` says there.
+    /// The contents of the host's `/etc/default/tenure-node`.
     pub(super) settings: BTreeMap<&'static str, String>,
     pub(super) process: Option<Process>,
 }
@@ -33,49 +34,49 @@ pub(super) struct Machine {
 pub(super) struct Fleet {
     pub(super) journal: Arc<Journal>,
     pub(super) machines: BTreeMap<String, Machine>,
-    /// What services and operators were told: the addresses of the first machines.
+    /// The URL that services and operators use: the addresses of the original hosts.
     pub(super) url: String,
     flags: &'static str,
-    is_certified: bool,
+    has_certs: bool,
     dir: TempDir,
     _permit: Permit,
 }
 
 impl Fleet {
-    /// So many founders, `n1` and so on, all with these flags.
+    /// Starts `founders` nodes, named `n1` and so on, all with these flags.
     #[track_caller]
     pub(super) fn new(founders: usize, flags: &'static str) -> Self {
-        Self::of(founders, flags, false)
+        Self::create(founders, flags, false)
     }
 
-    /// Three that talk as if each had a machine of its own, with certificates.
+    /// Starts three nodes with certificates, which communicate as if they were on separate hosts.
     #[track_caller]
-    pub(super) fn certified() -> Self {
-        Self::of(3, "--local-proof off", true)
+    pub(super) fn with_certs() -> Self {
+        Self::create(3, "--local-proof off", true)
     }
 
     #[track_caller]
-    fn of(founders: usize, flags: &'static str, is_certified: bool) -> Self {
+    fn create(founders: usize, flags: &'static str, has_certs: bool) -> Self {
         let mut fleet = Self {
-            _permit: Permit::take(),
+            _permit: Permit::acquire(),
             journal: Arc::default(),
             machines: BTreeMap::new(),
             url: String::new(),
             flags,
-            is_certified,
+            has_certs,
             dir: tempfile::Builder::new().prefix("tnr").tempdir().unwrap(),
         };
         let names: Vec<_> = (1..=founders).map(|number| format!("n{number}")).collect();
-        if is_certified {
-            for words in ["init", &format!("issue {}", names.join(" ")), "issue --client ops"] {
-                fleet.certs(words);
+        if has_certs {
+            for args in ["init", &format!("issue {}", names.join(" ")), "issue --client ops"] {
+                fleet.certs(args);
             }
         }
-        names.iter().for_each(|name| fleet.buy(name));
+        names.iter().for_each(|name| fleet.add_machine(name));
         fleet.list_all_as_peers();
         fleet.url = fleet.url_of(&names, "ops");
         names.iter().for_each(|name| fleet.start(name));
-        fleet.is_whole();
+        fleet.wait_for_voters();
         fleet
     }
 
@@ -88,26 +89,27 @@ impl Fleet {
     }
 
     #[track_caller]
-    pub(super) fn certs(&self, words: &str) {
-        tenure(&format!("certs {words} --dir {}", self.certificates("").display())).ok();
+    pub(super) fn certs(&self, args: &str) {
+        tenure(&format!("certs {args} --dir {}", self.certificates("").display())).ok();
     }
 
     /// The URL of these nodes, for this client.
     pub(super) fn url_of(&self, names: &[impl AsRef<str>], client: &str) -> String {
         let all = names.iter().map(|name| self.machines[name.as_ref()].address.as_str());
         let url = format!("tenure://{}", all.collect::<Vec<_>>().join(","));
-        match self.is_certified {
-            true => format!("{url}?certs={}", self.certificates(client).display()),
-            false => url,
+        if self.has_certs {
+            format!("{url}?certs={}", self.certificates(client).display())
+        } else {
+            url
         }
     }
 
-    /// A machine whose node does not run yet.
-    pub(super) fn buy(&mut self, name: &str) {
+    /// Adds a host without starting its node.
+    pub(super) fn add_machine(&mut self, name: &str) {
         let data = self.path().join(name).display().to_string();
         let mut settings =
             BTreeMap::from([("TENURE_ID", name.to_owned()), ("TENURE_DATA_DIR", data)]);
-        if self.is_certified {
+        if self.has_certs {
             settings.insert("TENURE_CERTS", self.certificates(name).display().to_string());
         }
         let machine =
@@ -121,14 +123,14 @@ impl Fleet {
 
     /// Writes the list of all machines into the settings of each.
     pub(super) fn list_all_as_peers(&mut self) {
-        let all = self.machines.iter().map(|(name, it)| format!("{name}={}", it.address));
+        let all = self.machines.iter().map(|(name, machine)| format!("{name}={}", machine.address));
         let peers = all.collect::<Vec<_>>().join(",");
         for machine in self.machines.values_mut() {
             machine.settings.insert("TENURE_PEERS", peers.clone());
         }
     }
 
-    /// Starts the node of a machine, which joins through that one.
+    /// Starts a host's node, which joins through the node `through`.
     #[track_caller]
     pub(super) fn join(&mut self, name: &str, through: &str) {
         let contact = self.machines[through].address.clone();
@@ -138,65 +140,66 @@ impl Fleet {
         self.start(name);
     }
 
-    /// Starts a node, which may end at once.
+    /// Starts a node without waiting. It may exit immediately.
     pub(super) fn spawn(&mut self, name: &str) -> &mut Process {
-        let (mut command, machine) = (program(), &self.machines[name]);
+        let mut command = program();
+        let machine = &self.machines[name];
         command.args(["node", "--json", "--http", &machine.http]).envs(&machine.settings);
         command.arg(format!("--die-with-parent={}", std::process::id()));
         command.args(self.flags.split_whitespace());
-        let said = self.path().join(format!("{name}.log"));
-        let process = Process::start(name, command, &said, &self.journal);
+        let log_path = self.path().join(format!("{name}.log"));
+        let process = Process::start(name, command, &log_path, &self.journal);
         self.machine(name).process.insert(process)
     }
 
     /// Starts a node, and waits until it listens.
     #[track_caller]
     pub(super) fn start(&mut self, name: &str) {
-        let run = self.spawn(name).pid();
+        let pid = self.spawn(name).pid();
         self.journal.wait(0, &format!("start of {name}"), |line| {
-            line.run == run && line.event == "node_started"
+            line.pid == pid && line.event == "node_started"
         });
     }
 
-    /// Ends a node as a service manager does.
+    /// Stops a node with SIGTERM, like a service manager.
     #[track_caller]
     pub(super) fn stop(&mut self, name: &str) {
         let mut process = self.machine(name).process.take().unwrap();
-        process.ask_to_stop(Signal::TERM);
+        process.request_stop(Signal::TERM);
         assert_eq!(process.exit_code(), 0, "{}", process.stderr());
     }
 
-    /// A node loses its machine.
+    /// Simulates the loss of a node's host.
     pub(super) fn kill(&mut self, name: &str) {
         self.machine(name).process.take().unwrap().kill();
     }
 
-    /// What the manual gives for an upgrade.
+    /// Restarts a node following the manual's upgrade procedure.
     #[track_caller]
     pub(super) fn restart(&mut self, name: &str) {
         self.stop(name);
         self.start(name);
-        self.is_whole();
+        self.wait_for_voters();
     }
 
-    /// What a node has written to standard error, in all its starts.
-    pub(super) fn said(&self, name: &str) -> String {
+    /// A node's stderr, across all restarts.
+    pub(super) fn read_log(&self, name: &str) -> String {
         std::fs::read_to_string(self.path().join(format!("{name}.log"))).unwrap()
     }
 
-    pub(super) fn tenure(&self, words: &str) -> Call {
-        tenure(words).url(&self.url)
+    pub(super) fn tenure(&self, args: &str) -> Invocation {
+        tenure(args).url(&self.url)
     }
 
-    /// Waits until all voters are heard. Gives how the cluster stands.
+    /// Waits until all voters are reachable. Returns the cluster status.
     #[track_caller]
-    pub(super) fn is_whole(&self) -> Value {
+    pub(super) fn wait_for_voters(&self) -> Value {
         self.tenure("cluster status --wait 25s --json").ok().json()
     }
 
     /// The members that have this role.
     #[track_caller]
-    pub(super) fn all(&self, role: &str) -> Vec<String> {
+    pub(super) fn members_with_role(&self, role: &str) -> Vec<String> {
         let status = self.tenure("cluster status --json").run().json();
         let members = status["members"].as_array().into_iter().flatten();
         let members = members.filter(|member| member["role"] == role);
@@ -204,36 +207,37 @@ impl Fleet {
     }
 
     /// `tenure run` around a script.
-    pub(super) fn wrapper(&self, election: &str, id: &str, words: &str, script: &str) -> Wrapper {
+    pub(super) fn wrapper(&self, election: &str, id: &str, args: &str, script: &str) -> Wrapper {
         let url =
-            if words.contains("--url") { String::new() } else { format!("--url {}", self.url) };
-        Wrapper::spawn(self.path(), &self.journal, id, election, &format!("{url} {words}"), script)
+            if args.contains("--url") { String::new() } else { format!("--url {}", self.url) };
+        Wrapper::spawn(self.path(), &self.journal, id, election, &format!("{url} {args}"), script)
     }
 
-    /// The only instance of a service, at work.
+    /// Starts the only instance of a service and waits until its command runs.
     #[track_caller]
-    pub(super) fn service(&self, name: &str, words: &str) -> Wrapper {
-        let service = self.wrapper(name, name, &format!("-v {words}"), MEEK);
-        service.says("child_started");
+    pub(super) fn service(&self, name: &str, args: &str) -> Wrapper {
+        let service = self.wrapper(name, name, &format!("-v {args}"), SLEEPER);
+        service.wait_for("child_started");
         service
     }
 
-    /// A quorum renews the lease of the service from now on, and its command was never stopped.
+    /// Asserts that the service's lease is still being renewed and that its command was never
+    /// stopped.
     #[track_caller]
-    pub(super) fn was_never_stopped(&self, service: &Wrapper) {
-        // The first one may have been under way.
+    pub(super) fn assert_never_stopped(&self, service: &Wrapper) {
+        // The first renewal may already have been in flight.
         for _ in 0..2 {
-            service.says_from(self.journal.mark(), "renewed");
+            service.wait_from(self.journal.position(), "renewed");
         }
         let stopped = service.events().iter().any(|line| line.event == "demoting");
         assert!(!stopped, "{}", service.process.stderr());
     }
 
-    /// So many elections, each with a name of its own, have had a leader for a moment.
-    pub(super) fn finishes_jobs(&self, count: usize) {
+    /// Wins and resigns `count` elections with distinct names.
+    pub(super) fn run_jobs(&self, count: usize) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let elector = Elector::builder().timeout(PATIENCE).connect(&self.url).await.unwrap();
+            let elector = Elector::builder().timeout(TIMEOUT).connect(&self.url).await.unwrap();
             let start = |number| elector.campaign(&format!("import-{number}"), "job").start();
             let mut campaigns: Vec<_> = (0..count).map(|number| start(number).unwrap()).collect();
             for campaign in &mut campaigns {
@@ -251,7 +255,7 @@ impl Drop for Fleet {
             return;
         }
         for (name, process) in
-            self.machines.iter().flat_map(|(name, it)| Some((name, it.process.as_ref()?)))
+            self.machines.iter().flat_map(|(name, machine)| Some((name, machine.process.as_ref()?)))
         {
             println!("--- {name}\n{}", process.stderr());
         }

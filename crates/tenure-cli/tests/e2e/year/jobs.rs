@@ -1,4 +1,4 @@
-//! Jobs from cron and from deployments: code 0 means that the work is done.
+//! Jobs started by cron and by deployments. Exit code 0 must mean that the work is done.
 
 use std::{fs, path::Path, process::Command, thread::sleep, time::Duration};
 
@@ -12,14 +12,14 @@ use tenure_testkit::assert_safe;
 
 use super::fleet::Fleet;
 use crate::support::{
-    prometheus::until,
+    prometheus::poll_until,
     tenure,
-    wrapper::{MEEK, Wrapper},
+    wrapper::{SLEEPER, Wrapper},
 };
 
 /// An hour lasts two seconds here.
 #[test]
-fn after_a_night_without_a_quorum_every_hour_is_done_in_its_order() {
+fn hourly_jobs_run_in_order_after_a_quorum_outage() {
     let mut fleet = Fleet::new(3, "");
     fleet.tenure("run hourly --once-per 2s -- true").ok();
     sleep(Duration::from_secs(2));
@@ -29,12 +29,12 @@ fn after_a_night_without_a_quorum_every_hour_is_done_in_its_order() {
     let start = |hour: u8| {
         let script = format!("echo {hour} >>{}", done.display());
         let job = fleet.wrapper("hourly", &format!("job{hour}"), "--once-per 2s", &script);
-        job.says("campaigning");
+        job.wait_for("campaigning");
         sleep(Duration::from_secs(2));
         job
     };
     let mut waiting = [1, 2, 3, 4, 5].map(start);
-    // With --wait, runs do not pile up, and cron has something to tell.
+    // With --wait, runs do not pile up, and cron gets an error to report.
     let gave_up = fleet.tenure("run minutely --once-per 1m -q --wait 1s -- true").run().expect(123);
     assert!(!gave_up.err.is_empty());
 
@@ -44,13 +44,13 @@ fn after_a_night_without_a_quorum_every_hour_is_done_in_its_order() {
 }
 
 #[test]
-fn a_nightly_job_on_five_hosts_sends_no_mail_and_another_team_hears_who_has_its_name() {
+fn nightly_job_on_five_hosts_is_silent_and_a_name_clash_is_reported() {
     let fleet = Fleet::new(3, "");
     let done = fleet.path().join("done");
     let script = format!("echo $TENURE_ID >>{}", done.display());
-    let words = "--once-per 2026-12-17 -q --wait 12h";
+    let args = "--once-per 2026-12-17 -q --wait 12h";
     let hosts = ["a", "b", "c", "d", "e"];
-    for mut job in hosts.map(|host| fleet.wrapper("cleanup", host, words, &script)) {
+    for mut job in hosts.map(|host| fleet.wrapper("cleanup", host, args, &script)) {
         assert_eq!((job.process.exit_code(), job.process.stderr().as_str()), (0, ""));
     }
     let host = fs::read_to_string(done).unwrap();
@@ -61,40 +61,43 @@ fn a_nightly_job_on_five_hosts_sends_no_mail_and_another_team_hears_who_has_its_
     assert_eq!(other.out, "");
     let who = format!("({}, user ", host.trim());
     assert!(other.err.contains(&who) && other.err.contains(", sh, token"), "{other:?}");
-    let _theirs = fleet.service("mailer", "");
-    let ours = fleet.wrapper("mailer", "ours", "", MEEK);
-    until("name of the leader", || {
+    let _other_team = fleet.service("mailer", "");
+    let ours = fleet.wrapper("mailer", "ours", "", SLEEPER);
+    poll_until("name of the leader", || {
         ours.process.stderr().contains("the leader is mailer").then_some(())
     });
 }
 
-/// One of 500 was killed in the middle, and all others said that there was nothing to do. To see that, each
-/// of them led for a moment.
+/// Regression: one of 500 instances was killed mid-run, and all others reported nothing to do. Each
+/// of them also had to lead briefly to find that out.
 #[test]
-fn a_crowd_hears_whether_its_migration_was_done_and_who_comes_later_does_not_lead_for_that() {
+fn waiters_get_the_migration_result_and_latecomers_get_it_without_leading() {
     let fleet = Fleet::new(1, "");
     let ends = [("v1", "exit 0", 0), ("v2", "exit 3", 119), ("v3", "kill -KILL $$", 119)];
     for (slot, end, expected) in ends {
-        let (words, go) = (format!("--once-per {slot}"), fleet.path().join(slot));
+        let args = format!("--once-per {slot}");
+        let go = fleet.path().join(slot);
         let start = |number: u8, script: &str| {
-            fleet.wrapper("deploy", &format!("{slot}-{number}"), &words, script)
+            fleet.wrapper("deploy", &format!("{slot}-{number}"), &args, script)
         };
         let first = start(0, &format!("until [ -e {} ]; do sleep 0.1; done; {end}", go.display()));
-        first.says("child_started");
-        let mut waiting: Vec<_> = (1..=30).map(|number| start(number, MEEK)).collect();
-        waiting.iter().for_each(|wrapper| _ = wrapper.says("standby"));
+        first.wait_for("child_started");
+        let mut waiting: Vec<_> = (1..=30).map(|number| start(number, SLEEPER)).collect();
+        waiting.iter().for_each(|wrapper| _ = wrapper.wait_for("standby"));
         fs::write(go, "").unwrap();
-        waiting.iter_mut().for_each(|it| assert_eq!(it.process.exit_code(), expected, "{slot}"));
+        waiting
+            .iter_mut()
+            .for_each(|wrapper| assert_eq!(wrapper.process.exit_code(), expected, "{slot}"));
 
-        let mut late = start(99, MEEK);
+        let mut late = start(99, SLEEPER);
         assert_eq!(late.process.exit_code(), expected);
-        late.says(if expected == 0 { "slot_taken" } else { "slot_undone" });
+        late.wait_for(if expected == 0 { "slot_taken" } else { "slot_undone" });
         assert!(late.events().iter().all(|line| line.event != "elected"), "{:?}", late.events());
     }
 }
 
-/// Adds elections to a backup until a quorum remembers no more. Real processes would take minutes for that.
-fn fill(file: &Path) {
+/// Adds elections to a backup up to `MAX_ELECTIONS`. Real processes would take minutes to do that.
+fn fill_ledger(file: &Path) {
     let mut backup = Backup::read(file).unwrap();
     let mut ledger: Ledger = tenure_replica::decode(&backup.state.data).unwrap();
     let session = SessionId { process: Incarnation::from_random(1), number: 1 };
@@ -105,8 +108,9 @@ fn fill(file: &Path) {
     );
     for number in ledger.all_elections().len()..MAX_ELECTIONS {
         let election = format!("old-{number}").parse().unwrap();
-        let (candidate, value, standing) =
-            ("job".parse().unwrap(), Value::default(), Standing::default());
+        let candidate = "job".parse().unwrap();
+        let value = Value::default();
+        let standing = Standing::default();
         ledger.apply(
             None,
             backup.at,
@@ -118,58 +122,64 @@ fn fill(file: &Path) {
 }
 
 #[test]
-fn a_migration_stays_done_when_the_quorum_has_more_names_than_it_remembers() {
+fn finished_migration_is_retained_when_the_election_table_is_full() {
     let mut fleet = Fleet::new(1, "");
     let migrate =
         |fleet: &Fleet| fleet.tenure("run migrate --once-per v1.10.0 -- echo migrates").ok().out;
     assert_eq!(migrate(&fleet), "migrates\n");
     fleet.tenure("run cleanup -- true").ok();
-    // A new cluster has the first version for a second, which forgets by age alone.
-    until("the present version", || {
-        (fleet.is_whole()["version"] == tenure_core::ledger::Versions::HERE.most).then_some(())
+    // For about a second a new cluster runs the first ledger version, which evicts by age alone.
+    poll_until("the present version", || {
+        (fleet.wait_for_voters()["version"] == tenure_core::ledger::Versions::SUPPORTED.most)
+            .then_some(())
     });
     fleet.stop("n1");
-    let (data, file) = (fleet.path().join("n1"), fleet.path().join("backup"));
+    let data = fleet.path().join("n1");
+    let file = fleet.path().join("backup");
     tenure("cluster backup").arg(&file).arg("--data-dir").arg(&data).ok();
-    fill(&file);
+    fill_ledger(&file);
     fs::remove_dir_all(&data).unwrap();
     let restore = tenure("cluster restore --id n1 --longest-lease 1s --yes").arg(&file);
     restore.arg("--data-dir").arg(&data).ok();
     fleet.start("n1");
-    fleet.is_whole();
+    fleet.wait_for_voters();
 
     let is_remembered = || !fleet.tenure("history cleanup --json").run().out.is_empty();
     assert!(is_remembered());
-    fleet.finishes_jobs(10);
+    fleet.run_jobs(10);
     assert!(!is_remembered());
     assert_eq!(migrate(&fleet), "");
 }
 
-/// As in `/var/tmp`, where users without a home have their elections. Thirty days last a second here.
+/// Simulates `/var/tmp`, where users without a home directory keep their elections. Thirty days
+/// last a second here.
 #[test]
-fn elections_in_files_outlive_the_daily_cleaning() {
-    let (dir, journal) = (tempfile::tempdir().unwrap(), std::sync::Arc::default());
-    let (cleaned, rule) = (dir.path().join("tmp"), dir.path().join("tmp.conf"));
+fn file_elections_survive_tmpfiles_cleanup() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = std::sync::Arc::default();
+    let cleaned = dir.path().join("tmp");
+    let rule = dir.path().join("tmp.conf");
     let url = format!("file://{}/tenure", cleaned.display());
     let migrate = || tenure("run migrate --once-per v7 -- echo migrates").url(&url).ok().out;
     assert_eq!(migrate(), "migrates\n");
-    let start = |id| Wrapper::spawn(dir.path(), &journal, id, "web", &format!("--url {url}"), MEEK);
+    let start =
+        |id| Wrapper::spawn(dir.path(), &journal, id, "web", &format!("--url {url}"), SLEEPER);
     let mut service = start("first");
-    let token = service.says("child_started").number("token");
+    let token = service.wait_for("child_started").number("token");
 
-    let rubbish = cleaned.join("tenure/rubbish");
-    fs::write(&rubbish, "").unwrap();
+    let stale_file = cleaned.join("tenure/rubbish");
+    fs::write(&stale_file, "").unwrap();
     fs::write(&rule, format!("q {} - - - 1s\n", cleaned.display())).unwrap();
-    until("the cleaning", || {
+    poll_until("the cleaning", || {
         assert!(
             Command::new("systemd-tmpfiles").arg("--clean").arg(&rule).status().unwrap().success()
         );
-        (!rubbish.exists()).then_some(())
+        (!stale_file.exists()).then_some(())
     });
     assert_eq!(migrate(), "");
     let next = start("second");
-    next.says("standby");
+    next.wait_for("standby");
     assert!(service.events().iter().all(|line| line.event != "demoting"));
     service.process.kill();
-    assert_safe!(next.says("elected").number("token") > token);
+    assert_safe!(next.wait_for("elected").number("token") > token);
 }

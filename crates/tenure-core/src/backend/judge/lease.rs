@@ -1,4 +1,4 @@
-//! A lease as its store keeps it, and the changes that a process makes to it.
+//! A stored lease object, and the edits that a process makes to it.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -6,39 +6,39 @@ use core::time::Duration;
 use super::super::{Bid, Slot};
 use crate::{CandidateId, Leader, SessionId, Token};
 
-/// One version of the object in which an election is held.
+/// One version of the object that stores an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease<T> {
-    /// Tells the object from an earlier one of the same name.
+    /// Unique id that distinguishes the object from an earlier one of the same name.
     pub object: String,
-    /// Rises with every write, also through a deletion.
+    /// Increases with every write, even across a deletion.
     pub version: u64,
-    /// Differs after every grant, renewal and release, and stays when others write beside those.
+    /// Changes with every grant, renewal and release, but not with writes to other fields.
     pub stamp: String,
-    /// Who holds it.
+    /// The holder.
     pub holder: Holder,
-    /// Of the latest tenure, also when that is over.
+    /// The token of the latest tenure, even if it has ended.
     pub token: Token,
-    /// The slot of its work that was taken last.
+    /// The last claimed slot.
     pub slot: Option<Slot>,
-    /// By wall clocks it ran out long ago. That decides what is shown, never who may lead.
+    /// By wall clocks, it expired long ago. Affects only what is displayed, never who may lead.
     pub looks_abandoned: bool,
-    /// The object as it was read: a write changes that, and so keeps what others have put there.
+    /// The object as read. Writes modify this, which preserves fields that others have set.
     pub document: T,
 }
 
-/// Who holds a lease, by its own word.
+/// The holder recorded in a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Holder {
-    /// The lease was released, perhaps in favour of this candidate.
+    /// The lease was released, optionally to this successor.
     Nobody(Option<CandidateId>),
     /// The lease has no holder and no sign of a release: it is new, or somebody overwrote it.
     Blank,
-    /// Somebody whose name is lost may believe in it for this long.
+    /// An unknown holder may consider the lease valid for this long.
     Nameless(Duration),
     /// A candidate of Tenure.
     Candidate(SessionId, Leader),
-    /// A candidate of another elector, under a session that is made up.
+    /// A candidate of another election library, with a synthetic session id.
     Stranger(SessionId, Leader),
 }
 
@@ -53,8 +53,8 @@ impl<T> Lease<T> {
 }
 
 impl Holder {
-    /// For how long after its last write the holder may believe that it leads.
-    pub(super) fn lasts(&self) -> Duration {
+    /// How long after its last write the holder may still act as leader.
+    pub(super) fn max_validity(&self) -> Duration {
         match self {
             Self::Nobody(_) | Self::Blank => Duration::ZERO,
             Self::Nameless(length) => *length,
@@ -82,28 +82,29 @@ impl Holder {
     }
 }
 
-/// A change of a lease. The store makes it only if the lease is still the version that was read.
+/// An edit of a lease. The store applies it only if the lease is still at the version that was
+/// read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Edit {
-    /// A tenure begins.
+pub enum LeaseEdit {
+    /// Starts a tenure.
     Grant(Bid, Token),
-    /// The lease gets a new stamp.
+    /// Updates the lease's stamp.
     Renew,
-    /// The tenure ends, perhaps in favour of a candidate.
+    /// Ends the tenure, optionally naming a successor.
     Release(Option<CandidateId>),
-    /// This slot is taken.
+    /// Claims this slot.
     Slot(Slot),
-    /// A blank lease gets back what was erased, so that processes that start later wait too.
-    Restore(Estate),
+    /// Restores erased state to a blank lease, so that processes that start later wait too.
+    Restore(CarriedOver),
 }
 
-/// What a lease takes over from a deleted or overwritten one, as far as this process knew that.
+/// State carried over from a deleted or overwritten lease, as last observed by this process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Estate {
-    /// For how long the deleted lease's holder may still believe in it: see [`Holder::Nameless`].
+pub struct CarriedOver {
+    /// How long the deleted lease may still be valid for its holder: see [`Holder::Nameless`].
     pub held_for: Option<Duration>,
     /// The highest token that was seen.
     pub token: Token,
-    /// The slot that was taken last.
+    /// The last claimed slot.
     pub slot: Option<Slot>,
 }

@@ -1,92 +1,95 @@
-//! Who ends a lease where the store does not: Kubernetes keeps an object and swaps it on
-//! condition, and has no clock for it.
+//! Client-side lease expiry for stores without it: Kubernetes offers compare-and-swap on an object,
+//! but never expires it.
 //!
-//! Each process has a [`Judge`] for each election. It is shown every version of the lease that
-//! comes by, and counts the holder's ttl from when it *received* the latest renewal. The holder
-//! counts from when it sent that, so the judge is never early; and if the judge has missed a
-//! renewal, its write rests on an old version and fails. An [`Errand`] turns one operation of the
-//! port into reads and such writes.
+//! Each process has one [`ExpiryTracker`] per election. It receives every observed version of the
+//! lease, and counts the holder's ttl from when it *received* the latest renewal. The holder counts
+//! from when it sent that renewal, so the tracker never expires a lease early. If the tracker
+//! missed a renewal, its write is based on an old version and fails. An [`CasOperation`] turns one
+//! backend operation into reads and such conditional writes.
 //!
-//! **Invariant:** no wall clock decides who may lead. A newcomer waits a whole ttl, however old
-//! the lease looks.
+//! **Invariant:** wall clocks never decide who may lead. A new process waits a full ttl, however
+//! old the lease looks.
 
-mod errand;
 mod lease;
+mod operation;
 #[cfg(test)]
 mod tests;
 
 use alloc::format;
 use core::time::Duration;
 
-pub use errand::{Errand, Move, Reply, Verdict, Wish};
-pub use lease::{Edit, Estate, Holder, Lease};
+pub use lease::{CarriedOver, Holder, Lease, LeaseEdit};
+pub use operation::{CasAction, CasOperation, CasOutcome, CasResponse, LeaseRequest};
 
 use super::{Bid, Holding, Slot, StoreError};
 use crate::{CandidateId, Moment, Revision, Span, Token, timing::Ttl};
 
-/// By how much a lease states more than its holder believes in. client-go compares renewals by
-/// whole seconds, so it may count from one that is up to a second older than the last.
-pub const SLACK: Duration = Duration::from_secs(1);
+#[doc(hidden)]
+pub use crate::compat::backend_judge::*;
 
-/// What one process knows of one lease, and since when.
+/// Added to the holder's ttl in the duration written to the lease. client-go compares renewal times
+/// in whole seconds, so it may count from a renewal up to a second older than the latest.
+pub const LEASE_PADDING: Duration = Duration::from_secs(1);
+
+/// Tracks the observed versions of one lease and decides when it has expired.
 #[derive(Debug, Clone)]
-pub struct Judge<T> {
-    /// The lease of this process.
+pub struct ExpiryTracker<T> {
+    /// This process's ttl.
     ttl: Ttl,
-    /// The latest version that was seen, also when it is deleted.
+    /// The latest observed version. Kept after a deletion.
     latest: Option<Lease<T>>,
     is_deleted: bool,
-    /// When the latest version became known.
-    learnt: Moment,
+    /// When the latest version was observed.
+    observed_at: Moment,
     /// When the lease's stamp was first seen.
-    stamped: Moment,
-    /// From when on the lease's holder does not believe in it.
+    stamp_seen_at: Moment,
+    /// When the lease stops being valid for its holder.
     held_until: Moment,
-    /// From when on the holder of a deleted or overwritten lease does not believe in it.
-    barred_until: Moment,
+    /// When a deleted or overwritten lease stops being valid for its holder.
+    blocked_until: Moment,
     /// The slot of a deleted or overwritten lease, until the store has it or a later one again.
     erased_slot: Option<Slot>,
-    /// The lease looked abandoned at first sight, and has not changed since.
+    /// The lease looked abandoned when first observed, and has not changed since.
     is_abandoned: bool,
-    /// The latest holder of another elector, the length that it stated, and until when its like
-    /// may be waiting.
-    stranger: Option<(CandidateId, Duration, Moment)>,
-    /// The tenure of this process that was renewed last, and when that write left.
+    /// The latest holder from another election library, its lease duration, and until when other
+    /// candidates of that library may be waiting.
+    foreign_holder: Option<(CandidateId, Duration, Moment)>,
+    /// The token that this process renewed last, and when that write was sent.
     renewed: Option<(Token, Moment)>,
     token: Token,
     revision: u64,
 }
 
-impl<T> Judge<T> {
-    /// Knows nothing yet. `ttl` is the lease of this process.
+impl<T> ExpiryTracker<T> {
+    /// Creates a tracker that has observed nothing. `ttl` is this process's ttl.
     #[must_use]
     pub fn new(ttl: Ttl) -> Self {
         Self {
             ttl,
             latest: None,
             is_deleted: false,
-            learnt: Moment::default(),
-            stamped: Moment::default(),
+            observed_at: Moment::default(),
+            stamp_seen_at: Moment::default(),
             held_until: Moment::default(),
-            barred_until: Moment::default(),
+            blocked_until: Moment::default(),
             erased_slot: None,
             is_abandoned: false,
-            stranger: None,
+            foreign_holder: None,
             renewed: None,
             token: Token::default(),
             revision: 0,
         }
     }
 
-    /// The lease, as far as is known.
+    /// The latest observed lease, unless it was deleted.
     #[must_use]
     pub fn lease(&self) -> Option<&Lease<T>> {
         self.latest.as_ref().filter(|_| !self.is_deleted)
     }
 
-    /// A version that came unasked, from a watch: it may be of any age. True when the election
-    /// stands otherwise now, which it does not after a renewal.
-    pub fn told(&mut self, lease: Lease<T>, now: Moment) -> bool {
+    /// Handles a version from a watch, which may be arbitrarily stale. Returns whether the
+    /// election's state changed. A renewal does not change it.
+    pub fn on_watch_event(&mut self, lease: Lease<T>, now: Moment) -> bool {
         let before = self.holding(now);
         if self.latest.as_ref().is_none_or(|latest| latest.version < lease.version) {
             self.accept(lease, now);
@@ -94,17 +97,18 @@ impl<T> Judge<T> {
         before != Holding { again: before.again, ..self.holding(now) }
     }
 
-    /// The answer to a request that left at `sent`. False when it leaves open what is true.
-    fn answered(&mut self, lease: Option<Lease<T>>, sent: Moment, now: Moment) -> bool {
-        // Only such an answer can show that versions went back, as after a restore.
-        let is_newest = self.latest.is_none() || self.learnt < sent;
+    /// Handles the response to a request sent at `sent`. Returns false if it is inconclusive.
+    fn on_response(&mut self, lease: Option<Lease<T>>, sent: Moment, now: Moment) -> bool {
+        // Only a request sent after the last observation can prove that versions went back, as
+        // after a restore.
+        let is_newest = self.latest.is_none() || self.observed_at < sent;
         match lease {
             Some(lease) if is_newest => self.accept(lease, now),
-            Some(lease) => _ = self.told(lease, now),
+            Some(lease) => _ = self.on_watch_event(lease, now),
             None if self.lease().is_none() => {}
             None if is_newest => {
                 self.on_erased(now);
-                (self.is_deleted, self.learnt) = (true, now);
+                (self.is_deleted, self.observed_at) = (true, now);
             }
             None => return false,
         }
@@ -118,27 +122,28 @@ impl<T> Judge<T> {
         self.erased_slot
             .take_if(|erased| lease.slot.as_ref().is_some_and(|stored| stored.name >= erased.name));
         let known = self.lease();
-        let is_news = known.is_none_or(|known| known.version != lease.version);
+        let is_new_version = known.is_none_or(|known| known.version != lease.version);
         let is_same = known.is_some_and(|known| {
             (&known.object, &known.stamp, &known.holder)
                 == (&lease.object, &lease.stamp, &lease.holder)
         });
-        // Renewals are no news to observers.
+        // Renewals do not change the revision that observers see.
         if known.is_none_or(|known| known.holder != lease.holder) {
             self.revision = self.revision.max(lease.version);
         }
         if !is_same {
             self.is_abandoned = self.latest.is_none() && lease.looks_abandoned;
-            (self.stamped, self.held_until) = (now, now + lease.holder.lasts());
+            (self.stamp_seen_at, self.held_until) = (now, now + lease.holder.max_validity());
             if let Holder::Stranger(_, leader) = &lease.holder {
-                // The stranger's lease runs out, and then another candidate of its elector has as
-                // long again to take it.
-                let stated = leader.ttl.get();
-                self.stranger = Some((leader.id.clone(), stated, now + stated * 2));
+                // Allow one duration for the foreign lease to expire, and one more for another
+                // candidate of that library to take it.
+                let lease_duration = leader.ttl.get();
+                self.foreign_holder =
+                    Some((leader.id.clone(), lease_duration, now + lease_duration * 2));
             }
         }
-        if is_news {
-            self.learnt = now;
+        if is_new_version {
+            self.observed_at = now;
         }
         self.token = self.token.max(lease.token);
         self.revision = self.revision.max(self.token.get());
@@ -149,69 +154,72 @@ impl<T> Judge<T> {
     /// seen, so the wait starts now.
     fn on_erased(&mut self, now: Moment) {
         self.erased_slot = self.slot();
-        let stated = self.latest.as_ref().map(|lease| lease.holder.lasts()).unwrap_or_default();
-        self.barred_until = self.barred_until.max(now + stated.max(self.ttl.get()));
+        let lease_duration =
+            self.latest.as_ref().map(|lease| lease.holder.max_validity()).unwrap_or_default();
+        self.blocked_until = self.blocked_until.max(now + lease_duration.max(self.ttl.get()));
     }
 
-    /// Whether a write may rest on what is known. After a restore the store uses its numbers
-    /// again, so an old version could match another holder's.
+    /// Whether the cached version is recent enough to base a write on. After a restore the store
+    /// reuses version numbers, so an old version could match another holder's.
     fn is_recent(&self, now: Moment) -> bool {
-        self.lease().is_some() && now < self.learnt + self.ttl.get()
+        self.lease().is_some() && now < self.observed_at + self.ttl.get()
     }
 
-    /// The token with which this bid may take the lease now.
+    /// The token with which this bid may acquire the lease now, if it may.
     fn grant(&self, bid: &Bid, now: Moment) -> Result<Option<Token>, StoreError> {
         let Some(lease) = self.lease() else { return Ok(None) };
-        if let Some((id, stated, until)) = &self.stranger
+        if let Some((id, lease_duration, until)) = &self.foreign_holder
             && now < *until
-            && *stated < bid.ttl.get() + SLACK
+            && *lease_duration < bid.ttl.get() + LEASE_PADDING
         {
-            let (fits, stated, own) = (Span(stated.saturating_sub(SLACK)), Span(*stated), bid.ttl);
-            let why = format!(
-                "{id} of another elector holds {} for {stated} at a time. client-go before 1.27 \
+            let max_ttl = Span(lease_duration.saturating_sub(LEASE_PADDING));
+            let lease_duration = Span(*lease_duration);
+            let own_ttl = bid.ttl;
+            let reason = format!(
+                "{id} of another elector holds {} for {lease_duration} at a time. client-go before 1.27 \
                  takes a Lease after its own time, whatever the Lease states, and would lead beside \
-                 a holder with a ttl of {own}. Give a ttl of at most {fits}; until then this \
+                 a holder with a ttl of {own_ttl}. Give a ttl of at most {max_ttl}; until then this \
                  process contends only when such candidates have gone",
                 bid.election
             );
-            return Err(StoreError::Refused { why });
+            return Err(StoreError::Refused { why: reason });
         }
-        let is_heir = lease.holder == Holder::Nobody(Some(bid.candidate.clone()));
-        let from = if is_heir { self.barred_until } else { self.free_from() };
-        // No higher than the version that the write gets, so the next token is higher even if all
-        // that is written down gets lost.
+        let is_successor = lease.holder == Holder::Nobody(Some(bid.candidate.clone()));
+        let available_at = if is_successor { self.blocked_until } else { self.free_from() };
+        // At most the version that the write will get, so the next token is higher even if the
+        // lease's content is lost.
         let token = Token::new(lease.version.max(self.revision).saturating_add(1));
-        Ok((from <= now).then_some(token))
+        Ok((available_at <= now).then_some(token))
     }
 
-    /// From when on anybody may take the lease.
+    /// When any candidate may acquire the lease.
     fn free_from(&self) -> Moment {
-        let kept = match self.lease().map(|lease| &lease.holder) {
-            Some(Holder::Nobody(Some(_))) => self.stamped + self.ttl.get() / 4,
+        let reserved_until = match self.lease().map(|lease| &lease.holder) {
+            Some(Holder::Nobody(Some(_))) => self.stamp_seen_at + self.ttl.get() / 4,
             Some(_) => self.held_until,
             None => Moment::default(),
         };
-        kept.max(self.barred_until)
+        reserved_until.max(self.blocked_until)
     }
 
-    fn estate(&self, now: Moment) -> Estate {
-        let held_for = (now < self.barred_until).then(|| self.barred_until.since(now));
-        Estate { held_for, token: self.token, slot: self.slot() }
+    fn carried_over(&self, now: Moment) -> CarriedOver {
+        let held_for = (now < self.blocked_until).then(|| self.blocked_until.since(now));
+        CarriedOver { held_for, token: self.token, slot: self.slot() }
     }
 
     fn slot(&self) -> Option<Slot> {
         self.erased_slot.clone().or_else(|| self.latest.as_ref()?.slot.clone())
     }
 
-    /// The write that puts back what was erased, if one is needed.
-    fn repair(&self, now: Moment) -> Option<Edit> {
-        if self.lease()?.holder == Holder::Blank && now < self.barred_until {
-            return Some(Edit::Restore(self.estate(now)));
+    /// The write that restores erased state, if one is needed.
+    fn repair(&self, now: Moment) -> Option<LeaseEdit> {
+        if self.lease()?.holder == Holder::Blank && now < self.blocked_until {
+            return Some(LeaseEdit::Restore(self.carried_over(now)));
         }
-        self.erased_slot.clone().map(Edit::Slot)
+        self.erased_slot.clone().map(LeaseEdit::Slot)
     }
 
-    /// How the election stands, as far as is known.
+    /// The election's state, as last observed.
     #[must_use]
     pub fn holding(&self, now: Moment) -> Holding {
         let lease = self.lease().filter(|_| now < self.held_until && !self.is_abandoned);
@@ -225,7 +233,7 @@ impl<T> Judge<T> {
         }
     }
 
-    fn verdict(&self, written: bool, now: Moment) -> Verdict {
-        Verdict { written, holding: self.holding(now), slot: self.slot() }
+    fn outcome(&self, written: bool, now: Moment) -> CasOutcome {
+        CasOutcome { written, holding: self.holding(now), slot: self.slot() }
     }
 }

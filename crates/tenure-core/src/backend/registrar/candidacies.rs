@@ -1,10 +1,10 @@
-//! What this process contends for, holds and follows.
+//! Campaigns, withdrawals and releases, and the store's responses to them.
 
 use alloc::vec::Vec;
 
 use super::{
-    super::{Bid, Hold, Holding, News, StoreError},
-    Registrar, Report,
+    super::{Bid, Hold, Holding, StoreError, StoreEvent},
+    StoreAdapter, StoreResponse,
     entry::Ending,
 };
 use crate::{
@@ -12,28 +12,28 @@ use crate::{
     ledger::{Outcome, Refusal},
 };
 
-impl Registrar {
+impl StoreAdapter {
     pub(super) fn campaign(&mut self, request: RequestId, bid: Bid, now: Moment) {
         let election = bid.election.clone();
         let entry = self.entry(&election);
         if let Some(older) = entry.campaign.replace(request) {
-            // The later one is answered for both.
+            // The newer campaign supersedes the older one.
             self.refuse(older, Refusal::NotCandidate { election: election.clone() });
         }
         let entry = self.entry(&election);
         if let (Some(token), None) = (entry.held_token(), &entry.ending) {
             entry.campaign = None;
-            return self.say(News::Outcome(request, Outcome::Leading { token }));
+            return self.emit(StoreEvent::Outcome(request, Outcome::Leading { token }));
         }
         if entry.ending.is_none() {
             entry.bid = Some(bid);
         }
-        // A contender that has no answer cannot withdraw.
-        if entry.stands_back.is_some() && entry.ending.is_none() {
+        // Respond now: a contender cannot withdraw while its campaign is pending.
+        if entry.deferred_until.is_some() && entry.ending.is_none() {
             entry.campaign = None;
-            self.say(News::Outcome(request, Outcome::Waiting { position: 1 }));
+            self.emit(StoreEvent::Outcome(request, Outcome::Waiting { position: 1 }));
         }
-        self.look_after(&election, now);
+        self.process_now(&election, now);
     }
 
     pub(super) fn withdraw(
@@ -56,10 +56,10 @@ impl Registrar {
         }
         if entry.bid.is_none() {
             self.refuse(request, Refusal::NotCandidate { election: election.clone() });
-            return self.tidy(election);
+            return self.remove_if_idle(election);
         }
         entry.ending = Some(Ending::Withdraw { request });
-        self.look_after(election, now);
+        self.process_now(election, now);
     }
 
     pub(super) fn release(
@@ -82,12 +82,12 @@ impl Registrar {
         }
         let hold = Hold { session, election: election.clone(), token, ttl };
         entry.ending = Some(Ending::Release { request, hold, successor });
-        self.look_after(&election, now);
+        self.process_now(&election, now);
     }
 
-    /// An ending that is under way already ends the candidacy as wished: it answers the later
-    /// request too. Refusing that one would make a contender that changes its mind, from
-    /// handing over to leaving, ask again and again until the store has answered.
+    /// If a release or withdrawal is already in flight, its result answers the newer request
+    /// instead. Refusing that request would make a contender that switches from handing over to
+    /// leaving retry in a busy loop until the store responds.
     fn supersede(&mut self, request: RequestId, election: &ElectionName) -> bool {
         let entry = self.entry(election);
         let Some(Ending::Release { request: older, .. } | Ending::Withdraw { request: older }) =
@@ -96,7 +96,7 @@ impl Registrar {
             return false;
         };
         let older = core::mem::replace(older, request);
-        // A campaign that was to follow the hand-over is off, too.
+        // Also cancel a campaign that was queued behind the handover.
         let campaign = entry.campaign.take();
         for request in [Some(older), campaign].into_iter().flatten() {
             self.refuse(request, Refusal::NotCandidate { election: election.clone() });
@@ -104,36 +104,39 @@ impl Registrar {
         true
     }
 
-    pub(super) fn acquired(
+    pub(super) fn on_acquire_result(
         &mut self,
         number: u64,
         bid: &Bid,
-        result: Result<Report, StoreError>,
+        result: Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
-        let (election, told) = (&bid.election, self.renewals.told());
-        let poll = self.poll;
+        let election = &bid.election;
+        let acknowledged_step = self.renewals.acknowledged_step();
+        let poll_interval = self.poll_interval;
         let entry = self.entry(election);
         entry.busy = false;
         if entry.bid.as_ref() != Some(bid) {
-            // Asked under a session that is gone.
-            self.give_back(bid, &result, now);
-            return self.look_after(election, now);
+            // The request was sent under a session that has ended.
+            self.release_late_grant(bid, &result, now);
+            return self.process_now(election, now);
         }
         // A store that refuses still responds: keep the followers' view from expiring.
         entry.needs_read = matches!(result, Err(StoreError::Refused { .. }))
             && entry.followed.is_some()
-            && entry.reported_at().is_none_or(|at| at + poll <= now);
-        let Ok(Report::Stood(mut holdings)) = result else { return self.ask_later(election, now) };
-        let Some(holding) = holdings.pop() else { return self.ask_later(election, now) };
+            && entry.reported_at().is_none_or(|at| at + poll_interval <= now);
+        let Ok(StoreResponse::Stood(mut holdings)) = result else {
+            return self.retry_later(election, now);
+        };
+        let Some(holding) = holdings.pop() else { return self.retry_later(election, now) };
         let token = holding.token_of(bid.session);
-        // A renewal that left later and did not name it was believed already: once more, so
-        // that its lease is at least as long.
-        if token.is_some() && told > number {
-            return self.look_after(election, now);
+        // A later renewal that did not include this hold was already acknowledged. Acquire again,
+        // so that the hold's lease lasts at least as long.
+        if token.is_some() && acknowledged_step > number {
+            return self.process_now(election, now);
         }
         entry.held = token.map(|token| (token, number));
-        let news = entry.note(holding, now) || token.is_some();
+        let changed = entry.record_state(holding, now) || token.is_some();
         let outcome = match token {
             Some(token) => Outcome::Leading { token },
             None => Outcome::Waiting { position: entry.position() },
@@ -144,22 +147,28 @@ impl Registrar {
             entry.ending = None;
             self.refuse(request, Refusal::Leads { election: election.clone(), token });
         } else if let Some(campaign) = campaign {
-            self.say(News::Outcome(campaign, outcome));
+            self.emit(StoreEvent::Outcome(campaign, outcome));
         }
-        if news {
-            self.tell(election, now);
+        if changed {
+            self.emit_update(election, now);
         }
-        self.settle(election, now);
+        self.schedule_poll(election, now);
     }
 
-    pub(super) fn ended(&mut self, bid: &Bid, result: &Result<Report, StoreError>, now: Moment) {
-        let (election, until) = (&bid.election, self.stands_back.then(|| now + self.poll));
+    pub(super) fn on_end_result(
+        &mut self,
+        bid: &Bid,
+        result: &Result<StoreResponse, StoreError>,
+        now: Moment,
+    ) {
+        let election = &bid.election;
+        let until = self.defers_after_handover.then(|| now + self.poll_interval);
         let entry = self.entry(election);
         entry.busy = false;
         if entry.bid.as_ref() != Some(bid) {
-            return self.look_after(election, now);
+            return self.process_now(election, now);
         }
-        let Ok(report) = result else { return self.ask_later(election, now) };
+        let Ok(report) = result else { return self.retry_later(election, now) };
         let Some(ending) = entry.ending.take() else { return };
         if entry.campaign.is_none() {
             entry.bid = None;
@@ -169,11 +178,11 @@ impl Registrar {
             Ending::Release { request, hold, successor } => {
                 entry.held = None;
                 entry.released = true;
-                entry.stands_back = successor.and(until).map(|until| (until, hold.session));
+                entry.deferred_until = successor.and(until).map(|until| (until, hold.session));
                 let given = hold.token;
                 let election = election.clone();
                 match report {
-                    Report::Released(false) => (
+                    StoreResponse::Released(false) => (
                         request,
                         Outcome::Refused(Refusal::NotLeader { election, given, current: None }),
                     ),
@@ -181,18 +190,18 @@ impl Registrar {
                 }
             }
         };
-        self.say(News::Outcome(request, outcome));
-        self.look_after(election, now);
+        self.emit(StoreEvent::Outcome(request, outcome));
+        self.process_now(election, now);
     }
 
-    pub(super) fn looked(
+    pub(super) fn on_read_result(
         &mut self,
         elections: Vec<ElectionName>,
-        result: Result<Report, StoreError>,
+        result: Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
         let mut holdings = match result {
-            Ok(Report::Stood(holdings)) => holdings.into_iter().map(Some).collect(),
+            Ok(StoreResponse::Stood(holdings)) => holdings.into_iter().map(Some).collect(),
             _ => Vec::<Option<Holding>>::new(),
         };
         holdings.resize(elections.len(), None);
@@ -200,13 +209,18 @@ impl Registrar {
             let Some(entry) = self.entries.get_mut(&election) else { continue };
             entry.busy = false;
             match holding {
-                Some(holding) => self.stands(&election, holding, now),
-                None => self.ask_later(&election, now),
+                Some(holding) => self.on_election_state(&election, holding, now),
+                None => self.retry_later(&election, now),
             }
         }
     }
 
-    pub(super) fn stands(&mut self, election: &ElectionName, holding: Holding, now: Moment) {
+    pub(super) fn on_election_state(
+        &mut self,
+        election: &ElectionName,
+        holding: Holding,
+        now: Moment,
+    ) {
         let session = self.session.map(|(session, _)| session);
         let entry = self.entry(election);
         if let Some(token) = entry.held_token()
@@ -214,12 +228,12 @@ impl Registrar {
             && holding.revision.get() >= token.get()
             && session.and_then(|session| holding.token_of(session)) != Some(token)
         {
-            let word = entry.lapse(election, token, now);
-            self.say(News::Seen(word.into()));
+            let update = entry.lapse(election, token, now);
+            self.emit(StoreEvent::Seen(update.into()));
         }
-        if self.entry(election).note(holding, now) {
-            self.tell(election, now);
+        if self.entry(election).record_state(holding, now) {
+            self.emit_update(election, now);
         }
-        self.settle(election, now);
+        self.schedule_poll(election, now);
     }
 }

@@ -1,68 +1,68 @@
-//! One election, as far as this process is concerned with it.
+//! The adapter's state for one election.
 
 use alloc::string::String;
 
 use core::time::Duration;
 
 use super::{
-    super::{Bid, Hold, Holding, Word},
-    Step,
+    super::{Bid, ElectionUpdate, Hold, Holding},
+    StoreOperation,
 };
 use crate::{
     CandidateId, ElectionName, Moment, RequestId, Revision, SessionId, Sighting, Token, View,
     candidate::Seen, timing::Ttl,
 };
 
-/// How a candidacy ends by the contender's word; answered when the store has confirmed it.
+/// A pending request to end a candidacy. It is answered when the store confirms it.
 #[derive(Debug, Clone)]
 pub(super) enum Ending {
     Withdraw { request: RequestId },
     Release { request: RequestId, hold: Hold, successor: Option<CandidateId> },
 }
 
-/// The latest word of the store, and when it was heard.
+/// The latest state reported by the store, and when it was received.
 #[derive(Debug)]
 struct LastReport {
     holding: Holding,
-    heard: Moment,
+    received_at: Moment,
 }
 
-/// What is to be done for an election next.
+/// The next operation for an election.
 #[derive(Debug)]
 pub(super) enum Task {
     Acquire(Bid),
     Withdraw(Bid),
     Release(Hold, Option<CandidateId>),
-    Look,
+    Read,
 }
 
 #[derive(Debug)]
 pub(super) struct Entry {
-    /// Since when somebody wants to know how the election stands.
+    /// Since when the election is followed.
     pub(super) followed: Option<Moment>,
     pub(super) bid: Option<Bid>,
-    /// The campaign that is not answered yet.
+    /// The pending campaign request.
     pub(super) campaign: Option<RequestId>,
-    /// Held by the present session, by the number of the step that confirmed it last.
+    /// The current session's token, and the number of the step that last confirmed it.
     pub(super) held: Option<(Token, u64)>,
     pub(super) ending: Option<Ending>,
-    /// A step for the election is under way.
+    /// A step for the election is in flight.
     pub(super) busy: bool,
-    /// The election's acquisition waits for its turn, because too many others are under way.
-    pub(super) held_up: bool,
-    /// The election changed while a step was under way.
-    pub(super) again: bool,
-    /// This process has just handed over, and lets others go first until then. With the session that
-    /// did, which the store's last word may still name as the holder.
-    pub(super) stands_back: Option<(Moment, SessionId)>,
+    /// The acquisition is queued, because too many others are in flight.
+    pub(super) queued: bool,
+    /// The election changed while a step was in flight.
+    pub(super) dirty: bool,
+    /// After a handover: until when other candidates go first, and the session that handed over,
+    /// which the last report may still name as the holder.
+    pub(super) deferred_until: Option<(Moment, SessionId)>,
     /// The store refuses acquisitions, so the next step reads who leads instead.
     pub(super) needs_read: bool,
-    known: Option<LastReport>,
-    /// This process has released its tenure since `known` was reported, so that is out of date.
+    last_report: Option<LastReport>,
+    /// This process has released its tenure since `last_report` was reported, so that is out of date.
     pub(super) released: bool,
-    /// Followers were told that nothing is known.
-    pub(super) lost_sight: bool,
-    floor: Revision,
+    /// Followers were notified that the state is unknown.
+    pub(super) reported_unknown: bool,
+    min_revision: Revision,
 }
 
 impl Entry {
@@ -74,14 +74,14 @@ impl Entry {
             held: None,
             ending: None,
             busy: false,
-            held_up: false,
-            again: false,
-            stands_back: None,
+            queued: false,
+            dirty: false,
+            deferred_until: None,
             needs_read: false,
-            known: None,
+            last_report: None,
             released: false,
-            lost_sight: false,
-            floor: Revision::default(),
+            reported_unknown: false,
+            min_revision: Revision::default(),
         }
     }
 
@@ -93,19 +93,19 @@ impl Entry {
         self.held.map(|(token, _)| token)
     }
 
-    /// The session is gone, and with it whatever it held or asked.
-    pub(super) fn forsake(&mut self) {
+    /// Clears the holds and requests of a session that has ended.
+    pub(super) fn reset_session_state(&mut self) {
         self.bid = None;
         self.campaign = None;
         self.held = None;
         self.ending = None;
-        self.stands_back = None;
+        self.deferred_until = None;
     }
 
     /// What to do next, if anything.
     pub(super) fn next_task(&mut self, now: Moment) -> Option<Task> {
         if self.busy {
-            self.again = true;
+            self.dirty = true;
             return None;
         }
         if let (Some(ending), Some(bid)) = (&self.ending, &self.bid) {
@@ -116,105 +116,120 @@ impl Entry {
                 }
             });
         }
-        if let Some((until, giver)) = self.stands_back
-            && (until <= now || self.is_led_by_another_than(giver))
+        if let Some((until, old_leader)) = self.deferred_until
+            && (until <= now || self.is_led_by_other(old_leader))
         {
-            self.stands_back = None;
+            self.deferred_until = None;
         }
         match &self.bid {
-            Some(bid) if self.held.is_none() && self.stands_back.is_none() && !self.needs_read => {
+            Some(bid)
+                if self.held.is_none() && self.deferred_until.is_none() && !self.needs_read =>
+            {
                 Some(Task::Acquire(bid.clone()))
             }
-            _ => (self.followed.is_some() || self.bid.is_some()).then_some(Task::Look),
+            _ => (self.followed.is_some() || self.bid.is_some()).then_some(Task::Read),
         }
     }
 
-    fn is_led_by_another_than(&self, session: SessionId) -> bool {
-        let holder = self.known.as_ref().and_then(|known| known.holding.holder.as_ref());
+    fn is_led_by_other(&self, session: SessionId) -> bool {
+        let holder =
+            self.last_report.as_ref().and_then(|last_report| last_report.holding.holder.as_ref());
         holder.is_some_and(|(holder, _)| *holder != session)
     }
 
-    /// The store's word. False when it is no news.
-    pub(super) fn note(&mut self, holding: Holding, now: Moment) -> bool {
-        // An answer that was overtaken on its way says nothing.
-        if holding.revision < self.floor {
+    /// Records the state reported by the store. Returns whether it changed.
+    pub(super) fn record_state(&mut self, holding: Holding, now: Moment) -> bool {
+        // Ignore a response that arrived out of order.
+        if holding.revision < self.min_revision {
             return false;
         }
-        self.floor = holding.revision;
-        let news = core::mem::take(&mut self.released)
-            || self.lost_sight
-            || self.known.as_ref().is_none_or(|known| {
-                known.holding.holder != holding.holder || known.holding.revision != holding.revision
+        self.min_revision = holding.revision;
+        let changed = core::mem::take(&mut self.released)
+            || self.reported_unknown
+            || self.last_report.as_ref().is_none_or(|last_report| {
+                last_report.holding.holder != holding.holder
+                    || last_report.holding.revision != holding.revision
             });
-        self.lost_sight = false;
-        self.known = Some(LastReport { holding, heard: now });
-        news
+        self.reported_unknown = false;
+        self.last_report = Some(LastReport { holding, received_at: now });
+        changed
     }
 
-    /// A renewal that named it was acknowledged.
+    /// Records that a renewal including this hold was acknowledged.
     pub(super) fn renewed(&mut self, step: u64, now: Moment) {
         if let Some((_, confirmed)) = &mut self.held {
             *confirmed = step.max(*confirmed);
         }
-        if let Some(known) = &mut self.known {
-            known.heard = now;
+        if let Some(last_report) = &mut self.last_report {
+            last_report.received_at = now;
         }
     }
 
-    /// The present session does not hold it any more; its new holder is not known.
-    pub(super) fn lapse(&mut self, election: &ElectionName, token: Token, now: Moment) -> Word {
+    /// Records that the current session lost the election. The new holder is unknown.
+    pub(super) fn lapse(
+        &mut self,
+        election: &ElectionName,
+        token: Token,
+        now: Moment,
+    ) -> ElectionUpdate {
         self.held = None;
         self.bid = None;
-        self.floor = self.floor.max(Revision::new(token.get()));
-        self.known = None;
-        self.lost_sight = true;
-        let mut word = self.unknown(election, "this session does not hold it any more", now);
-        let seen = Seen { revision: self.floor, holder: None, handover: false, revoked: false };
-        word.seen = Some(seen);
-        word
+        self.min_revision = self.min_revision.max(Revision::new(token.get()));
+        self.last_report = None;
+        self.reported_unknown = true;
+        let mut update = self.unknown(election, "this session does not hold it any more", now);
+        let seen =
+            Seen { revision: self.min_revision, holder: None, handover: false, revoked: false };
+        update.seen = Some(seen);
+        update
     }
 
     /// When the store last reported the election's state.
     pub(super) fn reported_at(&self) -> Option<Moment> {
-        self.known.as_ref().map(|known| known.heard)
+        self.last_report.as_ref().map(|last_report| last_report.received_at)
     }
 
-    /// When the silence about it has lasted too long.
-    pub(super) fn silent_from(&self, patience: Duration) -> Option<Moment> {
-        let since = self.followed.filter(|_| !self.lost_sight)?;
-        // Also when nothing was ever heard.
-        Some(self.known.as_ref().map_or(since, |known| known.heard) + patience)
+    /// When the state must be reported as unknown.
+    pub(super) fn stale_at(&self, ttl: Duration) -> Option<Moment> {
+        let since = self.followed.filter(|_| !self.reported_unknown)?;
+        // Also applies if the store has never responded.
+        Some(self.last_report.as_ref().map_or(since, |last_report| last_report.received_at) + ttl)
     }
 
-    /// What is held is renewed, and hints tell when it is lost: nothing need be asked as long
-    /// as renewals succeed.
-    pub(super) fn rests_until(&self, patience: Duration) -> Option<Moment> {
-        let rests = self.held.is_some() && self.ending.is_none() && !self.again && !self.busy;
-        let known = self.known.as_ref().filter(|_| rests)?;
-        Some(known.heard + patience)
+    /// A held election needs no polling while renewals succeed: renewals confirm it, and hints
+    /// report its loss.
+    pub(super) fn no_poll_until(&self, ttl: Duration) -> Option<Moment> {
+        let can_skip_poll =
+            self.held.is_some() && self.ending.is_none() && !self.dirty && !self.busy;
+        let last_report = self.last_report.as_ref().filter(|_| can_skip_poll)?;
+        Some(last_report.received_at + ttl)
     }
 
     /// When to ask again.
-    pub(super) fn ask_again_after(&self, poll: Duration) -> Duration {
-        let again = self.known.as_ref().and_then(|known| known.holding.again);
-        again.map_or(poll, |again| again.clamp(Duration::from_millis(1), poll))
+    pub(super) fn next_poll_delay(&self, poll_interval: Duration) -> Duration {
+        let hint = self.last_report.as_ref().and_then(|last_report| last_report.holding.again);
+        hint.map_or(poll_interval, |hint| hint.clamp(Duration::from_millis(1), poll_interval))
     }
 
-    /// What contender and observers are told. The contender does not hear of a hold that no step of
-    /// the present session confirmed, since its lease may be shorter than the session's. Such a
-    /// hold may also be one that nobody here asks for (any more): an acquisition that was given up
-    /// may take effect later.
-    pub(super) fn word(
+    /// The update for the contender and observers. A hold that no step of the current session
+    /// confirmed is hidden from the contender, because its lease may be shorter than the session's.
+    /// Such a hold may also be unwanted: an abandoned acquisition can take effect later.
+    pub(super) fn to_update(
         &self,
         election: &ElectionName,
         session: Option<SessionId>,
         now: Moment,
-    ) -> Option<Word> {
-        let LastReport { holding, heard } = self.known.as_ref().filter(|_| !self.released)?;
+    ) -> Option<ElectionUpdate> {
+        let LastReport { holding, received_at } =
+            self.last_report.as_ref().filter(|_| !self.released)?;
         let holder = holding.holder.as_ref();
         let view = holder.map_or(View::Vacant, |(_, leader)| View::Led(leader.clone()));
-        let sighting =
-            Sighting { view, revision: holding.revision, age: now.since(*heard), reason: None };
+        let sighting = Sighting {
+            view,
+            revision: holding.revision,
+            age: now.since(*received_at),
+            reason: None,
+        };
         let holder = holder.map(|(session, leader)| (*session, leader.token));
         let own = holder.filter(|(holder, _)| Some(*holder) == session);
         let confirmed = own.is_none_or(|(_, token)| self.held_token() == Some(token));
@@ -224,33 +239,38 @@ impl Entry {
             handover: false,
             revoked: false,
         });
-        Some(Word { election: election.clone(), sighting, seen })
+        Some(ElectionUpdate { election: election.clone(), sighting, seen })
     }
 
-    /// What followers are told when the store was silent for too long.
-    pub(super) fn unknown(&self, election: &ElectionName, why: &str, now: Moment) -> Word {
-        let heard = self.known.as_ref().map(|known| known.heard);
+    /// The update for followers when the store has not responded for too long.
+    pub(super) fn unknown(
+        &self,
+        election: &ElectionName,
+        reason: &str,
+        now: Moment,
+    ) -> ElectionUpdate {
+        let received_at = self.last_report.as_ref().map(|last_report| last_report.received_at);
         let sighting = Sighting {
             view: View::Unknown,
-            revision: self.floor,
-            age: heard.map_or(Duration::ZERO, |heard| now.since(heard)),
-            reason: Some(String::from(why)),
+            revision: self.min_revision,
+            age: received_at.map_or(Duration::ZERO, |received_at| now.since(received_at)),
+            reason: Some(String::from(reason)),
         };
-        Word { election: election.clone(), sighting, seen: None }
+        ElectionUpdate { election: election.clone(), sighting, seen: None }
     }
 
-    /// What ends its tenure, when the contender has given that up.
-    pub(super) fn release(&self) -> Option<Step> {
+    /// The release step, if the contender has given up this tenure.
+    pub(super) fn release(&self) -> Option<StoreOperation> {
         let Some(Ending::Release { hold, successor, .. }) = &self.ending else { return None };
-        Some(Step::Release { hold: hold.clone(), successor: successor.clone() })
+        Some(StoreOperation::Release { hold: hold.clone(), successor: successor.clone() })
     }
 
-    /// Place in the queue, as the store said.
+    /// The queue position last reported by the store.
     pub(super) fn position(&self) -> u32 {
-        self.known.as_ref().map_or(1, |known| known.holding.position)
+        self.last_report.as_ref().map_or(1, |last_report| last_report.holding.position)
     }
 
-    /// The hold that a renewal must name.
+    /// The hold to include in a renewal.
     pub(super) fn hold(&self, election: &ElectionName, ttl: Ttl) -> Option<Hold> {
         let bid = self.bid.as_ref().filter(|_| self.ending.is_none())?;
         let token = self.held_token()?;

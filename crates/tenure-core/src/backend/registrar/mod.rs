@@ -1,16 +1,16 @@
-//! Answers a contender's commands from a store that knows only leases.
+//! Executes a contender's commands on a store that only provides leases.
 //!
-//! The contender speaks the ledger's language: sessions, campaigns, hand-overs. A plain store
-//! knows who holds which lease until when. The registrar stands between them: it keeps what
-//! this one process contends for, holds and follows, and turns it into [`Step`]s for the store
-//! and [`News`] for the contender. Like the contender it is pure: the shell runs the steps,
-//! reports what came of them with [`Registrar::done`], and passes the time.
+//! The contender issues ledger commands: sessions, campaigns, handovers. An external store only
+//! knows who holds which lease until when. The adapter tracks what this process contends for, holds
+//! and follows, and produces [`StoreOperation`]s for the store and [`StoreEvent`]s for the
+//! contender. Like the contender it does no I/O: the caller runs the steps, reports their results
+//! with [`StoreAdapter::done`], and supplies the time.
 //!
-//! **Invariant:** a renewal is acknowledged to the contender only if every tenure that it
-//! believes to hold was confirmed by that renewal, or by a step that was sent later still. The
-//! contender has one deadline for all its tenures; without this rule, a renewal that left while
-//! a grant was on its way would lengthen the belief in a lease it did not lengthen. While grants
-//! flow, the answer to one renewal therefore acknowledges the one before it.
+//! **Invariant:** a renewal is acknowledged to the contender only if every tenure that the
+//! contender considers held was confirmed by that renewal, or by a step sent after it. The
+//! contender has one deadline for all its tenures. Without this rule, a renewal sent while a grant
+//! was in flight would extend the local deadline of a lease that it did not extend in the store.
+//! While grants keep arriving, the response to one renewal therefore acknowledges the previous one.
 
 mod candidacies;
 mod entry;
@@ -31,53 +31,52 @@ use core::time::Duration;
 use entry::{Entry, Task};
 use renewals::Renewals;
 use sessions::Closing;
-pub use steps::{Effect, Report, Step};
+pub use steps::{AdapterEffect, StoreOperation, StoreResponse};
 use steps::{PendingStep, unsupported};
 use timers::Timers;
 
-use super::{Bid, Change, News, StoreError};
+use super::{Bid, Change, StoreError, StoreEvent};
 use crate::{
     ElectionName, Moment, RequestId, SessionId,
     ledger::{Command, Outcome, Refusal},
     timing::Ttl,
 };
 
-/// Elections that are asked about in one step.
-const BATCH: usize = 256;
-/// Elections that are contended for at once. The others wait here and not at the store, where a
-/// renewal would come after them.
-const ACQUISITIONS: usize = 32;
+/// Maximum number of elections read in one step.
+const MAX_READ_BATCH: usize = 256;
+/// Further acquisitions queue here instead of at the store, where they would delay renewals.
+const MAX_CONCURRENT_ACQUISITIONS: usize = 32;
 
-/// One process's dealings with a store of leases.
+/// Translates one process's ledger commands into operations on a lease store.
 #[derive(Debug)]
-pub struct Registrar {
+pub struct StoreAdapter {
     session: Option<(SessionId, Ttl)>,
     entries: BTreeMap<ElectionName, Entry>,
     timers: Timers,
-    /// The session is not open yet; the moment when the store is asked, unless it is being asked.
+    /// The pending open request, and when to send it (`None` while it is in flight).
     opening: Option<(RequestId, Option<Moment>)>,
-    /// Sessions, and tenures of former ones, whose end the store has not confirmed.
+    /// Sessions, and tenures of former sessions, whose end the store has not confirmed.
     closing: Vec<Closing>,
-    under_way: BTreeMap<u64, PendingStep>,
+    in_flight: BTreeMap<u64, PendingStep>,
     next_step: u64,
     renewals: Renewals,
-    /// Acquisitions under way, and the elections whose turn comes after them.
+    /// The number of acquisitions in flight.
     acquiring: usize,
-    held_up: VecDeque<ElectionName>,
-    /// Whether a hand-over rests on that the giver lets others go first.
-    stands_back: bool,
-    poll: Duration,
-    patience: Duration,
-    retry: Duration,
+    acquire_queue: VecDeque<ElectionName>,
+    /// Whether a handover relies on the old leader letting other candidates go first.
+    defers_after_handover: bool,
+    poll_interval: Duration,
+    ttl: Duration,
+    retry_delay: Duration,
     /// The latest error from the store, and when it was reported.
     last_error: Option<(Moment, String)>,
-    effects: VecDeque<Effect>,
+    effects: VecDeque<AdapterEffect>,
 }
 
-impl Registrar {
-    /// Nothing is followed or held yet. `ttl` is the lease of this process's sessions. In that time
-    /// the store is asked at least twice how an election stands; after as long in silence it is
-    /// unknown.
+impl StoreAdapter {
+    /// Creates an idle adapter. `ttl` is the ttl of this process's sessions. Each election is
+    /// polled at least twice per ttl, and its state becomes unknown after one ttl without a
+    /// response.
     #[must_use]
     pub fn new(ttl: Ttl) -> Self {
         let ttl = ttl.get();
@@ -87,52 +86,52 @@ impl Registrar {
             timers: Timers::default(),
             opening: None,
             closing: Vec::new(),
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             next_step: 1,
             renewals: Renewals::default(),
             acquiring: 0,
-            held_up: VecDeque::new(),
-            stands_back: false,
-            poll: ttl / 2,
-            patience: ttl,
-            retry: (ttl / 8).clamp(Duration::from_millis(50), Duration::from_secs(1)),
+            acquire_queue: VecDeque::new(),
+            defers_after_handover: false,
+            poll_interval: ttl / 2,
+            ttl,
+            retry_delay: (ttl / 8).clamp(Duration::from_millis(50), Duration::from_secs(1)),
             last_error: None,
             effects: VecDeque::new(),
         }
     }
 
-    /// For a store that has no queue and keeps no election for a successor: after a hand-over this
-    /// process does not contend before another one has led, or half a lease has passed.
+    /// For a store that has no queue and cannot reserve an election for a successor: after a
+    /// handover, this process does not contend until another one has led or half a ttl has passed.
     #[must_use]
-    pub fn standing_back(self) -> Self {
-        Self { stands_back: true, ..self }
+    pub fn deferring_after_handover(self) -> Self {
+        Self { defers_after_handover: true, ..self }
     }
 
-    /// The next thing to do, until there is none.
-    pub fn poll(&mut self) -> Option<Effect> {
+    /// Returns the next effect. Call it until it returns `None`.
+    pub fn poll(&mut self) -> Option<AdapterEffect> {
         self.effects.pop_front()
     }
 
-    /// When [`Registrar::tick`] must be called at the latest.
+    /// When [`StoreAdapter::tick`] must be called at the latest.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         let opening = self.opening.and_then(|(_, at)| at);
-        let closing = self.closing.iter().map(|closing| closing.next);
+        let closing = self.closing.iter().map(|closing| closing.retry_at);
         self.timers.first().into_iter().chain(opening).chain(closing).min()
     }
 
-    /// Whether a request is not answered yet.
+    /// Whether a close, release or withdrawal is still pending.
     #[must_use]
     pub fn has_open_requests(&self) -> bool {
         let closing = |step: &PendingStep| matches!(step, PendingStep::End { .. });
-        let waits = |entry: &Entry| entry.ending.is_some();
-        let repeats = self.closing.iter().any(|closing| closing.request.is_some());
-        repeats || self.under_way.values().any(closing) || self.entries.values().any(waits)
+        let is_ending = |entry: &Entry| entry.ending.is_some();
+        let has_retries = self.closing.iter().any(|closing| closing.request.is_some());
+        has_retries || self.in_flight.values().any(closing) || self.entries.values().any(is_ending)
     }
 
-    // Wishes
+    // Requests
 
-    /// A command of the contender. It is answered once, when the store has confirmed it.
+    /// Submits a contender's command. Its outcome is emitted once, when the store has confirmed it.
     pub fn ask(&mut self, request: RequestId, command: Command, now: Moment) {
         match command {
             Command::OpenSession { session, ttl, supersedes } => {
@@ -188,7 +187,7 @@ impl Registrar {
         }
         let entries = self.entries.iter();
         let holds: Vec<_> = entries.filter_map(|(name, entry)| entry.hold(name, ttl)).collect();
-        let step = Step::Renew { session, holds: holds.clone() };
+        let step = StoreOperation::Renew { session, holds: holds.clone() };
         self.renewals.sent(self.next_step, renewal);
         self.run(step, PendingStep::Renew { session, holds });
     }
@@ -196,19 +195,19 @@ impl Registrar {
     /// Starts reporting an election, beginning with its last known state. A state that is older
     /// than a lease is reported as unknown.
     pub fn follow(&mut self, election: &ElectionName, now: Moment) {
-        let max_age = self.patience;
+        let max_age = self.ttl;
         let session = self.session.map(|(session, _)| session);
         let entry = self.entry(election);
         entry.followed = entry.followed.or(Some(now));
         if entry.reported_at().is_some_and(|at| at + max_age <= now) {
             return self.report_unknown(election, now);
         }
-        match entry.word(election, session, now) {
-            Some(word) => {
-                self.say(News::Seen(word.into()));
+        match entry.to_update(election, session, now) {
+            Some(update) => {
+                self.emit(StoreEvent::Seen(update.into()));
                 self.schedule(election, self.timers.get(election));
             }
-            None => self.look_after(election, now),
+            None => self.process_now(election, now),
         }
     }
 
@@ -216,199 +215,206 @@ impl Registrar {
     pub fn unfollow(&mut self, election: &ElectionName) {
         if let Some(entry) = self.entries.get_mut(election) {
             entry.followed = None;
-            entry.lost_sight = false;
-            self.tidy(election);
+            entry.reported_unknown = false;
+            self.remove_if_idle(election);
         }
     }
 
-    // News from the store
+    // Store events
 
-    /// A hint that something has changed.
+    /// Handles a change hint.
     pub fn changed(&mut self, change: Change, now: Moment) {
         match change {
             Change::Elections(elections) => {
                 for election in elections {
                     if let Some(entry) = self.entries.get_mut(&election) {
-                        entry.again = true;
+                        entry.dirty = true;
                         self.timers.set(&election, Some(now));
                     }
                 }
             }
             Change::Everything => {
                 for (election, entry) in &mut self.entries {
-                    entry.again = true;
+                    entry.dirty = true;
                     self.timers.set(election, Some(now));
                 }
             }
-            Change::Gone(session) => self.gone(session, now),
+            Change::Gone(session) => self.on_session_gone(session, now),
         }
         self.tick(now);
     }
 
-    /// Time has passed.
+    /// Runs the timers that are due.
     pub fn tick(&mut self, now: Moment) {
         if let Some((request, Some(at))) = self.opening
             && at <= now
         {
             self.opening = Some((request, None));
             if let Some((session, ttl)) = self.session {
-                self.run(Step::Open { session, ttl }, PendingStep::Open { request, session });
+                self.run(
+                    StoreOperation::Open { session, ttl },
+                    PendingStep::Open { request, session },
+                );
             }
         }
-        self.repeat_closes(now);
-        let mut looks = Vec::new();
+        self.retry_closes(now);
+        let mut reads = Vec::new();
         for election in self.timers.take_due(now) {
             let entry = self.entries.get(&election);
-            if entry.and_then(|entry| entry.silent_from(self.patience)).is_some_and(|at| at <= now)
-            {
+            if entry.and_then(|entry| entry.stale_at(self.ttl)).is_some_and(|at| at <= now) {
                 self.report_unknown(&election, now);
             }
-            // The state must also expire while a request hangs or waits for its turn.
+            // The state must also expire while a request hangs or is queued.
             self.schedule(&election, None);
-            self.advance(&election, now, &mut looks);
+            self.advance(&election, now, &mut reads);
         }
-        for elections in looks.chunks(BATCH) {
+        for elections in reads.chunks(MAX_READ_BATCH) {
             let elections = elections.to_vec();
-            self.run(Step::Look(elections.clone()), PendingStep::Look(elections));
+            self.run(StoreOperation::Look(elections.clone()), PendingStep::Look(elections));
         }
     }
 
-    /// What came of a step.
-    pub fn done(&mut self, number: u64, result: Result<Report, StoreError>, now: Moment) {
-        let Some(step) = self.under_way.remove(&number) else { return };
+    /// Handles the result of a step.
+    pub fn done(&mut self, number: u64, result: Result<StoreResponse, StoreError>, now: Moment) {
+        let Some(step) = self.in_flight.remove(&number) else { return };
         match &result {
-            Err(StoreError::NoSession { session }) => self.gone(*session, now),
+            Err(StoreError::NoSession { session }) => self.on_session_gone(*session, now),
             Err(error) => self.last_error = Some((now, alloc::format!("{error}"))),
             Ok(_) => {}
         }
         match step {
-            PendingStep::Open { request, session } => self.opened(request, session, &result, now),
+            PendingStep::Open { request, session } => {
+                self.on_open_result(request, session, &result, now);
+            }
             PendingStep::End { request, step, until } => {
-                self.closed(request, step, until, &result, now);
+                self.on_close_result(request, step, until, &result, now);
             }
             PendingStep::Renew { session, holds } => {
-                if let Ok(Report::Lapsed(lapsed)) = result {
-                    self.extended(number, session, &holds, &lapsed, now);
+                if let Ok(StoreResponse::Lapsed(lapsed)) = result {
+                    self.on_renew_result(number, session, &holds, &lapsed, now);
                 }
             }
             PendingStep::Acquire(bid) => {
                 self.acquiring -= 1;
-                self.acquired(number, &bid, result, now);
-                self.let_one_in(now);
+                self.on_acquire_result(number, &bid, result, now);
+                self.start_queued_acquisitions(now);
             }
-            PendingStep::Ending(bid) => self.ended(&bid, &result, now),
-            PendingStep::Look(elections) => self.looked(elections, result, now),
+            PendingStep::Ending(bid) => self.on_end_result(&bid, &result, now),
+            PendingStep::Look(elections) => self.on_read_result(elections, result, now),
         }
     }
 
-    // Inside
+    // Internals
 
     fn entry(&mut self, election: &ElectionName) -> &mut Entry {
         self.entries.entry(election.clone()).or_insert_with(|| {
-            self.effects.push_back(Effect::Follow(election.clone()));
+            self.effects.push_back(AdapterEffect::Follow(election.clone()));
             Entry::new()
         })
     }
 
-    fn say(&mut self, news: News) {
-        self.effects.push_back(Effect::Say(news));
+    fn emit(&mut self, event: StoreEvent) {
+        self.effects.push_back(AdapterEffect::Say(event));
     }
 
     fn refuse(&mut self, request: RequestId, refusal: Refusal) {
-        self.say(News::Outcome(request, Outcome::Refused(refusal)));
+        self.emit(StoreEvent::Outcome(request, Outcome::Refused(refusal)));
     }
 
-    fn tell(&mut self, election: &ElectionName, now: Moment) {
+    fn emit_update(&mut self, election: &ElectionName, now: Moment) {
         let session = self.session.map(|(session, _)| session);
-        if let Some(word) = self.entry(election).word(election, session, now) {
-            self.say(News::Seen(word.into()));
+        if let Some(update) = self.entry(election).to_update(election, session, now) {
+            self.emit(StoreEvent::Seen(update.into()));
         }
     }
 
-    fn run(&mut self, step: Step, what: PendingStep) {
+    fn run(&mut self, step: StoreOperation, pending: PendingStep) {
         let number = self.next_step;
         self.next_step += 1;
-        self.under_way.insert(number, what);
-        self.effects.push_back(Effect::Run { number, step });
+        self.in_flight.insert(number, pending);
+        self.effects.push_back(AdapterEffect::Run { number, step });
     }
 
-    /// Asks the store about an election now.
-    fn look_after(&mut self, election: &ElectionName, now: Moment) {
+    /// Runs the election's next task now.
+    fn process_now(&mut self, election: &ElectionName, now: Moment) {
         self.timers.set(election, Some(now));
         self.tick(now);
     }
 
-    /// Plans another attempt, because the store gave no answer about an election.
-    fn ask_later(&mut self, election: &ElectionName, now: Moment) {
-        self.schedule(election, Some(now + self.retry));
+    /// Schedules a retry after a failed request for an election.
+    fn retry_later(&mut self, election: &ElectionName, now: Moment) {
+        self.schedule(election, Some(now + self.retry_delay));
     }
 
     /// Sets the election's timer to `at`, or to when its state becomes unknown if that is earlier.
     fn schedule(&mut self, election: &ElectionName, at: Option<Moment>) {
-        let expiry = self.entries.get(election).and_then(|entry| entry.silent_from(self.patience));
+        let expiry = self.entries.get(election).and_then(|entry| entry.stale_at(self.ttl));
         self.timers.set(election, at.into_iter().chain(expiry).min());
     }
 
-    /// Plans the next look at an election, now that it is known how it stands.
-    fn settle(&mut self, election: &ElectionName, now: Moment) {
-        let poll = self.poll;
+    /// Schedules the next poll after the election's state was received.
+    fn schedule_poll(&mut self, election: &ElectionName, now: Moment) {
+        let poll_interval = self.poll_interval;
         let entry = self.entry(election);
-        let urgent = core::mem::take(&mut entry.again) || entry.ending.is_some();
-        let wait = if urgent { Duration::ZERO } else { entry.ask_again_after(poll) };
+        let urgent = core::mem::take(&mut entry.dirty) || entry.ending.is_some();
+        let wait = if urgent { Duration::ZERO } else { entry.next_poll_delay(poll_interval) };
         self.timers.set(election, Some(now + wait));
-        self.tidy(election);
+        self.remove_if_idle(election);
         if urgent {
             self.tick(now);
         }
     }
 
-    fn advance(&mut self, election: &ElectionName, now: Moment, looks: &mut Vec<ElectionName>) {
-        let open = self.session.is_some() && self.opening.is_none();
+    fn advance(&mut self, election: &ElectionName, now: Moment, reads: &mut Vec<ElectionName>) {
+        let is_open = self.session.is_some() && self.opening.is_none();
         let Some(entry) = self.entries.get_mut(election) else { return };
-        if let Some(silent_from) = entry.rests_until(self.patience).filter(|until| *until > now) {
-            return self.timers.set(election, Some(silent_from));
+        if let Some(stale_at) = entry.no_poll_until(self.ttl).filter(|until| *until > now) {
+            return self.timers.set(election, Some(stale_at));
         }
         let task = match entry.next_task(now) {
-            // Nothing can be asked for without a session.
-            Some(Task::Look) => Some(Task::Look),
-            task if open => task,
+            // Only reads are possible without a session.
+            Some(Task::Read) => Some(Task::Read),
+            task if is_open => task,
             _ => None,
         };
-        let Some(task) = task else { return self.tidy(election) };
-        if matches!(task, Task::Acquire(_)) && self.acquiring >= ACQUISITIONS {
-            if !core::mem::replace(&mut entry.held_up, true) {
-                self.held_up.push_back(election.clone());
+        let Some(task) = task else { return self.remove_if_idle(election) };
+        if matches!(task, Task::Acquire(_)) && self.acquiring >= MAX_CONCURRENT_ACQUISITIONS {
+            if !core::mem::replace(&mut entry.queued, true) {
+                self.acquire_queue.push_back(election.clone());
             }
             return;
         }
         entry.busy = true;
         // After a read in place of a refused acquisition, retry the acquisition at once.
-        entry.again = core::mem::take(&mut entry.needs_read);
+        entry.dirty = core::mem::take(&mut entry.needs_read);
         match task {
-            Task::Look => looks.push(election.clone()),
+            Task::Read => reads.push(election.clone()),
             Task::Acquire(bid) => {
                 self.acquiring += 1;
-                self.run(Step::Acquire(bid.clone()), PendingStep::Acquire(bid));
+                self.run(StoreOperation::Acquire(bid.clone()), PendingStep::Acquire(bid));
             }
             Task::Withdraw(bid) => {
-                let step = Step::Withdraw { session: bid.session, election: bid.election.clone() };
+                let step = StoreOperation::Withdraw {
+                    session: bid.session,
+                    election: bid.election.clone(),
+                };
                 self.run(step, PendingStep::Ending(bid));
             }
             Task::Release(hold, successor) => {
                 let Some(bid) = self.entry(election).bid.clone() else { return };
-                self.run(Step::Release { hold, successor }, PendingStep::Ending(bid));
+                self.run(StoreOperation::Release { hold, successor }, PendingStep::Ending(bid));
             }
         }
     }
 
-    /// An acquisition has ended: it is the turn of the next that still wants one.
-    fn let_one_in(&mut self, now: Moment) {
-        while self.acquiring < ACQUISITIONS
-            && let Some(election) = self.held_up.pop_front()
+    /// Starts queued acquisitions while there is capacity.
+    fn start_queued_acquisitions(&mut self, now: Moment) {
+        while self.acquiring < MAX_CONCURRENT_ACQUISITIONS
+            && let Some(election) = self.acquire_queue.pop_front()
         {
             if let Some(entry) = self.entries.get_mut(&election) {
-                entry.held_up = false;
-                self.look_after(&election, now);
+                entry.queued = false;
+                self.process_now(&election, now);
             }
         }
     }
@@ -416,21 +422,21 @@ impl Registrar {
     /// Tells followers that the store has not reported the election for a whole lease, and why.
     fn report_unknown(&mut self, election: &ElectionName, now: Moment) {
         let Some(entry) = self.entries.get_mut(election) else { return };
-        let why = match (&self.last_error, entry.reported_at()) {
+        let reason = match (&self.last_error, entry.reported_at()) {
             (Some((at, error)), reported) if Some(*at) >= reported => error,
             (_, Some(_)) => "the store has not responded for a whole lease",
             (_, None) => "the store has not answered yet",
         };
-        entry.lost_sight = true;
-        let word = entry.unknown(election, why, now);
-        self.say(News::Seen(word.into()));
+        entry.reported_unknown = true;
+        let update = entry.unknown(election, reason, now);
+        self.emit(StoreEvent::Seen(update.into()));
     }
 
-    fn tidy(&mut self, election: &ElectionName) {
+    fn remove_if_idle(&mut self, election: &ElectionName) {
         if self.entries.get(election).is_some_and(Entry::is_idle) {
             self.entries.remove(election);
             self.timers.set(election, None);
-            self.effects.push_back(Effect::Unfollow(election.clone()));
+            self.effects.push_back(AdapterEffect::Unfollow(election.clone()));
         }
     }
 }

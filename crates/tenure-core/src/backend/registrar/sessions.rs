@@ -1,4 +1,4 @@
-//! The session that everything rides on.
+//! Opening, renewing and closing the adapter's session.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -6,8 +6,8 @@ use alloc::{
 };
 
 use super::{
-    super::{Bid, Hold, News, StoreError},
-    Registrar, Report, Step,
+    super::{Bid, Hold, StoreError, StoreEvent},
+    StoreAdapter, StoreOperation, StoreResponse,
     entry::{Ending, Entry},
     renewals::Renewals,
     steps::PendingStep,
@@ -18,17 +18,17 @@ use crate::{
     timing::Ttl,
 };
 
-/// What must end, and is asked for again: a session, or a tenure of one.
+/// A session close or tenure release that is waiting for a retry.
 #[derive(Debug)]
 pub(super) struct Closing {
     pub(super) request: Option<RequestId>,
-    step: Step,
-    /// By then the session or tenure has run out by itself.
+    step: StoreOperation,
+    /// When the session or tenure expires anyway.
     until: Moment,
-    pub(super) next: Moment,
+    pub(super) retry_at: Moment,
 }
 
-impl Registrar {
+impl StoreAdapter {
     pub(super) fn ttl_of(&mut self, request: RequestId, session: SessionId) -> Option<Ttl> {
         let ttl = self.session.filter(|(current, _)| *current == session).map(|(_, ttl)| ttl);
         if ttl.is_none() {
@@ -45,21 +45,22 @@ impl Registrar {
         supersedes: Option<SessionId>,
         now: Moment,
     ) {
-        let until = now + self.patience;
+        let until = now + self.ttl;
         if let Some((old, _)) = self.session.take() {
             if supersedes != Some(old) {
-                // Work still runs under it. What was being given up must end all the same.
+                // Work is still running under the old session. Pending releases must complete
+                // anyway.
                 let releases: Vec<_> = self.entries.values().filter_map(Entry::release).collect();
-                releases.into_iter().for_each(|release| self.ask_to_end(None, release, until));
+                releases.into_iter().for_each(|release| self.send_end(None, release, until));
             }
-            self.forsake(old, now);
+            self.abandon_session(old, now);
         }
         if let Some((old, _)) = self.opening.take() {
-            // Too late: the contender has given that session up.
+            // The contender has abandoned the session that was being opened.
             self.refuse(old, Refusal::NoSession { session });
         }
         if let Some(session) = supersedes {
-            self.ask_to_end(None, Step::Close { session }, until);
+            self.send_end(None, StoreOperation::Close { session }, until);
         }
         self.session = Some((session, ttl));
         self.renewals = Renewals::default();
@@ -67,11 +68,11 @@ impl Registrar {
         self.tick(now);
     }
 
-    pub(super) fn opened(
+    pub(super) fn on_open_result(
         &mut self,
         request: RequestId,
         session: SessionId,
-        result: &Result<Report, StoreError>,
+        result: &Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
         if self.opening.is_none_or(|(open, _)| open != request) {
@@ -83,9 +84,9 @@ impl Registrar {
         match result {
             Ok(_) => {
                 self.opening = None;
-                self.say(News::Outcome(request, Outcome::Done));
+                self.emit(StoreEvent::Outcome(request, Outcome::Done));
             }
-            Err(_) => self.opening = Some((request, Some(now + self.retry))),
+            Err(_) => self.opening = Some((request, Some(now + self.retry_delay))),
         }
     }
 
@@ -93,73 +94,76 @@ impl Registrar {
         if self.session.is_some_and(|(current, _)| current == session) {
             self.session = None;
             self.opening = None;
-            self.forsake(session, now);
+            self.abandon_session(session, now);
         }
-        self.ask_to_end(Some(request), Step::Close { session }, now + self.patience);
+        self.send_end(Some(request), StoreOperation::Close { session }, now + self.ttl);
     }
 
-    fn ask_to_end(&mut self, request: Option<RequestId>, step: Step, until: Moment) {
+    fn send_end(&mut self, request: Option<RequestId>, step: StoreOperation, until: Moment) {
         self.run(step.clone(), PendingStep::End { request, step, until });
     }
 
-    /// A session that is over has got an election after all. Nothing ran under that. Most stores
-    /// let it run out; one that does not would keep it for as long as this process lives.
-    pub(super) fn give_back(
+    /// Releases an election that was granted to a session that has already ended. No work ran under
+    /// it. Most stores would let it expire; the others would keep it for the life of this process.
+    pub(super) fn release_late_grant(
         &mut self,
         bid: &Bid,
-        result: &Result<Report, StoreError>,
+        result: &Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
-        let Ok(Report::Stood(holdings)) = result else { return };
+        let Ok(StoreResponse::Stood(holdings)) = result else { return };
         let token = holdings.first().and_then(|holding| holding.token_of(bid.session));
         // The present session may contend for it again already.
         let is_over = self.session.is_none_or(|(current, _)| current != bid.session);
         if let Some(token) = token.filter(|_| is_over) {
-            let (session, election, ttl) = (bid.session, bid.election.clone(), bid.ttl);
+            let session = bid.session;
+            let election = bid.election.clone();
+            let ttl = bid.ttl;
             let hold = Hold { session, election, token, ttl };
-            let step = Step::Release { hold, successor: None };
-            self.ask_to_end(None, step, now + self.patience);
+            let step = StoreOperation::Release { hold, successor: None };
+            self.send_end(None, step, now + self.ttl);
         }
     }
 
-    /// Asks again while the store gives no answer: a session that stays open holds up everybody
-    /// until it runs out. After that there is nothing to end any more.
-    pub(super) fn closed(
+    /// Retries while the store is unavailable, because an open session blocks other candidates
+    /// until it expires. After that there is nothing left to close.
+    pub(super) fn on_close_result(
         &mut self,
         request: Option<RequestId>,
-        step: Step,
+        step: StoreOperation,
         until: Moment,
-        result: &Result<Report, StoreError>,
+        result: &Result<StoreResponse, StoreError>,
         now: Moment,
     ) {
-        let next = now + self.retry;
-        if matches!(result, Err(StoreError::Unavailable { .. })) && next < until {
-            self.closing.push(Closing { request, step, until, next });
+        let retry_at = now + self.retry_delay;
+        if matches!(result, Err(StoreError::Unavailable { .. })) && retry_at < until {
+            self.closing.push(Closing { request, step, until, retry_at });
         } else if let Some(request) = request {
-            self.say(News::Outcome(request, Outcome::Done));
+            self.emit(StoreEvent::Outcome(request, Outcome::Done));
         }
     }
 
-    pub(super) fn repeat_closes(&mut self, now: Moment) {
+    pub(super) fn retry_closes(&mut self, now: Moment) {
         for closing in core::mem::take(&mut self.closing) {
-            match closing.next <= now {
-                true => self.ask_to_end(closing.request, closing.step, closing.until),
-                false => self.closing.push(closing),
+            if closing.retry_at <= now {
+                self.send_end(closing.request, closing.step, closing.until);
+            } else {
+                self.closing.push(closing);
             }
         }
     }
 
-    pub(super) fn gone(&mut self, session: SessionId, now: Moment) {
+    pub(super) fn on_session_gone(&mut self, session: SessionId, now: Moment) {
         if self.session.is_some_and(|(current, _)| current == session) {
             self.session = None;
             self.opening = None;
-            self.forsake(session, now);
-            self.say(News::Gone(session));
+            self.abandon_session(session, now);
+            self.emit(StoreEvent::Gone(session));
         }
     }
 
-    /// Forgets everything that rode on this session.
-    pub(super) fn forsake(&mut self, session: SessionId, now: Moment) {
+    /// Drops all holds of this session and refuses its pending requests.
+    pub(super) fn abandon_session(&mut self, session: SessionId, now: Moment) {
         let mut unanswered = Vec::new();
         for (election, entry) in &mut self.entries {
             self.timers.set(election, Some(now));
@@ -170,14 +174,14 @@ impl Registrar {
                 }
                 None => {}
             }
-            entry.forsake();
+            entry.reset_session_state();
         }
         for request in unanswered {
             self.refuse(request, Refusal::NoSession { session });
         }
     }
 
-    pub(super) fn extended(
+    pub(super) fn on_renew_result(
         &mut self,
         number: u64,
         session: SessionId,
@@ -189,32 +193,32 @@ impl Registrar {
             return;
         }
         let holds: BTreeMap<_, _> = holds.iter().map(|hold| (&hold.election, hold.token)).collect();
-        // All at once, where a store has lost everything.
+        // A set, because all holds lapse at once if the store has lost its data.
         let lapsed: BTreeSet<_> = lapsed.iter().collect();
-        // The session itself is confirmed by this very step.
+        // This step confirms the session itself.
         let mut covered = number;
-        let mut words = Vec::new();
+        let mut updates = Vec::new();
         for (election, entry) in &mut self.entries {
             let Some((token, confirmed)) = entry.held else { continue };
-            // What is being given back is not believed in any more.
+            // The contender no longer relies on a hold that is being released.
             if entry.ending.is_some() {
                 continue;
             }
-            let named = holds.get(election) == Some(&token);
-            if named && lapsed.contains(election) && confirmed < number {
-                words.push(entry.lapse(election, token, now));
-            } else if named {
+            let was_included = holds.get(election) == Some(&token);
+            if was_included && lapsed.contains(election) && confirmed < number {
+                updates.push(entry.lapse(election, token, now));
+            } else if was_included {
                 entry.renewed(number, now);
             } else {
                 covered = covered.min(confirmed);
             }
         }
-        for word in words {
-            self.timers.set(&word.election, Some(now));
-            self.say(News::Seen(word.into()));
+        for update in updates {
+            self.timers.set(&update.election, Some(now));
+            self.emit(StoreEvent::Seen(update.into()));
         }
         if let Some(renewal) = self.renewals.confirmed(covered) {
-            self.say(News::Renewed(session, renewal));
+            self.emit(StoreEvent::Renewed(session, renewal));
         }
         self.tick(now);
     }

@@ -1,98 +1,98 @@
-//! What the registrar asks of the shell, and what it remembers of what is under way.
+//! The adapter's effects, and its state for operations in flight.
 
 use alloc::{string::String, vec::Vec};
 
-use super::super::{Bid, Hold, Holding, News};
+use super::super::{Bid, Hold, Holding, StoreEvent};
 use crate::{
     CandidateId, ElectionName, Moment, RequestId, SessionId, ledger::Refusal, timing::Ttl,
 };
 
-/// What the shell must do.
+/// An action that the caller must perform.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Effect {
-    /// Run a step, without waiting for others, and report it with
-    /// [`super::Registrar::done`] under this number. A step that has no answer in time is
-    /// reported as [`super::super::StoreError::Unavailable`].
+pub enum AdapterEffect {
+    /// Run an operation concurrently with others, and pass its result and this number to
+    /// [`super::StoreAdapter::done`]. Report a timeout as
+    /// [`super::super::StoreError::Unavailable`].
     Run {
-        /// Names the step.
+        /// Identifies the step.
         number: u64,
-        /// What to do.
-        step: Step,
+        /// The operation.
+        step: StoreOperation,
     },
     /// [`super::super::Backend::follow`] this election.
     Follow(ElectionName),
     /// [`super::super::Backend::unfollow`] it.
     Unfollow(ElectionName),
-    /// Tell the contender and the observers.
-    Say(News),
+    /// Deliver this event to the contender and the observers.
+    Say(StoreEvent),
 }
 
 /// One operation of a [`super::super::Backend`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
-    /// [`super::super::Backend::open`], reported with [`Report::Done`].
+pub enum StoreOperation {
+    /// [`super::super::Backend::open`], reported with [`StoreResponse::Done`].
     Open {
         /// The session.
         session: SessionId,
-        /// The length of the session's lease.
+        /// The session's ttl.
         ttl: Ttl,
     },
-    /// [`super::super::Backend::close`], reported with [`Report::Done`].
+    /// [`super::super::Backend::close`], reported with [`StoreResponse::Done`].
     Close {
         /// The session.
         session: SessionId,
     },
-    /// [`super::super::Backend::acquire`], reported with one [`Report::Stood`].
+    /// [`super::super::Backend::acquire`], reported with one [`StoreResponse::Stood`].
     Acquire(Bid),
-    /// [`super::super::Backend::withdraw`], reported with [`Report::Done`].
+    /// [`super::super::Backend::withdraw`], reported with [`StoreResponse::Done`].
     Withdraw {
         /// The candidate's session.
         session: SessionId,
-        /// The contest.
+        /// The election.
         election: ElectionName,
     },
-    /// [`super::super::Backend::renew`], reported with [`Report::Lapsed`].
+    /// [`super::super::Backend::renew`], reported with [`StoreResponse::Lapsed`].
     Renew {
         /// The session.
         session: SessionId,
         /// The tenures that the session holds.
         holds: Vec<Hold>,
     },
-    /// [`super::super::Backend::release`], reported with [`Report::Released`].
+    /// [`super::super::Backend::release`], reported with [`StoreResponse::Released`].
     Release {
         /// The tenure that ends.
         hold: Hold,
-        /// The next leader, if the store can see to it.
+        /// The next leader, if the store supports transfers.
         successor: Option<CandidateId>,
     },
-    /// [`super::super::Backend::look`], reported with [`Report::Stood`].
+    /// [`super::super::Backend::look`], reported with [`StoreResponse::Stood`].
     Look(Vec<ElectionName>),
 }
 
-/// What came of a step.
+/// The successful result of a store operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Report {
-    /// The step was carried out.
+pub enum StoreResponse {
+    /// The operation completed.
     Done,
-    /// How the elections stand, in the order asked.
+    /// The state of the elections, in request order.
     Stood(Vec<Holding>),
-    /// What the session does not hold (any more) of what was to be renewed.
+    /// The elections in the renewal that the session does not hold.
     Lapsed(Vec<ElectionName>),
     /// Whether the election was held with the token that was to be released.
     Released(bool),
 }
 
-/// A step that has not been reported.
+/// A step whose result is outstanding.
 #[derive(Debug)]
 pub(super) enum PendingStep {
     Open {
         request: RequestId,
         session: SessionId,
     },
-    /// The end of a session, or of a tenure that no candidacy stands for any more.
+    /// A session close, or the release of a tenure whose candidacy is gone.
     End {
         request: Option<RequestId>,
-        step: Step,
+        step: StoreOperation,
         until: Moment,
     },
     Renew {
@@ -100,11 +100,11 @@ pub(super) enum PendingStep {
         holds: Vec<Hold>,
     },
     Acquire(Bid),
-    /// A withdrawal or a release, by the candidate's word.
+    /// A withdrawal or release requested by the candidate.
     Ending(Bid),
     Look(Vec<ElectionName>),
 }
 
-pub(super) fn unsupported(what: &str) -> Refusal {
-    Refusal::Unsupported { what: String::from(what) }
+pub(super) fn unsupported(feature: &str) -> Refusal {
+    Refusal::Unsupported { what: String::from(feature) }
 }

@@ -1,86 +1,92 @@
-//! What the registrar says, step by step.
+//! Tests of the store adapter's effects.
 
 use alloc::{string::String, vec::Vec};
 use core::time::Duration;
 
-use super::{Effect, Registrar, Report, Step};
+use super::{AdapterEffect, StoreAdapter, StoreOperation, StoreResponse};
 use crate::{
     CandidateId, ElectionName, Incarnation, Leader, Moment, RequestId, Revision, SessionId, Token,
     Value, View, WallTime,
-    backend::{Change, Holding, News, StoreError},
+    backend::{Change, Holding, StoreError, StoreEvent},
     ledger::{Command, Outcome, SessionEnd, Standing},
     timing::Ttl,
 };
 
-fn effects(registrar: &mut Registrar) -> Vec<Effect> {
-    core::iter::from_fn(|| registrar.poll()).collect()
+fn effects(adapter: &mut StoreAdapter) -> Vec<AdapterEffect> {
+    core::iter::from_fn(|| adapter.poll()).collect()
 }
 
-fn step(effects: &[Effect], wanted: fn(&Step) -> bool) -> u64 {
+fn step(effects: &[AdapterEffect], wanted: fn(&StoreOperation) -> bool) -> u64 {
     let mut steps = effects.iter().filter_map(|effect| match effect {
-        Effect::Run { number, step } if wanted(step) => Some(*number),
+        AdapterEffect::Run { number, step } if wanted(step) => Some(*number),
         _ => None,
     });
     steps.next().expect("the step is asked for")
 }
 
-/// The simulator found it (`cargo xtask sim --store lost-answers --seed 152`): an acquisition
-/// that was sent twice took effect again after the release. The store then named this session
-/// as the holder, the contender took the sighting for a grant, and no renewal named the hold.
+/// Regression (`cargo xtask sim --store lost-answers --seed 152`): a duplicated acquisition took
+/// effect again after the release. The store then named this session as the holder, the contender
+/// treated that as a grant, and no renewal included the hold.
 #[test]
-fn a_hold_that_nobody_here_asked_for_is_nothing_for_the_contender() {
+fn unrequested_hold_is_hidden_from_the_contender() {
     let now = Moment::from_nanos(1);
     let ttl = Ttl::MIN;
     let session = SessionId { process: Incarnation::from_random(1), number: 1 };
     let election = ElectionName::new("x").expect("a name of letters");
-    let mut registrar = Registrar::new(ttl);
+    let mut adapter = StoreAdapter::new(ttl);
     let request = RequestId { process: session.process, number: 1 };
-    registrar.ask(request, Command::OpenSession { session, ttl, supersedes: None }, now);
-    let open = step(&effects(&mut registrar), |step| matches!(step, Step::Open { .. }));
-    registrar.done(open, Ok(Report::Done), now);
-    registrar.follow(&election, now);
-    let look = step(&effects(&mut registrar), |step| matches!(step, Step::Look(_)));
-    registrar.done(look, Ok(Report::Stood(Vec::from([held(session, Token::new(39))]))), now);
-    let words = effects(&mut registrar).into_iter().filter_map(|effect| match effect {
-        Effect::Say(News::Seen(word)) => Some(word),
+    adapter.ask(request, Command::OpenSession { session, ttl, supersedes: None }, now);
+    let open = step(&effects(&mut adapter), |step| matches!(step, StoreOperation::Open { .. }));
+    adapter.done(open, Ok(StoreResponse::Done), now);
+    adapter.follow(&election, now);
+    let read = step(&effects(&mut adapter), |step| matches!(step, StoreOperation::Look(_)));
+    adapter.done(read, Ok(StoreResponse::Stood(Vec::from([held(session, Token::new(39))]))), now);
+    let updates = effects(&mut adapter).into_iter().filter_map(|effect| match effect {
+        AdapterEffect::Say(StoreEvent::Seen(update)) => Some(update),
         _ => None,
     });
-    let words: Vec<_> = words.collect();
-    assert_eq!(words.len(), 1);
-    assert!(words[0].sighting.view.leader().is_some(), "observers are told");
-    assert_eq!(words[0].seen, None);
+    let updates: Vec<_> = updates.collect();
+    assert_eq!(updates.len(), 1);
+    assert!(updates[0].sighting.view.leader().is_some(), "observers are notified");
+    assert_eq!(updates[0].seen, None);
 }
 
-/// A store that went silent between the connection and the first answer was silent to observers, too.
+/// Regression: observers got no update if the store hung before its first response.
 #[test]
-fn whoever_follows_hears_that_nothing_was_ever_heard_and_why() {
-    let (mut now, ttl) = (Moment::from_nanos(1), Ttl::MIN);
-    let (mut registrar, _) = opened(ttl, now);
+fn follower_gets_unknown_with_reason_if_store_never_responds() {
+    let mut now = Moment::from_nanos(1);
+    let ttl = Ttl::MIN;
+    let (mut adapter, _) = opened(ttl, now);
     let election = ElectionName::new("x").expect("a name of letters");
-    registrar.follow(&election, now);
-    let mut words = Vec::new();
+    adapter.follow(&election, now);
+    let mut updates = Vec::new();
     for _ in 0..100 {
-        let effects = effects(&mut registrar);
+        let effects = effects(&mut adapter);
         for effect in &effects {
             match effect {
-                Effect::Say(News::Seen(word)) => words.push(word.sighting.clone()),
-                Effect::Run { number, step: Step::Look(_) } => {
-                    let why = String::from("the disk hangs");
-                    registrar.done(*number, Err(StoreError::Unavailable { why }), now);
+                AdapterEffect::Say(StoreEvent::Seen(update)) => {
+                    updates.push(update.sighting.clone());
+                }
+                AdapterEffect::Run { number, step: StoreOperation::Look(_) } => {
+                    let reason = String::from("the disk hangs");
+                    adapter.done(*number, Err(StoreError::Unavailable { why: reason }), now);
                 }
                 _ => {}
             }
         }
-        now = registrar.next_deadline().unwrap_or(now);
-        registrar.tick(now);
+        now = adapter.next_deadline().unwrap_or(now);
+        adapter.tick(now);
     }
     assert!(now > Moment::from_nanos(1) + ttl.get());
-    let [word] = &words[..] else { panic!("{words:?}") };
-    assert_eq!(word.view, View::Unknown);
-    assert!(word.reason.as_deref().is_some_and(|why| why.contains("the disk hangs")), "{word:?}");
+    let [update] = &updates[..] else { panic!("{updates:?}") };
+    assert_eq!(update.view, View::Unknown);
+    assert!(
+        update.reason.as_deref().is_some_and(|reason| reason.contains("the disk hangs")),
+        "{update:?}"
+    );
 }
 
-/// The wish to lead an election.
+/// A campaign command.
 fn campaign(session: SessionId, election: &ElectionName) -> Command {
     Command::Campaign {
         session,
@@ -91,7 +97,7 @@ fn campaign(session: SessionId, election: &ElectionName) -> Command {
     }
 }
 
-/// What the store says of an election that this session holds.
+/// The state of an election that this session holds.
 fn held(session: SessionId, token: Token) -> Holding {
     let leader = Leader {
         id: CandidateId::new("p").expect("a name of letters"),
@@ -104,9 +110,9 @@ fn held(session: SessionId, token: Token) -> Holding {
     Holding { holder: Some((session, leader)), revision, position: 1, again: None }
 }
 
-fn outcomes(effects: &[Effect]) -> Vec<(u64, bool)> {
-    let outcome = |effect: &Effect| match effect {
-        Effect::Say(News::Outcome(request, outcome)) => {
+fn outcomes(effects: &[AdapterEffect]) -> Vec<(u64, bool)> {
+    let outcome = |effect: &AdapterEffect| match effect {
+        AdapterEffect::Say(StoreEvent::Outcome(request, outcome)) => {
             Some((request.number, *outcome == Outcome::Done))
         }
         _ => None,
@@ -114,161 +120,170 @@ fn outcomes(effects: &[Effect]) -> Vec<(u64, bool)> {
     effects.iter().filter_map(outcome).collect()
 }
 
-/// A registrar whose session is open.
-fn opened(ttl: Ttl, now: Moment) -> (Registrar, SessionId) {
+/// An adapter with an open session.
+fn opened(ttl: Ttl, now: Moment) -> (StoreAdapter, SessionId) {
     let session = SessionId { process: Incarnation::from_random(1), number: 1 };
-    let mut registrar = Registrar::new(ttl);
+    let mut adapter = StoreAdapter::new(ttl);
     let request = RequestId { process: session.process, number: 1 };
-    registrar.ask(request, Command::OpenSession { session, ttl, supersedes: None }, now);
-    let open = step(&effects(&mut registrar), |step| matches!(step, Step::Open { .. }));
-    registrar.done(open, Ok(Report::Done), now);
-    effects(&mut registrar);
-    (registrar, session)
+    adapter.ask(request, Command::OpenSession { session, ttl, supersedes: None }, now);
+    let open = step(&effects(&mut adapter), |step| matches!(step, StoreOperation::Open { .. }));
+    adapter.done(open, Ok(StoreResponse::Done), now);
+    effects(&mut adapter);
+    (adapter, session)
 }
 
-/// A contender that changes its mind while its hand-over is under way was refused, asked again,
-/// and was refused, as fast as it could, until the store had answered.
+/// Regression: a contender that resigned during its handover was refused, and retried in a busy
+/// loop until the store responded.
 #[test]
-fn a_release_under_way_answers_whoever_wants_to_leave_meanwhile() {
-    let (now, ttl) = (Moment::from_nanos(1), Ttl::MIN);
-    let (mut registrar, session) = opened(ttl, now);
+fn in_flight_release_answers_a_later_leave_request() {
+    let now = Moment::from_nanos(1);
+    let ttl = Ttl::MIN;
+    let (mut adapter, session) = opened(ttl, now);
     let election = ElectionName::new("x").expect("a name of letters");
     let candidate = CandidateId::new("p").expect("a name of letters");
     let request = |number| RequestId { process: session.process, number };
-    registrar.ask(request(2), campaign(session, &election), now);
-    let acquire = step(&effects(&mut registrar), |step| matches!(step, Step::Acquire(_)));
+    adapter.ask(request(2), campaign(session, &election), now);
+    let acquire = step(&effects(&mut adapter), |step| matches!(step, StoreOperation::Acquire(_)));
     let token = Token::new(5);
-    registrar.done(acquire, Ok(Report::Stood(Vec::from([held(session, token)]))), now);
-    effects(&mut registrar);
+    adapter.done(acquire, Ok(StoreResponse::Stood(Vec::from([held(session, token)]))), now);
+    effects(&mut adapter);
     let transfer = Command::Transfer { session, election: election.clone(), token, to: candidate };
-    registrar.ask(request(3), transfer, now);
-    let release = step(&effects(&mut registrar), |step| matches!(step, Step::Release { .. }));
-    registrar.ask(request(4), Command::Resign { session, election: election.clone(), token }, now);
-    registrar.ask(request(5), Command::Withdraw { session, election }, now);
-    assert_eq!(outcomes(&effects(&mut registrar)), [(3, false), (4, false)]);
-    registrar.done(release, Ok(Report::Released(true)), now);
-    assert_eq!(outcomes(&effects(&mut registrar)), [(5, true)]);
-    assert!(!registrar.has_open_requests());
+    adapter.ask(request(3), transfer, now);
+    let release =
+        step(&effects(&mut adapter), |step| matches!(step, StoreOperation::Release { .. }));
+    adapter.ask(request(4), Command::Resign { session, election: election.clone(), token }, now);
+    adapter.ask(request(5), Command::Withdraw { session, election }, now);
+    assert_eq!(outcomes(&effects(&mut adapter)), [(3, false), (4, false)]);
+    adapter.done(release, Ok(StoreResponse::Released(true)), now);
+    assert_eq!(outcomes(&effects(&mut adapter)), [(5, true)]);
+    assert!(!adapter.has_open_requests());
 }
 
-/// The tenures that are given up, by election.
-fn releases(effects: &[Effect]) -> Vec<(&str, u64)> {
+/// The election and token of each release.
+fn releases(effects: &[AdapterEffect]) -> Vec<(&str, u64)> {
     let steps = effects.iter().filter_map(|effect| match effect {
-        Effect::Run { step: Step::Release { hold, .. }, .. } => Some(hold),
+        AdapterEffect::Run { step: StoreOperation::Release { hold, .. }, .. } => Some(hold),
         _ => None,
     });
     steps.map(|hold| (hold.election.as_str(), hold.token.get())).collect()
 }
 
-/// A process was paused while it left one election and gave up another, and its work for a third
-/// one went on. Its next session does not end the former one then, and files kept what that had for
-/// as long as the process lived.
+/// Regression: a process was paused while leaving one election and releasing another, with work for
+/// a third still running. Its next session then does not close the former one, and the file store
+/// kept that session's holds for the life of the process.
 #[test]
-fn what_a_former_session_gets_or_was_giving_up_is_given_back() {
-    let (now, ttl) = (Moment::from_nanos(1), Ttl::MIN);
-    let (mut registrar, former) = opened(ttl, now);
+fn former_session_releases_late_grants_and_pending_releases() {
+    let now = Moment::from_nanos(1);
+    let ttl = Ttl::MIN;
+    let (mut adapter, former) = opened(ttl, now);
     let names = ["led", "given-up", "left"].map(|name| ElectionName::new(name).expect("a name"));
     let [led, given_up, left] = names;
     let request = |number| RequestId { process: former.process, number };
     for (number, election) in [(2, &led), (3, &given_up)] {
-        registrar.ask(request(number), campaign(former, election), now);
-        let acquire = step(&effects(&mut registrar), |step| matches!(step, Step::Acquire(_)));
-        let stands = held(former, Token::new(number));
-        registrar.done(acquire, Ok(Report::Stood(Vec::from([stands]))), now);
+        adapter.ask(request(number), campaign(former, election), now);
+        let acquire =
+            step(&effects(&mut adapter), |step| matches!(step, StoreOperation::Acquire(_)));
+        let holding = held(former, Token::new(number));
+        adapter.done(acquire, Ok(StoreResponse::Stood(Vec::from([holding]))), now);
     }
-    // The release waits for an answer about the same election.
-    registrar.changed(Change::Elections(Vec::from([given_up.clone()])), now);
+    // The release is queued behind a request for the same election.
+    adapter.changed(Change::Elections(Vec::from([given_up.clone()])), now);
     let resign = Command::Resign { session: former, election: given_up, token: Token::new(3) };
-    registrar.ask(request(4), resign, now);
-    registrar.ask(request(5), campaign(former, &left), now);
-    let said = effects(&mut registrar);
-    assert!(releases(&said).is_empty());
-    let acquire = step(&said, |step| matches!(step, Step::Acquire(_)));
+    adapter.ask(request(4), resign, now);
+    adapter.ask(request(5), campaign(former, &left), now);
+    let emitted = effects(&mut adapter);
+    assert!(releases(&emitted).is_empty());
+    let acquire = step(&emitted, |step| matches!(step, StoreOperation::Acquire(_)));
     let session = SessionId { number: 2, ..former };
-    registrar.ask(request(6), Command::OpenSession { session, ttl, supersedes: None }, now);
-    assert_eq!(releases(&effects(&mut registrar)), [("given-up", 3)]);
-    registrar.done(acquire, Ok(Report::Stood(Vec::from([held(former, Token::new(7))]))), now);
-    assert_eq!(releases(&effects(&mut registrar)), [("left", 7)]);
+    adapter.ask(request(6), Command::OpenSession { session, ttl, supersedes: None }, now);
+    assert_eq!(releases(&effects(&mut adapter)), [("given-up", 3)]);
+    adapter.done(acquire, Ok(StoreResponse::Stood(Vec::from([held(former, Token::new(7))]))), now);
+    assert_eq!(releases(&effects(&mut adapter)), [("left", 7)]);
 }
 
-/// A session whose close had no answer holds up everybody else until it runs out.
+/// A session that was not closed blocks other candidates until it expires.
 #[test]
-fn a_close_without_an_answer_is_repeated_until_the_session_has_run_out() {
-    let (begun, ttl) = (Moment::from_nanos(1), Ttl::new(Duration::from_secs(1)).expect("a ttl"));
-    let (mut registrar, session) = opened(ttl, begun);
+fn failed_close_is_retried_until_the_session_expires() {
+    let start = Moment::from_nanos(1);
+    let ttl = Ttl::new(Duration::from_secs(1)).expect("a ttl");
+    let (mut adapter, session) = opened(ttl, start);
     let request = RequestId { process: session.process, number: 2 };
     let lost = || Err(StoreError::Unavailable { why: String::new() });
-    registrar.ask(request, Command::CloseSession { session, reason: SessionEnd::Closed }, begun);
-    let (mut now, mut asked) = (begun, 0);
+    adapter.ask(request, Command::CloseSession { session, reason: SessionEnd::Closed }, start);
+    let mut now = start;
+    let mut attempts = 0;
     loop {
-        let said = effects(&mut registrar);
-        if outcomes(&said) == [(2, true)] {
+        let emitted = effects(&mut adapter);
+        if outcomes(&emitted) == [(2, true)] {
             break;
         }
-        assert!(registrar.has_open_requests());
-        let close = step(&said, |step| matches!(step, Step::Close { .. }));
-        asked += 1;
-        registrar.done(close, lost(), now);
-        if let Some(next) = registrar.next_deadline() {
+        assert!(adapter.has_open_requests());
+        let close = step(&emitted, |step| matches!(step, StoreOperation::Close { .. }));
+        attempts += 1;
+        adapter.done(close, lost(), now);
+        if let Some(next) = adapter.next_deadline() {
             now = next;
-            registrar.tick(now);
+            adapter.tick(now);
         }
     }
-    assert!(asked > 3 && now <= begun + ttl.get(), "{asked} times until {now:?}");
-    assert!(!registrar.has_open_requests());
+    assert!(attempts > 3 && now <= start + ttl.get(), "{attempts} times until {now:?}");
+    assert!(!adapter.has_open_requests());
 }
 
-/// A store that grants one after the other has more elections to grant than it can within a lease.
-/// While grants flowed, no renewal named all that was believed, so none was acknowledged, and
-/// everything was lost again.
+/// Regression: a store that grants serially needed more than one ttl for all grants. Meanwhile no
+/// renewal included every hold, so none was acknowledged and all tenures were lost.
 #[test]
 fn leases_are_kept_while_a_thousand_elections_are_granted_one_by_one() {
     const ELECTIONS: u64 = 1000;
-    const SERVICE: Duration = Duration::from_millis(3);
+    const SERVICE_TIME: Duration = Duration::from_millis(3);
     let ttl = Ttl::new(Duration::from_secs(1)).expect("a ttl");
     let mut now = Moment::from_nanos(1);
-    let (mut registrar, session) = opened(ttl, now);
+    let (mut adapter, session) = opened(ttl, now);
     for number in 0..ELECTIONS {
         let election = ElectionName::new(alloc::format!("e/{number}")).expect("a name");
         let request = RequestId { process: session.process, number: number + 2 };
-        registrar.ask(request, campaign(session, &election), now);
+        adapter.ask(request, campaign(session, &election), now);
     }
-    let mut line = alloc::collections::VecDeque::new();
-    let (mut granted, mut tokens) = (0, 0);
-    let (mut sent, mut believed_until) = (Vec::new(), now + ttl.get());
+    let mut queue = alloc::collections::VecDeque::new();
+    let mut granted = 0;
+    let mut tokens = 0;
+    let mut sent = Vec::new();
+    let mut valid_until = now + ttl.get();
     while granted < ELECTIONS {
         if sent.last().is_none_or(|sent| now.since(*sent) >= ttl.renew_interval()) {
             sent.push(now);
-            registrar.renew(session, sent.len() as u64);
+            adapter.renew(session, sent.len() as u64);
         }
-        for effect in effects(&mut registrar) {
+        for effect in effects(&mut adapter) {
             match effect {
-                Effect::Run { number, step } => line.push_back((number, step)),
-                Effect::Say(News::Outcome(_, outcome)) => {
+                AdapterEffect::Run { number, step } => queue.push_back((number, step)),
+                AdapterEffect::Say(StoreEvent::Outcome(_, outcome)) => {
                     assert!(matches!(outcome, Outcome::Leading { .. }), "{outcome:?}");
                     granted += 1;
                 }
-                Effect::Say(News::Renewed(_, renewal)) => {
+                AdapterEffect::Say(StoreEvent::Renewed(_, renewal)) => {
                     let sent = sent[usize::try_from(renewal).expect("a few") - 1];
-                    believed_until = believed_until.max(sent + ttl.get());
+                    valid_until = valid_until.max(sent + ttl.get());
                 }
                 _ => {}
             }
         }
-        assert!(now < believed_until, "lost after {granted} grants");
-        now = now + SERVICE;
-        registrar.tick(now);
-        let Some((number, step)) = line.pop_front() else { continue };
-        let mut stands = || {
+        assert!(now < valid_until, "lost after {granted} grants");
+        now = now + SERVICE_TIME;
+        adapter.tick(now);
+        let Some((number, step)) = queue.pop_front() else { continue };
+        let mut holding = || {
             tokens += 1;
             held(session, Token::new(tokens))
         };
         let report = match step {
-            Step::Renew { .. } => Report::Lapsed(Vec::new()),
-            Step::Look(elections) => Report::Stood(elections.iter().map(|_| stands()).collect()),
-            _ => Report::Stood(Vec::from([stands()])),
+            StoreOperation::Renew { .. } => StoreResponse::Lapsed(Vec::new()),
+            StoreOperation::Look(elections) => {
+                StoreResponse::Stood(elections.iter().map(|_| holding()).collect())
+            }
+            _ => StoreResponse::Stood(Vec::from([holding()])),
         };
-        registrar.done(number, Ok(report), now);
+        adapter.done(number, Ok(report), now);
     }
     assert!(now.since(Moment::from_nanos(1)) > 2 * ttl.get(), "the store was not slow");
 }
@@ -278,49 +293,50 @@ fn leases_are_kept_while_a_thousand_elections_are_granted_one_by_one() {
 #[test]
 fn a_new_observer_does_not_see_a_tenure_that_was_released() {
     let now = Moment::from_nanos(1);
-    let (mut registrar, session) = opened(Ttl::MIN, now);
+    let (mut adapter, session) = opened(Ttl::MIN, now);
     let election = ElectionName::new("x").expect("a name of letters");
     let request = |number| RequestId { process: session.process, number };
     let token = Token::new(5);
-    registrar.ask(request(2), campaign(session, &election), now);
-    let acquire = step(&effects(&mut registrar), |step| matches!(step, Step::Acquire(_)));
-    registrar.done(acquire, Ok(Report::Stood(Vec::from([held(session, token)]))), now);
-    registrar.follow(&election, now);
-    registrar.ask(request(3), Command::Resign { session, election: election.clone(), token }, now);
-    let release = step(&effects(&mut registrar), |step| matches!(step, Step::Release { .. }));
-    registrar.done(release, Ok(Report::Released(true)), now);
-    let look = step(&effects(&mut registrar), |step| matches!(step, Step::Look(_)));
+    adapter.ask(request(2), campaign(session, &election), now);
+    let acquire = step(&effects(&mut adapter), |step| matches!(step, StoreOperation::Acquire(_)));
+    adapter.done(acquire, Ok(StoreResponse::Stood(Vec::from([held(session, token)]))), now);
+    adapter.follow(&election, now);
+    adapter.ask(request(3), Command::Resign { session, election: election.clone(), token }, now);
+    let release =
+        step(&effects(&mut adapter), |step| matches!(step, StoreOperation::Release { .. }));
+    adapter.done(release, Ok(StoreResponse::Released(true)), now);
+    let read = step(&effects(&mut adapter), |step| matches!(step, StoreOperation::Look(_)));
 
-    registrar.unfollow(&election);
-    registrar.follow(&election, now);
+    adapter.unfollow(&election);
+    adapter.follow(&election, now);
     let vacant = Holding { holder: None, revision: Revision::new(6), position: 1, again: None };
-    registrar.done(look, Ok(Report::Stood(Vec::from([vacant]))), now);
-    let views = effects(&mut registrar).into_iter().filter_map(|effect| match effect {
-        Effect::Say(News::Seen(word)) => Some(word.sighting.view),
+    adapter.done(read, Ok(StoreResponse::Stood(Vec::from([vacant]))), now);
+    let views = effects(&mut adapter).into_iter().filter_map(|effect| match effect {
+        AdapterEffect::Say(StoreEvent::Seen(update)) => Some(update.sighting.view),
         _ => None,
     });
     assert_eq!(views.collect::<Vec<_>>(), [View::Vacant]);
 }
 
 /// The views that followers were given.
-fn views(effects: &[Effect]) -> Vec<View> {
+fn views(effects: &[AdapterEffect]) -> Vec<View> {
     let views = effects.iter().filter_map(|effect| match effect {
-        Effect::Say(News::Seen(word)) => Some(word.sighting.view.clone()),
+        AdapterEffect::Say(StoreEvent::Seen(update)) => Some(update.sighting.view.clone()),
         _ => None,
     });
     views.collect()
 }
 
-/// A registrar that follows an election, and has just read that another process leads it.
-fn following(election: &ElectionName, now: Moment) -> (Registrar, SessionId, Holding) {
-    let (mut registrar, session) = opened(Ttl::USUAL, now);
+/// An adapter that follows an election, and has just read that another process leads it.
+fn following(election: &ElectionName, now: Moment) -> (StoreAdapter, SessionId, Holding) {
+    let (mut adapter, session) = opened(Ttl::USUAL, now);
     let other = SessionId { process: Incarnation::from_random(2), number: 1 };
     let holding = held(other, Token::new(5));
-    registrar.follow(election, now);
-    let look = step(&effects(&mut registrar), |step| matches!(step, Step::Look(_)));
-    registrar.done(look, Ok(Report::Stood(Vec::from([holding.clone()]))), now);
-    effects(&mut registrar);
-    (registrar, session, holding)
+    adapter.follow(election, now);
+    let read = step(&effects(&mut adapter), |step| matches!(step, StoreOperation::Look(_)));
+    adapter.done(read, Ok(StoreResponse::Stood(Vec::from([holding.clone()]))), now);
+    effects(&mut adapter);
+    (adapter, session, holding)
 }
 
 /// Regression: `Unknown` came only when a request failed, and only once: every later follower got
@@ -329,41 +345,41 @@ fn following(election: &ElectionName, now: Moment) -> (Registrar, SessionId, Hol
 fn a_view_expires_after_one_lease_for_present_and_later_followers() {
     let start = Moment::from_nanos(1);
     let election = ElectionName::new("x").expect("a name of letters");
-    let (mut registrar, ..) = following(&election, start);
+    let (mut adapter, ..) = following(&election, start);
     // The next read hangs.
     let mut now = start;
-    while views(&effects(&mut registrar)).is_empty() {
-        now = registrar.next_deadline().expect("a timer for the expiry");
-        registrar.tick(now);
+    while views(&effects(&mut adapter)).is_empty() {
+        now = adapter.next_deadline().expect("a timer for the expiry");
+        adapter.tick(now);
     }
     assert_eq!(now, start + Ttl::USUAL.get());
-    registrar.follow(&election, now);
-    assert_eq!(views(&effects(&mut registrar)), [View::Unknown]);
-    registrar.unfollow(&election);
-    registrar.follow(&election, now);
-    assert_eq!(views(&effects(&mut registrar)), [View::Unknown]);
+    adapter.follow(&election, now);
+    assert_eq!(views(&effects(&mut adapter)), [View::Unknown]);
+    adapter.unfollow(&election);
+    adapter.follow(&election, now);
+    assert_eq!(views(&effects(&mut adapter)), [View::Unknown]);
 }
 
-/// A candidate that stands back for client-go must stay ready, or a rolling update never ends.
+/// A candidate that defers to client-go must stay ready, or a rolling update never ends.
 #[test]
 fn a_candidate_whose_acquisitions_are_refused_still_knows_who_leads() {
     let start = Moment::from_nanos(1);
     let election = ElectionName::new("x").expect("a name of letters");
-    let (mut registrar, session, holding) = following(&election, start);
+    let (mut adapter, session, holding) = following(&election, start);
     let request = RequestId { process: session.process, number: 2 };
-    registrar.ask(request, campaign(session, &election), start);
+    adapter.ask(request, campaign(session, &election), start);
     let mut now = start;
     while now < start + Ttl::USUAL.get() * 3 {
-        while let Some(effect) = registrar.poll() {
+        while let Some(effect) = adapter.poll() {
             assert_ne!(views(core::slice::from_ref(&effect)), [View::Unknown]);
-            let Effect::Run { number, step } = effect else { continue };
+            let AdapterEffect::Run { number, step } = effect else { continue };
             let result = match step {
-                Step::Look(_) => Ok(Report::Stood(Vec::from([holding.clone()]))),
+                StoreOperation::Look(_) => Ok(StoreResponse::Stood(Vec::from([holding.clone()]))),
                 _ => Err(StoreError::Refused { why: String::from("the ttl is too long") }),
             };
-            registrar.done(number, result, now);
+            adapter.done(number, result, now);
         }
-        now = registrar.next_deadline().expect("a retry");
-        registrar.tick(now);
+        now = adapter.next_deadline().expect("a retry");
+        adapter.tick(now);
     }
 }

@@ -1,4 +1,4 @@
-//! When each election is to be looked after next.
+//! Per-election timers.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -7,41 +7,41 @@ use alloc::{
 
 use crate::{ElectionName, Moment};
 
-/// One moment for each election, in order.
+/// At most one deadline per election, ordered by time.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
-    of: BTreeMap<ElectionName, Moment>,
-    order: BTreeSet<(Moment, ElectionName)>,
+    by_election: BTreeMap<ElectionName, Moment>,
+    by_deadline: BTreeSet<(Moment, ElectionName)>,
 }
 
 impl Timers {
     pub(super) fn set(&mut self, election: &ElectionName, due: Option<Moment>) {
         let old = match due {
-            Some(due) => self.of.insert(election.clone(), due),
-            None => self.of.remove(election),
+            Some(due) => self.by_election.insert(election.clone(), due),
+            None => self.by_election.remove(election),
         };
         if let Some(old) = old {
-            self.order.remove(&(old, election.clone()));
+            self.by_deadline.remove(&(old, election.clone()));
         }
         if let Some(due) = due {
-            self.order.insert((due, election.clone()));
+            self.by_deadline.insert((due, election.clone()));
         }
     }
 
     pub(super) fn get(&self, election: &ElectionName) -> Option<Moment> {
-        self.of.get(election).copied()
+        self.by_election.get(election).copied()
     }
 
     pub(super) fn first(&self) -> Option<Moment> {
-        self.order.first().map(|(due, _)| *due)
+        self.by_deadline.first().map(|(due, _)| *due)
     }
 
-    /// Takes out what is due.
+    /// Removes and returns the elections that are due.
     pub(super) fn take_due(&mut self, now: Moment) -> Vec<ElectionName> {
         let mut due = Vec::new();
         while self.first().is_some_and(|first| first <= now) {
-            let Some((_, election)) = self.order.pop_first() else { break };
-            self.of.remove(&election);
+            let Some((_, election)) = self.by_deadline.pop_first() else { break };
+            self.by_election.remove(&election);
             due.push(election);
         }
         due

@@ -1,8 +1,8 @@
-//! URLs as people write them.
+//! Tests of URL parsing and redaction.
 
 use super::*;
 
-fn parts(url: &str) -> Parts {
+fn parts(url: &str) -> UrlParts {
     StoreUrl::from(url).parts().unwrap_or_else(|error| panic!("{url}: {error}"))
 }
 
@@ -14,11 +14,11 @@ fn password(url: &str) -> String {
 #[test]
 fn settings_are_sorted() {
     assert!(SETTINGS.is_sorted());
-    assert!(PLACES.iter().all(|name| SETTINGS.contains(name)));
+    assert!(LOCATION_SETTINGS.iter().all(|name| SETTINGS.contains(name)));
 }
 
 #[test]
-fn a_password_is_read_as_people_type_it() {
+fn unencoded_password_is_parsed() {
     let schemes = ["redis", "rediss", "valkey", "postgres", "postgresql", "etcd", "etcds", "zk"];
     for scheme in schemes {
         for typed in ["Qxv/W7zk", "Qxv#W7zk", "Qxv?W7zk", "Qxv@W7zk", "a+b/c==", "%", "1%2", ":"] {
@@ -36,9 +36,8 @@ fn a_password_is_read_as_people_type_it() {
     }
 }
 
-/// Two ways to read it, or none: refused, and nothing of it is repeated.
 #[test]
-fn what_is_not_certain_is_refused_without_repeating_it() {
+fn ambiguous_url_is_rejected_without_leaking_the_password() {
     for url in [
         "zk://joe:12/W7zk@h/jobs",
         "postgres://joe/Qxv@h/db",
@@ -54,52 +53,56 @@ fn what_is_not_certain_is_refused_without_repeating_it() {
     ] {
         let url = StoreUrl::from(url);
         let error = url.parts().expect_err(url.expose());
-        for said in [format!("{error}"), format!("{url} {url:?}"), url.without_secrets()] {
-            assert!(!said.contains("W7zk") && !said.contains("Qxv"), "{said}");
+        for output in [format!("{error}"), format!("{url} {url:?}"), url.without_secrets()] {
+            assert!(!output.contains("W7zk") && !output.contains("Qxv"), "{output}");
         }
     }
 }
 
 #[test]
-fn what_came_along_is_cut_off_and_what_is_inside_is_named() {
-    for around in ["\r\n", " ", "\"", "'", "\u{feff}", "\t"] {
-        let url = format!("{around}etcd://h?prefix=x/{around}");
+fn padding_is_trimmed_and_control_characters_are_reported() {
+    for padding in ["\r\n", " ", "\"", "'", "\u{feff}", "\t"] {
+        let url = format!("{padding}etcd://h?prefix=x/{padding}");
         assert_eq!(StoreUrl::from(url).expose(), "etcd://h?prefix=x/");
     }
-    let why = |url: &str| format!("{}", StoreUrl::from(url).check().unwrap_err());
-    assert!(why("file:///srv/a\rb").contains("carriage return"), "{}", why("file:///srv/a\rb"));
-    assert!(why("redis://h\u{1}x").contains("U+0001"));
+    let message = |url: &str| format!("{}", StoreUrl::from(url).check().unwrap_err());
+    assert!(
+        message("file:///srv/a\rb").contains("carriage return"),
+        "{}",
+        message("file:///srv/a\rb")
+    );
+    assert!(message("redis://h\u{1}x").contains("U+0001"));
     let encoded = StoreUrl::from("etcd://h?prefix=a%0Db").parts().unwrap_err();
     assert!(format!("{encoded}").contains("U+000D"), "{encoded}");
 }
 
 #[test]
-fn an_encoded_blank_is_a_blank_everywhere() {
+fn encoded_space_equals_space() {
     assert_eq!(StoreUrl::from("file:///a%20b"), StoreUrl::from("file:///a b"));
     assert_eq!(StoreUrl::from("mem://a%20b"), StoreUrl::from("mem://a b"));
     assert_eq!(parts("zk://h/a%20b").path, parts("zk://h/a b").path);
     assert_eq!(parts("etcd://h?prefix=a%20b").settings, parts("etcd://h?prefix=a b").settings);
-    // Read twice as once.
+    // Decoding is idempotent.
     let odd = StoreUrl::from("file:///a%2520b%3Fc");
     assert_eq!(StoreUrl::from(odd.expose()), odd);
-    // A setting ends where it was meant to end.
+    // An encoded `&` does not split a setting.
     let also = "file:///a&b?also=/c%26d&also=/e f";
     assert_eq!(StoreUrl::from("file:///a%26b?also=/c%26d&also=/e%20f").expose(), also);
 }
 
 #[test]
-fn others_are_told_where_the_elections_are_and_no_more() {
-    let told = |url: &str| StoreUrl::from(url).without_secrets();
-    assert_eq!(told("redis://me:secret@h:1,h2:2/0?token=x#y"), "redis://h:1,h2:2/0");
-    assert_eq!(told("redis://:s@h?prefix=a&sentinel_password=s"), "redis://h?prefix=a");
-    assert_eq!(told("postgres://u:p@h/db?table=jobs&password=s"), "postgres://h/db?table=jobs");
-    assert_eq!(told("file:///a/b"), "file:///a/b");
-    assert_eq!(told("127.0.0.1:7001"), "127.0.0.1:7001");
-    assert_eq!(told("tenure://h:1?certs=/c"), "tenure://h:1");
+fn without_secrets_keeps_only_the_location() {
+    let redacted = |url: &str| StoreUrl::from(url).without_secrets();
+    assert_eq!(redacted("redis://me:secret@h:1,h2:2/0?token=x#y"), "redis://h:1,h2:2/0");
+    assert_eq!(redacted("redis://:s@h?prefix=a&sentinel_password=s"), "redis://h?prefix=a");
+    assert_eq!(redacted("postgres://u:p@h/db?table=jobs&password=s"), "postgres://h/db?table=jobs");
+    assert_eq!(redacted("file:///a/b"), "file:///a/b");
+    assert_eq!(redacted("127.0.0.1:7001"), "127.0.0.1:7001");
+    assert_eq!(redacted("tenure://h:1?certs=/c"), "tenure://h:1");
 }
 
 #[test]
-fn settings_are_taken_out() {
+fn without_removes_a_setting() {
     let url = StoreUrl::from("redis://h:1/0?a=b&require=push,queue&c=d");
     let (url, values) = url.without("require");
     assert_eq!((url.expose(), values), ("redis://h:1/0?a=b&c=d", alloc::vec!["push,queue".into()]));
@@ -107,11 +110,11 @@ fn settings_are_taken_out() {
 }
 
 #[test]
-fn hosts_are_hosts() {
+fn host_lists_are_parsed_and_validated() {
     let hosts = |url: &str| parts(url).hosts.iter().map(|host| host.at(9)).collect::<Vec<_>>();
     assert_eq!(hosts("etcd://h1:1,[::1],[::1]:2,h-3.x"), ["h1:1", "[::1]:9", "[::1]:2", "h-3.x:9"]);
     assert_eq!(hosts("http://a:1,http://b:2"), ["a:1", "b:2"]);
-    // The path is one for all: whoever is taken for a part of it would not be asked.
+    // All hosts share one path, so a host after the path is part of it.
     assert_eq!(parts("zk://a/x,zk://b/x").path, "x,zk://b/x");
     assert_eq!(parts("postgres://%2Frun%2Fpg/db").hosts[0].name, "/run/pg");
     assert_eq!(parts("redis-sentinel://a,b/1#main").fragment, "main");

@@ -1,6 +1,6 @@
-//! Candidates: joining, leaving, and their place in the order.
+//! Candidates: joining, leaving and changing their standing.
 
-use super::{Answer, Step, limit};
+use super::{Applier, CommandResult, limit};
 use crate::{
     CandidateId, ElectionName, Revision, SessionId, Value,
     ledger::{
@@ -9,7 +9,7 @@ use crate::{
     },
 };
 
-impl Step<'_> {
+impl Applier<'_> {
     pub(super) fn campaign(
         &mut self,
         session: SessionId,
@@ -17,7 +17,7 @@ impl Step<'_> {
         id: CandidateId,
         value: Value,
         standing: Standing,
-    ) -> Answer {
+    ) -> CommandResult {
         if !self.ledger.sessions.contains_key(&session) {
             return Err(Refusal::NoSession { session });
         }
@@ -36,12 +36,12 @@ impl Step<'_> {
             }
             self.join(session, &name, id, value, standing);
         }
-        self.settle(&name, None, None);
-        Ok(self.place(session, &name))
+        self.elect_if_vacant(&name, None, None);
+        Ok(self.campaign_outcome(session, &name))
     }
 
-    /// A process that lost its session contends under the next one before the ledger has ended
-    /// the old one: it takes its own older place, and does not fight itself.
+    /// A process that lost its session may campaign under a new one before the ledger has closed
+    /// the old one. Replace its old candidacy, so that it does not compete with itself.
     fn replace_older(
         &mut self,
         session: SessionId,
@@ -59,10 +59,10 @@ impl Step<'_> {
             return Err(Refusal::Banned { election: name.clone(), candidate: id.clone() });
         }
         let now = self.ledger.now;
-        let named = self.end_tenure(older, name, EndReason::Closed, now);
+        let successor = self.end_tenure(older, name, EndReason::Closed, now);
         self.remove_candidate(older, name);
-        if let Some(named) = named {
-            self.settle(name, named.as_ref(), None);
+        if let Some(successor) = successor {
+            self.elect_if_vacant(name, successor.as_ref(), None);
         }
         Ok(())
     }
@@ -80,15 +80,15 @@ impl Step<'_> {
         let Some(election) = self.ledger.elections.get_mut(name) else { return };
         election.candidates.push(Candidate { id, session, value, standing, arrived, key: None });
         if let Some(since) = election.idle_since.take() {
-            self.needed(&(since, name.clone()));
+            self.unmark_idle(&(since, name.clone()));
         }
         if let Some(session) = self.ledger.sessions.get_mut(&session) {
             session.elections.insert(name.clone());
         }
     }
 
-    /// Where a candidate stands, as an answer.
-    pub(super) fn place(&self, session: SessionId, name: &ElectionName) -> Outcome {
+    /// Whether the candidate leads, or its queue position.
+    pub(super) fn campaign_outcome(&self, session: SessionId, name: &ElectionName) -> Outcome {
         let Some(election) = self.ledger.elections.get(name) else { return Outcome::Done };
         if let Some(tenure) = election.tenure.as_ref().filter(|tenure| tenure.session == session) {
             return Outcome::Leading { token: tenure.token };
@@ -97,12 +97,12 @@ impl Step<'_> {
         Outcome::Waiting { position: u32::try_from(ahead + 1).unwrap_or(u32::MAX) }
     }
 
-    pub(super) fn withdraw(&mut self, session: SessionId, name: &ElectionName) -> Answer {
+    pub(super) fn withdraw(&mut self, session: SessionId, name: &ElectionName) -> CommandResult {
         self.require_session(session)?;
         if let Some(token) = self.tenure_of(session, name).map(|tenure| tenure.token) {
             return Err(Refusal::Leads { election: name.clone(), token });
         }
-        // Not contending is what was asked for, so being no candidate is success.
+        // Idempotent: succeeds even if the session is not a candidate.
         self.remove_candidate(session, name);
         Ok(Outcome::Done)
     }
@@ -112,7 +112,7 @@ impl Step<'_> {
         session: SessionId,
         name: &ElectionName,
         standing: Standing,
-    ) -> Answer {
+    ) -> CommandResult {
         self.require_session(session)?;
         let election = self.election(name)?;
         let candidate = election
@@ -124,9 +124,9 @@ impl Step<'_> {
             candidate.standing = standing;
             let candidate = candidate.id.clone();
             self.emit(EventKind::Stood { election: name.clone(), candidate });
-            self.settle(name, None, None);
+            self.elect_if_vacant(name, None, None);
         }
-        Ok(self.place(session, name))
+        Ok(self.campaign_outcome(session, name))
     }
 
     // Keeping the number of elections bounded
@@ -135,19 +135,19 @@ impl Step<'_> {
         if self.ledger.elections.contains(name) || self.ledger.elections.len() < MAX_ELECTIONS {
             return Ok(());
         }
-        let oldest = self.oldest().ok_or_else(|| limit("elections", MAX_ELECTIONS))?;
+        let oldest = self.pop_oldest_idle().ok_or_else(|| limit("elections", MAX_ELECTIONS))?;
         self.remove(&oldest);
         Ok(())
     }
 
-    /// The one that nobody has needed for the longest time. Forgotten with its slot, work that was done would
-    /// be done again: such elections go last.
-    fn oldest(&mut self) -> Option<ElectionName> {
-        let remembers = self.ledger.version() >= Versions::REMEMBERS;
+    /// Pops the election that has been idle longest. Elections with a slot go last, because
+    /// dropping the slot would let finished work run again.
+    fn pop_oldest_idle(&mut self) -> Option<ElectionName> {
+        let keeps_slots = self.ledger.version() >= Versions::KEEPS_SLOTS;
         let Ledger { idle, kept, elections, .. } = &mut *self.ledger;
         while let Some(oldest) = idle.pop_first() {
-            let has_slot = elections.get(&oldest.1).is_some_and(|it| it.slot.is_some());
-            if !(remembers && has_slot) {
+            let has_slot = elections.get(&oldest.1).is_some_and(|election| election.slot.is_some());
+            if !(keeps_slots && has_slot) {
                 return Some(oldest.1);
             }
             kept.insert(oldest);
@@ -155,17 +155,17 @@ impl Step<'_> {
         kept.pop_first().map(|(_, oldest)| oldest)
     }
 
-    /// Notes that an election is not idle any more.
-    fn needed(&mut self, idle: &(Revision, ElectionName)) {
+    /// Removes an election from the idle sets.
+    fn unmark_idle(&mut self, idle: &(Revision, ElectionName)) {
         self.ledger.idle.remove(idle);
         self.ledger.kept.remove(idle);
     }
 
-    /// Forgets the election that an operator names, provided that it is idle.
-    pub(super) fn forget(&mut self, name: &ElectionName) -> Answer {
+    /// Deletes an election at an operator's request, if it is idle.
+    pub(super) fn forget(&mut self, name: &ElectionName) -> CommandResult {
         let idle_since = self.election(name)?.idle_since;
         let since = idle_since.ok_or_else(|| Refusal::InUse { election: name.clone() })?;
-        self.needed(&(since, name.clone()));
+        self.unmark_idle(&(since, name.clone()));
         self.remove(name);
         Ok(Outcome::Done)
     }
@@ -190,9 +190,9 @@ mod tests {
         timing::Ttl,
     };
 
-    /// A migration of which nobody had heard for 200 000 elections ran again.
+    /// Regression: a migration ran again after 200 000 newer elections had displaced it.
     #[test]
-    fn elections_whose_work_is_remembered_are_forgotten_last() {
+    fn elections_with_a_slot_are_dropped_last() {
         let name = |name: &str| ElectionName::new(name).expect("a name of letters");
         for (version, expected) in
             [(1, ["done", "a", "b", "more"]), (3, ["a", "b", "done", "more"])]
@@ -203,8 +203,10 @@ mod tests {
             let ttl = Ttl::new(Duration::from_secs(1)).expect("a length");
             apply(Command::OpenSession { session, ttl, supersedes: None });
             for election in ["done", "a", "b", "more"].map(name) {
-                let (candidate, value) = (CandidateId::new("c").expect("a name"), Value::default());
-                let (standing, slot) = (Standing::default(), Value::new("v1").expect("a text"));
+                let candidate = CandidateId::new("c").expect("a name");
+                let value = Value::default();
+                let standing = Standing::default();
+                let slot = Value::new("v1").expect("a text");
                 let campaign = Command::Campaign {
                     session,
                     election: election.clone(),
@@ -224,7 +226,7 @@ mod tests {
             let raise = ledger.members().raise_to(version);
             ledger.apply(None, WallTime::default(), Command::Member(raise));
             let mut forgotten = Vec::new();
-            while let Some(oldest) = Step::new(&mut ledger).oldest() {
+            while let Some(oldest) = Applier::new(&mut ledger).pop_oldest_idle() {
                 forgotten.push(oldest);
             }
             assert_eq!(forgotten, expected.map(name), "version {version}");

@@ -1,25 +1,24 @@
-//! Leases that contend by keys, as the libraries for etcd do: their keys make them candidates.
+//! Candidates that campaign by writing a key with a lease, as etcd's client libraries do.
 //!
-//! **Invariant:** a client whose key is the oldest record below an election believes that it leads,
-//! whatever the ledger says. The ledger makes it so: nobody else is granted an election while there
-//! is such a key, and a leader from before has a record that is older than the key.
+//! **Invariant:** a client whose key is the oldest record under an election's prefix considers
+//! itself the leader, whatever the ledger says. The ledger therefore elects nobody else while such
+//! a key exists, and gives an earlier leader a record that is older than the key.
 
 use alloc::collections::BTreeSet;
 
-use super::Step;
+use super::Applier;
 use crate::{
     CandidateId, ElectionName, Revision, SessionId, Token, Value, View,
     ledger::{EndReason, EventKind, Standing, records::Blob},
 };
 
-impl Step<'_> {
+impl Applier<'_> {
     pub(in crate::ledger) fn revision(&self) -> Revision {
         self.ledger.revision
     }
 
-    /// Brings an election in line with the records below it. The keys of these sessions have
-    /// changed, or their candidacies have; keys that were created after `before` are new, without it all
-    /// of them.
+    /// Reconciles an election with the records under its prefix. The keys or candidacies of
+    /// `sessions` have changed. Keys created after `before` are new; without it, all keys are.
     pub(in crate::ledger) fn contest_by_keys(
         &mut self,
         election: &Blob,
@@ -29,7 +28,7 @@ impl Step<'_> {
         let name = str::from_utf8(election).ok().and_then(|name| name.parse().ok());
         let Some(name) = name else { return };
         for session in sessions {
-            self.follow_key(&name, session, before);
+            self.sync_key(&name, session, before);
         }
         let Some(election) = self.ledger.elections.get(&name) else { return };
         let contested = election.is_contested_by_key();
@@ -37,28 +36,29 @@ impl Step<'_> {
             None if contested => {
                 let first = self.ledger.records.first_contender(&name);
                 let first = first.and_then(|session| election.candidate(session)).cloned();
-                if let (Some(first), Some(mut election)) = (first, self.changing(&name)) {
+                if let (Some(first), Some(mut election)) = (first, self.election_mut(&name)) {
                     election.grant(first);
                 }
             }
-            None => self.settle(&name, None, None),
+            None => self.elect_if_vacant(&name, None, None),
             Some(_) if contested => {
                 if before.is_none() {
-                    self.part(&name);
+                    self.evict_unseen_leader(&name);
                 }
-                self.show_leader(&name);
+                self.publish_leader(&name);
             }
             Some(_) => {}
         }
     }
 
-    /// Clients contend whose keys meant nothing until now. They may lead already: they saw no leader that had
-    /// no record, and none that was elected after they came. Only the leader that the ledger knows can be
-    /// stopped.
-    fn part(&mut self, name: &ElectionName) {
+    /// Handles keys that only became candidates with a version upgrade. Their clients may already
+    /// be leading: they did not see a leader without a record, or one elected after they arrived.
+    /// Only the ledger's own leader can be stopped, so it is evicted.
+    fn evict_unseen_leader(&mut self, name: &ElectionName) {
         let Some(election) = self.ledger.elections.get(name) else { return };
         let Some(tenure) = &election.tenure else { return };
-        let has_key = election.candidate(tenure.session).is_some_and(|it| it.key.is_some());
+        let has_key =
+            election.candidate(tenure.session).is_some_and(|candidate| candidate.key.is_some());
         let had_record = tenure.session.is_lease();
         let first = self.ledger.records.contested_since(name);
         let was_seen = had_record && first.is_some_and(|first| Token::from(first) > tenure.token);
@@ -67,21 +67,23 @@ impl Step<'_> {
         }
     }
 
-    fn follow_key(&mut self, name: &ElectionName, session: SessionId, before: Option<Revision>) {
+    fn sync_key(&mut self, name: &ElectionName, session: SessionId, before: Option<Revision>) {
         let key = self.ledger.records.contender(name, session);
         let key = key.map(|(key, record)| (key, record.created, value_of(&record.value)));
         let election = self.ledger.elections.get(name);
         let candidate = election.and_then(|election| election.candidate(session));
         match (key, candidate) {
-            (Some((key, created, value)), None) if before.is_none_or(|it| created > it) => {
+            (Some((key, created, value)), None)
+                if before.is_none_or(|revision| created > revision) =>
+            {
                 let id = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
                 let id = str::from_utf8(id).ok().and_then(|id| CandidateId::new(id).ok());
                 let Some(id) = id else { return };
-                // There are no more elections by key than there are records.
+                // The number of elections by key is bounded by the number of records.
                 let _ = self.make_room(name);
                 self.ledger.elections.get_or_default(name);
                 self.join(session, name, id, value, Standing::default());
-                self.note_key(name, session, created);
+                self.set_candidate_key(name, session, created);
             }
             // The key's candidate was evicted, or has resigned by the election's name.
             (Some((key, ..)), None) => {
@@ -89,10 +91,10 @@ impl Step<'_> {
                 self.ledger.records.delete(key, self.ledger.revision);
             }
             (Some((_, created, value)), Some(_)) => {
-                self.note_key(name, session, created);
+                self.set_candidate_key(name, session, created);
                 match self.tenure_of(session, name).map(|tenure| tenure.token) {
                     Some(token) => _ = self.proclaim(session, name, token, value),
-                    None => self.note_value(name, session, value),
+                    None => self.set_candidate_value(name, session, value),
                 }
             }
             (None, Some(candidate)) if candidate.key.is_some() => {
@@ -105,41 +107,41 @@ impl Step<'_> {
         }
     }
 
-    fn note_key(&mut self, name: &ElectionName, session: SessionId, created: Revision) {
+    fn set_candidate_key(&mut self, name: &ElectionName, session: SessionId, created: Revision) {
         let Some(election) = self.ledger.elections.get_mut(name) else { return };
-        let candidate = election.candidates.iter_mut().find(|it| it.session == session);
+        let candidate = election.candidates.iter_mut().find(|entry| entry.session == session);
         if let Some(candidate) = candidate {
             candidate.key = Some(created);
         }
     }
 
-    /// Notes the value of a waiting candidate; observers hear of it when it leads.
-    fn note_value(&mut self, name: &ElectionName, session: SessionId, value: Value) {
+    /// Stores a waiting candidate's value. Observers see it once the candidate leads.
+    fn set_candidate_value(&mut self, name: &ElectionName, session: SessionId, value: Value) {
         let Some(election) = self.ledger.elections.get_mut(name) else { return };
-        let candidate = election.candidates.iter_mut().find(|it| it.session == session);
+        let candidate = election.candidates.iter_mut().find(|entry| entry.session == session);
         if let Some(candidate) = candidate {
             candidate.value = value;
         }
     }
 
-    /// Gives a leader without a key a record, for candidates with keys to wait for.
-    pub(super) fn show_leader(&mut self, name: &ElectionName) {
+    /// Creates a record for a leader without a key, so that candidates with keys wait for it.
+    pub(super) fn publish_leader(&mut self, name: &ElectionName) {
         let Some(election) = self.ledger.elections.get(name) else { return };
         let Some(session) = election.tenure.as_ref().map(|tenure| tenure.session) else { return };
-        let has_key = election.candidate(session).is_some_and(|it| it.key.is_some());
-        if has_key || self.ledger.records.tells_leader(name) {
+        let has_key = election.candidate(session).is_some_and(|candidate| candidate.key.is_some());
+        if has_key || self.ledger.records.has_leader_record(name) {
             return;
         }
         let View::Led(leader) = self.ledger.view(name).0 else { return };
         self.emit(EventKind::Recorded { changes: 1 });
         let now = self.ledger.revision;
-        self.ledger.records.show_leader(name, &leader, now);
+        self.ledger.records.publish_leader(name, &leader, now);
     }
 }
 
-/// A value as observers of elections are told it: text on one line.
+/// Converts bytes to a single-line value for observers.
 fn value_of(value: &[u8]) -> Value {
     let text = str::from_utf8(value).ok().and_then(|text| Value::new(text).ok());
-    // What is too long is left out.
+    // A value that is too long becomes empty.
     text.or_else(|| Value::new(alloc::format!("{}", value.escape_ascii())).ok()).unwrap_or_default()
 }

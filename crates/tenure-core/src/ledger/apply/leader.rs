@@ -1,19 +1,19 @@
-//! The leader's own words.
+//! Commands sent by the leader.
 
-use super::{Answer, Step};
+use super::{Applier, CommandResult};
 use crate::{
     CandidateId, ElectionName, SessionId, Token, Value,
     backend::Slot,
     ledger::{EndReason, EventKind, Outcome, Refusal, Tenure},
 };
 
-impl Step<'_> {
+impl Applier<'_> {
     pub(super) fn resign(
         &mut self,
         session: SessionId,
         name: &ElectionName,
         token: Token,
-    ) -> Answer {
+    ) -> CommandResult {
         match self.require_leader(session, name, token) {
             Ok(()) => {}
             Err(refusal) => {
@@ -26,9 +26,9 @@ impl Step<'_> {
         }
         let now = self.ledger.now;
         let reason = self.unless_revoked(session, name, EndReason::Resigned);
-        let named = self.end_tenure(session, name, reason, now);
+        let successor = self.end_tenure(session, name, reason, now);
         self.remove_candidate(session, name);
-        self.settle(name, named.flatten().as_ref(), None);
+        self.elect_if_vacant(name, successor.flatten().as_ref(), None);
         Ok(Outcome::Done)
     }
 
@@ -38,33 +38,33 @@ impl Step<'_> {
         name: &ElectionName,
         token: Token,
         to: &CandidateId,
-    ) -> Answer {
+    ) -> CommandResult {
         self.require_leader(session, name, token)?;
         self.require_successor(session, name, Some(to))?;
         let now = self.ledger.now;
         let reason = self.unless_revoked(session, name, EndReason::Transferred);
         self.end_tenure(session, name, reason, now);
         self.requeue(session, name);
-        self.settle(name, Some(to), Some(session));
+        self.elect_if_vacant(name, Some(to), Some(session));
         Ok(Outcome::Done)
     }
 
-    pub(super) fn give_way(
+    pub(super) fn yield_tenure(
         &mut self,
         session: SessionId,
         name: &ElectionName,
         token: Token,
-    ) -> Answer {
+    ) -> CommandResult {
         self.require_leader(session, name, token)?;
-        let asked = |tenure: &Tenure| tenure.handover.is_some() || tenure.revoked.is_some();
-        if !self.tenure_of(session, name).is_some_and(asked) {
+        let must_yield = |tenure: &Tenure| tenure.handover.is_some() || tenure.revoked.is_some();
+        if !self.tenure_of(session, name).is_some_and(must_yield) {
             return Err(Refusal::NothingReserved { election: name.clone() });
         }
         let now = self.ledger.now;
         let reason = self.unless_revoked(session, name, EndReason::Transferred);
-        let named = self.end_tenure(session, name, reason, now);
+        let successor = self.end_tenure(session, name, reason, now);
         self.requeue(session, name);
-        self.settle(name, named.flatten().as_ref(), Some(session));
+        self.elect_if_vacant(name, successor.flatten().as_ref(), Some(session));
         Ok(Outcome::Done)
     }
 
@@ -74,7 +74,7 @@ impl Step<'_> {
         name: &ElectionName,
         token: Token,
         value: Value,
-    ) -> Answer {
+    ) -> CommandResult {
         self.require_leader(session, name, token)?;
         let election = self.election(name)?;
         let candidate = election.candidates.iter_mut().find(|c| c.session == session);
@@ -85,22 +85,24 @@ impl Step<'_> {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn take(&mut self, name: &ElectionName, token: Token, slot: Value) -> Answer {
+    pub(super) fn take(&mut self, name: &ElectionName, token: Token, slot: Value) -> CommandResult {
         let election = self.election(name)?;
         let current = election.token();
-        // A former leader that asks again still has the slot that it took.
-        let asked = Slot { election: name.clone(), name: slot, token };
-        if current != Some(token) && election.slot.as_ref() != Some(&(asked.name.clone(), token)) {
+        // A former leader that retries still gets the slot that it claimed.
+        let requested = Slot { election: name.clone(), name: slot, token };
+        if current != Some(token)
+            && election.slot.as_ref() != Some(&(requested.name.clone(), token))
+        {
             return Err(Refusal::NotLeader { election: name.clone(), given: token, current });
         }
         let before = election.slot.take();
-        let before = before.map(|(name, token)| Slot { name, token, ..asked.clone() });
-        let Slot { name: slot, token, .. } = asked.after(before);
+        let before = before.map(|(name, token)| Slot { name, token, ..requested.clone() });
+        let Slot { name: slot, token, .. } = requested.after(before);
         election.slot = Some((slot.clone(), token));
         Ok(Outcome::Taken { slot, token })
     }
 
-    /// Whatever the leader says when its tenure is revoked, it confirms the eviction.
+    /// If the tenure is revoked, any command that ends it confirms the eviction.
     pub(super) fn unless_revoked(
         &self,
         session: SessionId,
@@ -108,9 +110,6 @@ impl Step<'_> {
         reason: EndReason,
     ) -> EndReason {
         let revoked = |tenure: &Tenure| tenure.revoked.is_some();
-        match self.tenure_of(session, name).is_some_and(revoked) {
-            true => EndReason::Evicted,
-            false => reason,
-        }
+        if self.tenure_of(session, name).is_some_and(revoked) { EndReason::Evicted } else { reason }
     }
 }

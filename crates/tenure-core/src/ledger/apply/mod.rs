@@ -1,4 +1,4 @@
-//! How one command changes the ledger.
+//! Applies one command to the ledger.
 
 mod candidates;
 mod keys;
@@ -13,19 +13,19 @@ use alloc::{string::String, vec::Vec};
 use super::{
     Command, Event, EventKind, Ledger, Outcome, Refusal, Tenure,
     election::Election,
-    records::{Surroundings, Transacted, Transaction},
+    records::{LedgerContext, Transacted, Transaction},
 };
 use crate::{CandidateId, ElectionName, SessionId, Token};
 
-type Answer = Result<Outcome, Refusal>;
+type CommandResult = Result<Outcome, Refusal>;
 
 /// One command being applied: the ledger and the events so far.
-pub(super) struct Step<'a> {
+pub(super) struct Applier<'a> {
     ledger: &'a mut Ledger,
     events: Vec<Event>,
 }
 
-impl<'a> Step<'a> {
+impl<'a> Applier<'a> {
     pub(super) fn new(ledger: &'a mut Ledger) -> Self {
         Self { ledger, events: Vec::new() }
     }
@@ -35,7 +35,7 @@ impl<'a> Step<'a> {
     }
 
     pub(super) fn run(&mut self, command: Command) -> Outcome {
-        let answer = match command {
+        let result = match command {
             Command::OpenSession { session, ttl, supersedes } => {
                 self.open_session(session, ttl, supersedes)
             }
@@ -58,7 +58,9 @@ impl<'a> Step<'a> {
             Command::Reserve { election, to, if_token } => self.reserve(&election, to, if_token),
             Command::Preempt { election, candidate } => self.preempt(&election, &candidate),
             Command::CancelReserve { election } => self.cancel_reserve(&election),
-            Command::Yield { session, election, token } => self.give_way(session, &election, token),
+            Command::Yield { session, election, token } => {
+                self.yield_tenure(session, &election, token)
+            }
             Command::Evict { election, if_token, ban } => self.evict(&election, if_token, ban),
             Command::FinishEviction { election, token } => {
                 self.finish_eviction(&election, token);
@@ -99,17 +101,17 @@ impl<'a> Step<'a> {
                 Err(refusal) => Ok(Outcome::NotTransacted(refusal)),
             },
         };
-        answer.unwrap_or_else(Outcome::Refused)
+        result.unwrap_or_else(Outcome::Refused)
     }
 
-    fn transact(&mut self, transaction: Transaction) -> Answer {
-        // The transaction may look, in the same step, whether somebody leads already.
+    fn transact(&mut self, transaction: Transaction) -> CommandResult {
+        // The same transaction may read whether the election already has a leader.
         let contests = transaction.contests(&self.ledger.records);
-        contests.iter().for_each(|election| self.show_leader(election));
+        contests.iter().for_each(|election| self.publish_leader(election));
         let Ledger { records, sessions, elections, revision, .. } = &mut *self.ledger;
-        let around = Surroundings { sessions, elections };
-        let carried_out = records.transact(transaction, revision.next(), &around);
-        let (done, changes) = match carried_out {
+        let context = LedgerContext { sessions, elections };
+        let result = records.transact(transaction, revision.next(), &context);
+        let (done, changes) = match result {
             Ok(done) => done,
             Err(refusal) => return Ok(Outcome::NotTransacted(refusal)),
         };
@@ -119,7 +121,7 @@ impl<'a> Step<'a> {
         Ok(Transacted::outcome(self.ledger.revision, done))
     }
 
-    /// Counts and records one change.
+    /// Increments the revision and records an event.
     fn emit(&mut self, kind: EventKind) {
         self.ledger.revision = self.ledger.revision.next();
         let revision = self.ledger.revision;
@@ -130,7 +132,7 @@ impl<'a> Step<'a> {
         self.events.push(Event { revision, at: self.ledger.now, kind });
     }
 
-    // What commands require
+    // Preconditions
 
     fn election(&mut self, name: &ElectionName) -> Result<&mut Election, Refusal> {
         let missing = || Refusal::NoElection { election: name.clone() };
@@ -138,9 +140,10 @@ impl<'a> Step<'a> {
     }
 
     fn require_session(&self, session: SessionId) -> Result<(), Refusal> {
-        match self.ledger.sessions.contains_key(&session) {
-            true => Ok(()),
-            false => Err(Refusal::NoSession { session }),
+        if self.ledger.sessions.contains_key(&session) {
+            Ok(())
+        } else {
+            Err(Refusal::NoSession { session })
         }
     }
 
@@ -196,6 +199,6 @@ impl<'a> Step<'a> {
     }
 }
 
-fn limit(what: &str, max: usize) -> Refusal {
-    Refusal::Limit { what: String::from(what), max: u32::try_from(max).unwrap_or(u32::MAX) }
+fn limit(resource: &str, max: usize) -> Refusal {
+    Refusal::Limit { what: String::from(resource), max: u32::try_from(max).unwrap_or(u32::MAX) }
 }

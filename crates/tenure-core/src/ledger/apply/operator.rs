@@ -1,20 +1,20 @@
-//! The operator's words.
+//! Commands sent by an operator.
 
 use core::time::Duration;
 
-use super::{Answer, Step};
+use super::{Applier, CommandResult};
 use crate::{
     CandidateId, ElectionName, Token,
     ledger::{Candidate, Election, EndReason, EventKind, Handover, Outcome, Revocation, Tenure},
 };
 
-impl Step<'_> {
+impl Applier<'_> {
     pub(super) fn reserve(
         &mut self,
         name: &ElectionName,
         to: Option<CandidateId>,
         if_token: Option<Token>,
-    ) -> Answer {
+    ) -> CommandResult {
         let (session, token) = self.require_tenure(name, if_token)?;
         self.require_successor(session, name, to.as_ref())?;
         let handover = Some(Handover { to: to.clone() });
@@ -26,24 +26,29 @@ impl Step<'_> {
         Ok(Outcome::Asked { token })
     }
 
-    pub(super) fn preempt(&mut self, name: &ElectionName, candidate: &CandidateId) -> Answer {
+    pub(super) fn preempt(
+        &mut self,
+        name: &ElectionName,
+        candidate: &CandidateId,
+    ) -> CommandResult {
         let (session, token) = self.require_tenure(name, None)?;
         self.require_successor(session, name, Some(candidate))?;
         let election = self.election(name)?;
-        let priority = |one: Option<&Candidate>| one.map(|one| one.standing.priority);
+        let priority = |entry: Option<&Candidate>| entry.map(|entry| entry.standing.priority);
         let higher =
             priority(election.candidate_named(candidate)) > priority(election.candidate(session));
-        let asked = election.tenure.as_ref().is_some_and(|t| t.handover.is_some());
-        match higher && !asked {
-            true => self.reserve(name, Some(candidate.clone()), Some(token)),
-            false => Ok(Outcome::Done),
+        let handover_pending = election.tenure.as_ref().is_some_and(|t| t.handover.is_some());
+        if higher && !handover_pending {
+            self.reserve(name, Some(candidate.clone()), Some(token))
+        } else {
+            Ok(Outcome::Done)
         }
     }
 
-    pub(super) fn cancel_reserve(&mut self, name: &ElectionName) -> Answer {
+    pub(super) fn cancel_reserve(&mut self, name: &ElectionName) -> CommandResult {
         let election = self.election(name)?;
-        let asked = election.tenure.as_mut().and_then(|t| t.handover.take().map(|_| t.token));
-        if let Some(token) = asked {
+        let cancelled = election.tenure.as_mut().and_then(|t| t.handover.take().map(|_| t.token));
+        if let Some(token) = cancelled {
             self.emit(EventKind::HandoverCancelled { election: name.clone(), token });
         }
         Ok(Outcome::Done)
@@ -54,14 +59,14 @@ impl Step<'_> {
         name: &ElectionName,
         if_token: Option<Token>,
         ban: Option<Duration>,
-    ) -> Answer {
+    ) -> CommandResult {
         let (_, token) = self.require_tenure(name, if_token)?;
         let election = self.election(name)?;
         let tenure = election.tenure.as_mut();
         // Repeating an eviction changes nothing, but a ban may be added to it.
-        let news =
+        let would_change =
             |t: &&mut Tenure| t.revoked.as_ref().is_none_or(|r| ban.is_some() && r.ban != ban);
-        if let Some(tenure) = tenure.filter(news) {
+        if let Some(tenure) = tenure.filter(would_change) {
             tenure.revoked = Some(Revocation { ban });
             let candidate = tenure.candidate.clone();
             self.emit(EventKind::Revoked { election: name.clone(), candidate, token });
@@ -74,8 +79,8 @@ impl Step<'_> {
         let revoked = tenure.filter(|tenure| tenure.token == token && tenure.revoked.is_some());
         let Some(session) = revoked.map(|tenure| tenure.session) else { return };
         let now = self.ledger.now;
-        let named = self.end_tenure(session, name, EndReason::Evicted, now);
-        self.settle(name, named.flatten().as_ref(), None);
+        let successor = self.end_tenure(session, name, EndReason::Evicted, now);
+        self.elect_if_vacant(name, successor.flatten().as_ref(), None);
     }
 
     pub(super) fn lift_ban(&mut self, name: &ElectionName, candidate: &CandidateId) {
@@ -85,27 +90,27 @@ impl Step<'_> {
         if election.bans.len() != before {
             let candidate = candidate.clone();
             self.emit(EventKind::BanLifted { election: name.clone(), candidate });
-            self.note_idle(name);
+            self.update_idle(name);
         }
     }
 
-    pub(super) fn pause(&mut self, name: &ElectionName) -> Answer {
+    pub(super) fn pause(&mut self, name: &ElectionName) -> CommandResult {
         let election = self.election(name)?;
         if !election.paused {
             election.paused = true;
             self.emit(EventKind::Paused { election: name.clone() });
-            self.note_idle(name);
+            self.update_idle(name);
         }
         Ok(Outcome::Done)
     }
 
-    pub(super) fn resume(&mut self, name: &ElectionName) -> Answer {
+    pub(super) fn resume(&mut self, name: &ElectionName) -> CommandResult {
         let election = self.election(name)?;
         if election.paused {
             election.paused = false;
             self.emit(EventKind::Resumed { election: name.clone() });
-            self.settle(name, None, None);
-            self.note_idle(name);
+            self.elect_if_vacant(name, None, None);
+            self.update_idle(name);
         }
         Ok(Outcome::Done)
     }

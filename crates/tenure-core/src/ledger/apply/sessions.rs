@@ -1,30 +1,29 @@
 //! Sessions: opened, superseded, closed.
 
-use super::{Answer, Step, limit};
+use super::{Applier, CommandResult, limit};
 use crate::{
     SessionId,
     ledger::{EndReason, EventKind, MAX_SESSIONS, Outcome, Refusal, Session, SessionEnd},
     timing::Ttl,
 };
 
-impl Step<'_> {
+impl Applier<'_> {
     pub(super) fn open_session(
         &mut self,
         session: SessionId,
         ttl: Ttl,
         supersedes: Option<SessionId>,
-    ) -> Answer {
-        // A process's same or later session means that a delayed request must not revive this
-        // one, also when that session is closed by now.
+    ) -> CommandResult {
+        // A delayed request must not revive this session if the process has had the same or a later
+        // one, even if that is closed by now.
         let last = SessionId { process: session.process, number: u32::MAX };
-        // A client chooses the number of its lease, and may take it again when it is over: a lease
-        // that a late request brings back holds nothing, and runs out.
-        let used = match session.is_lease() {
-            true => self.ledger.sessions.contains_key(&session),
-            false => {
-                self.ledger.sessions.range(session..=last).next().is_some()
-                    || self.ledger.retired.covers(session)
-            }
+        // A client chooses its lease number, and may reuse it after the lease has ended. A lease
+        // revived by a late request holds nothing, and expires.
+        let used = if session.is_lease() {
+            self.ledger.sessions.contains_key(&session)
+        } else {
+            self.ledger.sessions.range(session..=last).next().is_some()
+                || self.ledger.retired.covers(session)
         };
         if used {
             return Err(Refusal::SessionUsed { session });
@@ -43,11 +42,11 @@ impl Step<'_> {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn retime(&mut self, id: SessionId, ttl: Ttl, number: u32) -> Answer {
+    pub(super) fn retime(&mut self, id: SessionId, ttl: Ttl, number: u32) -> CommandResult {
         let Some(session) = self.ledger.sessions.get_mut(&id) else {
             return Err(Refusal::NoSession { session: id });
         };
-        // A copy of an earlier request that was long on its way.
+        // A delayed duplicate of an earlier request.
         if number < session.retimed || (number == session.retimed && session.ttl != ttl) {
             return Err(Refusal::Overtaken { session: id });
         }
@@ -70,14 +69,15 @@ impl Step<'_> {
         if !id.is_lease() {
             self.ledger.retired.push(id);
         }
-        // Mostly each election has three events: an end, a candidate less and a new leader.
+        // Usually three events per election: the tenure ends, the candidate leaves, a successor is
+        // elected.
         self.events.reserve(3 * session.elections.len());
         for name in &session.elections {
-            let Some(mut election) = self.changing(name) else { continue };
-            let named = election.end_tenure(id, end, last_alive);
+            let Some(mut election) = self.election_mut(name) else { continue };
+            let successor = election.end_tenure(id, end, last_alive);
             election.remove_candidate(id);
-            if let Some(named) = named {
-                election.settle(named.as_ref(), None);
+            if let Some(successor) = successor {
+                election.elect_if_vacant(successor.as_ref(), None);
             }
         }
     }

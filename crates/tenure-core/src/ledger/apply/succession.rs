@@ -1,20 +1,20 @@
-//! How tenures begin and end.
+//! Starting and ending tenures.
 
 use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
 use core::time::Duration;
 
-use super::Step;
+use super::Applier;
 use crate::{
     CandidateId, ElectionName, Leader, Revision, SessionId, Token, WallTime,
     ledger::{
         Ban, Candidate, Election, EndReason, Event, EventKind, PastTenure, Session, Tenure,
-        shared::CopyOnWrite,
+        copy_on_write::CopyOnWrite,
     },
 };
 
-/// One election and what it takes to change it, looked up once: a session that ends may have led
-/// a hundred thousand of them.
-pub(super) struct Changing<'a> {
+/// Mutable access to one election and the related state, with a single lookup: a closing session
+/// may have led 100 000 elections.
+pub(super) struct ElectionMut<'a> {
     name: &'a ElectionName,
     election: &'a mut Election,
     sessions: &'a mut BTreeMap<SessionId, CopyOnWrite<Session>>,
@@ -24,17 +24,22 @@ pub(super) struct Changing<'a> {
     events: &'a mut Vec<Event>,
 }
 
-impl Step<'_> {
-    /// An election that is known.
-    pub(super) fn changing<'a>(&'a mut self, name: &'a ElectionName) -> Option<Changing<'a>> {
+impl Applier<'_> {
+    /// Returns `None` if the election does not exist.
+    pub(super) fn election_mut<'a>(
+        &'a mut self,
+        name: &'a ElectionName,
+    ) -> Option<ElectionMut<'a>> {
         let Self { ledger, events } = self;
         let election = ledger.elections.get_mut(name)?;
-        let (sessions, idle) = (&mut ledger.sessions, [&mut ledger.idle, &mut ledger.kept]);
-        let (revision, now) = (&mut ledger.revision, ledger.now);
-        Some(Changing { name, election, sessions, idle, revision, now, events })
+        let sessions = &mut ledger.sessions;
+        let idle = [&mut ledger.idle, &mut ledger.kept];
+        let revision = &mut ledger.revision;
+        let now = ledger.now;
+        Some(ElectionMut { name, election, sessions, idle, revision, now, events })
     }
 
-    /// See [`Changing::end_tenure`].
+    /// See [`ElectionMut::end_tenure`].
     pub(super) fn end_tenure(
         &mut self,
         session: SessionId,
@@ -42,18 +47,18 @@ impl Step<'_> {
         reason: EndReason,
         last_alive: WallTime,
     ) -> Option<Option<CandidateId>> {
-        self.changing(name)?.end_tenure(session, reason, last_alive)
+        self.election_mut(name)?.end_tenure(session, reason, last_alive)
     }
 
-    /// See [`Changing::settle`].
-    pub(super) fn settle(
+    /// See [`ElectionMut::elect_if_vacant`].
+    pub(super) fn elect_if_vacant(
         &mut self,
         name: &ElectionName,
-        named: Option<&CandidateId>,
+        preferred: Option<&CandidateId>,
         avoid: Option<SessionId>,
     ) {
-        if let Some(mut election) = self.changing(name) {
-            election.settle(named, avoid);
+        if let Some(mut election) = self.election_mut(name) {
+            election.elect_if_vacant(preferred, avoid);
         }
     }
 
@@ -67,28 +72,28 @@ impl Step<'_> {
     }
 
     pub(super) fn remove_candidate(&mut self, session: SessionId, name: &ElectionName) {
-        if let Some(mut election) = self.changing(name) {
+        if let Some(mut election) = self.election_mut(name) {
             election.remove_candidate(session);
         }
     }
 
-    pub(super) fn note_idle(&mut self, name: &ElectionName) {
-        if let Some(mut election) = self.changing(name) {
-            election.note_idle();
+    pub(super) fn update_idle(&mut self, name: &ElectionName) {
+        if let Some(mut election) = self.election_mut(name) {
+            election.update_idle();
         }
     }
 }
 
-impl Changing<'_> {
-    /// Counts and records one change.
+impl ElectionMut<'_> {
+    /// Increments the revision and records an event.
     fn emit(&mut self, kind: EventKind) {
         *self.revision = self.revision.next();
         self.election.revision = *self.revision;
         self.events.push(Event { revision: *self.revision, at: self.now, kind });
     }
 
-    /// Ends the tenure that a session holds, if any; with a revoked tenure its candidacy ends as
-    /// well, whatever the reason. Gives the successor that a pending hand-over names.
+    /// Ends the session's tenure, if it has one. If the tenure was revoked, also removes the
+    /// candidate, whatever the reason. Returns the successor named by a pending handover.
     pub(super) fn end_tenure(
         &mut self,
         session: SessionId,
@@ -99,7 +104,7 @@ impl Changing<'_> {
         let tenure = election.tenure.take_if(|tenure| tenure.session == session)?;
         election.vacant_since = Some(last_alive.max(tenure.since));
         election.was_lease = tenure.session.is_lease();
-        election.remember(PastTenure {
+        election.push_history(PastTenure {
             candidate: tenure.candidate.clone(),
             token: tenure.token,
             started: tenure.since,
@@ -121,19 +126,23 @@ impl Changing<'_> {
     }
 
     /// Grants a vacant election to the successor, when there is one and it is not paused.
-    pub(super) fn settle(&mut self, named: Option<&CandidateId>, avoid: Option<SessionId>) {
+    pub(super) fn elect_if_vacant(
+        &mut self,
+        preferred: Option<&CandidateId>,
+        avoid: Option<SessionId>,
+    ) {
         let election = &mut *self.election;
-        // Candidates with keys are granted it later, once all records are written.
+        // Candidates with keys are elected later, once all records are written.
         if election.tenure.is_some() || election.is_contested_by_key() {
             return;
         }
         if election.paused {
-            election.heir = named.cloned().or_else(|| election.heir.take());
+            election.heir = preferred.cloned().or_else(|| election.heir.take());
             return;
         }
-        let heir = election.heir.take();
-        let named = named.or(heir.as_ref());
-        let Some(next) = election.successor(named, avoid).cloned() else { return };
+        let deferred = election.heir.take();
+        let preferred = preferred.or(deferred.as_ref());
+        let Some(next) = election.successor(preferred, avoid).cloned() else { return };
         self.grant(next);
     }
 
@@ -146,7 +155,7 @@ impl Changing<'_> {
         let gap = election.vacant_since.map(|since| self.now.since(since));
         let previous = election.history.as_slice().last();
         let previous = previous.map(|past| (past.candidate.clone(), past.reason));
-        // The grant is a change of its own, so its revision, and with it the token, is fresh.
+        // The grant has its own revision, so the token is unique.
         let token = Token::from(self.revision.next());
         let leader = Leader { id: next.id.clone(), value: next.value, token, ttl, since: self.now };
         let candidates = u32::try_from(election.candidates.len()).unwrap_or(u32::MAX);
@@ -176,25 +185,25 @@ impl Changing<'_> {
             session.elections.remove(self.name);
         }
         let candidates = &mut self.election.candidates;
-        let Some(at) = candidates.iter().position(|c| c.session == session) else { return };
-        let candidate = candidates.remove(at).id;
+        let Some(index) = candidates.iter().position(|c| c.session == session) else { return };
+        let candidate = candidates.remove(index).id;
         self.emit(EventKind::CandidateLeft { election: self.name.clone(), candidate });
-        self.note_idle();
+        self.update_idle();
     }
 
-    fn ban(&mut self, candidate: CandidateId, length: Option<Duration>) {
-        let Some(length) = length else { return };
+    fn ban(&mut self, candidate: CandidateId, duration: Option<Duration>) {
+        let Some(duration) = duration else { return };
         self.election.bans.retain(|ban| ban.candidate != candidate);
-        self.election.bans.push(Ban { candidate, length, since: Some(self.now) });
-        self.note_idle();
+        self.election.bans.push(Ban { candidate, length: duration, since: Some(self.now) });
+        self.update_idle();
     }
 
-    /// Keeps the number of elections bounded: those without any candidate are forgotten first.
-    fn note_idle(&mut self) {
+    /// Updates the idle sets, from which elections are dropped when the limit is reached.
+    fn update_idle(&mut self) {
         let election = &mut *self.election;
         if let Some(since) = election.idle_since.take() {
             let idle = (since, self.name.clone());
-            self.idle.iter_mut().for_each(|all| _ = all.remove(&idle));
+            self.idle.iter_mut().for_each(|set| _ = set.remove(&idle));
         }
         if election.candidates.is_empty() && !election.paused && election.bans.is_empty() {
             election.idle_since = Some(election.revision);

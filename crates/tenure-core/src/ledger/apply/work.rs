@@ -1,13 +1,13 @@
 //! Reports of leaders about their work.
 
-use super::{Answer, Step, limit};
+use super::{Applier, CommandResult, limit};
 use crate::{
     ElectionName, Token,
     ledger::{Ledger, MAX_RUNS, Outcome, Refusal},
     work::{Job, Run, Work, WorkReport},
 };
 
-impl Step<'_> {
+impl Applier<'_> {
     /// Accepts a report from the current tenure or a recent one: the result of a run is still true
     /// after its lease was lost. No event is emitted, because older watchers could not decode it.
     pub(super) fn report(
@@ -15,7 +15,7 @@ impl Step<'_> {
         name: &ElectionName,
         token: Token,
         report: WorkReport,
-    ) -> Answer {
+    ) -> CommandResult {
         let election = self.election(name)?;
         let current = election.token();
         let ended = election.past(token).map(|past| past.ended);

@@ -1,5 +1,5 @@
-//! Bytes that are shared by all their clones: a value lies in a record, in the changes that led
-//! there, and in the copy of the ledger that is being written.
+//! Reference-counted bytes: a value is shared by its record, the change log and the ledger copy
+//! that is being snapshotted.
 
 use alloc::{string::String, sync::Arc, vec::Vec};
 use core::{fmt, ops::Deref};
@@ -8,7 +8,7 @@ use serde::{
     de::{Error, SeqAccess, Visitor},
 };
 
-/// Bytes that never change.
+/// Immutable bytes that are cheap to clone.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Blob(Arc<[u8]>);
 
@@ -63,13 +63,13 @@ impl Serialize for Blob {
 
 impl<'de> Deserialize<'de> for Blob {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_bytes(Bytes)
+        deserializer.deserialize_bytes(BlobVisitor)
     }
 }
 
-struct Bytes;
+struct BlobVisitor;
 
-impl<'de> Visitor<'de> for Bytes {
+impl<'de> Visitor<'de> for BlobVisitor {
     type Value = Blob;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -80,7 +80,7 @@ impl<'de> Visitor<'de> for Bytes {
         Ok(Blob::from(bytes))
     }
 
-    /// Formats without bytes of their own, such as JSON, write a list of numbers.
+    /// Formats without a byte type, such as JSON, write a list of numbers.
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Blob, A::Error> {
         let mut bytes = Vec::new();
         while let Some(byte) = list.next_element()? {

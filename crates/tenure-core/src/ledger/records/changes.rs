@@ -1,95 +1,96 @@
-//! What changed lately, for followers of records.
+//! The log of recent record changes, for watchers.
 
 use alloc::{collections::VecDeque, vec::Vec};
 use serde::{Deserialize, Serialize};
 
-use super::{Blob, Keys, Record};
+use super::{Blob, KeyRange, Record};
 use crate::Revision;
 
 /// One record that was written or deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The change of the ledger that it was part of.
+    /// The ledger revision of the change.
     pub revision: Revision,
     /// The record's key.
     pub key: Blob,
-    /// The record from then on; none when it was deleted.
+    /// The record after the change. `None` if it was deleted.
     pub record: Option<Record>,
     /// The record before the change; none when there was none.
     pub before: Option<Record>,
 }
 
 impl Change {
-    /// How long the change is, in bytes.
+    /// The approximate size in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let length = |record: &Option<Record>| record.as_ref().map_or(0, |it| it.value.len());
+        let length =
+            |record: &Option<Record>| record.as_ref().map_or(0, |record| record.value.len());
         96 + self.key.len() + length(&self.record) + length(&self.before)
     }
 
-    /// How long it can be in a message, in bytes: with the names and numbers of both records.
+    /// An upper bound on the encoded size, including both records' field names and numbers.
     #[must_use]
     pub fn most_bytes(&self) -> usize {
         self.bytes() + 176
     }
 }
 
-/// From where on changes are wanted.
+/// The position from which to read changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Since {
     /// From this revision on.
     Revision(Revision),
-    /// From the change with this number on, which an earlier answer gave.
+    /// From this sequence number on, as returned by an earlier response.
     Number(u64),
 }
 
-/// What changed from some moment on.
+/// A batch of changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Changed {
+pub struct ChangeBatch {
     /// The changes, in order.
     pub changes: Vec<Change>,
-    /// The number of the first that is not among them.
+    /// The sequence number at which to continue.
     pub next: u64,
 }
 
-/// Some of the changes asked for were forgotten: the follower must read the records again.
+/// Some requested changes were compacted. The watcher must read the records again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Forgotten {
-    /// From this revision on, no change is forgotten.
+pub struct Compacted {
+    /// The first revision whose changes are all available.
     pub first: Revision,
 }
 
 /// The latest changes, oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Changes {
+pub(super) struct ChangeLog {
     list: VecDeque<Change>,
-    /// How many were forgotten, which is the number of the first in the list.
+    /// The number of compacted changes, which is the sequence number of the first in the list.
     forgotten: u64,
-    /// The last revision of which a change was forgotten.
+    /// The last compacted revision.
     forgotten_until: Revision,
     bytes: u64,
 }
 
-impl Changes {
-    /// Most changes that are kept.
-    pub(super) const MOST: usize = 10_000;
-    /// Most bytes in them.
-    const BYTES: u64 = 16 << 20;
-    /// About as many bytes go into one answer.
-    const ANSWER: usize = 1 << 20;
+impl ChangeLog {
+    /// Maximum number of retained changes.
+    pub(super) const MAX_CHANGES: usize = 10_000;
+    /// Maximum total size of retained changes.
+    const MAX_BYTES: u64 = 16 << 20;
+    /// The target size of one response.
+    const BATCH_BYTES: usize = 1 << 20;
 
     pub(super) fn push(&mut self, change: Change) {
         self.bytes += change.bytes() as u64;
         self.list.push_back(change);
     }
 
-    /// Forgets the oldest until the bounds are kept: those of one revision together, and never the
-    /// latest ones.
-    pub(super) fn forget_old(&mut self) {
+    /// Drops the oldest revisions, whole, until the limits are met. Never drops the latest
+    /// revision.
+    pub(super) fn compact(&mut self) {
         let latest = self.latest();
-        while self.list.len() > Self::MOST || self.bytes > Self::BYTES {
+        while self.list.len() > Self::MAX_CHANGES || self.bytes > Self::MAX_BYTES {
             let Some(oldest) = self.list.front().map(|change| change.revision) else { return };
             if oldest == latest {
                 return;
@@ -109,55 +110,58 @@ impl Changes {
         self.list.back().map_or(self.forgotten_until, |change| change.revision)
     }
 
-    /// The number of the next change.
+    /// The sequence number of the next change.
     pub(super) fn next(&self) -> u64 {
         self.forgotten + self.list.len() as u64
     }
 
-    /// What changed of these keys: of as many revisions as fit into one answer, each as a whole. Of
-    /// one that is longer than `most` bytes by itself, only a part is given; true says so, and the
-    /// rest follows from [`Changed::next`] on.
+    /// Returns the changes of these keys, in as many whole revisions as fit into one response. If a
+    /// single revision exceeds `max_bytes` bytes, returns part of it and true; the rest follows
+    /// from [`ChangeBatch::next`].
     pub(super) fn since(
         &self,
         since: Since,
-        keys: Option<&Keys>,
-        most: usize,
-    ) -> Result<(Changed, bool), Forgotten> {
-        let at = match since {
+        keys: Option<&KeyRange>,
+        max_bytes: usize,
+    ) -> Result<(ChangeBatch, bool), Compacted> {
+        let index = match since {
             Since::Revision(revision) if revision <= self.forgotten_until => None,
             Since::Revision(revision) => {
                 Some(self.list.partition_point(|change| change.revision < revision))
             }
             Since::Number(number) => {
-                number.checked_sub(self.forgotten).and_then(|at| usize::try_from(at).ok())
+                number.checked_sub(self.forgotten).and_then(|index| usize::try_from(index).ok())
             }
         };
-        let Some(at) = at else { return Err(Forgotten { first: self.forgotten_until.next() }) };
-        let first = self.forgotten + at as u64;
-        let (mut changes, mut bytes) = (Vec::<Change>::new(), 0);
-        // Where the revision of the last of them begins, among them and by its number.
-        let mut begun = (0, first);
-        for (number, change) in (first..).zip(self.list.iter().skip(at)) {
+        let Some(index) = index else {
+            return Err(Compacted { first: self.forgotten_until.next() });
+        };
+        let first = self.forgotten + index as u64;
+        let mut changes = Vec::<Change>::new();
+        let mut bytes = 0;
+        // The index and sequence number at which the last revision in the batch starts.
+        let mut revision_start = (0, first);
+        for (number, change) in (first..).zip(self.list.iter().skip(index)) {
             if keys.is_some_and(|keys| !keys.contain(&change.key)) {
                 continue;
             }
             if changes.last().is_none_or(|last| last.revision != change.revision) {
-                if bytes >= Self::ANSWER {
-                    return Ok((Changed { changes, next: number }, false));
+                if bytes >= Self::BATCH_BYTES {
+                    return Ok((ChangeBatch { changes, next: number }, false));
                 }
-                begun = (changes.len(), number);
+                revision_start = (changes.len(), number);
             }
             bytes += change.most_bytes();
-            if bytes > most && !changes.is_empty() {
-                let (others, next) = begun;
-                if others == 0 {
-                    return Ok((Changed { changes, next: number }, true));
+            if bytes > max_bytes && !changes.is_empty() {
+                let (earlier_count, next) = revision_start;
+                if earlier_count == 0 {
+                    return Ok((ChangeBatch { changes, next: number }, true));
                 }
-                changes.truncate(others);
-                return Ok((Changed { changes, next }, false));
+                changes.truncate(earlier_count);
+                return Ok((ChangeBatch { changes, next }, false));
             }
             changes.push(change.clone());
         }
-        Ok((Changed { changes, next: first.max(self.next()) }, false))
+        Ok((ChangeBatch { changes, next: first.max(self.next()) }, false))
     }
 }

@@ -1,5 +1,5 @@
-//! Keys by which clients of etcd contend for an election: `ELECTION/LEASE`, written with that
-//! lease. All of their libraries do so, and the client whose key was created first leads.
+//! The keys with which etcd clients campaign: `ELECTION/LEASE`, written with that lease. All etcd
+//! libraries do this, and the client whose key was created first leads.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -8,20 +8,20 @@ use alloc::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Blob, Bound, Operation, Put, Record, Records, Transaction};
+use super::{Blob, Operation, Put, Record, Records, SessionBinding, Transaction};
 use crate::{CandidateId, ElectionName, Revision, SessionId, ledger::Versions};
 
-/// How clients write the number of their lease in such a key. Most do so in hexadecimal, the library for
-/// Node in decimal. It is a signed number, which clients may choose: where a negative one has a sign (Go,
-/// Python, Node), it is read from [`Versions::SIGNED`] on.
+/// How clients format the lease id in a campaign key. Most use hexadecimal; the Node library uses
+/// decimal. The id is signed, and clients may choose it. Negative ids written with a sign (Go,
+/// Python, Node) are recognized from [`Versions::SIGNED`] on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Numerals {
+pub(super) struct LeaseIdFormat {
     signed: bool,
 }
 
-impl Numerals {
-    /// Whether these are the numerals of before [`Versions::SIGNED`], which a snapshot omits.
+impl LeaseIdFormat {
+    /// Whether this is the format from before [`Versions::SIGNED`], which snapshots omit.
     pub(super) fn are_first(&self) -> bool {
         !self.signed
     }
@@ -29,15 +29,16 @@ impl Numerals {
     fn write(self, session: SessionId) -> impl Iterator<Item = String> {
         let number = session.process.get();
         let signed = Some(number.cast_signed()).filter(|number| self.signed && *number < 0);
-        let signed = signed.map(|it| [format!("-{:x}", it.unsigned_abs()), format!("{it}")]);
+        let signed = signed
+            .map(|negative| [format!("-{:x}", negative.unsigned_abs()), format!("{negative}")]);
         [format!("{number:x}"), format!("{number}")].into_iter().chain(signed.into_iter().flatten())
     }
 
-    /// The leases that this may be the number of.
+    /// The leases that this text may denote.
     fn read(self, text: &str) -> impl Iterator<Item = SessionId> {
         let plain = [u64::from_str_radix(text, 16).ok(), text.parse().ok()];
         let signed = [i64::from_str_radix(text, 16).ok(), text.parse().ok()];
-        let signed = signed.map(|it| it.filter(|_| self.signed).map(i64::cast_unsigned));
+        let signed = signed.map(|parsed| parsed.filter(|_| self.signed).map(i64::cast_unsigned));
         plain.into_iter().chain(signed).flatten().map(SessionId::lease)
     }
 
@@ -50,34 +51,35 @@ impl Numerals {
     /// The election that a key contends for when it is written with this session.
     fn election(self, key: &[u8], session: SessionId) -> Option<&str> {
         let (election, number) = str::from_utf8(key).ok()?.rsplit_once('/')?;
-        let names_it = session.is_lease() && self.write(session).any(|written| written == number);
-        (names_it && ElectionName::new(election).is_ok()).then_some(election)
+        let matches_lease =
+            session.is_lease() && self.write(session).any(|written| written == number);
+        (matches_lease && ElectionName::new(election).is_ok()).then_some(election)
     }
 }
 
-/// All such keys, by election.
+/// All campaign keys, by election.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Contending {
-    /// In the order in which they were created.
+pub(super) struct CampaignKeys {
+    /// In creation order.
     by_election: BTreeMap<Blob, BTreeMap<(Revision, Blob), SessionId>>,
-    /// Elections below which records were written or deleted since they were looked at, and the
-    /// sessions whose keys were among them.
+    /// Elections with unprocessed record changes under their prefix, and the sessions whose keys
+    /// changed.
     touched: BTreeMap<Blob, BTreeSet<SessionId>>,
 }
 
-impl Contending {
-    pub(super) fn add(&mut self, numerals: Numerals, key: &Blob, record: &Record) {
+impl CampaignKeys {
+    pub(super) fn add(&mut self, numerals: LeaseIdFormat, key: &Blob, record: &Record) {
         if let Some((election, session)) = numerals.contest(key, record) {
             let election = Blob::from(election);
             self.touched.entry(election.clone()).or_default().insert(session);
             let keys = self.by_election.entry(election).or_default();
             keys.insert((record.created, key.clone()), session);
         }
-        self.touch_above(key);
+        self.touch_prefixes(key);
     }
 
-    pub(super) fn remove(&mut self, numerals: Numerals, key: &Blob, record: &Record) {
-        self.touch_above(key);
+    pub(super) fn remove(&mut self, numerals: LeaseIdFormat, key: &Blob, record: &Record) {
+        self.touch_prefixes(key);
         let Some((election, session)) = numerals.contest(key, record) else { return };
         self.touched.entry(Blob::from(election)).or_default().insert(session);
         if let Some(keys) = self.by_election.get_mut(election.as_bytes()) {
@@ -88,31 +90,31 @@ impl Contending {
         }
     }
 
-    /// Such a key waits for every older record below its election.
-    fn touch_above(&mut self, key: &[u8]) {
+    /// A campaign key waits for every older record under its election's prefix.
+    fn touch_prefixes(&mut self, key: &[u8]) {
         if self.by_election.is_empty() {
             return;
         }
-        for (at, _) in key.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
-            if let Some((election, _)) = self.by_election.get_key_value(&key[..at]) {
+        for (index, _) in key.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
+            if let Some((election, _)) = self.by_election.get_key_value(&key[..index]) {
                 self.touched.entry(election.clone()).or_default();
             }
         }
     }
 
-    /// There is nothing to look at.
-    pub(super) fn settled(&mut self) {
+    /// Marks all changes as processed.
+    pub(super) fn clear_touched(&mut self) {
         self.touched.clear();
     }
 }
 
 impl Transaction {
-    /// The elections that it may contend for, whatever its conditions come to.
+    /// The elections that the transaction may campaign for, in either branch.
     pub(in crate::ledger) fn contests(&self, records: &Records) -> BTreeSet<ElectionName> {
         let mut names = BTreeSet::new();
         for operation in self.then.iter().chain(&self.otherwise) {
             match operation {
-                Operation::Put(Put { key, session: Bound::To(session), .. }) => {
+                Operation::Put(Put { key, session: SessionBinding::To(session), .. }) => {
                     let name = records.numerals.election(key, *session);
                     names.extend(name.and_then(|name| name.parse().ok()));
                 }
@@ -125,10 +127,11 @@ impl Transaction {
 }
 
 impl Records {
-    /// Reads numbers as the cluster does from this version on. Keys that do not contend until then are
-    /// looked at as if they were new.
-    pub(super) fn raised(&mut self, version: u16) {
-        let (old, new) = (self.numerals, Numerals { signed: version >= Versions::SIGNED });
+    /// Switches to the lease id format of this version. Keys that only now become campaign keys are
+    /// treated as new.
+    pub(super) fn on_version_raised(&mut self, version: u16) {
+        let old = self.numerals;
+        let new = LeaseIdFormat { signed: version >= Versions::SIGNED };
         if old == new {
             return;
         }
@@ -140,13 +143,13 @@ impl Records {
         }
     }
 
-    /// The next election to look at, since records below it have changed: leases contend for it by
-    /// keys, or did. Also gives the sessions whose keys changed.
+    /// Pops the next election with changed records that has or had campaign keys, and the sessions
+    /// whose keys changed.
     pub(in crate::ledger) fn next_contested(&mut self) -> Option<(Blob, BTreeSet<SessionId>)> {
         self.contending.touched.pop_first()
     }
 
-    /// A candidate is gone; its key may still be there.
+    /// A candidate has left, but its key may still exist.
     pub(super) fn candidate_left(&mut self, election: &ElectionName, candidate: &CandidateId) {
         let name = election.as_str().as_bytes();
         let Some((name, _)) = self.contending.by_election.get_key_value(name) else { return };
@@ -154,7 +157,7 @@ impl Records {
         self.contending.touched.entry(name.clone()).or_default().extend(sessions);
     }
 
-    /// The key by which a lease contends for an election.
+    /// A lease's campaign key for an election.
     pub(in crate::ledger) fn contender(
         &self,
         election: &ElectionName,
@@ -168,19 +171,19 @@ impl Records {
         })
     }
 
-    /// When the oldest key by which a lease contends for an election was created.
+    /// The creation revision of an election's oldest campaign key.
     pub(in crate::ledger) fn contested_since(&self, election: &ElectionName) -> Option<Revision> {
         let keys = self.contending.by_election.get(election.as_str().as_bytes())?;
         keys.first_key_value().map(|((created, _), _)| *created)
     }
 
-    /// The session whose key leads an election as clients of etcd see it: the oldest record below
-    /// it.
+    /// The session that etcd clients see as the leader: the one whose key is the oldest record
+    /// under the election's prefix.
     pub(in crate::ledger) fn first_contender(&self, election: &ElectionName) -> Option<SessionId> {
         let keys = self.contending.by_election.get(election.as_str().as_bytes())?;
         let ((created, _), session) = keys.first_key_value()?;
-        let below = super::Keys::beginning_with(format!("{election}/").as_bytes());
-        let mut older = below.of(&self.by_key).filter(|(_, record)| record.created < *created);
+        let prefix = super::KeyRange::beginning_with(format!("{election}/").as_bytes());
+        let mut older = prefix.select(&self.by_key).filter(|(_, record)| record.created < *created);
         older.next().is_none().then_some(*session)
     }
 }

@@ -1,25 +1,25 @@
-//! Records that say who leads an election. Only the ledger writes them.
+//! Leader records, which name an election's leader. Only the ledger writes them.
 
 use alloc::{format, vec::Vec};
 
 use super::{Blob, Record, Records};
 use crate::{ElectionName, Leader, Revision, SessionId, Value};
 
-/// The key under which a record says that a lease leads an election.
+/// The key of the leader record for a lease.
 #[must_use]
 pub fn leader_key(election: &ElectionName, session: SessionId) -> Blob {
     Blob::from(format!("{election}/{:x}", session.process.get()))
 }
 
-/// The election that such a key tells of.
+/// The election of a leader record's key.
 pub(super) fn election_of(key: &Blob) -> Blob {
     let end = key.iter().rposition(|byte| *byte == b'/');
     Blob::from(&key[..end.unwrap_or(key.len())])
 }
 
 impl Records {
-    /// Says who leads. The record is as old as the tenure.
-    pub(super) fn tell_leader(
+    /// Writes a leader record. Its creation revision is the tenure's token.
+    pub(super) fn put_leader_record(
         &mut self,
         key: Blob,
         leader: &Leader,
@@ -37,8 +37,8 @@ impl Records {
         self.change(key, Some(record), now);
     }
 
-    /// Says which process leads: by its id, since its session is nobody else's business.
-    pub(in crate::ledger) fn show_leader(
+    /// Writes the leader record for a process, keyed by candidate id to keep its session private.
+    pub(in crate::ledger) fn publish_leader(
         &mut self,
         election: &ElectionName,
         leader: &Leader,
@@ -48,11 +48,11 @@ impl Records {
         while self.by_key.contains_key(key.as_bytes()) {
             key.push('-');
         }
-        self.tell_leader(Blob::from(key), leader, None, now);
+        self.put_leader_record(Blob::from(key), leader, None, now);
     }
 
-    /// Whether a record says who leads this election.
-    pub(in crate::ledger) fn tells_leader(&self, election: &ElectionName) -> bool {
+    /// Whether this election has a leader record.
+    pub(in crate::ledger) fn has_leader_record(&self, election: &ElectionName) -> bool {
         self.led.contains_key(election.as_str().as_bytes())
     }
 
@@ -62,19 +62,25 @@ impl Records {
         }
     }
 
-    pub(super) fn leader_said(&mut self, election: &ElectionName, value: &Value, now: Revision) {
+    pub(super) fn update_leader_value(
+        &mut self,
+        election: &ElectionName,
+        value: &Value,
+        now: Revision,
+    ) {
         let key = self.led.get(election.as_str().as_bytes()).cloned();
-        let known = key.and_then(|key| Some((self.by_key.get(&key)?.clone(), key)));
-        let Some((known, key)) = known else { return };
-        let (value, version) = (Blob::from(value.as_str()), known.version + 1);
-        self.change(key, Some(Record { value, version, changed: now, ..known }), now);
+        let record = key.and_then(|key| Some((self.by_key.get(&key)?.clone(), key)));
+        let Some((record, key)) = record else { return };
+        let value = Blob::from(value.as_str());
+        let version = record.version + 1;
+        self.change(key, Some(Record { value, version, changed: now, ..record }), now);
     }
 
-    /// All tenures are over.
-    pub(in crate::ledger) fn nobody_leads(&mut self, now: Revision) {
+    /// Deletes all leader records.
+    pub(in crate::ledger) fn clear_leader_records(&mut self, now: Revision) {
         let keys: Vec<_> = self.led.values().cloned().collect();
         keys.into_iter().for_each(|key| self.change(key, None, now));
-        self.contending.settled();
-        self.changes.forget_old();
+        self.contending.clear_touched();
+        self.changes.compact();
     }
 }

@@ -1,17 +1,17 @@
-//! How much room records have.
+//! Size limits of records.
 
 use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_TRANSACTION, RecordRefusal};
+use super::{MAX_TRANSACTION_IO_BYTES, RecordRefusal};
 
-/// How much room records have: a cluster's operators may change it.
+/// Size limits of records. Operators can change them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
-    /// Most bytes in one value.
+    /// Maximum size of one value, in bytes.
     pub value: u64,
-    /// Most bytes in all records together, keys included.
+    /// Maximum total size of all records, including keys, in bytes.
     pub together: u64,
 }
 
@@ -22,17 +22,17 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// The highest that can be chosen: a value must fit into a transaction, and all of them into
-    /// each node's memory and snapshots.
-    pub const HIGHEST: Self =
-        Self { value: MAX_TRANSACTION as u64 - (64 << 10), together: 512 << 20 };
+    /// The highest allowed limits: a value must fit into a transaction, and all records into each
+    /// node's memory and snapshots.
+    pub const MAX: Self =
+        Self { value: MAX_TRANSACTION_IO_BYTES as u64 - (64 << 10), together: 512 << 20 };
 
     pub(in crate::ledger) fn check(self) -> Result<(), RecordRefusal> {
-        let asked = [
-            ("a limit for one value", self.value, Self::HIGHEST.value),
-            ("a limit for all records", self.together, Self::HIGHEST.together),
+        let checks = [
+            ("a limit for one value", self.value, Self::MAX.value),
+            ("a limit for all records", self.together, Self::MAX.together),
         ];
-        match asked.into_iter().find(|(_, length, max)| length > max) {
+        match checks.into_iter().find(|(_, length, max)| length > max) {
             Some((what, length, max)) => {
                 Err(RecordRefusal::TooLong { what: String::from(what), length, max })
             }

@@ -1,23 +1,25 @@
-//! Records: a few small settings and notes beside the elections.
+//! Records: a small key-value store next to the elections.
 //!
-//! Each has a key, a value, and the revisions at which it was created and last written; it stays
-//! until it is deleted, or ends with a session. A transaction compares, reads, writes and deletes
-//! at once: all that it changes has one revision, and followers of records hear of it as a whole.
+//! A record has a key, a value, and its creation and modification revisions. It lasts until it is
+//! deleted or its session ends. A transaction compares, reads, writes and deletes atomically: all
+//! its changes share one revision, and watchers receive them together.
 //!
-//! The leadership of a session without a process ([`SessionId::is_lease`]) is a record as well,
-//! `ELECTION/SESSION`, created at the token of the tenure: a transaction can compare it.
+//! If a session without a process ([`SessionId::is_lease`]) leads an election, that is also a
+//! record, `ELECTION/SESSION`. Its creation revision is the tenure's token, so transactions can
+//! compare it.
 //!
-//! Clients of etcd contend by records of that kind that they write themselves (`contending.rs`).
-//! These are candidates of the election, and come before all others: their libraries take the
-//! oldest record below an election for its leader, so nobody else may lead while there is one, and
-//! a leader of another kind has a record for them to wait for.
+//! etcd clients campaign by writing such records themselves (`contending.rs`). They are candidates
+//! of the election, ahead of all others: their libraries treat the oldest record under an
+//! election's prefix as its leader. So nobody else may be elected while one exists, and any other
+//! kind of leader gets a record for them to wait on.
 //!
-//! **Invariant:** a record that ends with a session ends when that does, at the same revision.
+//! **Invariant:** a record that is bound to a session is deleted at the revision at which the
+//! session ends.
 
 mod blob;
-mod carried_out;
 mod changes;
 mod contending;
+mod dedup;
 mod leaders;
 mod limits;
 mod query;
@@ -31,32 +33,35 @@ use alloc::{
 use serde::{Deserialize, Serialize};
 
 pub use blob::Blob;
-pub use changes::{Change, Changed, Forgotten, Since};
+pub use changes::{Change, ChangeBatch, Compacted, Since};
 pub use leaders::leader_key;
 pub use limits::Limits;
-pub use query::{Found, Keys, KeysEnd, Query, SortBy};
+pub use query::{KeyRange, Query, QueryResult, RangeEnd, SortBy};
 pub use transaction::{
-    Bound, Condition, Done, Operation, Property, Put, RecordRefusal, Relation, StepDone,
-    Transacted, Transaction,
+    Condition, Operation, OperationResult, Property, Put, RecordRefusal, Relation, SessionBinding,
+    Transacted, Transaction, TransactionResult,
 };
 
 use super::{Event, EventKind, Outcome};
 use crate::{RequestId, Revision, SessionId};
-use carried_out::CarriedOut;
-use changes::Changes;
-use contending::{Contending, Numerals};
-pub(super) use transact::Surroundings;
+use changes::ChangeLog;
+use contending::{CampaignKeys, LeaseIdFormat};
+use dedup::AppliedTransactions;
+pub(super) use transact::LedgerContext;
 
-/// Longest key, in bytes.
-pub const MAX_KEY: usize = 1024;
-/// Most records.
+#[doc(hidden)]
+pub use crate::compat::ledger_records::*;
+
+/// Maximum key length, in bytes.
+pub const MAX_KEY_LEN: usize = 1024;
+/// Maximum number of records.
 pub const MAX_RECORDS: usize = 1 << 16;
-/// Most steps of one transaction.
+/// Maximum number of operations in one transaction.
 pub const MAX_STEPS: usize = 128;
-/// Most bytes that a transaction may read, and write.
-pub const MAX_TRANSACTION: usize = 1 << 20;
-/// Most bytes of keys and values in a transaction, whatever of it is carried out.
-pub const MAX_SENT: usize = 4 * MAX_TRANSACTION;
+/// Maximum bytes that a transaction may read, and likewise write.
+pub const MAX_TRANSACTION_IO_BYTES: usize = 1 << 20;
+/// Maximum bytes of keys and values in a transaction, including branches that are not taken.
+pub const MAX_REQUEST_BYTES: usize = 4 * MAX_TRANSACTION_IO_BYTES;
 
 /// One record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,12 +72,12 @@ pub struct Record {
     pub created: Revision,
     /// The revision at which the record was last written.
     pub changed: Revision,
-    /// How often the record was written since it was created.
+    /// The number of writes since the record was created.
     pub version: u64,
-    /// The session that the record ends with.
+    /// The session that the record is bound to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<SessionId>,
-    /// Whether the record says who leads an election.
+    /// Whether this is a leader record, maintained by the ledger.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub leads: bool,
 }
@@ -87,61 +92,61 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// How long it is, in bytes.
+    /// The approximate size in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        bytes_of(&self.key, &self.record.value)
+        record_size(&self.key, &self.record.value)
     }
 }
 
-/// All records, what changed lately, and the answers to requests.
+/// All records, their recent changes, and cached transaction outcomes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "RecordsImage")]
+#[serde(from = "RecordsSnapshot")]
 pub struct Records {
     #[serde(serialize_with = "as_list")]
     by_key: BTreeMap<Blob, Record>,
     limits: Limits,
-    changes: Changes,
-    carried_out: CarriedOut,
-    #[serde(skip_serializing_if = "Numerals::are_first")]
-    numerals: Numerals,
-    /// The keys of records that end with a session.
+    changes: ChangeLog,
+    carried_out: AppliedTransactions,
+    #[serde(skip_serializing_if = "LeaseIdFormat::are_first")]
+    numerals: LeaseIdFormat,
+    /// The keys bound to each session.
     #[serde(skip)]
     bound: BTreeMap<SessionId, BTreeSet<Blob>>,
-    /// The keys of records that say who leads, by election.
+    /// The key of each election's leader record.
     #[serde(skip)]
     led: BTreeMap<Blob, Blob>,
-    /// The keys by which leases contend.
+    /// The campaign keys of leases.
     #[serde(skip)]
-    contending: Contending,
+    contending: CampaignKeys,
     #[serde(skip)]
     bytes: u64,
 }
 
-/// Records as they lie in a snapshot.
+/// The serialized form of the records.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct RecordsImage {
+struct RecordsSnapshot {
     by_key: Vec<(Blob, Record)>,
     limits: Limits,
-    changes: Changes,
-    carried_out: CarriedOut,
-    numerals: Numerals,
+    changes: ChangeLog,
+    carried_out: AppliedTransactions,
+    numerals: LeaseIdFormat,
 }
 
-impl From<RecordsImage> for Records {
-    fn from(stored: RecordsImage) -> Self {
-        let RecordsImage { by_key, limits, changes, carried_out, numerals } = stored;
+impl From<RecordsSnapshot> for Records {
+    fn from(stored: RecordsSnapshot) -> Self {
+        let RecordsSnapshot { by_key, limits, changes, carried_out, numerals } = stored;
         let mut records = Self { limits, changes, carried_out, numerals, ..Self::default() };
         for (key, record) in by_key {
             records.put(key, record);
         }
-        records.contending.settled();
+        records.contending.clear_touched();
         records
     }
 }
 
-/// Not every format can write a map whose keys are no text.
+/// Not every format supports maps with non-string keys.
 fn as_list<S: serde::Serializer>(
     records: &BTreeMap<Blob, Record>,
     serializer: S,
@@ -149,35 +154,35 @@ fn as_list<S: serde::Serializer>(
     serializer.collect_seq(records)
 }
 
-fn bytes_of(key: &Blob, value: &Blob) -> usize {
+fn record_size(key: &Blob, value: &Blob) -> usize {
     key.len() + value.len() + 64
 }
 
 impl Records {
-    /// Whether there never was one: then nothing of them is written into a snapshot.
+    /// Whether records were never used. If so, they are omitted from snapshots.
     pub(super) fn is_unused(&self) -> bool {
         *self == Self::default()
     }
 
-    /// How many there are.
+    /// The number of records.
     #[must_use]
     pub fn len(&self) -> usize {
         self.by_key.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_key.is_empty()
     }
 
-    /// How many bytes are in them, about.
+    /// The approximate total size in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// How much room they have.
+    /// The size limits.
     #[must_use]
     pub fn limits(&self) -> Limits {
         self.limits
@@ -193,41 +198,41 @@ impl Records {
         self.by_key.get(key)
     }
 
-    /// The records that a query means.
+    /// Runs a query.
     #[must_use]
-    pub fn find(&self, query: &Query) -> Found {
+    pub fn find(&self, query: &Query) -> QueryResult {
         query.answer(&self.by_key)
     }
 
-    /// The keys of the records that end with a session.
+    /// The keys bound to a session.
     pub fn bound_to(&self, session: SessionId) -> impl Iterator<Item = &Blob> {
         self.bound.get(&session).into_iter().flatten()
     }
 
-    /// What changed: about as much as fits into one answer, and what has one revision together.
+    /// Returns about one response's worth of changes, never splitting a revision.
     ///
     /// # Errors
-    /// [`Forgotten`] when some of it is not known any more.
-    pub fn since(&self, since: Since) -> Result<Changed, Forgotten> {
+    /// [`Compacted`] if some of the changes have been compacted.
+    pub fn since(&self, since: Since) -> Result<ChangeBatch, Compacted> {
         self.changes.since(since, None, usize::MAX).map(|(changed, _)| changed)
     }
 
-    /// Like [`Records::since`], but for these keys, and in at most `most` bytes. Of a revision that
-    /// is longer by itself, a part is given, with `true`: the next question, from [`Changed::next`]
-    /// on, brings more of it.
+    /// Like [`Records::since`], but only for these keys and at most `max_bytes` bytes. If a single
+    /// revision is larger, returns part of it and `true`; a request from [`ChangeBatch::next`]
+    /// returns more.
     ///
     /// # Errors
     /// As [`Records::since`].
     pub fn since_within(
         &self,
         since: Since,
-        keys: Option<&Keys>,
-        most: usize,
-    ) -> Result<(Changed, bool), Forgotten> {
-        self.changes.since(since, keys, most)
+        keys: Option<&KeyRange>,
+        max_bytes: usize,
+    ) -> Result<(ChangeBatch, bool), Compacted> {
+        self.changes.since(since, keys, max_bytes)
     }
 
-    /// The number of the next change: as long as it is the same, nothing has changed.
+    /// The sequence number of the next change. While it stays the same, nothing has changed.
     #[must_use]
     pub fn next_change(&self) -> u64 {
         self.changes.next()
@@ -239,16 +244,16 @@ impl Records {
         self.changes.latest()
     }
 
-    pub(super) fn answer(&self, request: RequestId) -> Option<Outcome> {
-        self.carried_out.answer(request)
+    pub(super) fn cached_outcome(&self, request: RequestId) -> Option<Outcome> {
+        self.carried_out.get(request)
     }
 
-    pub(super) fn remember(&mut self, request: RequestId, outcome: &Outcome, now: Revision) {
-        self.carried_out.remember(request, outcome, now);
+    pub(super) fn cache_outcome(&mut self, request: RequestId, outcome: &Outcome, now: Revision) {
+        self.carried_out.insert(request, outcome, now);
     }
 
-    /// What the end of sessions, and the elections that leases lead, mean for records.
-    pub(super) fn follow(&mut self, events: &[Event]) {
+    /// Updates the records for closed sessions and leadership changes.
+    pub(super) fn apply_events(&mut self, events: &[Event]) {
         for Event { revision, kind, .. } in events {
             match kind {
                 EventKind::SessionClosed { session, .. } => self.end(*session, *revision),
@@ -256,33 +261,33 @@ impl Records {
                     if session.is_lease() && self.contender(election, *session).is_none() =>
                 {
                     let key = leader_key(election, *session);
-                    self.tell_leader(key, leader, Some(*session), *revision);
+                    self.put_leader_record(key, leader, Some(*session), *revision);
                 }
-                EventKind::VersionRaised { version } => self.raised(*version),
+                EventKind::VersionRaised { version } => self.on_version_raised(*version),
                 EventKind::CandidateLeft { election, candidate } => {
                     self.candidate_left(election, candidate);
                 }
                 EventKind::Ended { election, .. } => self.leader_ended(election, *revision),
                 EventKind::Proclaimed { election, value, .. } => {
-                    self.leader_said(election, value, *revision);
+                    self.update_leader_value(election, value, *revision);
                 }
                 _ => {}
             }
         }
-        self.changes.forget_old();
+        self.changes.compact();
     }
 
     /// Deletes one record.
     pub(super) fn delete(&mut self, key: Blob, revision: Revision) {
         self.change(key, None, revision);
-        self.changes.forget_old();
+        self.changes.compact();
     }
 
-    /// Ends what is to end with a session that is gone.
-    pub(super) fn end_with(&mut self, session: SessionId, revision: Revision) {
+    /// Deletes the records bound to a session that has ended.
+    pub(super) fn delete_session_records(&mut self, session: SessionId, revision: Revision) {
         self.end(session, revision);
-        self.contending.settled();
-        self.changes.forget_old();
+        self.contending.clear_touched();
+        self.changes.compact();
     }
 
     fn end(&mut self, session: SessionId, revision: Revision) {
@@ -291,7 +296,7 @@ impl Records {
         }
     }
 
-    /// Writes or deletes one record, and remembers that.
+    /// Writes or deletes one record, and logs the change.
     fn change(&mut self, key: Blob, record: Option<Record>, revision: Revision) {
         let before = match &record {
             Some(record) => self.put(key.clone(), record.clone()),
@@ -302,7 +307,7 @@ impl Records {
 
     fn put(&mut self, key: Blob, record: Record) -> Option<Record> {
         let before = self.take(&key);
-        self.bytes += bytes_of(&key, &record.value) as u64;
+        self.bytes += record_size(&key, &record.value) as u64;
         if let Some(session) = record.session {
             self.bound.entry(session).or_default().insert(key.clone());
         }
@@ -316,7 +321,7 @@ impl Records {
 
     fn take(&mut self, key: &Blob) -> Option<Record> {
         let before = self.by_key.remove(key)?;
-        self.bytes -= bytes_of(key, &before.value) as u64;
+        self.bytes -= record_size(key, &before.value) as u64;
         self.contending.remove(self.numerals, key, &before);
         if before.leads {
             self.led.remove(&leaders::election_of(key));

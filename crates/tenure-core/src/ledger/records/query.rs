@@ -1,4 +1,4 @@
-//! Which records are meant, and in which order they are answered.
+//! Key ranges and queries over records.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::ops::Bound;
@@ -7,89 +7,89 @@ use serde::{Deserialize, Serialize};
 use super::{Blob, Entry, Record};
 use crate::Revision;
 
-/// One key, or all from one on.
+/// A single key or a range of keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Keys {
-    /// The first.
+pub struct KeyRange {
+    /// The first key, inclusive.
     pub first: Blob,
-    /// How far they go.
-    pub end: KeysEnd,
+    /// The end of the range.
+    pub end: RangeEnd,
 }
 
-/// How far keys go.
+/// The end of a key range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum KeysEnd {
-    /// There is only the first.
+pub enum RangeEnd {
+    /// The range contains only the first key.
     Alone,
-    /// All below this one.
+    /// Up to this key, exclusive.
     Below(Blob),
-    /// All that there are.
+    /// Unbounded.
     Open,
 }
 
-impl Keys {
-    /// This key alone.
+impl KeyRange {
+    /// A range of one key.
     #[must_use]
     pub fn one(key: impl Into<Blob>) -> Self {
-        Self { first: key.into(), end: KeysEnd::Alone }
+        Self { first: key.into(), end: RangeEnd::Alone }
     }
 
-    /// All keys that begin with this.
+    /// All keys with this prefix.
     #[must_use]
     pub fn beginning_with(prefix: &[u8]) -> Self {
-        // Below the next text of the same length or shorter, if there is one.
-        let mut below = prefix.to_vec();
-        while below.pop_if(|last| *last == u8::MAX).is_some() {}
-        let end = match below.last_mut() {
+        // The end is the smallest key above all keys with this prefix, if there is one.
+        let mut upper = prefix.to_vec();
+        while upper.pop_if(|last| *last == u8::MAX).is_some() {}
+        let end = match upper.last_mut() {
             Some(last) => {
                 *last += 1;
-                KeysEnd::Below(Blob::from(below))
+                RangeEnd::Below(Blob::from(upper))
             }
-            None => KeysEnd::Open,
+            None => RangeEnd::Open,
         };
         Self { first: Blob::from(prefix), end }
     }
 
-    /// Whether this key is among them.
+    /// Whether the range contains this key.
     #[must_use]
     pub fn contain(&self, key: &[u8]) -> bool {
         match &self.end {
-            KeysEnd::Alone => *self.first == *key,
-            KeysEnd::Below(end) => *self.first <= *key && *key < **end,
-            KeysEnd::Open => *self.first <= *key,
+            RangeEnd::Alone => *self.first == *key,
+            RangeEnd::Below(end) => *self.first <= *key && *key < **end,
+            RangeEnd::Open => *self.first <= *key,
         }
     }
 
-    /// How long the keys that name them are, in bytes.
+    /// The total size of the range's bounds, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let end = if let KeysEnd::Below(end) = &self.end { end.len() } else { 0 };
+        let end = if let RangeEnd::Below(end) = &self.end { end.len() } else { 0 };
         self.first.len() + end
     }
 
-    /// The records that there are.
-    pub(super) fn of<'a>(
+    /// The records in this range.
+    pub(super) fn select<'a>(
         &self,
         records: &'a BTreeMap<Blob, Record>,
     ) -> impl Iterator<Item = (&'a Blob, &'a Record)> + use<'a> {
         let end = match &self.end {
-            KeysEnd::Alone => Bound::Included(self.first.clone()),
-            // A range that ends before it begins holds nothing, and the map would panic.
-            KeysEnd::Below(end) => Bound::Excluded(end.max(&self.first).clone()),
-            KeysEnd::Open => Bound::Unbounded,
+            RangeEnd::Alone => Bound::Included(self.first.clone()),
+            // `BTreeMap::range` panics if the end is before the start. Such a range is empty.
+            RangeEnd::Below(end) => Bound::Excluded(end.max(&self.first).clone()),
+            RangeEnd::Open => Bound::Unbounded,
         };
         records.range((Bound::Included(self.first.clone()), end))
     }
 }
 
-/// By what records are sorted.
+/// The sort key of a query.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SortBy {
     /// By key.
     #[default]
     Key,
-    /// By how often a record was written.
+    /// By the number of writes.
     Version,
     /// By the revision at which a record was created.
     Created,
@@ -99,38 +99,38 @@ pub enum SortBy {
     Value,
 }
 
-/// What is asked of the records.
+/// A range query over records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
-    /// The keys of the records that are meant.
-    pub keys: Keys,
-    /// By what the answer is sorted.
+    /// The key range.
+    pub keys: KeyRange,
+    /// The sort key.
     #[serde(default)]
     pub by: SortBy,
-    /// Whether the highest comes first.
+    /// Whether to sort in descending order.
     #[serde(default)]
     pub descending: bool,
-    /// Most that are answered.
+    /// Maximum number of records to return.
     #[serde(default)]
     pub limit: Option<u64>,
-    /// Only those created from the first to the second of these.
+    /// Inclusive minimum and maximum of the creation revision.
     #[serde(default)]
     pub created: (Option<Revision>, Option<Revision>),
-    /// Only those last written from the first to the second of these.
+    /// Inclusive minimum and maximum of the modification revision.
     #[serde(default)]
     pub changed: (Option<Revision>, Option<Revision>),
-    /// Without their values.
+    /// Omit the values.
     #[serde(default)]
     pub keys_only: bool,
-    /// Only how many there are.
+    /// Return only the count.
     #[serde(default)]
     pub count_only: bool,
 }
 
 impl Query {
-    /// All that there is about these keys.
+    /// A query for all records in this range.
     #[must_use]
-    pub fn of(keys: Keys) -> Self {
+    pub fn of(keys: KeyRange) -> Self {
         Self {
             keys,
             by: SortBy::Key,
@@ -143,36 +143,36 @@ impl Query {
         }
     }
 
-    /// The answer to the query among these records.
+    /// Runs the query on these records.
     #[must_use]
-    pub fn answer(&self, records: &BTreeMap<Blob, Record>) -> Found {
-        let mut found = Found::default();
-        let mut all: Vec<(&Blob, &Record)> = Vec::new();
-        for (key, record) in self.keys.of(records) {
+    pub fn answer(&self, records: &BTreeMap<Blob, Record>) -> QueryResult {
+        let mut found = QueryResult::default();
+        let mut matches: Vec<(&Blob, &Record)> = Vec::new();
+        for (key, record) in self.keys.select(records) {
             found.count += 1;
             let wanted =
                 within(self.created, record.created) && within(self.changed, record.changed);
             if !self.count_only && wanted {
-                all.push((key, record));
+                matches.push((key, record));
             }
         }
-        // What is equal stays in the order of the keys: turned round twice.
+        // Reverse before and after the stable sort, so that ties stay in key order.
         if self.descending && self.by != SortBy::Key {
-            all.reverse();
+            matches.reverse();
         }
         match self.by {
             SortBy::Key => {}
-            SortBy::Version => all.sort_by_key(|(_, record)| record.version),
-            SortBy::Created => all.sort_by_key(|(_, record)| record.created),
-            SortBy::Changed => all.sort_by_key(|(_, record)| record.changed),
-            SortBy::Value => all.sort_by_key(|(_, record)| &record.value),
+            SortBy::Version => matches.sort_by_key(|(_, record)| record.version),
+            SortBy::Created => matches.sort_by_key(|(_, record)| record.created),
+            SortBy::Changed => matches.sort_by_key(|(_, record)| record.changed),
+            SortBy::Value => matches.sort_by_key(|(_, record)| &record.value),
         }
         if self.descending {
-            all.reverse();
+            matches.reverse();
         }
         let limit = self.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-        found.more = all.len() > limit;
-        found.records = all
+        found.more = matches.len() > limit;
+        found.records = matches
             .into_iter()
             .take(limit)
             .map(|(key, record)| {
@@ -187,23 +187,23 @@ impl Query {
     }
 }
 
-fn within((least, most): (Option<Revision>, Option<Revision>), it: Revision) -> bool {
-    least.is_none_or(|least| it >= least) && most.is_none_or(|most| it <= most)
+fn within((min, max): (Option<Revision>, Option<Revision>), revision: Revision) -> bool {
+    min.is_none_or(|min| revision >= min) && max.is_none_or(|max| revision <= max)
 }
 
-/// The answer to a [`Query`].
+/// The result of a [`Query`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct QueryResult {
     /// The records.
     pub records: Vec<Entry>,
-    /// Whether there are others, beyond the limit.
+    /// Whether the limit cut off further records.
     pub more: bool,
-    /// How many of these keys there are, answered or not.
+    /// The number of records in the range, before filters and the limit.
     pub count: u64,
 }
 
-impl Found {
-    /// How long it is, in bytes.
+impl QueryResult {
+    /// The approximate size in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.records.iter().map(Entry::bytes).sum()

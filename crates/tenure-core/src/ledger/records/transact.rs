@@ -1,84 +1,84 @@
-//! Carrying a transaction out: first everything is compared and checked, then everything is done.
+//! Executes a transaction: evaluates the conditions, validates every operation, then applies them.
 
 use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, string::String, vec::Vec};
 
 use super::{
-    Blob, Bound, Condition, Done, Entry, Found, Keys, MAX_KEY, MAX_RECORDS, MAX_STEPS,
-    MAX_TRANSACTION, Operation, Put, Record, RecordRefusal, Records, StepDone, Transacted,
-    Transaction, bytes_of,
+    Blob, Condition, Entry, KeyRange, MAX_KEY_LEN, MAX_RECORDS, MAX_STEPS,
+    MAX_TRANSACTION_IO_BYTES, Operation, OperationResult, Put, QueryResult, Record, RecordRefusal,
+    Records, SessionBinding, Transacted, Transaction, TransactionResult, record_size,
 };
 use crate::{
     ByName, Revision, SessionId,
-    ledger::{Election, Outcome, Session, shared::CopyOnWrite},
+    ledger::{Election, Outcome, Session, copy_on_write::CopyOnWrite},
 };
 
-/// What the rest of the ledger says.
-pub(in crate::ledger) struct Surroundings<'a> {
+/// The other ledger state that transactions read.
+pub(in crate::ledger) struct LedgerContext<'a> {
     pub(in crate::ledger) sessions: &'a BTreeMap<SessionId, CopyOnWrite<Session>>,
     pub(in crate::ledger) elections: &'a ByName<Election>,
 }
 
-/// A transaction whose conditions were compared.
+/// A transaction whose conditions have been evaluated.
 struct Plan {
     held: bool,
-    steps: Vec<Step>,
+    steps: Vec<PlannedOp>,
 }
 
-enum Step {
+enum PlannedOp {
     Do(Operation),
     Within(Plan),
 }
 
-/// What the steps of a plan come to.
+/// The accumulated effects of a plan, for checking limits.
 #[derive(Default)]
-struct Sum {
+struct Usage {
     steps: usize,
     written: BTreeSet<Blob>,
-    deleted: Vec<Keys>,
-    /// Bytes read or told, and bytes written.
-    told: usize,
-    put: usize,
-    /// By how much all records may grow.
-    grown: u64,
-    added: usize,
+    deleted: Vec<KeyRange>,
+    /// Bytes returned in the response.
+    read_bytes: usize,
+    written_bytes: usize,
+    /// An upper bound on the growth of the total size.
+    growth_bytes: u64,
+    new_records: usize,
 }
 
 impl Records {
-    /// Carries a transaction out; what it changes has the revision `next`. Also says how many
-    /// records it changed.
+    /// Executes a transaction, whose changes get the revision `next`. Also returns the number of
+    /// changed records.
     pub(in crate::ledger) fn transact(
         &mut self,
         transaction: Transaction,
         next: Revision,
-        around: &Surroundings<'_>,
-    ) -> Result<(Done, u32), RecordRefusal> {
-        let plan = self.compare(transaction, around);
-        self.check(&plan, &mut Sum::default(), around)?;
+        context: &LedgerContext<'_>,
+    ) -> Result<(TransactionResult, u32), RecordRefusal> {
+        let plan = self.compare(transaction, context);
+        self.check(&plan, &mut Usage::default(), context)?;
         let before = self.changes.next();
-        let done = self.carry_out(plan, next);
+        let done = self.execute(plan, next);
         let changed = self.changes.next() - before;
-        self.changes.forget_old();
+        self.changes.compact();
         Ok((done, u32::try_from(changed).unwrap_or(u32::MAX)))
     }
 
-    fn compare(&self, transaction: Transaction, around: &Surroundings<'_>) -> Plan {
+    fn compare(&self, transaction: Transaction, context: &LedgerContext<'_>) -> Plan {
         let Transaction { conditions, then, otherwise } = transaction;
-        let held = conditions.iter().all(|condition| self.holds(condition, around));
+        let held = conditions.iter().all(|condition| self.holds(condition, context));
         let steps = if held { then } else { otherwise };
         let steps = steps.into_iter().map(|operation| match operation {
-            Operation::Within(transaction) => Step::Within(self.compare(transaction, around)),
-            operation => Step::Do(operation),
+            Operation::Within(transaction) => PlannedOp::Within(self.compare(transaction, context)),
+            operation => PlannedOp::Do(operation),
         });
         Plan { held, steps: steps.collect() }
     }
 
-    fn holds(&self, condition: &Condition, around: &Surroundings<'_>) -> bool {
+    fn holds(&self, condition: &Condition, context: &LedgerContext<'_>) -> bool {
         match condition {
             Condition::Leads { election, token } => {
-                around.elections.get(election).and_then(Election::token) == Some(*token)
+                context.elections.get(election).and_then(Election::token) == Some(*token)
             }
             Condition::Record { keys, with, is } => {
-                let mut records = keys.of(&self.by_key).peekable();
+                let mut records = keys.select(&self.by_key).peekable();
                 if records.peek().is_none() {
                     return with.compares(None, *is);
                 }
@@ -90,36 +90,42 @@ impl Records {
     fn check(
         &self,
         plan: &Plan,
-        sum: &mut Sum,
-        around: &Surroundings<'_>,
+        usage: &mut Usage,
+        context: &LedgerContext<'_>,
     ) -> Result<(), RecordRefusal> {
         for step in &plan.steps {
-            sum.steps += 1;
-            if sum.steps > MAX_STEPS {
+            usage.steps += 1;
+            if usage.steps > MAX_STEPS {
                 return Err(RecordRefusal::TooManySteps { max: MAX_STEPS as u64 });
             }
             match step {
-                Step::Within(plan) => self.check(plan, sum, around)?,
-                Step::Do(Operation::Put(put)) => self.check_put(put, sum, around)?,
-                Step::Do(Operation::Delete { keys, tell }) => {
-                    for (key, record) in keys.of(&self.by_key) {
+                PlannedOp::Within(plan) => self.check(plan, usage, context)?,
+                PlannedOp::Do(Operation::Put(put)) => self.check_put(put, usage, context)?,
+                PlannedOp::Do(Operation::Delete { keys, tell }) => {
+                    for (key, record) in keys.select(&self.by_key) {
                         if record.leads {
                             return Err(RecordRefusal::Leads { key: key.clone() });
                         }
-                        sum.told += if *tell { bytes_of(key, &record.value) } else { 0 };
+                        usage.read_bytes += if *tell { record_size(key, &record.value) } else { 0 };
                     }
-                    sum.deleted.push(keys.clone());
+                    usage.deleted.push(keys.clone());
                 }
-                Step::Do(Operation::Read(query)) => sum.told += self.find(query).bytes(),
-                Step::Do(Operation::Within(_)) => {}
+                PlannedOp::Do(Operation::Read(query)) => {
+                    usage.read_bytes += self.find(query).bytes();
+                }
+                PlannedOp::Do(Operation::Within(_)) => {}
             }
-            for (what, length) in [("what it reads", sum.told), ("what it writes", sum.put)] {
-                check_length(what, length, MAX_TRANSACTION)?;
+            for (what, length) in
+                [("what it reads", usage.read_bytes), ("what it writes", usage.written_bytes)]
+            {
+                check_length(what, length, MAX_TRANSACTION_IO_BYTES)?;
             }
         }
-        // Before or after: the order of the steps must not decide what is left.
-        let twice = sum.written.iter().find(|key| sum.deleted.iter().any(|keys| keys.contain(key)));
-        match twice {
+        // Reject a put and a delete of the same key in either order: the result must not depend on
+        // it.
+        let conflict =
+            usage.written.iter().find(|key| usage.deleted.iter().any(|keys| keys.contain(key)));
+        match conflict {
             Some(key) => Err(RecordRefusal::Twice { key: key.clone() }),
             None => Ok(()),
         }
@@ -128,49 +134,49 @@ impl Records {
     fn check_put(
         &self,
         put: &Put,
-        sum: &mut Sum,
-        around: &Surroundings<'_>,
+        usage: &mut Usage,
+        context: &LedgerContext<'_>,
     ) -> Result<(), RecordRefusal> {
         let Put { key, value, session, tell } = put;
-        let known = self.by_key.get(key);
-        if known.is_none() && (value.is_none() || *session == Bound::AsBefore) {
+        let existing = self.by_key.get(key);
+        if existing.is_none() && (value.is_none() || *session == SessionBinding::AsBefore) {
             return Err(RecordRefusal::Absent { key: key.clone() });
         }
-        if known.is_some_and(|record| record.leads) {
+        if existing.is_some_and(|record| record.leads) {
             return Err(RecordRefusal::Leads { key: key.clone() });
         }
-        if let Bound::To(session) = *session
-            && !around.sessions.contains_key(&session)
+        if let SessionBinding::To(session) = *session
+            && !context.sessions.contains_key(&session)
         {
             return Err(RecordRefusal::NoSession { session });
         }
-        if !sum.written.insert(key.clone()) {
+        if !usage.written.insert(key.clone()) {
             return Err(RecordRefusal::Twice { key: key.clone() });
         }
-        check_length("the key", key.len(), MAX_KEY)?;
-        let longest = usize::try_from(self.limits.value).unwrap_or(usize::MAX);
-        check_length("the value", value.as_ref().map_or(0, |value| value.len()), longest)?;
-        let old = known.map_or(0, |record| bytes_of(key, &record.value));
-        let new = value.as_ref().map_or(old, |value| bytes_of(key, value));
-        sum.told += if *tell { old } else { 0 };
-        sum.put += new;
-        sum.grown += new.saturating_sub(old) as u64;
-        sum.added += usize::from(known.is_none());
-        if sum.added > 0 && self.by_key.len() + sum.added > MAX_RECORDS {
+        check_length("the key", key.len(), MAX_KEY_LEN)?;
+        let max_value_len = usize::try_from(self.limits.value).unwrap_or(usize::MAX);
+        check_length("the value", value.as_ref().map_or(0, |value| value.len()), max_value_len)?;
+        let old = existing.map_or(0, |record| record_size(key, &record.value));
+        let new = value.as_ref().map_or(old, |value| record_size(key, value));
+        usage.read_bytes += if *tell { old } else { 0 };
+        usage.written_bytes += new;
+        usage.growth_bytes += new.saturating_sub(old) as u64;
+        usage.new_records += usize::from(existing.is_none());
+        if usage.new_records > 0 && self.by_key.len() + usage.new_records > MAX_RECORDS {
             return Err(full("records", MAX_RECORDS as u64));
         }
-        if sum.grown > 0 && self.bytes + sum.grown > self.limits.together {
+        if usage.growth_bytes > 0 && self.bytes + usage.growth_bytes > self.limits.together {
             return Err(full("bytes in all together", self.limits.together));
         }
         Ok(())
     }
 
-    fn carry_out(&mut self, plan: Plan, now: Revision) -> Done {
+    fn execute(&mut self, plan: Plan, now: Revision) -> TransactionResult {
         let steps = plan.steps.into_iter().map(|step| match step {
-            Step::Within(plan) => StepDone::Within(self.carry_out(plan, now)),
-            Step::Do(Operation::Put(put)) => self.write(put, now),
-            Step::Do(Operation::Delete { keys, tell }) => {
-                let old: Vec<_> = keys.of(&self.by_key).map(|(key, _)| key.clone()).collect();
+            PlannedOp::Within(plan) => OperationResult::Within(self.execute(plan, now)),
+            PlannedOp::Do(Operation::Put(put)) => self.write(put, now),
+            PlannedOp::Do(Operation::Delete { keys, tell }) => {
+                let old: Vec<_> = keys.select(&self.by_key).map(|(key, _)| key.clone()).collect();
                 let count = old.len() as u64;
                 let mut before = Vec::new();
                 for key in old {
@@ -179,17 +185,17 @@ impl Records {
                     }
                     self.change(key, None, now);
                 }
-                StepDone::Deleted { count, before }
+                OperationResult::Deleted { count, before }
             }
-            Step::Do(Operation::Read(query)) => StepDone::Read(self.find(&query)),
-            // Compared above.
-            Step::Do(Operation::Within(_)) => StepDone::Read(Found::default()),
+            PlannedOp::Do(Operation::Read(query)) => OperationResult::Read(self.find(&query)),
+            // Unreachable: nested transactions were resolved into plans.
+            PlannedOp::Do(Operation::Within(_)) => OperationResult::Read(QueryResult::default()),
         });
         let steps = steps.collect();
-        Done { held: plan.held, steps }
+        TransactionResult { held: plan.held, steps }
     }
 
-    fn write(&mut self, put: Put, now: Revision) -> StepDone {
+    fn write(&mut self, put: Put, now: Revision) -> OperationResult {
         let Put { key, value, session, tell } = put;
         let old = self.by_key.get(&key).cloned();
         let record = Record {
@@ -198,21 +204,21 @@ impl Records {
             changed: now,
             version: old.as_ref().map_or(0, |old| old.version) + 1,
             session: match session {
-                Bound::Nothing => None,
-                Bound::To(session) => Some(session),
-                Bound::AsBefore => old.as_ref().and_then(|old| old.session),
+                SessionBinding::Nothing => None,
+                SessionBinding::To(session) => Some(session),
+                SessionBinding::AsBefore => old.as_ref().and_then(|old| old.session),
             },
             leads: false,
         };
         let before = old.filter(|_| tell).map(|record| Entry { key: key.clone(), record });
         self.change(key, Some(record), now);
-        StepDone::Put { before }
+        OperationResult::Put { before }
     }
 }
 
 impl Transacted {
-    /// As the outcome of a command.
-    pub(in crate::ledger) fn outcome(revision: Revision, done: Done) -> Outcome {
+    /// Wraps the result as a command outcome.
+    pub(in crate::ledger) fn outcome(revision: Revision, done: TransactionResult) -> Outcome {
         Outcome::Transacted(Box::new(Self { revision, done: Some(done) }))
     }
 }
@@ -225,6 +231,8 @@ pub(super) fn check_length(what: &str, length: usize, max: usize) -> Result<(), 
     if length <= max {
         return Ok(());
     }
-    let (what, length, max) = (String::from(what), length as u64, max as u64);
+    let what = String::from(what);
+    let length = length as u64;
+    let max = max as u64;
     Err(RecordRefusal::TooLong { what, length, max })
 }

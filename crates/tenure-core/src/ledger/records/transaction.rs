@@ -1,72 +1,76 @@
-//! What a transaction asks, and what it is answered.
+//! Transactions and their results.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 
-use super::{Blob, Entry, Found, Keys, MAX_SENT, MAX_STEPS, Query, Record, transact::check_length};
+use super::{
+    Blob, Entry, KeyRange, MAX_REQUEST_BYTES, MAX_STEPS, Query, QueryResult, Record,
+    transact::check_length,
+};
 use crate::{ElectionName, Revision, SessionId, Token};
 
-/// Conditions, what is done if all of them hold, and what is done otherwise: all of it at once, as
-/// one change.
+/// An atomic if-then-else over records, like etcd's `Txn`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// What must hold before it.
+    /// The conditions, evaluated before any operation.
     #[serde(default)]
     pub conditions: Vec<Condition>,
-    /// Done when everything holds.
+    /// Executed if all conditions hold.
     #[serde(default)]
     pub then: Vec<Operation>,
-    /// Done when something does not.
+    /// Executed if any condition fails.
     #[serde(default)]
     pub otherwise: Vec<Operation>,
 }
 
 impl Transaction {
-    /// Whether everybody can read it: others may lie within it, one inside of the other. Each is a
-    /// step, so one that lies deeper is never carried out.
+    /// Checks that the nesting is shallow enough for every node to decode. Each nested transaction
+    /// counts as an operation, so a deeper one could never be executed anyway.
     ///
     /// # Errors
-    /// [`RecordRefusal::TooManySteps`] when more than [`MAX_STEPS`] lie within each other.
+    /// [`RecordRefusal::TooManySteps`] if it is nested more than [`MAX_STEPS`] levels deep.
     pub fn check_depth(&self) -> Result<(), RecordRefusal> {
-        match self.is_deeper_than(MAX_STEPS) {
-            true => Err(RecordRefusal::TooManySteps { max: MAX_STEPS as u64 }),
-            false => Ok(()),
+        if self.is_deeper_than(MAX_STEPS) {
+            Err(RecordRefusal::TooManySteps { max: MAX_STEPS as u64 })
+        } else {
+            Ok(())
         }
     }
 
-    /// Whether all nodes may be made to compare its conditions: each may be about every record. To
-    /// be asked of one that is not too deep.
+    /// Limits the number of conditions, since every node evaluates them and each may cover all
+    /// records. Check the depth first.
     ///
     /// # Errors
-    /// [`RecordRefusal::TooManySteps`] when it has more than [`MAX_STEPS`] conditions, those of
-    /// others within it included.
+    /// [`RecordRefusal::TooManySteps`] if there are more than [`MAX_STEPS`] conditions, including
+    /// nested ones.
     pub fn check_conditions(&self) -> Result<(), RecordRefusal> {
-        match self.conditions() > MAX_STEPS {
-            true => Err(RecordRefusal::TooManySteps { max: MAX_STEPS as u64 }),
-            false => Ok(()),
+        if self.conditions() > MAX_STEPS {
+            Err(RecordRefusal::TooManySteps { max: MAX_STEPS as u64 })
+        } else {
+            Ok(())
         }
     }
 
     fn conditions(&self) -> usize {
         let steps = self.then.iter().chain(&self.otherwise);
-        let within = steps.map(|step| match step {
+        let nested = steps.map(|step| match step {
             Operation::Within(transaction) => transaction.conditions(),
             _ => 0,
         });
-        self.conditions.len() + within.sum::<usize>()
+        self.conditions.len() + nested.sum::<usize>()
     }
 
-    /// Checks that the transaction may travel from node to node: one that is too long would hold up
-    /// everything else, and is never carried out. Call this only on one that is not too deep.
+    /// Checks that the transaction is small enough to replicate. An oversized one would block all
+    /// other traffic, and is never executed. Check the depth first.
     ///
     /// # Errors
-    /// [`RecordRefusal::TooLong`] when all its keys and values have more than [`MAX_SENT`] bytes.
+    /// [`RecordRefusal::TooLong`] when all its keys and values have more than [`MAX_REQUEST_BYTES`] bytes.
     pub fn check_length(&self) -> Result<(), RecordRefusal> {
-        check_length("the transaction", self.bytes(), MAX_SENT)
+        check_length("the transaction", self.bytes(), MAX_REQUEST_BYTES)
     }
 
-    /// How long all its keys and values are together. To be asked of one that is not too deep.
+    /// The total size of its keys and values. Check the depth first.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let conditions = self.conditions.iter().map(|condition| match condition {
@@ -86,31 +90,33 @@ impl Transaction {
         conditions.chain(steps).sum()
     }
 
-    fn is_deeper_than(&self, most: usize) -> bool {
+    fn is_deeper_than(&self, max_depth: usize) -> bool {
         let mut steps = self.then.iter().chain(&self.otherwise);
-        steps.any(|step| match (step, most.checked_sub(1)) {
-            (Operation::Within(transaction), Some(most)) => transaction.is_deeper_than(most),
+        steps.any(|step| match (step, max_depth.checked_sub(1)) {
+            (Operation::Within(transaction), Some(max_depth)) => {
+                transaction.is_deeper_than(max_depth)
+            }
             (Operation::Within(_), None) => true,
             _ => false,
         })
     }
 }
 
-/// Something that may hold.
+/// A condition of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
-    /// All records of these keys compare so.
+    /// The comparison holds for every record in the range.
     Record {
-        /// Which records. One that does not exist is at revision and version 0 and has no session;
-        /// nothing holds about its value.
-        keys: Keys,
+        /// The key range. A missing record has revision and version 0 and no session; every
+        /// comparison of its value fails.
+        keys: KeyRange,
         /// What each record is compared with.
         with: Property,
-        /// How the record's own property must stand to `with`.
+        /// The comparison operator, with the record's property on the left.
         is: Relation,
     },
-    /// This tenure of an election still lasts.
+    /// This token is the election's current one.
     Leads {
         /// The election.
         election: ElectionName,
@@ -123,7 +129,7 @@ pub enum Condition {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Property {
-    /// How often the record was written since it was created.
+    /// The number of writes since the record was created.
     Version(u64),
     /// The revision at which the record was created.
     Created(Revision),
@@ -131,11 +137,11 @@ pub enum Property {
     Changed(Revision),
     /// The record's value.
     Value(Blob),
-    /// The session that the record ends with.
+    /// The session that the record is bound to.
     Session(Option<SessionId>),
 }
 
-/// How one thing stands to another.
+/// A comparison operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Relation {
@@ -161,126 +167,129 @@ impl Relation {
 }
 
 impl Property {
-    /// Whether a record, or none, stands so to this.
+    /// Compares a record, which may be missing, with this value.
     pub(super) fn compares(&self, record: Option<&Record>, relation: Relation) -> bool {
         let zero = Revision::default();
         let order = match self {
-            Self::Version(version) => record.map_or(0, |it| it.version).cmp(version),
-            Self::Created(at) => record.map_or(zero, |it| it.created).cmp(at),
-            Self::Changed(at) => record.map_or(zero, |it| it.changed).cmp(at),
+            Self::Version(version) => record.map_or(0, |existing| existing.version).cmp(version),
+            Self::Created(revision) => {
+                record.map_or(zero, |existing| existing.created).cmp(revision)
+            }
+            Self::Changed(revision) => {
+                record.map_or(zero, |existing| existing.changed).cmp(revision)
+            }
             Self::Value(value) => match record {
                 Some(record) => record.value.cmp(value),
                 None => return false,
             },
-            Self::Session(session) => record.and_then(|it| it.session).cmp(session),
+            Self::Session(session) => record.and_then(|existing| existing.session).cmp(session),
         };
         relation.holds(order)
     }
 }
 
-/// One step of a transaction.
+/// One operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Operation {
-    /// Reads.
+    /// Reads records.
     Read(Query),
     /// Writes one record.
     Put(Put),
     /// Deletes records.
     Delete {
-        /// Which.
-        keys: Keys,
-        /// Whether the answer holds the deleted records.
+        /// The key range.
+        keys: KeyRange,
+        /// Whether to return the deleted records.
         #[serde(default)]
         tell: bool,
     },
-    /// Another transaction, whose conditions are compared with what was before the outermost one.
+    /// A nested transaction. Its conditions see the state before the outermost transaction.
     Within(Transaction),
 }
 
-/// How one record is written.
+/// A write of one record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Put {
     /// The record's key.
     pub key: Blob,
     /// The new value; none leaves the value as it is, and so requires that the record exists.
     pub value: Option<Blob>,
-    /// The session that the record ends with from now on.
-    pub session: Bound,
-    /// Whether the answer holds the record as it was before.
+    /// The session to bind the record to.
+    pub session: SessionBinding,
+    /// Whether to return the previous record.
     #[serde(default)]
     pub tell: bool,
 }
 
-/// With what a record ends.
+/// Binds a record's lifetime to a session.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Bound {
+pub enum SessionBinding {
     /// The record stays until it is deleted.
     #[default]
     Nothing,
-    /// The record ends with this session.
+    /// The record is deleted when this session ends.
     To(SessionId),
-    /// As before, which requires the record.
+    /// Keeps the current binding. The record must exist.
     AsBefore,
 }
 
-/// What a transaction did.
+/// The outcome of an applied transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transacted {
-    /// The last change that it saw: its own, if it changed something.
+    /// The ledger revision after the transaction.
     pub revision: Revision,
-    /// What its steps did. None when it was carried out some time ago and its answer was too long
-    /// to be kept.
-    pub done: Option<Done>,
+    /// The results. `None` for a retry whose original result was too large to cache.
+    pub done: Option<TransactionResult>,
 }
 
-/// What the steps of a transaction did.
+/// The results of a transaction's operations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Done {
+pub struct TransactionResult {
     /// Whether all conditions held.
     pub held: bool,
-    /// One for each step.
-    pub steps: Vec<StepDone>,
+    /// One result per operation.
+    pub steps: Vec<OperationResult>,
 }
 
-/// What one step did.
+/// The result of one operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum StepDone {
-    /// This was read.
-    Read(Found),
+pub enum OperationResult {
+    /// The result of a read.
+    Read(QueryResult),
     /// A record was written.
     Put {
-        /// The record as it was before, if the step asked for that.
+        /// The previous record, if requested.
         before: Option<Entry>,
     },
     /// Records were deleted.
     Deleted {
-        /// How many.
+        /// The number of deleted records.
         count: u64,
-        /// The deleted records, if the step asked for them.
+        /// The deleted records, if requested.
         before: Vec<Entry>,
     },
-    /// The transaction within did this.
-    Within(Done),
+    /// The result of a nested transaction.
+    Within(TransactionResult),
 }
 
-impl Done {
-    /// How long it is, in bytes, about.
+impl TransactionResult {
+    /// The approximate size in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let all = |entries: &[Entry]| entries.iter().map(Entry::bytes).sum::<usize>();
+        let total = |entries: &[Entry]| entries.iter().map(Entry::bytes).sum::<usize>();
         let steps = self.steps.iter().map(|step| match step {
-            StepDone::Read(found) => found.bytes(),
-            StepDone::Put { before } => before.as_ref().map_or(0, Entry::bytes),
-            StepDone::Deleted { before, .. } => all(before),
-            StepDone::Within(done) => done.bytes(),
+            OperationResult::Read(found) => found.bytes(),
+            OperationResult::Put { before } => before.as_ref().map_or(0, Entry::bytes),
+            OperationResult::Deleted { before, .. } => total(before),
+            OperationResult::Within(done) => done.bytes(),
         });
         steps.map(|bytes| bytes + 8).sum()
     }
 }
 
-/// Why a transaction changed nothing.
+/// Why a transaction was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum RecordRefusal {
@@ -289,30 +298,30 @@ pub enum RecordRefusal {
         "{what} has {length} bytes, at most {max} are allowed: this is for coordination, not a database"
     )]
     TooLong {
-        /// What.
+        /// The item that is too long.
         what: alloc::string::String,
         /// Bytes given.
         length: u64,
         /// Bytes allowed.
         max: u64,
     },
-    /// There are too many records, or they are too long together.
+    /// The limit on the number or total size of records is reached.
     #[error(
         "there is no room for more records ({what}, at most {max}): this is for coordination, not a database; delete what is not needed"
     )]
     Full {
-        /// What there is too much of.
+        /// The limited resource.
         what: alloc::string::String,
-        /// How much is allowed.
+        /// The limit.
         max: u64,
     },
-    /// A record was to keep something and does not exist.
+    /// A put that keeps the current value or session found no record.
     #[error("there is no record {key:?}")]
     Absent {
         /// The key of the missing record.
         key: Blob,
     },
-    /// Two steps write one record.
+    /// Two operations write the same record.
     #[error("the transaction writes {key:?} twice")]
     Twice {
         /// The key that is written twice.
@@ -324,19 +333,19 @@ pub enum RecordRefusal {
         /// Steps allowed.
         max: u64,
     },
-    /// The session that a record is to end with is not open.
+    /// The session to bind a record to is not open.
     #[error("session {session} is not open (it expired, or was closed)")]
     NoSession {
         /// The session.
         session: SessionId,
     },
-    /// The record says who leads an election.
+    /// The record is a leader record, which clients cannot change.
     #[error("{key:?} says who leads an election: it ends when the leader resigns")]
     Leads {
         /// The record's key.
         key: Blob,
     },
-    /// This request may have come before, so long ago that nobody knows what became of it.
+    /// The request is older than the deduplication cache, so it may have been applied already.
     #[error(
         "this request was overtaken by later ones of the same process: it may have been carried out long ago"
     )]

@@ -1,9 +1,9 @@
-//! Participants of one family, their elections, and what becomes of work that fails.
+//! Tests of partition balancing and failure handling.
 
 use alloc::collections::BTreeSet;
 
 use super::*;
-use crate::partitions::fitness::{ASIDE, LASTING};
+use crate::partitions::fitness::{STABILITY_WINDOW, STEP_ASIDE_DURATION};
 use proptest::prelude::*;
 
 const SETTLE: Duration = Duration::from_secs(1);
@@ -13,8 +13,8 @@ fn id(number: usize) -> CandidateId {
     CandidateId::new(alloc::format!("m{number}")).expect("a name")
 }
 
-/// Elections as they are: one leader for each partition, others in its queue. Participants
-/// learn of it in the order in which the test lets them look.
+/// A model of the elections: each partition has a leader and a queue. The test controls the order
+/// in which participants observe them.
 struct World {
     now: Moment,
     participants: BTreeMap<usize, Sharing>,
@@ -24,14 +24,14 @@ struct World {
     moves: usize,
     grants: u64,
     /// All work of these participants fails,
-    sick: BTreeSet<usize>,
-    /// and that on these partitions, whoever does it.
-    spoilt: BTreeSet<usize>,
+    failing: BTreeSet<usize>,
+    /// as does the work of these partitions, on any participant.
+    broken: BTreeSet<usize>,
 }
 
 impl World {
     fn new() -> Self {
-        let count = at(PARTITIONS);
+        let count = index(PARTITIONS);
         Self {
             now: Moment::from_nanos(1),
             participants: BTreeMap::new(),
@@ -40,12 +40,12 @@ impl World {
             queues: vec![Vec::new(); count],
             moves: 0,
             grants: 0,
-            sick: BTreeSet::new(),
-            spoilt: BTreeSet::new(),
+            failing: BTreeSet::new(),
+            broken: BTreeSet::new(),
         }
     }
 
-    /// So many participants that have shared everything evenly for long.
+    /// A world in which `count` participants have long been balanced.
     fn of(count: usize) -> Self {
         let mut world = Self::new();
         for number in 0..count {
@@ -53,7 +53,7 @@ impl World {
             world.settle(&[]);
         }
         assert!(world.is_even());
-        world.now = world.now + LASTING;
+        world.now = world.now + STABILITY_WINDOW;
         world
     }
 
@@ -87,12 +87,13 @@ impl World {
         }
     }
 
-    /// The work on a partition fails, if it cannot go on.
+    /// Fails the partition's work if its leader or the partition is broken.
     fn work(&mut self, partition: usize) {
         let Some(leader) = self.leaders[partition] else { return };
-        if self.sick.contains(&leader) || self.spoilt.contains(&partition) {
+        if self.failing.contains(&leader) || self.broken.contains(&partition) {
             self.leaders[partition] = None;
-            let (number, retry) = (u32::try_from(partition).expect("a few"), self.now + SETTLE);
+            let number = u32::try_from(partition).expect("a few");
+            let retry = self.now + SETTLE;
             let participant = self.participants.get_mut(&leader).expect("it lives");
             participant.failed(number, retry, self.now);
             self.grant(partition);
@@ -100,46 +101,51 @@ impl World {
     }
 
     /// From now on the work of these participants and on these partitions fails.
-    fn spoil(&mut self, sick: &[usize], spoilt: &[usize]) {
-        self.sick.extend(sick);
-        self.spoilt.extend(spoilt);
+    fn inject_failures(&mut self, failing: &[usize], broken: &[usize]) {
+        self.failing.extend(failing);
+        self.broken.extend(broken);
         (0..self.leaders.len()).for_each(|partition| self.work(partition));
     }
 
-    /// One participant looks at everything and acts.
-    fn look(&mut self, number: usize) {
-        let sitting = self.participants.iter().filter(|(_, participant)| participant.seated);
-        let sitting: Vec<usize> = sitting.map(|(number, _)| *number).collect();
+    /// One participant observes the world and acts.
+    fn step(&mut self, number: usize) {
+        let seated_ids = self.participants.iter().filter(|(_, participant)| participant.seated);
+        let seated_ids: Vec<usize> = seated_ids.map(|(number, _)| *number).collect();
         let Some(participant) = self.participants.get_mut(&number) else { return };
         for seat in 0..seats(PARTITIONS) {
-            let who = sitting.get(at(seat)).map(|other| (id(*other), Appetite::default()));
-            participant.sits(seat, who);
+            let who = seated_ids.get(index(seat)).map(|other| (id(*other), Capacity::default()));
+            participant.observe_seat(seat, who);
         }
         for (partition, (leader, token)) in (0..).zip(self.leaders.iter().zip(&self.tokens)) {
-            participant.shown(partition, leader.map(|leader| (id(leader), *token)), self.now);
+            participant.observe_leader(
+                partition,
+                leader.map(|leader| (id(leader), *token)),
+                self.now,
+            );
         }
         let aside = participant.stands_aside(self.now);
         participant.seated(!aside);
         for action in participant.decide(self.now) {
             match action {
                 Action::Contend(partition) => {
-                    self.queues[at(partition)].push(number);
-                    self.grant(at(partition));
+                    self.queues[index(partition)].push(number);
+                    self.grant(index(partition));
                 }
                 Action::Wait(..) => panic!("there is one number of partitions"),
                 Action::Leave(partition) => {
-                    self.queues[at(partition)].retain(|queued| *queued != number);
+                    self.queues[index(partition)].retain(|queued| *queued != number);
                 }
                 Action::HandOver(partition, to) => {
                     self.moves += 1;
-                    self.leaders[at(partition)] = None;
-                    let queue = &mut self.queues[at(partition)];
-                    if let Some(place) = queue.iter().position(|it| Some(id(*it)) == to) {
-                        let to = queue.remove(place);
+                    self.leaders[index(partition)] = None;
+                    let queue = &mut self.queues[index(partition)];
+                    if let Some(position) = queue.iter().position(|queued| Some(id(*queued)) == to)
+                    {
+                        let to = queue.remove(position);
                         queue.insert(0, to);
                     }
                     self.participants.get_mut(&number).expect("it lives").ended(partition, None);
-                    self.grant(at(partition));
+                    self.grant(index(partition));
                 }
             }
         }
@@ -147,16 +153,16 @@ impl World {
 
     fn settle(&mut self, order: &[usize]) {
         for _ in 0..8 {
-            order.iter().for_each(|number| self.look(*number));
+            order.iter().for_each(|number| self.step(*number));
             let all: Vec<usize> = self.participants.keys().copied().collect();
-            all.into_iter().for_each(|number| self.look(number));
+            all.into_iter().for_each(|number| self.step(number));
             self.now = self.now + SETTLE;
         }
     }
 
-    /// What fails has failed for long after that, and everybody has done something about it.
-    fn persist(&mut self) {
-        let until = self.now + LASTING;
+    /// Runs until failures count as persistent and every participant has reacted.
+    fn run_past_stability_window(&mut self) {
+        let until = self.now + STABILITY_WINDOW;
         while self.now <= until {
             self.settle(&[]);
         }
@@ -164,20 +170,18 @@ impl World {
     }
 
     fn is_even(&self) -> bool {
-        let (least, most) = (
-            at(PARTITIONS) / self.participants.len(),
-            at(PARTITIONS).div_ceil(self.participants.len()),
-        );
+        let min = index(PARTITIONS) / self.participants.len();
+        let max = index(PARTITIONS).div_ceil(self.participants.len());
         self.participants.keys().all(|number| {
             let led = self.leaders.iter().filter(|leader| **leader == Some(*number)).count();
-            (least..=most).contains(&led) && self.participants[number].leads().count() == led
+            (min..=max).contains(&led) && self.participants[number].leads().count() == led
         })
     }
 }
 
 proptest! {
-    /// Participants come and go, and look in any order: in the end everything is led, evenly,
-    /// and no more has moved than had to.
+    /// Participants join, die and observe in any order. In the end all partitions are led and
+    /// balanced, with no unnecessary moves.
     #[test]
     fn everything_is_led_evenly(
         events in proptest::collection::vec((any::<bool>(), 0usize..8), 1..12),
@@ -187,7 +191,8 @@ proptest! {
         world.join(0);
         world.settle(&order);
         for (join, number) in events {
-            let (before, moved) = (world.participants.len(), world.moves);
+            let before = world.participants.len();
+            let moved = world.moves;
             let there = world.participants.contains_key(&number);
             match join {
                 true if !there => world.join(number),
@@ -198,42 +203,43 @@ proptest! {
             prop_assert!(world.leaders.iter().all(Option::is_some));
             prop_assert!(world.is_even(), "{:?}", world.leaders);
             let there = world.participants.len();
-            let most = if join { at(PARTITIONS).div_ceil(there) } else { before };
-            prop_assert!(world.moves - moved <= most, "{} moves", world.moves - moved);
+            let max = if join { index(PARTITIONS).div_ceil(there) } else { before };
+            prop_assert!(world.moves - moved <= max, "{} moves", world.moves - moved);
         }
     }
 }
 
 #[test]
-fn who_cannot_work_loses_its_share_for_a_while() {
-    for (count, sick) in [(2, 1), (3, 1), (4, 2), (7, 3)] {
+fn failing_participant_loses_its_share_temporarily() {
+    for (count, failing) in [(2, 1), (3, 1), (4, 2), (7, 3)] {
         let mut world = World::of(count);
-        let others_do_it = |world: &World| {
-            world.leaders.iter().all(|leader| leader.is_some_and(|leader| leader >= sick))
+        let healthy_lead_all = |world: &World| {
+            world.leaders.iter().all(|leader| leader.is_some_and(|leader| leader >= failing))
         };
-        world.spoil(&(0..sick).collect::<Vec<_>>(), &[]);
-        world.persist();
-        assert!(others_do_it(&world), "{:?}", world.leaders);
-        // A sick participant comes back in vain, and does not need as long to find that out.
-        world.now = world.now + ASIDE;
+        world.inject_failures(&(0..failing).collect::<Vec<_>>(), &[]);
+        world.run_past_stability_window();
+        assert!(healthy_lead_all(&world), "{:?}", world.leaders);
+        // A participant that still fails after returning stands aside again sooner.
+        world.now = world.now + STEP_ASIDE_DURATION;
         world.settle(&[]);
         world.settle(&[]);
-        assert!(others_do_it(&world), "{:?}", world.leaders);
-        world.sick.clear();
-        world.now = world.now + ASIDE;
+        assert!(healthy_lead_all(&world), "{:?}", world.leaders);
+        world.failing.clear();
+        world.now = world.now + STEP_ASIDE_DURATION;
         world.settle(&[]);
         assert!(world.is_even(), "{:?}", world.leaders);
     }
 }
 
 #[test]
-fn what_fails_everywhere_stays_where_it_is() {
+fn work_that_fails_everywhere_does_not_move() {
     let cases: [(&[usize], &[usize]); 3] =
         [(&[], &[5]), (&[], &[1, 2, 3, 4, 5, 6, 7, 8]), (&[0, 1, 2], &[])];
-    for (sick, spoilt) in cases {
+    for (failing, broken) in cases {
         let mut world = World::of(3);
-        let (before, moves) = (world.leaders.clone(), world.moves);
-        world.spoil(sick, spoilt);
+        let before = world.leaders.clone();
+        let moves = world.moves;
+        world.inject_failures(failing, broken);
         for _ in 0..20 {
             world.settle(&[]);
             assert!(world.participants.values().all(|participant| participant.seated));
@@ -245,58 +251,58 @@ fn what_fails_everywhere_stays_where_it_is() {
 }
 
 #[test]
-fn who_stands_aside_is_back_as_soon_as_it_is_needed() {
+fn participant_returns_early_when_needed() {
     let mut world = World::of(2);
-    world.spoil(&[0], &[]);
-    world.persist();
-    assert_eq!(world.leaders, vec![Some(1); at(PARTITIONS)]);
-    world.sick.clear();
+    world.inject_failures(&[0], &[]);
+    world.run_past_stability_window();
+    assert_eq!(world.leaders, vec![Some(1); index(PARTITIONS)]);
+    world.failing.clear();
     world.die(1);
     // Long before its time is over.
     world.settle(&[]);
-    assert_eq!(world.leaders, vec![Some(0); at(PARTITIONS)]);
+    assert_eq!(world.leaders, vec![Some(0); index(PARTITIONS)]);
 }
 
-/// Regression: the participant that stood aside was well again, and no work was done for the rest
-/// of its time aside.
+/// Regression: the participant that stood aside had recovered, but no work was done until its time
+/// aside ended.
 #[test]
-fn who_stands_aside_is_back_when_the_work_of_the_others_fails() {
+fn participant_returns_early_when_the_others_fail() {
     let mut world = World::of(2);
-    world.spoil(&[0], &[]);
-    world.persist();
-    assert_eq!(world.leaders, vec![Some(1); at(PARTITIONS)]);
-    world.sick.clear();
-    world.spoil(&[1], &[]);
-    // The one notices it, and then the other.
-    world.persist();
-    world.persist();
-    world.persist();
-    assert_eq!(world.leaders, vec![Some(0); at(PARTITIONS)]);
+    world.inject_failures(&[0], &[]);
+    world.run_past_stability_window();
+    assert_eq!(world.leaders, vec![Some(1); index(PARTITIONS)]);
+    world.failing.clear();
+    world.inject_failures(&[1], &[]);
+    // First one participant notices, then the other.
+    world.run_past_stability_window();
+    world.run_past_stability_window();
+    world.run_past_stability_window();
+    assert_eq!(world.leaders, vec![Some(0); index(PARTITIONS)]);
 }
 
-/// One of two partitions is led by another participant, which takes so many at most.
-fn beside_one_that_works(max: Option<u32>, now: Moment) -> Sharing {
+/// Another participant, with this maximum, leads one of two partitions.
+fn with_healthy_peer(max: Option<u32>, now: Moment) -> Sharing {
     let mut participant = Sharing::new(id(1), 2, SETTLE);
     participant.seated(true);
-    participant.sits(0, Some((id(1), Appetite::default())));
-    participant.sits(1, Some((id(2), Appetite { weight: 1, max })));
-    participant.shown(0, None, now);
-    participant.shown(1, Some((id(2), Token::new(1))), now);
+    participant.observe_seat(0, Some((id(1), Capacity::default())));
+    participant.observe_seat(1, Some((id(2), Capacity { weight: 1, max })));
+    participant.observe_leader(0, None, now);
+    participant.observe_leader(1, Some((id(2), Token::new(1))), now);
     participant
 }
 
-/// Others may not take it, or it is not known that they do any better: the store is away, say.
+/// The others lack capacity, or their health is unknown, for example during a store outage.
 #[test]
-fn who_cannot_be_replaced_keeps_its_share() {
+fn irreplaceable_participant_keeps_its_share() {
     let cases = [(Some(1), true, false), (None, false, false), (None, true, true)];
     for (max, is_seen, aside) in cases {
         let start = Moment::from_nanos(1);
-        let mut participant = beside_one_that_works(max, start);
+        let mut participant = with_healthy_peer(max, start);
         if !is_seen {
             participant.unseen(1);
         }
         let mut now = start;
-        while now.since(start) < LASTING {
+        while now.since(start) < STABILITY_WINDOW {
             assert_eq!(participant.decide(now), [Action::Contend(0)]);
             assert!(participant.granted(0) && !participant.stands_aside(now));
             participant.failed(0, now + SETTLE, now);
@@ -306,14 +312,14 @@ fn who_cannot_be_replaced_keeps_its_share() {
     }
 }
 
-/// A participant may not be ready, or its check fails: nothing that it has started ends.
+/// If a participant is not ready or its check fails, it never reports a failed run.
 #[test]
-fn who_contends_in_vain_stands_aside() {
+fn participant_stands_aside_if_its_partition_stays_vacant() {
     let start = Moment::from_nanos(1);
-    let mut participant = beside_one_that_works(None, start);
+    let mut participant = with_healthy_peer(None, start);
     assert_eq!(participant.decide(start), [Action::Contend(0)]);
     let mut now = start;
-    while now.since(start) < LASTING {
+    while now.since(start) < STABILITY_WINDOW {
         assert!(!participant.stands_aside(now));
         now = participant.next_deadline(now).expect("it looks again");
     }
@@ -322,22 +328,22 @@ fn who_contends_in_vain_stands_aside() {
 
 /// Nobody leads a partition between two runs, however long the pause is.
 #[test]
-fn who_is_done_for_now_keeps_its_share() {
+fn participant_keeps_its_share_between_runs() {
     let start = Moment::from_nanos(1);
-    let mut participant = beside_one_that_works(None, start);
+    let mut participant = with_healthy_peer(None, start);
     assert_eq!(participant.decide(start), [Action::Contend(0)]);
-    participant.ended(0, Some(start + ASIDE));
-    assert!(!participant.stands_aside(start + LASTING));
+    participant.ended(0, Some(start + STEP_ASIDE_DURATION));
+    assert!(!participant.stands_aside(start + STABILITY_WINDOW));
 }
 
-/// Regression: a partition whose time for a retry had come was looked at without a pause.
+/// Regression: an expired retry timer caused a busy loop.
 #[test]
-fn what_another_takes_after_its_end_is_waited_for_no_longer() {
+fn retry_timer_is_cleared_for_a_reassigned_partition() {
     let mut participant = Sharing::new(id(1), 2, SETTLE);
     participant.seated(true);
     let now = Moment::from_nanos(1);
-    participant.sits(0, Some((id(1), Appetite::default())));
-    participant.sits(1, None);
+    participant.observe_seat(0, Some((id(1), Capacity::default())));
+    participant.observe_seat(1, None);
     participant.led(0, None);
     participant.led(1, None);
     assert_eq!(participant.decide(now), [Action::Contend(0), Action::Contend(1)]);
@@ -349,24 +355,24 @@ fn what_another_takes_after_its_end_is_waited_for_no_longer() {
 }
 
 #[test]
-fn who_knows_half_does_nothing() {
+fn partial_view_causes_no_action() {
     let mut participant = Sharing::new(id(1), 2, SETTLE);
     participant.seated(true);
     let now = Moment::from_nanos(1);
-    participant.sits(0, Some((id(1), Appetite::default())));
+    participant.observe_seat(0, Some((id(1), Capacity::default())));
     participant.led(0, None);
     participant.led(1, None);
     assert_eq!(participant.decide(now), []);
-    participant.sits(1, None);
+    participant.observe_seat(1, None);
     assert_eq!(participant.decide(now), [Action::Contend(0), Action::Contend(1)]);
 }
 
 #[test]
-fn who_leaves_gives_away_what_others_take() {
+fn unseated_participant_leads_until_it_leaves() {
     let mut participant = Sharing::new(id(1), 1, SETTLE);
     participant.seated(true);
     let now = Moment::from_nanos(1);
-    participant.sits(0, Some((id(1), Appetite::default())));
+    participant.observe_seat(0, Some((id(1), Capacity::default())));
     participant.led(0, None);
     assert_eq!(participant.decide(now), [Action::Contend(0)]);
     assert!(participant.granted(0));
@@ -381,34 +387,35 @@ fn who_leaves_gives_away_what_others_take() {
 }
 
 #[test]
-fn who_finds_another_number_in_force_gives_everything_back_and_says_why() {
+fn conflicting_count_releases_all_partitions_with_a_notice() {
     let mut participant = Sharing::new(id(1), 2, SETTLE);
     participant.seated(true);
     let now = Moment::from_nanos(1);
-    let says = |who: usize, says: &str| Some((id(who), Value::new(says).expect("a value")));
-    participant.counted(says(1, "2"), now);
+    let value =
+        |number: usize, value: &str| Some((id(number), Value::new(value).expect("a value")));
+    participant.observe_count(value(1, "2"), now);
     for number in 0..2 {
-        participant.sits(number, (number == 0).then(|| (id(1), Appetite::default())));
+        participant.observe_seat(number, (number == 0).then(|| (id(1), Capacity::default())));
         participant.led(number, None);
     }
     assert_eq!(participant.decide(now), [Action::Contend(0), Action::Contend(1)]);
     assert!(participant.granted(0));
-    participant.counted(says(2, "3"), now);
-    let (who, said) = says(2, "3").expect("somebody");
-    assert_eq!(participant.decide(now), [Action::Wait(who, said), Action::Leave(1)]);
+    participant.observe_count(value(2, "3"), now);
+    let (who, count) = value(2, "3").expect("somebody");
+    assert_eq!(participant.decide(now), [Action::Wait(who, count), Action::Leave(1)]);
     assert!(participant.next_deadline(now) <= Some(now));
     assert_eq!(participant.decide(now), [Action::HandOver(0, None)]);
     participant.ended(0, None);
     assert_eq!(participant.decide(now + SETTLE), []);
-    assert_eq!(participant.count_to_say(now + SETTLE), None);
+    assert_eq!(participant.count_to_publish(now + SETTLE), None);
 }
 
 #[test]
-fn a_refusal_is_waited_out() {
+fn refused_partition_is_retried_after_backoff() {
     let mut participant = Sharing::new(id(1), 1, SETTLE);
     participant.seated(true);
     let now = Moment::from_nanos(1);
-    participant.sits(0, Some((id(1), Appetite::default())));
+    participant.observe_seat(0, Some((id(1), Capacity::default())));
     participant.led(0, None);
     participant.decide(now);
     participant.ended(0, Some(now + SETTLE));

@@ -1,4 +1,4 @@
-//! Bounds, monotony, bursts and calm, over random measurements.
+//! Property tests of the ttl estimator: bounds, monotonicity, bursts and recovery.
 
 use alloc::{string::ToString, vec, vec::Vec};
 use core::time::Duration;
@@ -14,24 +14,24 @@ fn range(shortest: u64, longest: u64) -> TtlRange {
     TtlRange::new(Ttl::try_from(shortest).unwrap(), Ttl::try_from(longest).unwrap()).unwrap()
 }
 
-/// What one renewal went through, in milliseconds: its trip, how overdue and how late it was.
+/// One renewal, in milliseconds: round-trip time, time overdue, and wake-up delay.
 type Sample = (u64, u64, u64);
 
-fn see(pace: &mut Pace, (trip, overdue, late): Sample) {
-    pace.woke_late(ms(late));
-    pace.acknowledged(ms(trip), ms(overdue));
+fn record(estimator: &mut TtlEstimator, (rtt, overdue, late): Sample) {
+    estimator.woke_late(ms(late));
+    estimator.acknowledged(ms(rtt), ms(overdue));
 }
 
-fn after(range: TtlRange, seen: &[Sample]) -> Pace {
-    let mut pace = Pace::new(range);
+fn after(range: TtlRange, seen: &[Sample]) -> TtlEstimator {
+    let mut estimator = TtlEstimator::new(range);
     for &seen in seen {
-        see(&mut pace, seen);
+        record(&mut estimator, seen);
     }
-    pace
+    estimator
 }
 
-fn seen(most: u64) -> impl Strategy<Value = Vec<Sample>> {
-    prop::collection::vec((0..most, 0..most, 0..most), 0..300)
+fn seen(max: u64) -> impl Strategy<Value = Vec<Sample>> {
+    prop::collection::vec((0..max, 0..max, 0..max), 0..300)
 }
 
 proptest! {
@@ -40,10 +40,10 @@ proptest! {
         low in 10u64..5_000, more in 0u64..5_000, seen in seen(20_000),
     ) {
         let range = range(low, low + more);
-        let mut pace = Pace::new(range);
+        let mut estimator = TtlEstimator::new(range);
         for seen in seen {
-            see(&mut pace, seen);
-            prop_assert!((range.shortest()..=range.longest()).contains(&pace.wanted()));
+            record(&mut estimator, seen);
+            prop_assert!((range.shortest()..=range.longest()).contains(&estimator.wanted()));
         }
     }
 
@@ -61,19 +61,19 @@ proptest! {
         prop_assert!(after(range, &seen).wanted() <= after(range, &more).wanted());
     }
 
-    /// After each renewal the lease is one that every renewal in memory would have survived.
+    /// After each renewal, the ttl covers every sample in the window.
     #[test]
     fn never_below_what_the_remembered_renewals_would_have_needed(seen in seen(900)) {
         let range = range(20, 5_000);
-        let mut pace = Pace::new(range);
+        let mut estimator = TtlEstimator::new(range);
         let kept = (SLOTS - 1) * SLOT as usize;
         for at in 0..seen.len() {
-            see(&mut pace, seen[at]);
+            record(&mut estimator, seen[at]);
             let from = (at + 1).saturating_sub(kept);
-            let wanted = pace.wanted();
-            for &(trip, overdue, late) in &seen[from..=at] {
+            let wanted = estimator.wanted();
+            for &(rtt, overdue, late) in &seen[from..=at] {
                 let spare = wanted.get() - wanted.renew_interval();
-                let survives = spare >= ms(overdue) && spare >= ms(3 * (trip + late));
+                let survives = spare >= ms(overdue) && spare >= ms(3 * (rtt + late));
                 prop_assert!(survives || wanted == range.longest(), "{wanted} after {at}");
             }
         }
@@ -82,25 +82,25 @@ proptest! {
     #[test]
     fn a_burst_lengthens_at_once(calm in 0usize..3000, late in 1u64..2_000) {
         let range = range(50, 10_000);
-        let mut pace = after(range, &vec![(2, 3, 0); calm]);
-        let before = pace.wanted();
-        pace.woke_late(ms(late));
-        prop_assert!(pace.wanted() >= before);
-        prop_assert!(pace.wanted().get() >= ms(4 * late), "{:?}", pace.wanted());
+        let mut estimator = after(range, &vec![(2, 3, 0); calm]);
+        let before = estimator.wanted();
+        estimator.woke_late(ms(late));
+        prop_assert!(estimator.wanted() >= before);
+        prop_assert!(estimator.wanted().get() >= ms(4 * late), "{:?}", estimator.wanted());
     }
 
-    /// Whatever was seen may be seen again, and the work still stops in time.
+    /// If any observed delay recurs, the work still stops in time.
     #[test]
     fn a_renewal_as_late_as_any_leaves_the_time_to_stop(
         reserve in 0u64..3_000, seen in seen(2_000),
     ) {
-        let mut pace = Pace::new(range(50, 100_000));
-        pace.set_reserve(ms(reserve));
+        let mut estimator = TtlEstimator::new(range(50, 100_000));
+        estimator.set_reserve(ms(reserve));
         for &seen in &seen {
-            see(&mut pace, seen);
+            record(&mut estimator, seen);
         }
         let overdue = seen.iter().map(|(_, overdue, _)| *overdue).max().unwrap_or(0);
-        let lease = pace.wanted().get();
+        let lease = estimator.wanted().get();
         prop_assert!(lease - lease / 4 >= ms(overdue + reserve), "{lease:?} for {overdue} ms");
     }
 
@@ -108,25 +108,25 @@ proptest! {
     #[test]
     fn calm_shortens_within_a_stated_number_of_renewals(late in 0u64..5_000) {
         let range = range(50, 10_000);
-        let mut pace = Pace::new(range);
-        pace.woke_late(ms(late));
+        let mut estimator = TtlEstimator::new(range);
+        estimator.woke_late(ms(late));
         // From 10 s to 50 ms by halves, each rounded up to a step: at most 12 slots.
         for _ in 0..(SLOTS as u32 + 12) * SLOT {
-            pace.acknowledged(ms(2), ms(3));
+            estimator.acknowledged(ms(2), ms(3));
         }
-        prop_assert_eq!(pace.wanted(), range.shortest());
+        prop_assert_eq!(estimator.wanted(), range.shortest());
     }
 }
 
 #[test]
-fn without_evidence_the_lease_is_the_longest_and_falls_by_no_more_than_half() {
+fn ttl_starts_at_the_maximum_and_falls_by_at_most_half() {
     let range = range(100, 4_000);
-    let mut pace = Pace::new(range);
-    let mut lengths = vec![pace.wanted()];
+    let mut estimator = TtlEstimator::new(range);
+    let mut lengths = vec![estimator.wanted()];
     for _ in 0..10 * SLOT {
-        pace.acknowledged(ms(1), ms(2));
-        if lengths.last() != Some(&pace.wanted()) {
-            lengths.push(pace.wanted());
+        estimator.acknowledged(ms(1), ms(2));
+        if lengths.last() != Some(&estimator.wanted()) {
+            lengths.push(estimator.wanted());
         }
     }
     assert!(lengths.windows(2).all(|pair| pair[1].get() * 2 >= pair[0].get()), "{lengths:?}");
@@ -134,56 +134,56 @@ fn without_evidence_the_lease_is_the_longest_and_falls_by_no_more_than_half() {
 }
 
 #[test]
-fn a_lease_of_two_to_five_seconds_keeps_two_in_calm() {
+fn ttl_stays_at_the_minimum_under_normal_latency() {
     let range = range(2_000, 5_000);
-    let mut pace = Pace::begin(range);
-    pace.set_reserve(ms(750));
+    let mut estimator = TtlEstimator::begin(range);
+    estimator.set_reserve(ms(750));
     for _ in 0..10 * SLOT {
-        // Most of a trip is the wait for a heartbeat.
-        see(&mut pace, (140, 160, 20));
-        assert_eq!(pace.wanted().get(), ms(2_000));
+        // Most of a round trip is the wait for a heartbeat.
+        record(&mut estimator, (140, 160, 20));
+        assert_eq!(estimator.wanted().get(), ms(2_000));
     }
     // The quorum got another leader.
-    see(&mut pace, (420, 440, 20));
-    assert_eq!(pace.wanted().get(), ms(2_000));
-    pace.set_reserve(ms(1_000));
-    assert_eq!(pace.wanted().get(), ms(2_500));
+    record(&mut estimator, (420, 440, 20));
+    assert_eq!(estimator.wanted().get(), ms(2_000));
+    estimator.set_reserve(ms(1_000));
+    assert_eq!(estimator.wanted().get(), ms(2_500));
     assert_eq!(range.at_least(ms(2_537)).shortest().get(), ms(2_537));
     assert!(range.at_least(ms(60_000)).is_fixed());
 }
 
 #[test]
-fn other_bounds_begin_with_what_is_nearest_to_that() {
+fn initial_ttl_is_clamped_to_the_range() {
     for (bounds, first) in
         [(range(300, 5_000), 2_000), (range(50, 500), 500), (range(3_000, 10_000), 3_000)]
     {
-        assert_eq!(Pace::begin(bounds).wanted().get(), ms(first));
+        assert_eq!(TtlEstimator::begin(bounds).wanted().get(), ms(first));
     }
 }
 
 #[test]
 fn small_changes_of_the_round_trip_change_nothing() {
-    let mut pace = after(range(50, 5_000), &vec![(20, 23, 3); 3_000]);
-    let settled = pace.wanted();
+    let mut estimator = after(range(50, 5_000), &vec![(20, 23, 3); 3_000]);
+    let settled = estimator.wanted();
     assert_eq!(settled.get(), ms(99), "4 * (20 + 3), at the next step from 50 ms");
-    for trip in [18, 21, 19, 20, 21].into_iter().cycle().take(3_000) {
-        see(&mut pace, (trip, 23, 3));
-        assert_eq!(pace.wanted(), settled);
+    for rtt in [18, 21, 19, 20, 21].into_iter().cycle().take(3_000) {
+        record(&mut estimator, (rtt, 23, 3));
+        assert_eq!(estimator.wanted(), settled);
     }
 }
 
 #[test]
 fn a_lost_lease_makes_the_next_one_longer() {
-    let mut pace = after(range(100, 5_000), &vec![(1, 2, 0); 1_000]);
-    assert_eq!(pace.wanted().get(), ms(100));
-    pace.lost(ms(101));
-    assert!(pace.wanted().get() >= ms(134), "{:?}", pace.wanted());
+    let mut estimator = after(range(100, 5_000), &vec![(1, 2, 0); 1_000]);
+    assert_eq!(estimator.wanted().get(), ms(100));
+    estimator.lost(ms(101));
+    assert!(estimator.wanted().get() >= ms(134), "{:?}", estimator.wanted());
 }
 
 #[test]
 fn a_fixed_length_stays() {
     let ttl = Ttl::try_from(300).unwrap();
-    let pace = after(TtlRange::from(ttl), &vec![(900, 900, 900); 100]);
-    assert_eq!(pace.wanted(), ttl);
+    let estimator = after(TtlRange::from(ttl), &vec![(900, 900, 900); 100]);
+    assert_eq!(estimator.wanted(), ttl);
     assert!(TtlRange::new(Ttl::MAX, Ttl::MIN).unwrap_err().to_string().contains("from 86400s"));
 }

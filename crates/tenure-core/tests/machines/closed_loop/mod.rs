@@ -1,7 +1,7 @@
 //! Contenders and a ledger in one closed loop: delays, losses, duplicates, reordering, pauses,
 //! restarts and clocks that run fast or slow, against true time.
 //!
-//! One run again: `TENURE_SEED=17 cargo test -p tenure-core closed_loop`; more of them:
+//! Replay one run with `TENURE_SEED=17 cargo test -p tenure-core closed_loop`; run more with
 //! `TENURE_RUNS=100000`.
 
 mod process;
@@ -10,8 +10,8 @@ mod world;
 
 use world::World;
 
-/// Mistakes of a shell or a keeper of the clocks that the loop must notice. They are planted
-/// outside of the machines under test, by altering what goes in and out.
+/// Bugs in the shell or the lease timers that the simulation must detect. They are injected outside
+/// the state machines under test, by altering their inputs and outputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bug {
     /// The lease counts from the receipt of the acknowledgement.
@@ -20,18 +20,18 @@ enum Bug {
     SupersedesThoughNotStopped,
     /// The successor of an evicted leader does not wait.
     EvictionWithoutWaiting,
-    /// Renewals are acknowledged without news of what was revoked.
-    AcknowledgedWithoutNews,
-    /// A shorter lease is asked for while its holder still counts with the longer one.
+    /// Renewals are acknowledged without reporting revocations.
+    AcknowledgedWithoutUpdates,
+    /// The store shortens a lease while its holder still relies on the longer one.
     ShortenedAtTheStoreFirst,
-    /// A longer lease is counted with before the store grants it.
+    /// The holder relies on a longer lease before the store grants it.
     LengthenedAtTheHolderFirst,
 }
 
 const RUNS: u64 = 120;
 
 #[test]
-fn at_most_one_believes_in_the_closed_loop() {
+fn at_most_one_valid_leader_in_the_closed_loop() {
     let number = |name| std::env::var(name).ok().map(|n| n.parse().expect("a number"));
     let seeds: Vec<u64> = match number("TENURE_SEED") {
         Some(seed) => vec![seed],
@@ -39,30 +39,30 @@ fn at_most_one_believes_in_the_closed_loop() {
     };
     for seed in seeds {
         let _guard = SeedOnPanic(seed);
-        if let Err(why) = World::new(seed, None).run() {
-            panic!("{why}");
+        if let Err(error) = World::new(seed, None).run() {
+            panic!("{error}");
         }
     }
 }
 
-/// The net has to catch what it is there for.
+/// Checks that the simulation can detect real bugs.
 #[test]
 fn planted_bugs_are_caught_by_the_closed_loop() {
     for bug in [
         Bug::CountsFromAcknowledgement,
         Bug::SupersedesThoughNotStopped,
         Bug::EvictionWithoutWaiting,
-        Bug::AcknowledgedWithoutNews,
+        Bug::AcknowledgedWithoutUpdates,
         Bug::ShortenedAtTheStoreFirst,
         Bug::LengthenedAtTheHolderFirst,
     ] {
-        // Some show in one world of several hundred.
+        // Some show up in only one run out of several hundred.
         let caught = (0..RUNS * 20).find_map(|seed| World::new(seed, Some(bug)).run().err());
         assert!(caught.is_some(), "{bug:?} was not noticed");
     }
 }
 
-/// Tells how to repeat a run, also when one of the machines itself has panicked.
+/// Prints how to replay a run, even if one of the state machines panicked.
 struct SeedOnPanic(u64);
 
 impl Drop for SeedOnPanic {

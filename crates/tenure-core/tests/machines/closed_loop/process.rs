@@ -12,18 +12,18 @@ use tenure_world::Clock;
 
 use super::Bug;
 
-/// News on its way to a process.
+/// A message from the store to a process.
 #[derive(Debug, Clone)]
-pub(crate) enum News {
-    Answer(RequestId, Outcome),
+pub(crate) enum StoreMessage {
+    Response(RequestId, Outcome),
     Seen(ElectionName, Seen),
-    Renewed { session: SessionId, renewal: u64, with: Vec<(ElectionName, Seen)> },
+    Renewed { session: SessionId, renewal: u64, updates: Vec<(ElectionName, Seen)> },
     Gone(SessionId),
 }
 
 /// What the application does.
 #[derive(Debug, Clone)]
-pub(crate) enum Act {
+pub(crate) enum AppAction {
     Campaign(ElectionName),
     Stopped(ElectionName),
     Resign(ElectionName, Option<CandidateId>),
@@ -34,15 +34,15 @@ pub(crate) struct Process {
     pub(crate) contender: Contender,
     pub(crate) clock: Clock,
     pub(crate) candidate: CandidateId,
-    /// Counts its starts; what belongs to an earlier one is void.
-    pub(crate) life: u64,
+    /// Incremented on each restart. Events for an earlier generation are dropped.
+    pub(crate) generation: u64,
     pub(crate) paused_until: u64,
-    pub(crate) unanswered: BTreeMap<u64, (RequestId, Command)>,
-    /// Elections whose work runs, with the token it runs under.
+    pub(crate) pending: BTreeMap<u64, (RequestId, Command)>,
+    /// Elections whose work is running, with the token it runs under.
     pub(crate) working: BTreeMap<ElectionName, Token>,
     pub(crate) wakes_at: u64,
-    /// What a shell that counts its lease from the acknowledgement takes for its deadline.
-    careless_until: Moment,
+    /// The deadline of a buggy shell that counts its lease from the acknowledgement.
+    buggy_deadline: Moment,
     timing: (Ttl, Drift),
     last_session: Option<SessionId>,
     /// Commands that a shell with a bug adds.
@@ -54,25 +54,29 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn start(
-        at: u64,
-        life: u64,
+        index: u64,
+        generation: u64,
         clock: Clock,
         timing: (Ttl, Drift),
-        asks_on: bool,
+        keeps_session: bool,
         bug: Option<Bug>,
     ) -> Self {
-        let incarnation = Incarnation::from_random((at + 10) << 32 | life);
+        let incarnation = Incarnation::from_random((index + 10) << 32 | generation);
         let contender = Contender::new(incarnation, timing.0, timing.1);
         Self {
-            contender: if asks_on { contender.asking_on() } else { contender },
+            contender: if keeps_session {
+                contender.keep_session_while_waiting()
+            } else {
+                contender
+            },
             clock,
-            candidate: candidate(at),
-            life,
+            candidate: candidate(index),
+            generation,
             paused_until: 0,
-            unanswered: BTreeMap::new(),
+            pending: BTreeMap::new(),
             working: BTreeMap::new(),
             wakes_at: u64::MAX,
-            careless_until: Moment::default(),
+            buggy_deadline: Moment::default(),
             timing,
             last_session: None,
             unsent: Vec::new(),
@@ -83,65 +87,66 @@ impl Process {
     }
 
     /// Whether the process may act as the leader, as far as it knows.
-    pub(crate) fn believes(&self, election: &ElectionName, now: u64) -> bool {
+    pub(crate) fn is_valid_leader(&self, election: &ElectionName, now: u64) -> bool {
         let until = self.contender.validity().map_or(Moment::default(), |(_, until)| until);
-        let until = until.max(self.careless_until);
+        let until = until.max(self.buggy_deadline);
         self.contender.phase(election) == Phase::Leading && self.clock.at(now) < until
     }
 
     pub(crate) fn tick(&mut self, now: u64) {
         let moment = self.clock.at(now);
         let expired = self.contender.validity().is_some_and(|(_, until)| until <= moment);
-        if !expired || moment >= self.careless_until {
+        if !expired || moment >= self.buggy_deadline {
             self.contender.tick(moment);
         }
     }
 
     /// When the process wants to tick next, in true time.
-    pub(crate) fn alarm(&self) -> Option<u64> {
+    pub(crate) fn next_wakeup(&self) -> Option<u64> {
         let next = self.contender.next_deadline()?;
         let expires = self.contender.validity().is_some_and(|(_, until)| until <= next);
-        Some(self.clock.when(if expires { next.max(self.careless_until) } else { next }))
+        Some(self.clock.when(if expires { next.max(self.buggy_deadline) } else { next }))
     }
 
-    pub(crate) fn hear(&mut self, news: News, now: u64) {
+    pub(crate) fn receive(&mut self, message: StoreMessage, now: u64) {
         let moment = self.clock.at(now);
-        match news {
-            News::Answer(request, outcome) => {
-                self.unanswered.remove(&request.number);
+        match message {
+            StoreMessage::Response(request, outcome) => {
+                self.pending.remove(&request.number);
                 self.contender.answered(request, &outcome, moment);
             }
-            News::Seen(election, seen) => self.contender.seen(&election, &seen, moment),
-            News::Renewed { session, renewal, with } => {
-                for (election, seen) in with {
+            StoreMessage::Seen(election, seen) => self.contender.seen(&election, &seen, moment),
+            StoreMessage::Renewed { session, renewal, updates } => {
+                for (election, seen) in updates {
                     self.contender.seen(&election, &seen, moment);
                 }
                 self.contender.renewed(session, renewal, moment);
                 if self.bug == Some(Bug::CountsFromAcknowledgement) {
-                    self.careless_until = holder_deadline(moment, self.timing.0, self.timing.1);
+                    self.buggy_deadline = holder_deadline(moment, self.timing.0, self.timing.1);
                 }
             }
-            News::Gone(session) => self.contender.session_gone(session, moment),
+            StoreMessage::Gone(session) => self.contender.session_gone(session, moment),
         }
     }
 
-    pub(crate) fn act(&mut self, act: Act, now: u64) {
+    pub(crate) fn act(&mut self, act: AppAction, now: u64) {
         let moment = self.clock.at(now);
         match act {
-            Act::Campaign(election) => {
-                let (candidate, value) = (self.candidate.clone(), Value::default());
+            AppAction::Campaign(election) => {
+                let candidate = self.candidate.clone();
+                let value = Value::default();
                 let standing = Standing::default();
                 self.contender.campaign(election, candidate, value, standing, moment);
             }
-            Act::Stopped(election) => {
+            AppAction::Stopped(election) => {
                 self.working.remove(&election);
                 self.contender.stopped(&election, moment);
             }
-            Act::Resign(election, to) => {
+            AppAction::Resign(election, to) => {
                 self.working.remove(&election);
                 self.contender.resign(&election, to);
             }
-            Act::SetTtl(ttl) => {
+            AppAction::SetTtl(ttl) => {
                 self.contender.set_ttl(ttl);
                 self.shorten_early(ttl);
                 self.contender.tick(moment);
@@ -149,7 +154,7 @@ impl Process {
         }
     }
 
-    /// The bug: the store shortens at once.
+    /// Injected bug: the store shortens the lease immediately.
     fn shorten_early(&mut self, ttl: Ttl) {
         let Some((session, _)) = self.contender.validity() else { return };
         if self.bug == Some(Bug::ShortenedAtTheStoreFirst) && ttl < self.contender.ttl() {
@@ -161,9 +166,9 @@ impl Process {
         }
     }
 
-    /// The bug: what was asked for is counted with from then on. So nobody waits for the answer,
-    /// and nothing is repeated.
-    pub(crate) fn believes_early(
+    /// Injected bug: the holder relies on a longer lease as soon as it requests it, without waiting
+    /// for the response or retrying.
+    pub(crate) fn assumes_early_grant(
         &mut self,
         request: RequestId,
         command: &Command,
@@ -180,7 +185,7 @@ impl Process {
         early
     }
 
-    /// A command on its way out, as a shell with a bug would send it.
+    /// Rewrites an outgoing command according to the injected bug.
     pub(crate) fn outgoing(&mut self, command: Command) -> Command {
         if let Command::Retime { session, ttl, number } = command {
             self.retimed = number;
@@ -189,12 +194,12 @@ impl Process {
         let Command::OpenSession { session, ttl, supersedes } = command else { return command };
         (self.retimed, self.early) = (0, 0);
         let old = self.last_session.replace(session);
-        let careless = self.bug == Some(Bug::SupersedesThoughNotStopped);
-        let supersedes = if careless { old } else { supersedes };
+        let is_buggy = self.bug == Some(Bug::SupersedesThoughNotStopped);
+        let supersedes = if is_buggy { old } else { supersedes };
         Command::OpenSession { session, ttl, supersedes }
     }
 }
 
-pub(crate) fn candidate(at: u64) -> CandidateId {
-    CandidateId::new(format!("p{at}")).expect("a name")
+pub(crate) fn candidate(index: u64) -> CandidateId {
+    CandidateId::new(format!("p{index}")).expect("a name")
 }

@@ -1,4 +1,4 @@
-//! The store's side: a ledger, and the keeper of the clocks as the safety rules want it.
+//! The store: a ledger, plus lease timers that follow the safety rules.
 
 use std::collections::BTreeMap;
 
@@ -40,12 +40,12 @@ impl Store {
     ) -> Applied {
         let applied = self.ledger.apply(request, WallTime::from_micros(now / 1000), command);
         for event in &applied.events {
-            self.keep_clocks(&event.kind, now);
+            self.update_timers(&event.kind, now);
         }
         applied
     }
 
-    fn keep_clocks(&mut self, event: &EventKind, now: u64) {
+    fn update_timers(&mut self, event: &EventKind, now: u64) {
         let moment = self.clock.at(now);
         match event {
             EventKind::SessionOpened { session, ttl } => {
@@ -54,8 +54,8 @@ impl Store {
             }
             EventKind::SessionRetimed { session, ttl } => {
                 let deadline = grantor_deadline(moment, *ttl, self.drift);
-                let kept = self.timers.entry(Timer::Session(*session)).or_insert(deadline);
-                *kept = deadline.max(*kept);
+                let current = self.timers.entry(Timer::Session(*session)).or_insert(deadline);
+                *current = deadline.max(*current);
             }
             EventKind::SessionClosed { session, .. } => {
                 self.timers.remove(&Timer::Session(*session));
@@ -76,7 +76,8 @@ impl Store {
         }
     }
 
-    /// The evicted leader may believe until the renewals from before the eviction run out.
+    /// The evicted leader's lease may stay valid locally until its renewals from before the
+    /// eviction expire.
     fn eviction_deadline(&self, election: &ElectionName, now: Moment) -> Moment {
         let tenure = self.ledger.election(election).and_then(|election| election.tenure());
         let session = tenure.and_then(|tenure| self.ledger.session(tenure.session));
@@ -94,14 +95,15 @@ impl Store {
             Some(open) => grantor_deadline(self.clock.at(now), open.ttl(), self.drift),
             None => return false,
         };
-        let kept = self.timers.entry(Timer::Session(session)).or_insert(deadline);
-        *kept = deadline.max(*kept);
+        let current = self.timers.entry(Timer::Session(session)).or_insert(deadline);
+        *current = deadline.max(*current);
         true
     }
 
-    /// What an acknowledgement must carry along: also of elections that have struck this process off.
-    pub(crate) fn news(&self, elections: &[ElectionName]) -> Vec<(ElectionName, Seen)> {
-        if self.bug == Some(Bug::AcknowledgedWithoutNews) {
+    /// The updates that an acknowledgement must carry, including elections that have removed this
+    /// process.
+    pub(crate) fn updates(&self, elections: &[ElectionName]) -> Vec<(ElectionName, Seen)> {
+        if self.bug == Some(Bug::AcknowledgedWithoutUpdates) {
             return Vec::new();
         }
         elections.iter().map(|name| (name.clone(), self.seen(name))).collect()
@@ -117,7 +119,7 @@ impl Store {
         }
     }
 
-    /// Another replica takes over: it knows no deadline, so each starts again in full.
+    /// Another replica takes over. It knows no deadlines, so every timer restarts in full.
     pub(crate) fn fail_over(&mut self, clock: Clock, now: u64) {
         self.clock = clock;
         let moment = clock.at(now);
@@ -136,7 +138,7 @@ impl Store {
         }
     }
 
-    /// Commands whose time has come.
+    /// Commands for the timers that have expired.
     pub(crate) fn due(&mut self, now: u64) -> Vec<Command> {
         let moment = self.clock.at(now);
         let due = self.timers.iter().filter(|(_, at)| **at <= moment);

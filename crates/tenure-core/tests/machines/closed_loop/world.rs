@@ -1,4 +1,4 @@
-//! A store and some processes, true time, and everything that can go wrong between them.
+//! The simulation: a store, some processes, true time, and fault injection.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,11 +8,11 @@ use tenure_core::{
     ledger::{Applied, Command, EndReason, EventKind},
     timing::{Drift, Ttl},
 };
-use tenure_world::{Chance, Clock, Schedule};
+use tenure_world::{Clock, Rng, Schedule};
 
 use super::{
     Bug,
-    process::{Act, News, Process, candidate},
+    process::{AppAction, Process, StoreMessage, candidate},
     store::Store,
 };
 
@@ -23,34 +23,34 @@ const BAN: Duration = Duration::from_millis(2 * TTL_MS);
 
 enum Event {
     /// A request arrives at the store.
-    Asked { from: usize, life: u64, request: RequestId, command: Command },
+    Request { from: usize, generation: u64, request: RequestId, command: Command },
     /// A renewal arrives at the store.
-    Renewal { from: usize, life: u64, session: SessionId, renewal: u64 },
-    /// Something arrives at a process.
-    Heard { at: usize, life: u64, news: News },
+    Renewal { from: usize, generation: u64, session: SessionId, renewal: u64 },
+    /// A message arrives at a process.
+    Delivery { index: usize, generation: u64, message: StoreMessage },
     /// A process's application does something.
-    Acts { at: usize, life: u64, act: Act },
-    /// A process's timer rings.
-    Wakes { at: usize, life: u64 },
-    /// A process looks whether a request is still unanswered.
-    AsksAgain { at: usize, life: u64, number: u64 },
-    /// The keeper of the clocks looks.
+    AppAction { index: usize, generation: u64, act: AppAction },
+    /// A process's timer fires.
+    Wakeup { index: usize, generation: u64 },
+    /// A process resends a request if it is still pending.
+    Retry { index: usize, generation: u64, number: u64 },
+    /// The store checks its timers.
     StoreTimer,
-    /// Something bad, or an operator.
-    Trouble,
+    /// A random fault or operator command.
+    Fault,
 }
 
-/// How bad it is.
+/// Fault rates and delays.
 struct Faults {
     loss: u32,
     duplication: u32,
     delay: Duration,
-    /// How long an application takes to stop, and how late a timer may ring.
+    /// How long an application takes to stop, and how late a timer may fire.
     slowness: Duration,
 }
 
 pub(crate) struct World {
-    chance: Chance,
+    rng: Rng,
     now: u64,
     queue: Schedule<Event>,
     store: Store,
@@ -58,7 +58,7 @@ pub(crate) struct World {
     processes: Vec<Process>,
     elections: [ElectionName; 2],
     faults: Faults,
-    calm: bool,
+    faults_stopped: bool,
     highest_granted: Token,
     elected: BTreeMap<ElectionName, Token>,
     bug: Option<Bug>,
@@ -72,34 +72,34 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).expect("a short time")
 }
 
-fn clock(chance: &mut Chance) -> Clock {
-    // The worst clocks are the likeliest; a little is left for rounding.
+fn clock(rng: &mut Rng) -> Clock {
+    // Favour the worst-case drift, with a small margin for rounding.
     let worst = DRIFT_PPM - 100;
-    let any = i64::try_from(chance.below(2 * 9_900)).expect("a small number") - worst;
-    let ppm = chance.pick(&[-worst, worst, 0, any]);
-    Clock::new(ppm, chance.below(1 << 40), 0)
+    let any = i64::try_from(rng.below(2 * 9_900)).expect("a small number") - worst;
+    let ppm = rng.pick(&[-worst, worst, 0, any]);
+    Clock::new(ppm, rng.below(1 << 40), 0)
 }
 
 impl World {
     pub(crate) fn new(seed: u64, bug: Option<Bug>) -> Self {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let ms = Duration::from_millis;
         let faults = Faults {
-            loss: chance.pick(&[0, 5, 20, 40]),
-            duplication: chance.pick(&[0, 10, 30]),
-            delay: chance.pick(&[ms(2), ms(50), ms(300), ms(900), ms(2500)]),
-            slowness: chance.pick(&[ms(1), ms(100), ms(1500)]),
+            loss: rng.pick(&[0, 5, 20, 40]),
+            duplication: rng.pick(&[0, 10, 30]),
+            delay: rng.pick(&[ms(2), ms(50), ms(300), ms(900), ms(2500)]),
+            slowness: rng.pick(&[ms(1), ms(100), ms(1500)]),
         };
-        let store = Store::new(clock(&mut chance), Drift::default(), bug);
+        let store = Store::new(clock(&mut rng), Drift::default(), bug);
         let processes = (0..PROCESSES)
-            .map(|at| {
-                let (clock, asks_on) = (clock(&mut chance), chance.percent(60));
-                Process::start(at, 1, clock, timing(), asks_on, bug)
+            .map(|index| {
+                let (clock, keeps_session) = (clock(&mut rng), rng.percent(60));
+                Process::start(index, 1, clock, timing(), keeps_session, bug)
             })
             .collect();
         let elections = ["x", "y"].map(|name| ElectionName::new(name).expect("a name"));
         Self {
-            chance,
+            rng,
             now: 0,
             queue: Schedule::default(),
             store,
@@ -107,51 +107,54 @@ impl World {
             processes,
             elections,
             faults,
-            calm: false,
+            faults_stopped: false,
             highest_granted: Token::default(),
             elected: BTreeMap::new(),
             bug,
         }
     }
 
-    /// A while with faults, then a while without; at its end everybody must be served.
+    /// Runs with faults, then without, and finally checks liveness.
     pub(crate) fn run(&mut self) -> Result<(), String> {
-        for at in 0..self.processes.len() {
-            self.everybody_campaigns(at);
+        for index in 0..self.processes.len() {
+            self.campaign_for_all(index);
         }
-        self.after(Duration::ZERO, Event::Trouble);
+        self.after(Duration::ZERO, Event::Fault);
         let ttl = Duration::from_millis(TTL_MS);
-        let storm = 15 + self.chance.below(10);
-        self.run_until(nanos(ttl) * storm)?;
-        self.calm_down()?;
+        let fault_ttls = 15 + self.rng.below(10);
+        self.run_until(nanos(ttl) * fault_ttls)?;
+        self.stop_faults()?;
         self.run_until(self.now + nanos(BAN + 12 * ttl))?;
         self.check_liveness()
     }
 
     fn run_until(&mut self, end: u64) -> Result<(), String> {
-        while let Some((at, event)) = self.queue.next(end) {
-            self.now = at;
-            self.happen(event)?;
-            self.check_one_believer()?;
+        while let Some((time, event)) = self.queue.next(end) {
+            self.now = time;
+            self.handle(event)?;
+            self.check_single_leader()?;
         }
         self.now = end;
         Ok(())
     }
 
-    fn happen(&mut self, event: Event) -> Result<(), String> {
+    fn handle(&mut self, event: Event) -> Result<(), String> {
         match event {
-            Event::Asked { from, life, request, command } => {
+            Event::Request { from, generation, request, command } => {
                 let outcome = self.apply(Some(request), command)?.outcome;
-                self.tell(from, life, &News::Answer(request, outcome));
+                self.deliver(from, generation, &StoreMessage::Response(request, outcome));
             }
-            Event::Renewal { from, life, session, renewal } => {
-                let news = match self.store.renew(session, self.now) {
-                    true => {
-                        News::Renewed { session, renewal, with: self.store.news(&self.elections) }
+            Event::Renewal { from, generation, session, renewal } => {
+                let message = if self.store.renew(session, self.now) {
+                    StoreMessage::Renewed {
+                        session,
+                        renewal,
+                        updates: self.store.updates(&self.elections),
                     }
-                    false => News::Gone(session),
+                } else {
+                    StoreMessage::Gone(session)
                 };
-                self.tell(from, life, &news);
+                self.deliver(from, generation, &message);
             }
             Event::StoreTimer => {
                 self.store_wakes_at = u64::MAX;
@@ -160,139 +163,147 @@ impl World {
                 }
                 self.set_store_timer();
             }
-            Event::Trouble if self.calm => {}
-            Event::Trouble => self.trouble()?,
-            Event::Heard { at, life, .. }
-            | Event::Acts { at, life, .. }
-            | Event::Wakes { at, life }
-            | Event::AsksAgain { at, life, .. } => {
-                if self.processes[at].life == life {
-                    return self.at_process(at, event);
+            Event::Fault if self.faults_stopped => {}
+            Event::Fault => self.inject_fault()?,
+            Event::Delivery { index, generation, .. }
+            | Event::AppAction { index, generation, .. }
+            | Event::Wakeup { index, generation }
+            | Event::Retry { index, generation, .. } => {
+                if self.processes[index].generation == generation {
+                    return self.at_process(index, event);
                 }
             }
         }
         Ok(())
     }
 
-    fn at_process(&mut self, at: usize, event: Event) -> Result<(), String> {
-        let (process, now) = (&mut self.processes[at], self.now);
+    fn at_process(&mut self, index: usize, event: Event) -> Result<(), String> {
+        let process = &mut self.processes[index];
+        let now = self.now;
         if process.paused_until > now {
-            // The event lies in the process's buffers; whether it or the timer comes first when the
-            // process goes on is left to chance.
+            // The event stays buffered. On resume, its order relative to the timer is random.
             let until = Duration::from_nanos(process.paused_until - now);
-            let order = self.chance.up_to(Duration::from_millis(1));
+            let order = self.rng.up_to(Duration::from_millis(1));
             self.after(until + order, event);
             return Ok(());
         }
         match event {
-            Event::Heard { news, .. } => process.hear(news, now),
-            Event::Acts { act, .. } => process.act(act, now),
-            Event::AsksAgain { number, .. } => self.ask_again(at, number),
+            Event::Delivery { message, .. } => process.receive(message, now),
+            Event::AppAction { act, .. } => process.act(act, now),
+            Event::Retry { number, .. } => self.retry(index, number),
             _ => {
                 process.wakes_at = u64::MAX;
                 process.tick(now);
             }
         }
-        self.follow(at)
+        self.run_actions(index)
     }
 
     // Processes
 
-    /// Does what the contender asks for.
-    fn follow(&mut self, at: usize) -> Result<(), String> {
-        while let Some(action) = self.processes[at].contender.poll() {
-            let life = self.processes[at].life;
+    /// Executes the contender's actions.
+    fn run_actions(&mut self, index: usize) -> Result<(), String> {
+        while let Some(action) = self.processes[index].contender.poll() {
+            let generation = self.processes[index].generation;
             match action {
                 Action::Ask { request, command } => {
-                    let early = self.processes[at].believes_early(request, &command, self.now);
-                    let command = self.processes[at].outgoing(command);
-                    self.ask(at, request, command);
+                    let early =
+                        self.processes[index].assumes_early_grant(request, &command, self.now);
+                    let command = self.processes[index].outgoing(command);
+                    self.submit(index, request, command);
                     if early {
-                        self.processes[at].unanswered.remove(&request.number);
+                        self.processes[index].pending.remove(&request.number);
                     }
                 }
                 Action::Renew { session, renewal } => {
-                    self.send(|| Event::Renewal { from: at, life, session, renewal });
+                    self.send(|| Event::Renewal { from: index, generation, session, renewal });
                 }
-                Action::Tell(notice) => self.told(at, notice)?,
+                Action::Tell(notice) => self.on_notice(index, notice)?,
             }
         }
-        for (request, command) in std::mem::take(&mut self.processes[at].unsent) {
-            self.ask(at, request, command);
+        for (request, command) in std::mem::take(&mut self.processes[index].unsent) {
+            self.submit(index, request, command);
         }
-        self.set_alarm(at);
+        self.set_alarm(index);
         Ok(())
     }
 
-    fn ask(&mut self, at: usize, request: RequestId, command: Command) {
-        self.processes[at].unanswered.insert(request.number, (request, command));
-        self.ask_again(at, request.number);
+    fn submit(&mut self, index: usize, request: RequestId, command: Command) {
+        self.processes[index].pending.insert(request.number, (request, command));
+        self.retry(index, request.number);
     }
 
-    fn ask_again(&mut self, at: usize, number: u64) {
-        let process = &self.processes[at];
-        let life = process.life;
-        let Some((request, command)) = process.unanswered.get(&number).cloned() else { return };
-        self.send(|| Event::Asked { from: at, life, request, command: command.clone() });
-        let patience = Duration::from_millis(80 + self.chance.below(200));
-        self.after(patience, Event::AsksAgain { at, life, number });
+    fn retry(&mut self, index: usize, number: u64) {
+        let process = &self.processes[index];
+        let generation = process.generation;
+        let Some((request, command)) = process.pending.get(&number).cloned() else { return };
+        self.send(|| Event::Request { from: index, generation, request, command: command.clone() });
+        let timeout = Duration::from_millis(80 + self.rng.below(200));
+        self.after(timeout, Event::Retry { index, generation, number });
     }
 
-    fn set_alarm(&mut self, at: usize) {
-        let process = &mut self.processes[at];
-        let Some(due) = process.alarm().map(|due| due.max(self.now)) else { return };
+    fn set_alarm(&mut self, index: usize) {
+        let process = &mut self.processes[index];
+        let Some(due) = process.next_wakeup().map(|due| due.max(self.now)) else { return };
         if due >= process.wakes_at {
             return;
         }
         process.wakes_at = due;
-        let life = process.life;
-        let late = if self.chance.percent(10) { self.faults.slowness } else { Duration::ZERO };
-        let late = self.chance.up_to(late);
-        self.after(Duration::from_nanos(due - self.now) + late, Event::Wakes { at, life });
+        let generation = process.generation;
+        let late = if self.rng.percent(10) { self.faults.slowness } else { Duration::ZERO };
+        let late = self.rng.up_to(late);
+        self.after(
+            Duration::from_nanos(due - self.now) + late,
+            Event::Wakeup { index, generation },
+        );
     }
 
-    fn told(&mut self, at: usize, notice: Notice) -> Result<(), String> {
+    fn on_notice(&mut self, index: usize, notice: Notice) -> Result<(), String> {
         let slowness = self.faults.slowness;
         let (delay, act) = match notice {
             Notice::Elected { election, token } => {
                 self.check_elected(&election, token)?;
-                self.processes[at].working.insert(election.clone(), token);
-                if self.calm || !self.chance.percent(30) {
+                self.processes[index].working.insert(election.clone(), token);
+                if self.faults_stopped || !self.rng.percent(30) {
                     return Ok(());
                 }
-                let to = self.chance.percent(50).then(|| self.chance.below(PROCESSES));
-                (Duration::from_millis(TTL_MS), Act::Resign(election, to.map(candidate)))
+                let to = self.rng.percent(50).then(|| self.rng.below(PROCESSES));
+                (Duration::from_millis(TTL_MS), AppAction::Resign(election, to.map(candidate)))
             }
             Notice::Waiting { election, .. } => {
-                if self.calm || !self.chance.percent(20) {
+                if self.faults_stopped || !self.rng.percent(20) {
                     return Ok(());
                 }
-                (Duration::from_millis(TTL_MS), Act::Resign(election, None))
+                (Duration::from_millis(TTL_MS), AppAction::Resign(election, None))
             }
             Notice::HandoverAsked { election, .. } | Notice::Lost { election, .. } => {
-                (slowness, Act::Stopped(election))
+                (slowness, AppAction::Stopped(election))
             }
             Notice::Left { election } | Notice::Refused { election, .. } => {
-                (Duration::from_millis(TTL_MS / 2), Act::Campaign(election))
+                (Duration::from_millis(TTL_MS / 2), AppAction::Campaign(election))
             }
         };
-        let (delay, life) = (self.chance.up_to(delay), self.processes[at].life);
-        self.after(delay, Event::Acts { at, life, act });
+        let delay = self.rng.up_to(delay);
+        let generation = self.processes[index].generation;
+        self.after(delay, Event::AppAction { index, generation, act });
         Ok(())
     }
 
-    fn everybody_campaigns(&mut self, at: usize) {
-        let life = self.processes[at].life;
+    fn campaign_for_all(&mut self, index: usize) {
+        let generation = self.processes[index].generation;
         for election in self.elections.clone() {
-            let delay = self.chance.up_to(Duration::from_millis(TTL_MS));
-            self.after(delay, Event::Acts { at, life, act: Act::Campaign(election) });
+            let delay = self.rng.up_to(Duration::from_millis(TTL_MS));
+            self.after(
+                delay,
+                Event::AppAction { index, generation, act: AppAction::Campaign(election) },
+            );
         }
     }
 
     // The store
 
     fn apply(&mut self, request: Option<RequestId>, command: Command) -> Result<Applied, String> {
-        let own_word = !matches!(command, Command::FinishEviction { .. });
+        let is_voluntary = !matches!(command, Command::FinishEviction { .. });
         let applied = self.store.apply(request, command, self.now);
         for event in &applied.events {
             match &event.kind {
@@ -305,7 +316,7 @@ impl World {
                     }
                     self.highest_granted = leader.token;
                 }
-                EventKind::Ended { election, token, reason, .. } if own_word => {
+                EventKind::Ended { election, token, reason, .. } if is_voluntary => {
                     self.check_stopped(election, *token, *reason)?;
                 }
                 _ => {}
@@ -322,9 +333,9 @@ impl World {
 
     fn publish(&mut self, name: &ElectionName) {
         let seen = self.store.seen(name);
-        for at in 0..self.processes.len() {
-            let life = self.processes[at].life;
-            self.tell(at, life, &News::Seen(name.clone(), seen.clone()));
+        for index in 0..self.processes.len() {
+            let generation = self.processes[index].generation;
+            self.deliver(index, generation, &StoreMessage::Seen(name.clone(), seen.clone()));
         }
     }
 
@@ -339,16 +350,16 @@ impl World {
 
     // The network
 
-    fn tell(&mut self, at: usize, life: u64, news: &News) {
-        self.send(|| Event::Heard { at, life, news: news.clone() });
+    fn deliver(&mut self, index: usize, generation: u64, message: &StoreMessage) {
+        self.send(|| Event::Delivery { index, generation, message: message.clone() });
     }
 
-    fn send(&mut self, message: impl Fn() -> Event) {
-        let copies = 1 + u64::from(self.chance.percent(self.faults.duplication));
+    fn send(&mut self, make_event: impl Fn() -> Event) {
+        let copies = 1 + u64::from(self.rng.percent(self.faults.duplication));
         for _ in 0..copies {
-            if !self.chance.percent(self.faults.loss) {
-                let delay = self.chance.up_to(self.faults.delay);
-                self.after(delay, message());
+            if !self.rng.percent(self.faults.loss) {
+                let delay = self.rng.up_to(self.faults.delay);
+                self.after(delay, make_event());
             }
         }
     }
@@ -357,43 +368,43 @@ impl World {
         self.queue.plan(self.now + nanos(delay), event);
     }
 
-    // Trouble
+    // Faults
 
-    fn trouble(&mut self) -> Result<(), String> {
-        let next = self.chance.up_to(Duration::from_millis(TTL_MS));
-        self.after(next, Event::Trouble);
-        let at = usize::try_from(self.chance.below(PROCESSES)).expect("an index");
-        let election = self.elections[usize::from(self.chance.percent(50))].clone();
+    fn inject_fault(&mut self) -> Result<(), String> {
+        let next = self.rng.up_to(Duration::from_millis(TTL_MS));
+        self.after(next, Event::Fault);
+        let index = usize::try_from(self.rng.below(PROCESSES)).expect("an index");
+        let election = self.elections[usize::from(self.rng.percent(50))].clone();
         let if_token = None;
-        let command = match self.chance.below(15) {
+        let command = match self.rng.below(15) {
             0..=2 => {
-                let pause = self.chance.up_to(Duration::from_millis(3 * TTL_MS));
-                self.processes[at].paused_until = self.now + nanos(pause);
+                let pause = self.rng.up_to(Duration::from_millis(3 * TTL_MS));
+                self.processes[index].paused_until = self.now + nanos(pause);
                 return Ok(());
             }
             3 => {
-                self.restart(at);
+                self.restart(index);
                 return Ok(());
             }
             4 => {
-                let clock = clock(&mut self.chance);
+                let clock = clock(&mut self.rng);
                 self.store.fail_over(clock, self.now);
                 self.set_store_timer();
                 return Ok(());
             }
             5..=7 => {
-                let ban = self.chance.percent(30).then_some(BAN);
+                let ban = self.rng.percent(30).then_some(BAN);
                 Command::Evict { election, if_token, ban }
             }
             8 => {
-                let to = self.chance.percent(50).then_some(candidate(at as u64));
+                let to = self.rng.percent(50).then_some(candidate(index as u64));
                 Command::Reserve { election, to, if_token }
             }
             9 => Command::CancelReserve { election },
             10 => Command::Pause { election },
             11..=13 => {
-                let ms = self.chance.pick(&[300, 600, 1500, 4000]);
-                self.set_ttl(at, Ttl::try_from(ms).expect("a ttl"));
+                let ms = self.rng.pick(&[300, 600, 1500, 4000]);
+                self.set_ttl(index, Ttl::try_from(ms).expect("a ttl"));
                 return Ok(());
             }
             _ => Command::Resume { election },
@@ -402,25 +413,29 @@ impl World {
     }
 
     /// The process is killed and started again under the same name, with a new clock.
-    fn restart(&mut self, at: usize) {
-        let life = self.processes[at].life + 1;
-        let (clock, asks_on) = (clock(&mut self.chance), self.chance.percent(60));
-        self.processes[at] = Process::start(at as u64, life, clock, timing(), asks_on, self.bug);
-        self.everybody_campaigns(at);
+    fn restart(&mut self, index: usize) {
+        let generation = self.processes[index].generation + 1;
+        let (clock, keeps_session) = (clock(&mut self.rng), self.rng.percent(60));
+        self.processes[index] =
+            Process::start(index as u64, generation, clock, timing(), keeps_session, self.bug);
+        self.campaign_for_all(index);
     }
 
-    fn set_ttl(&mut self, at: usize, ttl: Ttl) {
-        let life = self.processes[at].life;
-        self.after(Duration::ZERO, Event::Acts { at, life, act: Act::SetTtl(ttl) });
+    fn set_ttl(&mut self, index: usize, ttl: Ttl) {
+        let generation = self.processes[index].generation;
+        self.after(
+            Duration::ZERO,
+            Event::AppAction { index, generation, act: AppAction::SetTtl(ttl) },
+        );
     }
 
-    fn calm_down(&mut self) -> Result<(), String> {
-        self.calm = true;
+    fn stop_faults(&mut self) -> Result<(), String> {
+        self.faults_stopped = true;
         let ms = Duration::from_millis;
         self.faults = Faults { loss: 0, duplication: 0, delay: ms(5), slowness: ms(5) };
-        for at in 0..self.processes.len() {
-            self.processes[at].paused_until = 0;
-            self.set_ttl(at, timing().0);
+        for index in 0..self.processes.len() {
+            self.processes[index].paused_until = 0;
+            self.set_ttl(index, timing().0);
         }
         for election in self.elections.clone() {
             self.apply(None, Command::Resume { election: election.clone() })?;
@@ -429,16 +444,16 @@ impl World {
         Ok(())
     }
 
-    // What must hold
+    // Invariants
 
-    /// Promise 1: at most one process believes.
-    fn check_one_believer(&self) -> Result<(), String> {
+    /// Promise 1: at most one process has a locally valid lease.
+    fn check_single_leader(&self) -> Result<(), String> {
         for election in &self.elections {
-            let believers: Vec<_> = (0..self.processes.len())
-                .filter(|at| self.processes[*at].believes(election, self.now))
+            let leaders: Vec<_> = (0..self.processes.len())
+                .filter(|index| self.processes[*index].is_valid_leader(election, self.now))
                 .collect();
-            if believers.len() > 1 {
-                return Err(format!("processes {believers:?} believe that they lead {election}"));
+            if leaders.len() > 1 {
+                return Err(format!("processes {leaders:?} believe that they lead {election}"));
             }
         }
         Ok(())
@@ -447,46 +462,49 @@ impl World {
     /// Promise 2, as the leaders see it.
     fn check_elected(&mut self, election: &ElectionName, token: Token) -> Result<(), String> {
         let before = self.elected.insert(election.clone(), token).unwrap_or_default();
-        match before < token {
-            true => Ok(()),
-            false => Err(format!("{election}: led with token {token} after {before}")),
+        if before < token {
+            Ok(())
+        } else {
+            Err(format!("{election}: led with token {token} after {before}"))
         }
     }
 
-    /// No tenure ends by its process's own word while its work runs.
+    /// No process releases a tenure voluntarily while its work is running.
     fn check_stopped(
         &self,
         election: &ElectionName,
         token: Token,
         reason: EndReason,
     ) -> Result<(), String> {
-        let own_word = !matches!(reason, EndReason::Expired | EndReason::Died);
+        let is_voluntary = !matches!(reason, EndReason::Expired | EndReason::Died);
         let works = |process: &Process| process.working.get(election) == Some(&token);
-        match own_word && self.processes.iter().any(works) {
-            true => Err(format!("{election}: token {token} is {reason:?}, but its work runs")),
-            false => Ok(()),
+        if is_voluntary && self.processes.iter().any(works) {
+            Err(format!("{election}: token {token} is {reason:?}, but its work runs"))
+        } else {
+            Ok(())
         }
     }
 
-    /// Promise 4 in the small: every election is led, and everybody stands where it thinks.
+    /// Promise 4, simplified: every election has a leader, and every process is a candidate in it.
     fn check_liveness(&self) -> Result<(), String> {
         for name in &self.elections {
-            let leader = self.processes.iter().filter(|p| p.believes(name, self.now)).count();
+            let leader =
+                self.processes.iter().filter(|p| p.is_valid_leader(name, self.now)).count();
             if leader != 1 {
                 return Err(format!(
                     "nobody leads {name} after the faults: {:?}",
                     self.phases(name)
                 ));
             }
-            for (at, process) in self.processes.iter().enumerate() {
+            for (index, process) in self.processes.iter().enumerate() {
                 let session = process.contender.validity().map(|(session, _)| session);
                 let election = self.store.ledger.election(name);
-                let stands = session.is_some_and(|session| {
+                let is_candidate = session.is_some_and(|session| {
                     election.is_some_and(|election| election.candidate(session).is_some())
                 });
-                if !stands {
+                if !is_candidate {
                     let phases = self.phases(name);
-                    return Err(format!("process {at} does not stand in {name}: {phases:?}"));
+                    return Err(format!("process {index} does not stand in {name}: {phases:?}"));
                 }
             }
         }

@@ -1,8 +1,8 @@
-//! Contenders and registrars on a store that knows only leases: slow and lost answers, steps
-//! that take effect after they were given up, lost hints, pauses, restarts, and clocks that run
-//! fast or slow, against true time.
+//! Contenders and store adapters on a store that only has leases: slow and lost responses,
+//! operations that take effect after timing out, lost hints, pauses, restarts, and clock drift,
+//! checked against true time.
 //!
-//! One run again: `TENURE_SEED=17 cargo test -p tenure-core lease_store`; more of them:
+//! Replay one run with `TENURE_SEED=17 cargo test -p tenure-core lease_store`; run more with
 //! `TENURE_RUNS=100000`.
 
 mod process;
@@ -11,15 +11,15 @@ mod world;
 
 use world::World;
 
-/// Mistakes that the loop must notice, planted in the store or in the shell.
+/// Bugs that the simulation must detect, injected in the store or in the shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bug {
     /// The store ends leases a tenth too early.
     ShortLeases,
-    /// The holder takes off the drift of one clock only.
+    /// The holder allows for the drift of only one clock.
     OneDrift,
-    /// A renewal that had no answer counts as acknowledged.
-    SilenceIsConsent,
+    /// A renewal that timed out counts as acknowledged.
+    TimeoutCountsAsAck,
     /// A renewal counts for tenures that it did not name.
     UnnamedRenewed,
     /// The store forgets its tokens with the lease.
@@ -27,31 +27,32 @@ enum Bug {
 }
 
 const RUNS: u64 = 150;
-/// Runs in which each planted bug must show.
+/// Number of runs within which each planted bug must be detected.
 const BUDGET: u64 = 3000;
 
 #[test]
-fn at_most_one_believes_on_a_store_of_leases() {
+fn at_most_one_valid_leader_on_a_lease_store() {
     let number = |name| std::env::var(name).ok().map(|n| n.parse().expect("a number"));
     let seeds: Vec<u64> = match number("TENURE_SEED") {
         Some(seed) => vec![seed],
         None => (0..number("TENURE_RUNS").unwrap_or(RUNS)).collect(),
     };
     for seed in seeds {
-        if let Err(why) = World::new(seed, None).run() {
-            panic!("{why}; again: TENURE_SEED={seed} cargo test -p tenure-core lease_store");
+        if let Err(error) = World::new(seed, None).run() {
+            panic!("{error}; again: TENURE_SEED={seed} cargo test -p tenure-core lease_store");
         }
     }
 }
 
-/// The net has to catch what it is there for.
+/// Checks that the simulation can detect real bugs.
 #[test]
-fn planted_bugs_are_caught_on_a_store_of_leases() {
-    // Each with the seed where it was seen first: a change of the loop only makes it slower.
+fn planted_bugs_are_caught_on_a_lease_store() {
+    // Start at the seed that first exposed each bug. If the simulation changes, the search only
+    // takes longer.
     for (bug, first) in [
         (Bug::ShortLeases, 1),
         (Bug::OneDrift, 18),
-        (Bug::SilenceIsConsent, 288),
+        (Bug::TimeoutCountsAsAck, 288),
         (Bug::UnnamedRenewed, 1167),
         (Bug::TokensForgotten, 0),
     ] {

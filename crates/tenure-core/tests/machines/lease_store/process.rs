@@ -1,10 +1,12 @@
-//! One process: its contender, its registrar, its application.
+//! One process: its contender, its store adapter and its application.
 
 use std::collections::BTreeMap;
 
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Moment, SessionId, Token, Value,
-    backend::{Change, Effect, News, Registrar, Report, Step, StoreError},
+    backend::{
+        AdapterEffect, Change, StoreAdapter, StoreError, StoreEvent, StoreOperation, StoreResponse,
+    },
     candidate::{Action, Contender, Notice, Phase},
     ledger::Standing,
     timing::{Drift, Ttl},
@@ -13,18 +15,18 @@ use tenure_world::Clock;
 
 use super::Bug;
 
-/// What leaves a process.
+/// An output of a process.
 #[derive(Debug)]
-pub(super) enum Out {
-    Step(u64, Step),
-    Told(Notice),
+pub(super) enum Output {
+    Step(u64, StoreOperation),
+    Notice(Notice),
 }
 
 pub(super) struct Process {
     pub(super) contender: Contender,
-    pub(super) registrar: Registrar,
+    pub(super) adapter: StoreAdapter,
     pub(super) clock: Clock,
-    pub(super) life: u64,
+    pub(super) generation: u64,
     pub(super) paused_until: u64,
     pub(super) wakes_at: u64,
     pub(super) working: BTreeMap<ElectionName, Token>,
@@ -34,34 +36,41 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub(super) fn start(at: u64, life: u64, clock: Clock, ttl: Ttl, bug: Option<Bug>) -> Self {
+    pub(super) fn start(
+        index: u64,
+        generation: u64,
+        clock: Clock,
+        ttl: Ttl,
+        bug: Option<Bug>,
+    ) -> Self {
         let drift = Drift::default();
         let drift = if bug == Some(Bug::OneDrift) { drift } else { drift.of_both_sides() };
-        let incarnation = Incarnation::from_random((at + 10) << 32 | life);
+        let incarnation = Incarnation::from_random((index + 10) << 32 | generation);
         Self {
             contender: Contender::new(incarnation, ttl, drift),
-            registrar: Registrar::new(ttl),
+            adapter: StoreAdapter::new(ttl),
             clock,
-            life,
+            generation,
             paused_until: 0,
             wakes_at: u64::MAX,
             working: BTreeMap::new(),
-            candidate: CandidateId::new(format!("p{at}")).expect("a name"),
+            candidate: CandidateId::new(format!("p{index}")).expect("a name"),
             renewals: BTreeMap::new(),
             bug,
         }
     }
 
     /// Whether the process may act as the leader, as far as it knows.
-    pub(super) fn believes(&self, election: &ElectionName, now: u64) -> bool {
+    pub(super) fn is_valid_leader(&self, election: &ElectionName, now: u64) -> bool {
         let until = self.contender.validity().map_or(Moment::default(), |(_, until)| until);
         self.contender.phase(election) == Phase::Leading && self.clock.at(now) < until
     }
 
     pub(super) fn campaign(&mut self, election: &ElectionName, now: u64) {
         let moment = self.clock.at(now);
-        self.registrar.follow(election, moment);
-        let (candidate, value) = (self.candidate.clone(), Value::default());
+        self.adapter.follow(election, moment);
+        let candidate = self.candidate.clone();
+        let value = Value::default();
         let standing = Standing::default();
         self.contender.campaign(election.clone(), candidate, value, standing, moment);
     }
@@ -77,38 +86,43 @@ impl Process {
     }
 
     pub(super) fn hint(&mut self, change: Change, now: u64) {
-        self.registrar.changed(change, self.clock.at(now));
+        self.adapter.changed(change, self.clock.at(now));
     }
 
-    pub(super) fn done(&mut self, number: u64, result: Result<Report, StoreError>, now: u64) {
+    pub(super) fn done(
+        &mut self,
+        number: u64,
+        result: Result<StoreResponse, StoreError>,
+        now: u64,
+    ) {
         let moment = self.clock.at(now);
         let renewal = self.renewals.remove(&number);
         if let Some((session, renewal)) = renewal {
-            let consent = self.bug == Some(Bug::SilenceIsConsent) && result.is_err();
+            let timeout_as_ack = self.bug == Some(Bug::TimeoutCountsAsAck) && result.is_err();
             let unnamed = self.bug == Some(Bug::UnnamedRenewed) && result.is_ok();
-            if consent || unnamed {
+            if timeout_as_ack || unnamed {
                 self.contender.renewed(session, renewal, moment);
             }
         }
-        self.registrar.done(number, result, moment);
+        self.adapter.done(number, result, moment);
     }
 
-    /// Lets both machines run until they rest; gives what leaves the process.
-    pub(super) fn run(&mut self, now: u64) -> Vec<Out> {
+    /// Runs both state machines until they are idle, and returns their outputs.
+    pub(super) fn run(&mut self, now: u64) -> Vec<Output> {
         let moment = self.clock.at(now);
         let mut out = Vec::new();
         self.contender.tick(moment);
-        self.registrar.tick(moment);
+        self.adapter.tick(moment);
         loop {
             if let Some(action) = self.contender.poll() {
                 match action {
                     Action::Ask { request, command } => {
-                        self.registrar.ask(request, command, moment);
+                        self.adapter.ask(request, command, moment);
                     }
                     Action::Renew { session, renewal } => self.renew(session, renewal, &mut out),
-                    Action::Tell(notice) => out.push(Out::Told(notice)),
+                    Action::Tell(notice) => out.push(Output::Notice(notice)),
                 }
-            } else if let Some(effect) = self.registrar.poll() {
+            } else if let Some(effect) = self.adapter.poll() {
                 self.effect(effect, moment, &mut out);
             } else {
                 return out;
@@ -116,35 +130,37 @@ impl Process {
         }
     }
 
-    fn renew(&mut self, session: SessionId, renewal: u64, out: &mut Vec<Out>) {
-        // What is waiting comes first, so that the next step is the renewal.
+    fn renew(&mut self, session: SessionId, renewal: u64, out: &mut Vec<Output>) {
+        // Drain pending effects first, so that the next one is the renewal.
         let moment = Moment::default();
-        while let Some(effect) = self.registrar.poll() {
+        while let Some(effect) = self.adapter.poll() {
             self.effect(effect, moment, out);
         }
-        self.registrar.renew(session, renewal);
-        if let Some(effect) = self.registrar.poll() {
-            if let Effect::Run { number, .. } = &effect {
+        self.adapter.renew(session, renewal);
+        if let Some(effect) = self.adapter.poll() {
+            if let AdapterEffect::Run { number, .. } = &effect {
                 self.renewals.insert(*number, (session, renewal));
             }
             self.effect(effect, moment, out);
         }
     }
 
-    fn effect(&mut self, effect: Effect, moment: Moment, out: &mut Vec<Out>) {
+    fn effect(&mut self, effect: AdapterEffect, moment: Moment, out: &mut Vec<Output>) {
         match effect {
-            Effect::Run { number, step } => out.push(Out::Step(number, step)),
-            Effect::Follow(_) | Effect::Unfollow(_) => {}
-            Effect::Say(News::Outcome(request, outcome)) => {
+            AdapterEffect::Run { number, step } => out.push(Output::Step(number, step)),
+            AdapterEffect::Follow(_) | AdapterEffect::Unfollow(_) => {}
+            AdapterEffect::Say(StoreEvent::Outcome(request, outcome)) => {
                 self.contender.answered(request, &outcome, moment);
             }
-            Effect::Say(News::Renewed(session, renewal)) => {
+            AdapterEffect::Say(StoreEvent::Renewed(session, renewal)) => {
                 self.contender.renewed(session, renewal, moment);
             }
-            Effect::Say(News::Gone(session)) => self.contender.session_gone(session, moment),
-            Effect::Say(News::Seen(word)) => {
-                if let Some(seen) = &word.seen {
-                    self.contender.seen(&word.election, seen, moment);
+            AdapterEffect::Say(StoreEvent::Gone(session)) => {
+                self.contender.session_gone(session, moment);
+            }
+            AdapterEffect::Say(StoreEvent::Seen(update)) => {
+                if let Some(seen) = &update.seen {
+                    self.contender.seen(&update.election, seen, moment);
                 }
             }
         }

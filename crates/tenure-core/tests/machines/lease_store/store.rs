@@ -1,10 +1,10 @@
-//! A store of leases, as Redis or a table in PostgreSQL is one.
+//! A simulated lease store, like Redis or a PostgreSQL table.
 
 use std::collections::BTreeMap;
 
 use tenure_core::{
     ElectionName, Leader, Moment, Revision, SessionId, Token, WallTime,
-    backend::{Bid, Hold, Holding, Report, Step},
+    backend::{Bid, Hold, Holding, StoreOperation, StoreResponse},
     timing::Ttl,
 };
 use tenure_world::Clock;
@@ -15,7 +15,7 @@ use super::Bug;
 struct Lease {
     session: SessionId,
     leader: Leader,
-    until: Moment,
+    expiry: Moment,
 }
 
 #[derive(Debug)]
@@ -23,47 +23,48 @@ pub(super) struct Store {
     pub(super) clock: Clock,
     leases: BTreeMap<ElectionName, Lease>,
     last: BTreeMap<ElectionName, u64>,
-    /// Elections that changed and that nobody was told of.
+    /// Changed elections for which no hint has been sent yet.
     pub(super) changed: Vec<ElectionName>,
     bug: Option<Bug>,
 }
 
 impl Store {
     pub(super) fn new(clock: Clock, bug: Option<Bug>) -> Self {
-        let (leases, last) = (BTreeMap::new(), BTreeMap::new());
+        let leases = BTreeMap::new();
+        let last = BTreeMap::new();
         Self { clock, leases, last, changed: Vec::new(), bug }
     }
 
-    pub(super) fn run(&mut self, step: &Step, now: u64) -> Report {
+    pub(super) fn run(&mut self, step: &StoreOperation, now: u64) -> StoreResponse {
         let moment = self.clock.at(now);
-        self.leases.retain(|_, lease| lease.until > moment);
+        self.leases.retain(|_, lease| lease.expiry > moment);
         match step {
-            Step::Open { .. } | Step::Withdraw { .. } => Report::Done,
-            Step::Close { session } => {
+            StoreOperation::Open { .. } | StoreOperation::Withdraw { .. } => StoreResponse::Done,
+            StoreOperation::Close { session } => {
                 self.leases.retain(|_, lease| lease.session != *session);
-                Report::Done
+                StoreResponse::Done
             }
-            Step::Acquire(bid) => Report::Stood(vec![self.acquire(bid, moment)]),
-            Step::Renew { holds, .. } => {
+            StoreOperation::Acquire(bid) => StoreResponse::Stood(vec![self.acquire(bid, moment)]),
+            StoreOperation::Renew { holds, .. } => {
                 let lapsed = holds.iter().filter(|hold| !self.renew(hold, moment));
                 let lapsed: Vec<_> = lapsed.map(|hold| hold.election.clone()).collect();
-                Report::Lapsed(lapsed)
+                StoreResponse::Lapsed(lapsed)
             }
-            Step::Release { hold, .. } => {
+            StoreOperation::Release { hold, .. } => {
                 let held = self.is_held(hold);
                 if held {
                     self.leases.remove(&hold.election);
                     self.changed.push(hold.election.clone());
                 }
-                Report::Released(held)
+                StoreResponse::Released(held)
             }
-            Step::Look(elections) => {
-                Report::Stood(elections.iter().map(|name| self.stands(name, moment)).collect())
-            }
+            StoreOperation::Look(elections) => StoreResponse::Stood(
+                elections.iter().map(|name| self.holding(name, moment)).collect(),
+            ),
         }
     }
 
-    fn until(&self, moment: Moment, ttl: Ttl) -> Moment {
+    fn expiry(&self, moment: Moment, ttl: Ttl) -> Moment {
         let length = ttl.get();
         moment + if self.bug == Some(Bug::ShortLeases) { length * 9 / 10 } else { length }
     }
@@ -75,16 +76,18 @@ impl Store {
     }
 
     fn renew(&mut self, hold: &Hold, moment: Moment) -> bool {
-        let (held, until) = (self.is_held(hold), self.until(moment, hold.ttl));
+        let held = self.is_held(hold);
+        let expiry = self.expiry(moment, hold.ttl);
         if let Some(lease) = self.leases.get_mut(&hold.election).filter(|_| held) {
-            lease.until = lease.until.max(until);
+            lease.expiry = lease.expiry.max(expiry);
         }
         held
     }
 
     fn acquire(&mut self, bid: &Bid, moment: Moment) -> Holding {
-        let until = self.until(moment, bid.ttl);
-        // A later campaign of a process says that nothing runs under its former session.
+        let expiry = self.expiry(moment, bid.ttl);
+        // A campaign under a newer session implies that nothing runs under the process's previous
+        // one.
         let former = |lease: &Lease| {
             lease.session.process == bid.session.process
                 && lease.session.number < bid.session.number
@@ -93,7 +96,7 @@ impl Store {
             self.leases.remove(&bid.election);
         }
         match self.leases.get_mut(&bid.election) {
-            Some(lease) if lease.session == bid.session => lease.until = lease.until.max(until),
+            Some(lease) if lease.session == bid.session => lease.expiry = lease.expiry.max(expiry),
             Some(_) => {}
             None => {
                 let last = self.last.entry(bid.election.clone()).or_default();
@@ -105,21 +108,21 @@ impl Store {
                     ttl: bid.ttl,
                     since: WallTime::default(),
                 };
-                let lease = Lease { session: bid.session, leader, until };
+                let lease = Lease { session: bid.session, leader, expiry };
                 self.leases.insert(bid.election.clone(), lease);
                 self.changed.push(bid.election.clone());
             }
         }
-        self.stands(&bid.election, moment)
+        self.holding(&bid.election, moment)
     }
 
-    fn stands(&self, election: &ElectionName, moment: Moment) -> Holding {
+    fn holding(&self, election: &ElectionName, moment: Moment) -> Holding {
         let lease = self.leases.get(election);
         Holding {
             holder: lease.map(|lease| (lease.session, lease.leader.clone())),
             revision: Revision::new(self.last.get(election).copied().unwrap_or_default()),
             position: 1,
-            again: lease.map(|lease| lease.until.since(moment)),
+            again: lease.map(|lease| lease.expiry.since(moment)),
         }
     }
 }

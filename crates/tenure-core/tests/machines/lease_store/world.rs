@@ -1,18 +1,18 @@
-//! Some processes, a store, true time, and everything that can go wrong between them.
+//! The simulation: some processes, a store, true time, and fault injection.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use tenure_core::{
     CandidateId, ElectionName, Token,
-    backend::{Change, Report, Step, StoreError},
+    backend::{Change, StoreError, StoreOperation, StoreResponse},
     candidate::{Notice, Phase},
     timing::Ttl,
 };
-use tenure_world::{Chance, Clock, Schedule};
+use tenure_world::{Clock, Rng, Schedule};
 
 use super::{
     Bug,
-    process::{Out, Process},
+    process::{Output, Process},
     store::Store,
 };
 
@@ -21,40 +21,40 @@ const PROCESSES: u64 = 3;
 const MS: u64 = 1_000_000;
 
 enum Event {
-    /// A step takes effect.
+    /// An operation takes effect at the store.
     Arrives {
         from: usize,
-        life: u64,
+        generation: u64,
         number: u64,
-        step: Step,
+        step: StoreOperation,
     },
-    /// The answer to a step arrives, or the patience for it ends.
+    /// An operation completes or times out.
     Done {
-        at: usize,
-        life: u64,
+        index: usize,
+        generation: u64,
         number: u64,
-        result: Result<Report, StoreError>,
+        result: Result<StoreResponse, StoreError>,
     },
     Hint {
-        at: usize,
-        life: u64,
+        index: usize,
+        generation: u64,
         change: Change,
     },
-    Wakes {
-        at: usize,
-        life: u64,
+    Wakeup {
+        index: usize,
+        generation: u64,
     },
     Stopped {
-        at: usize,
-        life: u64,
+        index: usize,
+        generation: u64,
         election: ElectionName,
     },
-    Campaigns {
-        at: usize,
-        life: u64,
+    Campaign {
+        index: usize,
+        generation: u64,
         election: ElectionName,
     },
-    Trouble,
+    Fault,
 }
 
 struct Faults {
@@ -66,22 +66,22 @@ struct Faults {
 }
 
 pub(super) struct World {
-    chance: Chance,
+    rng: Rng,
     now: u64,
     queue: Schedule<Event>,
     store: Store,
     processes: Vec<Process>,
     elections: [ElectionName; 2],
     faults: Faults,
-    calm: bool,
+    faults_stopped: bool,
     elected: BTreeMap<ElectionName, Token>,
     bug: Option<Bug>,
 }
 
-fn clock(chance: &mut Chance) -> Clock {
-    // The worst clocks are the likeliest; a little is left for rounding.
-    let ppm = chance.pick(&[-9_900, 9_900, 9_900, 0]);
-    Clock::new(ppm, chance.below(1 << 40), 0)
+fn clock(rng: &mut Rng) -> Clock {
+    // Favour the worst-case drift, with a small margin for rounding.
+    let ppm = rng.pick(&[-9_900, 9_900, 9_900, 0]);
+    Clock::new(ppm, rng.below(1 << 40), 0)
 }
 
 fn ttl() -> Ttl {
@@ -98,72 +98,72 @@ fn unavailable() -> StoreError {
 
 impl World {
     pub(super) fn new(seed: u64, bug: Option<Bug>) -> Self {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let ms = Duration::from_millis;
         let faults = Faults {
-            loss: chance.pick(&[0, 5, 20, 40]),
-            delay: chance.pick(&[ms(1), ms(2), ms(50), ms(300), ms(900), ms(2500)]),
-            slowness: chance.pick(&[ms(1), ms(100), ms(1500)]),
-            hints_lost: chance.pick(&[0, 30, 100]),
+            loss: rng.pick(&[0, 5, 20, 40]),
+            delay: rng.pick(&[ms(1), ms(2), ms(50), ms(300), ms(900), ms(2500)]),
+            slowness: rng.pick(&[ms(1), ms(100), ms(1500)]),
+            hints_lost: rng.pick(&[0, 30, 100]),
         };
-        let store = Store::new(clock(&mut chance), bug);
+        let store = Store::new(clock(&mut rng), bug);
         let processes = (0..PROCESSES)
-            .map(|at| Process::start(at, 1, clock(&mut chance), ttl(), bug))
+            .map(|index| Process::start(index, 1, clock(&mut rng), ttl(), bug))
             .collect();
         let elections = ["x", "y"].map(|name| ElectionName::new(name).expect("a name"));
         Self {
-            chance,
+            rng,
             now: 0,
             queue: Schedule::default(),
             store,
             processes,
             elections,
             faults,
-            calm: false,
+            faults_stopped: false,
             elected: BTreeMap::new(),
             bug,
         }
     }
 
-    /// A while with faults, then a while without; at its end everybody must be served.
+    /// Runs with faults, then without, and finally checks liveness.
     pub(super) fn run(&mut self) -> Result<(), String> {
-        for at in 0..self.processes.len() {
-            self.everybody_campaigns(at);
+        for index in 0..self.processes.len() {
+            self.campaign_for_all(index);
         }
-        self.after(Duration::ZERO, Event::Trouble);
+        self.after(Duration::ZERO, Event::Fault);
         let ttl = nanos(ttl().get());
         self.run_until(ttl * 15)?;
-        self.calm = true;
+        self.faults_stopped = true;
         self.run_until(self.now + ttl * 8)?;
         for election in &self.elections {
-            let believes = |process: &&Process| process.believes(election, self.now);
-            let believers = self.processes.iter().filter(believes).count();
-            if believers != 1 {
-                return Err(format!("{election} has {believers} leaders long after all faults"));
+            let is_leader = |process: &&Process| process.is_valid_leader(election, self.now);
+            let leaders = self.processes.iter().filter(is_leader).count();
+            if leaders != 1 {
+                return Err(format!("{election} has {leaders} leaders long after all faults"));
             }
         }
         Ok(())
     }
 
     fn run_until(&mut self, end: u64) -> Result<(), String> {
-        while let Some((at, event)) = self.queue.next(end) {
-            self.now = at;
-            self.happen(event)?;
-            self.check_one_believer()?;
+        while let Some((time, event)) = self.queue.next(end) {
+            self.now = time;
+            self.handle(event)?;
+            self.check_single_leader()?;
         }
         self.now = end;
         Ok(())
     }
 
-    fn check_one_believer(&self) -> Result<(), String> {
+    fn check_single_leader(&self) -> Result<(), String> {
         for election in &self.elections {
             let processes = self.processes.iter().enumerate();
-            let believers: Vec<_> = processes
-                .filter(|(_, process)| process.believes(election, self.now))
-                .map(|(at, _)| at)
+            let leaders: Vec<_> = processes
+                .filter(|(_, process)| process.is_valid_leader(election, self.now))
+                .map(|(index, _)| index)
                 .collect();
-            if believers.len() > 1 {
-                return Err(format!("{believers:?} lead {election} at {} ns", self.now));
+            if leaders.len() > 1 {
+                return Err(format!("{leaders:?} lead {election} at {} ns", self.now));
             }
         }
         Ok(())
@@ -174,189 +174,212 @@ impl World {
     }
 
     fn delay(&mut self) -> Duration {
-        let longest = if self.calm { Duration::from_millis(2) } else { self.faults.delay };
-        self.chance.up_to(longest)
+        let max = if self.faults_stopped { Duration::from_millis(2) } else { self.faults.delay };
+        self.rng.up_to(max)
     }
 
     fn is_lost(&mut self) -> bool {
-        !self.calm && self.chance.percent(self.faults.loss)
+        !self.faults_stopped && self.rng.percent(self.faults.loss)
     }
 
-    fn everybody_campaigns(&mut self, at: usize) {
+    fn campaign_for_all(&mut self, index: usize) {
         for election in self.elections.clone() {
-            self.processes[at].campaign(&election, self.now);
+            self.processes[index].campaign(&election, self.now);
         }
-        self.drive(at).expect("nothing is elected yet");
+        self.drive(index).expect("nothing is elected yet");
     }
 
-    fn happen(&mut self, event: Event) -> Result<(), String> {
+    fn handle(&mut self, event: Event) -> Result<(), String> {
         match event {
-            Event::Arrives { from, life, number, step } => self.arrives(from, life, number, &step),
-            Event::Done { at, life, number, result } => {
-                if self.defer(at, life) {
-                    let event = Event::Done { at, life, number, result };
-                    return self.later(at, life, event);
-                }
-                self.processes[at].done(number, result, self.now);
-                return self.drive(at);
+            Event::Arrives { from, generation, number, step } => {
+                self.arrives(from, generation, number, &step);
             }
-            Event::Hint { at, life, change } => {
-                if self.defer(at, life) {
-                    return self.later(at, life, Event::Hint { at, life, change });
+            Event::Done { index, generation, number, result } => {
+                if self.is_dead_or_paused(index, generation) {
+                    let event = Event::Done { index, generation, number, result };
+                    return self.defer_event(index, generation, event);
                 }
-                self.processes[at].hint(change, self.now);
-                return self.drive(at);
+                self.processes[index].done(number, result, self.now);
+                return self.drive(index);
             }
-            Event::Wakes { at, life } => {
-                if self.defer(at, life) {
-                    return self.later(at, life, Event::Wakes { at, life });
+            Event::Hint { index, generation, change } => {
+                if self.is_dead_or_paused(index, generation) {
+                    return self.defer_event(
+                        index,
+                        generation,
+                        Event::Hint { index, generation, change },
+                    );
                 }
-                self.processes[at].wakes_at = u64::MAX;
-                return self.drive(at);
+                self.processes[index].hint(change, self.now);
+                return self.drive(index);
             }
-            Event::Stopped { at, life, election } => {
-                if self.defer(at, life) {
-                    return self.later(at, life, Event::Stopped { at, life, election });
+            Event::Wakeup { index, generation } => {
+                if self.is_dead_or_paused(index, generation) {
+                    return self.defer_event(
+                        index,
+                        generation,
+                        Event::Wakeup { index, generation },
+                    );
                 }
-                self.processes[at].stopped(&election, self.now);
-                return self.drive(at);
+                self.processes[index].wakes_at = u64::MAX;
+                return self.drive(index);
             }
-            Event::Campaigns { at, life, election } => {
-                if self.defer(at, life) {
-                    return self.later(at, life, Event::Campaigns { at, life, election });
+            Event::Stopped { index, generation, election } => {
+                if self.is_dead_or_paused(index, generation) {
+                    return self.defer_event(
+                        index,
+                        generation,
+                        Event::Stopped { index, generation, election },
+                    );
                 }
-                self.processes[at].campaign(&election, self.now);
-                return self.drive(at);
+                self.processes[index].stopped(&election, self.now);
+                return self.drive(index);
             }
-            Event::Trouble => return self.trouble(),
+            Event::Campaign { index, generation, election } => {
+                if self.is_dead_or_paused(index, generation) {
+                    return self.defer_event(
+                        index,
+                        generation,
+                        Event::Campaign { index, generation, election },
+                    );
+                }
+                self.processes[index].campaign(&election, self.now);
+                return self.drive(index);
+            }
+            Event::Fault => return self.inject_fault(),
         }
         Ok(())
     }
 
-    fn defer(&self, at: usize, life: u64) -> bool {
-        self.processes[at].life != life || self.processes[at].paused_until > self.now
+    fn is_dead_or_paused(&self, index: usize, generation: u64) -> bool {
+        self.processes[index].generation != generation
+            || self.processes[index].paused_until > self.now
     }
 
-    /// What reaches a paused process waits; what was meant for a dead one is void.
-    fn later(&mut self, at: usize, life: u64, event: Event) -> Result<(), String> {
-        if self.processes[at].life == life {
-            let wait = Duration::from_nanos(self.processes[at].paused_until - self.now);
+    /// Delays an event for a paused process, and drops one for a dead process.
+    fn defer_event(&mut self, index: usize, generation: u64, event: Event) -> Result<(), String> {
+        if self.processes[index].generation == generation {
+            let wait = Duration::from_nanos(self.processes[index].paused_until - self.now);
             self.after(wait, event);
         }
         Ok(())
     }
 
-    fn arrives(&mut self, from: usize, life: u64, number: u64, step: &Step) {
+    fn arrives(&mut self, from: usize, generation: u64, number: u64, step: &StoreOperation) {
         let report = self.store.run(step, self.now);
         for election in std::mem::take(&mut self.store.changed) {
-            for at in 0..self.processes.len() {
-                if self.chance.percent(self.faults.hints_lost) {
+            for index in 0..self.processes.len() {
+                if self.rng.percent(self.faults.hints_lost) {
                     continue;
                 }
-                let (delay, life) = (self.delay(), self.processes[at].life);
+                let delay = self.delay();
+                let generation = self.processes[index].generation;
                 let change = Change::Elections(vec![election.clone()]);
-                self.after(delay, Event::Hint { at, life, change });
+                self.after(delay, Event::Hint { index, generation, change });
             }
         }
         if !self.is_lost() {
             let delay = self.delay();
-            self.after(delay, Event::Done { at: from, life, number, result: Ok(report) });
+            self.after(delay, Event::Done { index: from, generation, number, result: Ok(report) });
         }
     }
 
-    /// Runs a process, and sends what leaves it.
-    fn drive(&mut self, at: usize) -> Result<(), String> {
-        for out in self.processes[at].run(self.now) {
+    /// Runs a process and dispatches its outputs.
+    fn drive(&mut self, index: usize) -> Result<(), String> {
+        for out in self.processes[index].run(self.now) {
             match out {
-                Out::Step(number, step) => self.send(at, number, step),
-                Out::Told(notice) => self.told(at, notice)?,
+                Output::Step(number, step) => self.send(index, number, step),
+                Output::Notice(notice) => self.on_notice(index, notice)?,
             }
         }
-        let process = &self.processes[at];
+        let process = &self.processes[index];
         let deadlines = process.contender.next_deadline().into_iter();
-        let next = deadlines.chain(process.registrar.next_deadline()).min();
+        let next = deadlines.chain(process.adapter.next_deadline()).min();
         let next = next.map(|next| process.clock.when(next).max(self.now + 1));
         if let Some(next) = next.filter(|next| *next < process.wakes_at) {
-            let life = process.life;
-            self.processes[at].wakes_at = next;
-            let late = if self.calm {
+            let generation = process.generation;
+            self.processes[index].wakes_at = next;
+            let late = if self.faults_stopped {
                 Duration::ZERO
             } else {
-                self.chance.up_to(Duration::from_millis(3))
+                self.rng.up_to(Duration::from_millis(3))
             };
             let wait = Duration::from_nanos(next - self.now) + late;
-            self.after(wait, Event::Wakes { at, life });
+            self.after(wait, Event::Wakeup { index, generation });
         }
         Ok(())
     }
 
-    fn send(&mut self, at: usize, number: u64, step: Step) {
-        let life = self.processes[at].life;
+    fn send(&mut self, index: usize, number: u64, step: StoreOperation) {
+        let generation = self.processes[index].generation;
         if !self.is_lost() {
             let delay = self.delay();
-            self.after(delay, Event::Arrives { from: at, life, number, step });
+            self.after(delay, Event::Arrives { from: index, generation, number, step });
         }
         let result = Err(unavailable());
-        self.after(Duration::from_millis(TTL_MS / 2), Event::Done { at, life, number, result });
+        self.after(
+            Duration::from_millis(TTL_MS / 2),
+            Event::Done { index, generation, number, result },
+        );
     }
 
-    fn told(&mut self, at: usize, notice: Notice) -> Result<(), String> {
-        let life = self.processes[at].life;
+    fn on_notice(&mut self, index: usize, notice: Notice) -> Result<(), String> {
+        let generation = self.processes[index].generation;
         match notice {
             Notice::Elected { election, token } => {
                 let last = self.elected.entry(election.clone()).or_default();
                 if token <= *last {
-                    return Err(format!("p{at} leads {election} with {token} after {last}"));
+                    return Err(format!("p{index} leads {election} with {token} after {last}"));
                 }
                 *last = token;
-                self.processes[at].working.insert(election, token);
+                self.processes[index].working.insert(election, token);
             }
             Notice::Lost { election, .. } | Notice::HandoverAsked { election, .. } => {
-                let wait = self.chance.up_to(self.faults.slowness);
-                self.after(wait, Event::Stopped { at, life, election });
+                let wait = self.rng.up_to(self.faults.slowness);
+                self.after(wait, Event::Stopped { index, generation, election });
             }
             Notice::Left { election } | Notice::Refused { election, .. } => {
-                let wait = self.chance.up_to(Duration::from_millis(TTL_MS / 4));
-                self.after(wait, Event::Campaigns { at, life, election });
+                let wait = self.rng.up_to(Duration::from_millis(TTL_MS / 4));
+                self.after(wait, Event::Campaign { index, generation, election });
             }
             Notice::Waiting { .. } => {}
         }
         Ok(())
     }
 
-    fn trouble(&mut self) -> Result<(), String> {
-        if self.calm {
+    fn inject_fault(&mut self) -> Result<(), String> {
+        if self.faults_stopped {
             return Ok(());
         }
-        let wait = self.chance.up_to(Duration::from_millis(TTL_MS / 2));
-        self.after(wait, Event::Trouble);
-        let at = usize::try_from(self.chance.below(PROCESSES)).expect("an index");
-        match self.chance.below(10) {
+        let wait = self.rng.up_to(Duration::from_millis(TTL_MS / 2));
+        self.after(wait, Event::Fault);
+        let index = usize::try_from(self.rng.below(PROCESSES)).expect("an index");
+        match self.rng.below(10) {
             0..4 => {
-                let length = self.chance.below(2 * TTL_MS * MS);
-                self.processes[at].paused_until = self.now + length;
+                let length = self.rng.below(2 * TTL_MS * MS);
+                self.processes[index].paused_until = self.now + length;
             }
             4..6 => {
-                let life = self.processes[at].life + 1;
-                let clock = self.processes[at].clock;
-                let number = u64::try_from(at).expect("an index");
-                self.processes[at] = Process::start(number, life, clock, ttl(), self.bug);
-                self.everybody_campaigns(at);
+                let generation = self.processes[index].generation + 1;
+                let clock = self.processes[index].clock;
+                let number = u64::try_from(index).expect("an index");
+                self.processes[index] = Process::start(number, generation, clock, ttl(), self.bug);
+                self.campaign_for_all(index);
             }
-            _ if self.processes[at].paused_until <= self.now => self.resigns(at)?,
+            _ if self.processes[index].paused_until <= self.now => self.resign(index)?,
             _ => {}
         }
         Ok(())
     }
 
-    fn resigns(&mut self, at: usize) -> Result<(), String> {
-        let election = self.elections[usize::from(self.chance.percent(50))].clone();
-        if self.processes[at].contender.phase(&election) != Phase::Leading {
+    fn resign(&mut self, index: usize) -> Result<(), String> {
+        let election = self.elections[usize::from(self.rng.percent(50))].clone();
+        if self.processes[index].contender.phase(&election) != Phase::Leading {
             return Ok(());
         }
         let to = CandidateId::new("p0").expect("a name");
-        let to = self.chance.percent(50).then_some(to);
-        self.processes[at].resign(&election, to);
-        self.drive(at)
+        let to = self.rng.percent(50).then_some(to);
+        self.processes[index].resign(&election, to);
+        self.drive(index)
     }
 }

@@ -1,98 +1,97 @@
-//! In which order addresses are tried, without any node.
+//! Tests of the order in which addresses are tried.
 
 use super::*;
 
-fn list(kind: ClientKind, given: &[u16], voters: &[u16]) -> List<u16> {
-    let mut list = List::new(kind, given.to_vec(), None);
-    list.learn(voters.to_vec());
+fn list(kind: ClientKind, given: &[u16], voters: &[u16]) -> AddressList<u16> {
+    let mut list = AddressList::new(kind, given.to_vec(), None);
+    list.set_voters(voters.to_vec());
     list
 }
 
 /// The addresses of the next attempts.
-fn tries<const N: usize>(list: &mut List<u16>) -> [u16; N] {
+fn next_attempts<const N: usize>(list: &mut AddressList<u16>) -> [u16; N] {
     [(); N].map(|()| {
         let next = list.choose(false).unwrap();
-        list.note_attempt(next).address
+        list.record_attempt(next).address
     })
 }
 
-fn serve(list: &mut List<u16>, port: u16, distance: Distance) {
-    list.note_attempt(port);
-    list.note_served(port, distance);
+fn connect(list: &mut AddressList<u16>, port: u16, distance: Distance) {
+    list.record_attempt(port);
+    list.record_connected(port, distance);
 }
 
-fn lose(list: &mut List<u16>) {
-    list.note_lost();
+fn lose(list: &mut AddressList<u16>) {
+    list.record_lost();
     list.begin_round();
 }
 
-/// Regression: relays whose voter was stopped dialled the same one next, and looked in vain for up to
-/// three seconds.
+/// Regression: relays whose voter was stopped redialled the same voter, and failed for up to three
+/// seconds.
 #[test]
-fn a_lost_node_is_tried_last_also_when_other_addresses_were_learned_since() {
+fn lost_node_is_tried_last_after_address_update() {
     let mut list = list(ClientKind::Client, &[1], &[1, 2]);
-    serve(&mut list, 2, Distance::Here);
-    list.learn(vec![3, 4, 2]);
+    connect(&mut list, 2, Distance::Here);
+    list.set_voters(vec![3, 4, 2]);
     lose(&mut list);
-    assert_eq!(tries(&mut list), [1, 3, 4, 2]);
+    assert_eq!(next_attempts(&mut list), [1, 3, 4, 2]);
 }
 
-/// Regression: after attempts at all others, a client dialled the host that it had just given up,
-/// which took a second of its lease.
+/// Regression: after trying all others, a client dialled the host that it had just abandoned, which
+/// cost a second of its lease.
 #[test]
-fn a_lost_node_is_tried_last_however_many_others_were_tried_while_it_served() {
+fn lost_node_is_tried_last_regardless_of_earlier_attempts() {
     for tried in 0..7 {
         let mut list = list(ClientKind::Client, &[1], &[1, 2, 3]);
-        serve(&mut list, 1, Distance::Here);
-        (0..tried).for_each(|_| _ = tries::<1>(&mut list));
+        connect(&mut list, 1, Distance::Here);
+        (0..tried).for_each(|_| _ = next_attempts::<1>(&mut list));
         lose(&mut list);
-        let [first, second, last] = tries(&mut list);
+        let [first, second, last] = next_attempts(&mut list);
         assert!(first != second && last == 1, "after {tried}: {first} {second} {last}");
     }
 }
 
 #[test]
-fn the_nearest_node_comes_first_and_one_that_has_not_answered_last() {
+fn nearest_node_is_first_and_unresponsive_node_last() {
     let mut list = list(ClientKind::Client, &[1, 2, 3, 4], &[]);
     for (port, distance) in [(2, Distance::Elsewhere), (3, Distance::Here), (4, Distance::Beside)] {
-        list.note_distance(port, distance);
+        list.record_distance(port, distance);
     }
-    assert_eq!(tries(&mut list), [3, 4, 2, 1, 3]);
+    assert_eq!(next_attempts(&mut list), [3, 4, 2, 1, 3]);
 }
 
 /// Regression: two hundred relays that had lost their voter dialled up to eleven other relays each,
 /// which had been given to them as contacts and do not serve nodes.
 #[test]
-fn a_relay_asks_one_contact_after_each_round_of_the_voters() {
+fn relay_tries_one_contact_per_round_of_voters() {
     for (kind, served, expected) in [
         (ClientKind::Relay, 2, [1, 3, 2, 7, 1, 3, 2, 8, 1]),
-        // A contact that has served leads somewhere, and what the voters say may not.
+        // A contact that has worked is reachable; the voters' advertised addresses may not be.
         (ClientKind::Relay, 8, [7, 9, 8, 1, 7, 9, 8, 2, 7]),
         (ClientKind::Client, 2, [7, 1, 8, 9, 3, 2, 7, 1, 8]),
     ] {
-        // Whoever takes a dead node's place may have its address, too.
+        // A dead node's replacement may reuse its address.
         let mut list = list(kind, &[7, 1, 8, 9, 7], &[1, 2, 2, 3]);
-        serve(&mut list, served, Distance::Here);
+        connect(&mut list, served, Distance::Here);
         lose(&mut list);
-        assert_eq!(tries(&mut list), expected);
+        assert_eq!(next_attempts(&mut list), expected);
     }
 }
 
-/// Regression: only one of two hosts behind a name would have served, and the other one came first each
-/// time.
+/// Regression: only one of two hosts behind a name worked, and the other was always tried first.
 #[test]
 fn each_attempt_at_a_name_begins_with_another_host() {
     let mut list = list(ClientKind::Relay, &[7, 8], &[1, 2, 3]);
-    let turns = (0..32).filter_map(|_| {
+    let rotations = (0..32).filter_map(|_| {
         let next = list.choose(false).unwrap();
-        let target = list.note_attempt(next);
+        let target = list.record_attempt(next);
         (target.address == 7).then_some(target.rotation)
     });
-    assert_eq!(turns.collect::<Vec<_>>(), [0, 1, 2, 3]);
+    assert_eq!(rotations.collect::<Vec<_>>(), [0, 1, 2, 3]);
 }
 
-/// Regression: after five voters had been restarted one after another, one of them served half of the
-/// relays, and the last one nobody.
+/// Regression: after a rolling restart of five voters, one served half of the relays and the last
+/// one none.
 #[test]
 fn a_relay_goes_back_to_its_own_voter_and_a_client_to_a_nearer_node() {
     let mut relay = list(ClientKind::Relay, &[7], &[1, 2]);
@@ -103,7 +102,7 @@ fn a_relay_goes_back_to_its_own_voter_and_a_client_to_a_nearer_node() {
         (7, Distance::Elsewhere, Some(1), Some(2)),
     ] {
         for (list, expected) in [(&mut relay, for_relay), (&mut client, for_client)] {
-            serve(list, port, distance);
+            connect(list, port, distance);
             assert_eq!(list.better(distance), expected, "at {port}");
         }
     }
@@ -111,21 +110,20 @@ fn a_relay_goes_back_to_its_own_voter_and_a_client_to_a_nearer_node() {
 
 #[test]
 fn a_mirror_learns_of_no_other_node() {
-    assert_eq!(tries(&mut list(ClientKind::Mirror, &[1], &[2, 3])), [1, 1]);
+    assert_eq!(next_attempts(&mut list(ClientKind::Mirror, &[1], &[2, 3])), [1, 1]);
 }
 
-/// Regression: all nodes had been replaced one after the other, and the last one that a client knew
-/// went, too.
+/// Regression: all nodes were replaced one by one, including the last one that a client knew.
 #[test]
-fn a_client_tries_the_addresses_that_it_once_knew_and_keeps_few_of_them() {
+fn client_falls_back_to_bounded_list_of_former_addresses() {
     let mut list = list(ClientKind::Client, &[1], &[]);
     for ports in [[2, 3], [3, 4], [5, 6]] {
-        list.learn(ports.to_vec());
+        list.set_voters(ports.to_vec());
     }
-    assert_eq!(tries(&mut list), [1, 5, 6, 3, 1, 5, 6, 4, 1, 5, 6, 2]);
+    assert_eq!(next_attempts(&mut list), [1, 5, 6, 3, 1, 5, 6, 4, 1, 5, 6, 2]);
     for port in 10..200 {
-        list.learn(vec![port]);
-        tries::<3>(&mut list);
+        list.set_voters(vec![port]);
+        next_attempts::<3>(&mut list);
     }
     assert_eq!(list.len(), 2 + MAX_FORMER);
     assert!(list.histories.len() <= list.len());
@@ -136,9 +134,9 @@ fn clients_that_lose_one_node_together_spread_over_all_others() {
     let all: Vec<u16> = (1..=5).collect();
     let mut second = BTreeMap::<u16, u32>::new();
     for preference in 0..1000 {
-        let mine = ordered(all.clone(), Some(preference));
-        if mine[0] == all[0] {
-            *second.entry(mine[1]).or_default() += 1;
+        let order = ordered(all.clone(), Some(preference));
+        if order[0] == all[0] {
+            *second.entry(order[1]).or_default() += 1;
         }
     }
     assert_eq!(second.len(), 4);
@@ -152,10 +150,10 @@ fn clients_that_lose_one_node_together_spread_over_all_others() {
 fn a_voter_without_a_quorum_is_skipped_but_not_a_name_that_may_lead_to_others() {
     for (served, is_skipped) in [(1, true), (7, false)] {
         let mut list = list(ClientKind::Client, &[7], &[1, 2]);
-        serve(&mut list, served, Distance::Here);
+        connect(&mut list, served, Distance::Here);
         let tried = [(); 6].map(|()| {
             let next = list.choose(true).unwrap();
-            list.note_attempt(next).address
+            list.record_attempt(next).address
         });
         assert_eq!(tried.contains(&served), !is_skipped, "{tried:?}");
     }

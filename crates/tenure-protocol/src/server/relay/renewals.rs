@@ -1,12 +1,12 @@
-//! Renewals, gathered into keepalives: one is under way at a time, and the next one takes along
-//! what came meanwhile.
+//! Batches renewals into keepalives. One keepalive is in flight at a time, and the next carries the
+//! renewals that arrived in the meantime.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use core::time::Duration;
 use tenure_core::{Moment, SessionId, ledger::MAX_SESSIONS};
 
-use crate::wire::{ClientFrame, Question};
+use crate::wire::{ClientFrame, ClientRequest};
 
 /// Maximum number of queued renewals of one session from one client. More than one, because the etcd
 /// port is a single client, and several of its callers may renew the same lease at once.
@@ -32,60 +32,60 @@ impl KeepAlive {
         let mut sessions: Vec<_> = self.renewals.iter().map(|renewal| renewal.session).collect();
         sessions.sort_unstable();
         sessions.dedup();
-        ClientFrame { number: self.number, question: Question::KeepAlive { sessions } }
+        ClientFrame { number: self.number, question: ClientRequest::KeepAlive { sessions } }
     }
 }
 
-/// What gathers, and what is under way.
+/// The queued renewals and the keepalive in flight.
 #[derive(Debug)]
 pub(super) struct Renewals {
-    /// A keepalive is sent at least this often.
-    every: Duration,
+    /// Maximum interval between keepalives.
+    interval: Duration,
     /// By client and session: the order of arrival and the request number, the oldest first.
-    gathering: BTreeMap<(u64, SessionId), VecDeque<(u64, u64)>>,
+    batch: BTreeMap<(u64, SessionId), VecDeque<(u64, u64)>>,
     arrivals: u64,
-    pub(super) under_way: Option<KeepAlive>,
-    next: Moment,
-    /// When the answer that is awaited is late (again).
-    late: Moment,
-    /// When the first short lease is in danger of those whose renewals gather.
-    waits_until: Option<Moment>,
+    pub(super) in_flight: Option<KeepAlive>,
+    next_keepalive: Moment,
+    /// When the pending response is next reported as late.
+    late_at: Moment,
+    /// The earliest time at which a short lease with a queued renewal is at risk.
+    short_lease_deadline: Option<Moment>,
 }
 
 impl Renewals {
-    pub(super) fn new(every: Duration) -> Self {
+    pub(super) fn new(interval: Duration) -> Self {
         Self {
-            every,
-            gathering: BTreeMap::new(),
+            interval,
+            batch: BTreeMap::new(),
             arrivals: 0,
-            under_way: None,
-            next: Moment::default(),
-            late: Moment::default(),
-            waits_until: None,
+            in_flight: None,
+            next_keepalive: Moment::default(),
+            late_at: Moment::default(),
+            short_lease_deadline: None,
         }
     }
 
     /// Queues a renewal. Returns the number of the client's request that was dropped for lack of room.
-    pub(super) fn add(&mut self, renewal: &Renewal, late: Option<Moment>) -> Option<u64> {
+    pub(super) fn add(&mut self, renewal: &Renewal, late_at: Option<Moment>) -> Option<u64> {
         let key = (renewal.client, renewal.session);
-        if self.gathering.len() >= MAX_SESSIONS && !self.gathering.contains_key(&key) {
+        if self.batch.len() >= MAX_SESSIONS && !self.batch.contains_key(&key) {
             return Some(renewal.number);
         }
-        self.waits_until = self.waits_until.into_iter().chain(late).min();
-        let queued = self.gathering.entry(key).or_default();
+        self.short_lease_deadline = self.short_lease_deadline.into_iter().chain(late_at).min();
+        let queued = self.batch.entry(key).or_default();
         let dropped = if queued.len() >= MAX_PER_SESSION { queued.pop_front() } else { None };
         self.arrivals += 1;
         queued.push_back((self.arrivals, renewal.number));
         dropped.map(|(_, number)| number)
     }
 
-    pub(super) fn forget(&mut self, client: u64) {
-        self.gathering.retain(|(sender, _), _| *sender != client);
+    pub(super) fn remove_client(&mut self, client: u64) {
+        self.batch.retain(|(sender, _), _| *sender != client);
     }
 
-    fn take_gathered(&mut self) -> Vec<Renewal> {
+    fn take_batch(&mut self) -> Vec<Renewal> {
         let mut by_arrival = BTreeMap::new();
-        for ((client, session), queued) in std::mem::take(&mut self.gathering) {
+        for ((client, session), queued) in std::mem::take(&mut self.batch) {
             for (arrival, number) in queued {
                 by_arrival.insert(arrival, Renewal { client, number, session });
             }
@@ -93,67 +93,68 @@ impl Renewals {
         by_arrival.into_values().collect()
     }
 
-    /// Whether something gathered, or the last keepalive is old, and none is under way.
+    /// Whether no keepalive is in flight, and either renewals are queued or the interval has
+    /// elapsed.
     pub(super) fn are_due(&self, now: Moment) -> bool {
-        self.under_way.is_none() && (!self.gathering.is_empty() || now >= self.next)
+        self.in_flight.is_none() && (!self.batch.is_empty() || now >= self.next_keepalive)
     }
 
-    /// Everything that gathered leaves.
+    /// Builds a keepalive from all queued renewals.
     pub(super) fn send(&mut self, number: u64, now: Moment) -> ClientFrame {
-        (self.next, self.late) = (now + self.every, now + self.every / 2);
-        self.waits_until = None;
-        let renewals = self.take_gathered();
-        self.under_way.insert(KeepAlive { number, sent: now, renewals }).frame()
+        (self.next_keepalive, self.late_at) = (now + self.interval, now + self.interval / 2);
+        self.short_lease_deadline = None;
+        let renewals = self.take_batch();
+        self.in_flight.insert(KeepAlive { number, sent: now, renewals }).frame()
     }
 
-    /// Another connection begins, or what came over this one was lost: only an answer to this
-    /// question, under a number of its own, comes after all that the voter says again, and proves
-    /// what is true from now on.
-    pub(super) fn send_again(&mut self, number: u64, now: Moment) -> Option<ClientFrame> {
-        (self.next, self.late) = (now, now + self.every / 2);
-        let keepalive = self.under_way.as_mut()?;
+    /// Resends the keepalive after a reconnect or lost frames. It gets a new number, because only
+    /// the response to this copy follows everything that the voter resends, and so proves it
+    /// current.
+    pub(super) fn resend(&mut self, number: u64, now: Moment) -> Option<ClientFrame> {
+        (self.next_keepalive, self.late_at) = (now, now + self.interval / 2);
+        let keepalive = self.in_flight.as_mut()?;
         (keepalive.number, keepalive.sent) = (number, now);
         Some(keepalive.frame())
     }
 
-    pub(super) fn answered(&mut self, number: u64) -> Option<KeepAlive> {
-        self.under_way.take_if(|keepalive| keepalive.number == number)
+    pub(super) fn take_in_flight(&mut self, number: u64) -> Option<KeepAlive> {
+        self.in_flight.take_if(|keepalive| keepalive.number == number)
     }
 
-    /// Whether an answer has been awaited for half of the time between two keepalives, or for as long
-    /// again since this was last said.
+    /// Whether the response has been pending for half a keepalive interval. Returns true again
+    /// after each further half interval.
     pub(super) fn are_late(&mut self, now: Moment) -> bool {
-        let are_late = self.under_way.is_some() && now >= self.late;
+        let are_late = self.in_flight.is_some() && now >= self.late_at;
         if are_late {
-            self.late = now + self.every / 2;
+            self.late_at = now + self.interval / 2;
         }
         are_late
     }
 
     /// Whether a session without a process waits for its renewal.
     pub(super) fn have_leases(&self) -> bool {
-        let under_way = self.under_way.iter().flat_map(|keepalive| &keepalive.renewals);
-        let gathered = self.gathering.keys().map(|(_, session)| *session);
-        gathered.chain(under_way.map(|renewal| renewal.session)).any(SessionId::is_lease)
+        let in_flight = self.in_flight.iter().flat_map(|keepalive| &keepalive.renewals);
+        let batched = self.batch.keys().map(|(_, session)| *session);
+        batched.chain(in_flight.map(|renewal| renewal.session)).any(SessionId::is_lease)
     }
 
-    /// Whether a short lease has waited for a voter for too long. Said once, until its next renewal.
-    pub(super) fn wait_too_long(&mut self, now: Moment) -> bool {
-        self.waits_until.take_if(|until| *until <= now).is_some()
+    /// Whether a short lease has waited too long for a voter. Returns true once per renewal.
+    pub(super) fn short_lease_overdue(&mut self, now: Moment) -> bool {
+        self.short_lease_deadline.take_if(|until| *until <= now).is_some()
     }
 
-    /// When that will be so.
-    pub(super) fn patience(&self) -> Option<Moment> {
-        self.waits_until
+    /// When [`Self::short_lease_overdue`] becomes true.
+    pub(super) fn short_lease_deadline(&self) -> Option<Moment> {
+        self.short_lease_deadline
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
-        if self.under_way.is_some() { self.late } else { self.next }
+        if self.in_flight.is_some() { self.late_at } else { self.next_keepalive }
     }
 
-    pub(super) fn into_open(mut self) -> impl Iterator<Item = Renewal> {
-        let gathered = self.take_gathered();
-        let under_way = self.under_way.into_iter().flat_map(|keepalive| keepalive.renewals);
-        gathered.into_iter().chain(under_way)
+    pub(super) fn into_pending(mut self) -> impl Iterator<Item = Renewal> {
+        let batched = self.take_batch();
+        let in_flight = self.in_flight.into_iter().flat_map(|keepalive| keepalive.renewals);
+        batched.into_iter().chain(in_flight)
     }
 }

@@ -1,136 +1,142 @@
-//! Clients that read records, and follow what changes.
+//! Record reads, and long polls for record changes.
 
 use core::time::Duration;
 use tenure_core::{
     Moment,
-    ledger::records::{Keys, Since},
+    ledger::records::{KeyRange, Since},
 };
 use tenure_replica::Replica;
 
-use crate::wire::{AboutRecords, MAX_ANSWER, RecordsAnswer, RecordsReply, Reply};
+use crate::wire::{MAX_RESPONSE_BYTES, RecordsReply, RecordsRequest, RecordsResult, Reply};
 
-/// A client that waits for changes is answered after this in any case, and asks again: a question
-/// that nobody waits for any more is not kept.
-const LONGEST: Duration = Duration::from_secs(2);
-/// Most questions that wait for changes.
-const MOST: usize = 4096;
+/// A long poll always completes after this time, and the client polls again. This keeps abandoned
+/// polls from accumulating.
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_LONG_POLLS: usize = 4096;
 
-/// A question for changes.
+/// A request that waits for changes.
 #[derive(Debug)]
-struct Reader {
+struct LongPoll {
     client: u64,
     number: u64,
     since: Since,
-    keys: Option<Keys>,
-    until: Moment,
+    keys: Option<KeyRange>,
+    deadline: Moment,
 }
 
-/// The questions that wait for changes.
+/// The pending long polls.
 #[derive(Debug, Default)]
-pub(super) struct Readers {
-    /// Questions that were not looked at yet.
-    fresh: Vec<Reader>,
-    /// Questions for which nothing has changed, in the order in which they came.
-    waiting: Vec<Reader>,
-    /// The number of the next change, and the term, when those were last looked at.
+pub(super) struct LongPolls {
+    /// Polls that have not been checked yet.
+    incoming: Vec<LongPoll>,
+    /// Polls with no changes so far, in arrival order.
+    waiting: Vec<LongPoll>,
+    /// The next change number and the term, as of the last check.
     seen: (u64, u64),
 }
 
-impl Readers {
-    pub(super) fn ask(
+impl LongPolls {
+    pub(super) fn add(
         &mut self,
         (client, number): (u64, u64),
         since: Since,
-        keys: Option<Keys>,
+        keys: Option<KeyRange>,
         now: Moment,
     ) {
-        self.fresh.push(Reader { client, number, since, keys, until: now + LONGEST });
+        self.incoming.push(LongPoll {
+            client,
+            number,
+            since,
+            keys,
+            deadline: now + LONG_POLL_TIMEOUT,
+        });
     }
 
-    pub(super) fn forget(&mut self, client: u64) {
-        self.fresh.retain(|reader| reader.client != client);
-        self.waiting.retain(|reader| reader.client != client);
+    pub(super) fn remove_client(&mut self, client: u64) {
+        self.incoming.retain(|poll| poll.client != client);
+        self.waiting.retain(|poll| poll.client != client);
     }
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        self.waiting.first().map(|reader| reader.until)
+        self.waiting.first().map(|poll| poll.deadline)
     }
 
-    /// The answers to those for which something has changed, or which have waited long enough.
+    /// Returns the responses to polls that have changes or have timed out.
     pub(super) fn due(&mut self, replica: &Replica, now: Moment) -> Vec<(u64, u64, Reply)> {
         let state = (replica.ledger().records().next_change(), replica.position().term);
         let due = match std::mem::replace(&mut self.seen, state) {
-            // Another term is news as well: clients of etcd look whether it goes back.
-            before if before.1 != state.1 => {
-                self.waiting.iter_mut().for_each(|reader| reader.until = now);
+            // Report a new term too: etcd clients check that it does not go backwards.
+            previous if previous.1 != state.1 => {
+                self.waiting.iter_mut().for_each(|poll| poll.deadline = now);
                 self.waiting.len()
             }
-            before if before != state => self.waiting.len(),
-            _ => self.waiting.iter().take_while(|reader| reader.until <= now).count(),
+            previous if previous != state => self.waiting.len(),
+            _ => self.waiting.iter().take_while(|poll| poll.deadline <= now).count(),
         };
-        let due: Vec<_> = self.waiting.drain(..due).chain(self.fresh.drain(..)).collect();
-        due.into_iter().filter_map(|reader| self.answer(replica, reader, now)).collect()
+        let due: Vec<_> = self.waiting.drain(..due).chain(self.incoming.drain(..)).collect();
+        due.into_iter().filter_map(|poll| self.try_respond(replica, poll, now)).collect()
     }
 
-    /// Answers what has changed since, or lets the question wait.
-    fn answer(
+    /// Responds with the changes, or queues the poll if there are none yet.
+    fn try_respond(
         &mut self,
         replica: &Replica,
-        mut reader: Reader,
+        mut poll: LongPoll,
         now: Moment,
     ) -> Option<(u64, u64, Reply)> {
-        let is_due = reader.until <= now || self.waiting.len() >= MOST;
+        let is_due = poll.deadline <= now || self.waiting.len() >= MAX_LONG_POLLS;
         let records = replica.ledger().records();
-        let reply = match records.since_within(reader.since, reader.keys.as_ref(), MAX_ANSWER) {
-            Err(gap) => Reply::Records(reply_with(replica, RecordsAnswer::Forgotten(gap))),
+        let reply = match records.since_within(poll.since, poll.keys.as_ref(), MAX_RESPONSE_BYTES) {
+            Err(gap) => Reply::Records(reply_with(replica, RecordsResult::Forgotten(gap))),
             Ok((changed, _)) if changed.changes.is_empty() && !is_due => {
-                reader.since = Since::Number(changed.next);
-                self.waiting.push(reader);
+                poll.since = Since::Number(changed.next);
+                self.waiting.push(poll);
                 return None;
             }
-            Ok((changed, goes_on)) => {
-                let reply = reply_with(replica, RecordsAnswer::Changed(changed));
-                if goes_on { Reply::Part(reply) } else { Reply::Records(reply) }
+            Ok((changed, has_more)) => {
+                let reply = reply_with(replica, RecordsResult::Changed(changed));
+                if has_more { Reply::Part(reply) } else { Reply::Records(reply) }
             }
         };
-        Some((reader.client, reader.number, reply))
+        Some((poll.client, poll.number, reply))
     }
 }
 
-/// What this node's ledger says.
-pub(super) fn read(replica: &Replica, about: &AboutRecords) -> Reply {
+/// Serves a read from the local ledger.
+pub(super) fn read(replica: &Replica, request: &RecordsRequest) -> Reply {
     let ledger = replica.ledger();
     Reply::Records(reply_with(
         replica,
-        match about {
-            AboutRecords::Find { query, .. } => {
+        match request {
+            RecordsRequest::Find { query, .. } => {
                 let found = ledger.records().find(query);
                 let bytes = found.bytes();
-                if bytes > MAX_ANSWER {
-                    let why = format!(
-                        "the answer would have {bytes} bytes, at most {MAX_ANSWER} are allowed: ask \
+                if bytes > MAX_RESPONSE_BYTES {
+                    let reason = format!(
+                        "the answer would have {bytes} bytes, at most {MAX_RESPONSE_BYTES} are allowed: ask \
                          for fewer records at once"
                     );
-                    return Reply::Denied { why };
+                    return Reply::Denied { why: reason };
                 }
-                RecordsAnswer::Found(found)
+                RecordsResult::Found(found)
             }
-            AboutRecords::Session { session, without_keys } => RecordsAnswer::Session {
+            RecordsRequest::Session { session, without_keys } => RecordsResult::Session {
                 ttl: ledger.session(*session).map(|session| session.ttl()),
-                keys: match without_keys {
-                    true => Vec::new(),
-                    false => ledger.records().bound_to(*session).cloned().collect(),
+                keys: if *without_keys {
+                    Vec::new()
+                } else {
+                    ledger.records().bound_to(*session).cloned().collect()
                 },
             },
-            AboutRecords::Leases | AboutRecords::Follow { .. } => {
+            RecordsRequest::Leases | RecordsRequest::Follow { .. } => {
                 let all = ledger.sessions().map(|(id, _)| id);
-                RecordsAnswer::Leases(all.filter(|id| id.is_lease()).collect())
+                RecordsResult::Leases(all.filter(|id| id.is_lease()).collect())
             }
         },
     ))
 }
 
-fn reply_with(replica: &Replica, answer: RecordsAnswer) -> Box<RecordsReply> {
+fn reply_with(replica: &Replica, result: RecordsResult) -> Box<RecordsReply> {
     let ledger = replica.ledger();
     Box::new(RecordsReply {
         revision: ledger.revision(),
@@ -139,6 +145,6 @@ fn reply_with(replica: &Replica, answer: RecordsAnswer) -> Box<RecordsReply> {
         bytes: ledger.records().bytes(),
         limits: ledger.records().limits(),
         term: replica.position().term,
-        answer,
+        answer: result,
     })
 }

@@ -1,7 +1,6 @@
-//! The latest changes of leaders, step by step, as this node saw them: where the milliseconds of a
-//! failover went.
+//! Timelines of recent failovers, as this node saw them.
 //!
-//! Kept in memory and nowhere else: it is for people who look, and nothing follows from it.
+//! They are kept only in memory, for diagnostics. No decision depends on them.
 
 use std::collections::VecDeque;
 
@@ -10,44 +9,43 @@ use tenure_core::{
     ledger::{EndReason, Event, EventKind},
 };
 
-use crate::wire::Trace;
+use crate::wire::FailoverTrace;
 
-/// Changes of leaders that are kept, over all elections.
-const KEPT: usize = 512;
-/// Deaths of processes that are kept until the log says what followed from them.
-const DEATHS: usize = 64;
+/// Across all elections.
+const MAX_TRACES: usize = 512;
+/// Process deaths are kept until the log shows their consequences.
+const MAX_DEATHS: usize = 64;
 
-/// The latest changes of leaders.
+/// The most recent leader changes.
 #[derive(Debug, Default)]
-pub(super) struct Traces {
-    /// How far the ledger was when this node first knew that it misses nothing: all of that it has
-    /// only read in the log. Not by the clock, since the others have clocks of their own.
-    read: Option<Revision>,
-    kept: VecDeque<(ElectionName, Trace)>,
+pub(super) struct FailoverTraces {
+    /// The ledger revision when this node first caught up. Everything up to it was only replayed
+    /// from the log. A timestamp would not work, since each node has its own clock.
+    caught_up_at: Option<Revision>,
+    recent: VecDeque<(ElectionName, FailoverTrace)>,
     deaths: VecDeque<(Incarnation, WallTime)>,
-    /// When this node last heard of another quorum leader.
+    /// When this node last learned of a new quorum leader.
     quorum_led: Option<WallTime>,
     /// When this node saw the death of the process whose session was closed last.
     noticed: Option<WallTime>,
 }
 
-impl Traces {
-    /// This node knows of everything up to this change, and of no other.
+impl FailoverTraces {
+    /// Records that this node has caught up, at this revision.
     pub(super) fn up_to_date(&mut self, revision: Revision) {
-        self.read.get_or_insert(revision);
+        self.caught_up_at.get_or_insert(revision);
     }
 
-    /// This node saw a process die.
-    pub(super) fn died(&mut self, process: Incarnation, at: WallTime) {
-        keep(&mut self.deaths, DEATHS, (process, at));
+    pub(super) fn record_death(&mut self, process: Incarnation, at: WallTime) {
+        push_bounded(&mut self.deaths, MAX_DEATHS, (process, at));
     }
 
-    /// This node heard who leads the quorum from now on.
+    /// Records that this node learned of a new quorum leader.
     pub(super) fn quorum_led(&mut self, at: WallTime) {
         self.quorum_led = Some(at);
     }
 
-    /// The log has said this, and this node has just seen it.
+    /// Records events that this node has just applied.
     pub(super) fn applied(&mut self, events: &[Event], now: WallTime) {
         for event in events {
             match &event.kind {
@@ -57,45 +55,47 @@ impl Traces {
                     self.noticed = death.map(|(_, at)| *at);
                 }
                 EventKind::Elected { election, leader, reason, gap, .. }
-                    if self.read.is_some_and(|read| event.revision > read) =>
+                    if self
+                        .caught_up_at
+                        .is_some_and(|caught_up_at| event.revision > caught_up_at) =>
                 {
-                    // What was before the last sign of life belongs to another story. The clock of
-                    // the quorum leader may be ahead of this node's.
+                    // Anything before the old leader's last sign of life is unrelated to this
+                    // failover. The quorum leader's clock may be ahead of this node's.
                     let from = event.at.min(now).before(gap.unwrap_or_default());
-                    let trace = Trace {
+                    let trace = FailoverTrace {
                         token: leader.token,
                         noticed: self.noticed.filter(|_| *reason == Some(EndReason::Died)),
                         quorum_led: self.quorum_led.filter(|at| *at >= from && *at <= now),
                         granted: now,
                         told: None,
                     };
-                    keep(&mut self.kept, KEPT, (election.clone(), trace));
+                    push_bounded(&mut self.recent, MAX_TRACES, (election.clone(), trace));
                 }
                 _ => {}
             }
         }
     }
 
-    /// This node has told the new leader of an election.
-    pub(super) fn told(&mut self, election: &ElectionName, now: WallTime) {
-        let latest = self.kept.iter_mut().rev().find(|(name, _)| name == election);
+    /// Records that this node notified the new leader of an election.
+    pub(super) fn record_notified(&mut self, election: &ElectionName, now: WallTime) {
+        let latest = self.recent.iter_mut().rev().find(|(name, _)| name == election);
         if let Some((_, trace)) = latest.filter(|(_, trace)| trace.told.is_none()) {
             trace.told = Some(now);
         }
     }
 
-    /// What is kept of an election, oldest first.
-    pub(super) fn of(&self, election: &ElectionName) -> Vec<Trace> {
-        let own = self.kept.iter().filter(|(name, _)| name == election);
-        own.map(|(_, trace)| trace.clone()).collect()
+    /// The traces of an election, oldest first.
+    pub(super) fn for_election(&self, election: &ElectionName) -> Vec<FailoverTrace> {
+        let matching = self.recent.iter().filter(|(name, _)| name == election);
+        matching.map(|(_, trace)| trace.clone()).collect()
     }
 }
 
-fn keep<T>(all: &mut VecDeque<T>, most: usize, one: T) {
-    if all.len() == most {
-        all.pop_front();
+fn push_bounded<T>(queue: &mut VecDeque<T>, max: usize, item: T) {
+    if queue.len() == max {
+        queue.pop_front();
     }
-    all.push_back(one);
+    queue.push_back(item);
 }
 
 #[cfg(test)]
@@ -134,56 +134,57 @@ mod tests {
         }
     }
 
-    /// Whatever the clocks of the two nodes say.
+    /// This holds regardless of clock skew between the two nodes.
     #[test]
-    fn what_this_node_read_to_catch_up_is_no_story_of_its_own() {
+    fn events_replayed_during_catch_up_are_not_traced() {
         for now in [50, 211, 900] {
-            let mut traces = Traces::default();
+            let mut traces = FailoverTraces::default();
             traces.applied(&[event(90, elected(4, EndReason::Died, 1))], at(now));
             traces.up_to_date(Revision::new(100));
             traces.applied(&[event(100, elected(5, EndReason::Died, 1))], at(now));
             traces.up_to_date(Revision::new(300));
             traces.quorum_led(at(now));
             traces.applied(&[event(210, elected(9, EndReason::Died, 1))], at(now));
-            let seen = traces.of(&ElectionName::new("e").unwrap());
+            let seen = traces.for_election(&ElectionName::new("e").unwrap());
             let [trace] = &seen[..] else { panic!("{seen:?}") };
             assert_eq!((trace.token, trace.quorum_led), (Token::new(9), Some(at(now))));
         }
     }
 
     #[test]
-    fn each_change_has_its_own_story() {
-        let mut traces = Traces::default();
+    fn each_failover_gets_its_own_trace() {
+        let mut traces = FailoverTraces::default();
         traces.up_to_date(Revision::default());
-        let (election, process) = (ElectionName::new("e").unwrap(), Incarnation::from_random(7));
+        let election = ElectionName::new("e").unwrap();
+        let process = Incarnation::from_random(7);
         let session = SessionId { process, number: 1 };
         traces.quorum_led(at(0));
-        traces.died(process, at(100));
+        traces.record_death(process, at(100));
         let closed =
             EventKind::SessionClosed { session, reason: SessionEnd::Died { observed: at(100) } };
         let events = [event(101, closed), event(101, elected(5, EndReason::Died, 1))];
         traces.applied(&events, at(103));
-        traces.told(&election, at(104));
+        traces.record_notified(&election, at(104));
         traces.quorum_led(at(300));
         traces.applied(&[event(310, elected(9, EndReason::Expired, 50))], at(311));
-        let first = Trace {
+        let first = FailoverTrace {
             token: Token::new(5),
             noticed: Some(at(100)),
             quorum_led: None,
             granted: at(103),
             told: Some(at(104)),
         };
-        let second = Trace {
+        let second = FailoverTrace {
             token: Token::new(9),
             noticed: None,
             quorum_led: Some(at(300)),
             granted: at(311),
             told: None,
         };
-        assert_eq!(traces.of(&election), [first, second]);
-        for token in 0..2 * KEPT as u64 {
+        assert_eq!(traces.for_election(&election), [first, second]);
+        for token in 0..2 * MAX_TRACES as u64 {
             traces.applied(&[event(400, elected(token, EndReason::Resigned, 0))], at(400));
         }
-        assert_eq!(traces.of(&election).len(), KEPT);
+        assert_eq!(traces.for_election(&election).len(), MAX_TRACES);
     }
 }

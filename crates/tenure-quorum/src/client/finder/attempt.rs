@@ -1,70 +1,77 @@
-//! One attempt to find a node: the only part of finding that touches a socket.
+//! One attempt to find a node. This is the only part of the finder that does I/O.
 
 use tokio::time::timeout;
 
 use super::{
     Target,
-    survey::{Finding, look},
+    survey::{ProbeResult, probe_all},
 };
 use crate::{
-    client::{Endpoint, line::Line},
-    transport::handshake::{self, DialError, Dialling, dial},
-    wire::{ClientFrame, Hello, NodeFrame, Question, Reply},
+    client::{Endpoint, connection::NodeConnection},
+    transport::handshake::{self, DialError, DialOptions, dial},
+    wire::{ClientFrame, ClientRequest, Hello, NodeFrame, Reply},
 };
 
-/// What to ask, and whom.
+/// The parameters of an attempt.
 #[derive(Debug)]
 pub(super) struct Attempt {
-    /// Addresses that are asked for their cluster.
+    /// Endpoints to probe for their cluster id.
     pub(super) survey: Vec<Endpoint>,
-    /// The address that is dialled, to be served there.
+    /// The node to connect to.
     pub(super) target: Option<Target>,
-    /// Whether a node serves meanwhile. Then the new one must show that it has a quorum: one that
-    /// was just started, or is cut off from the others, is no better.
+    /// Set while the client is still connected. The new node must then prove that it has a quorum:
+    /// one that has just started or is partitioned is no improvement.
     pub(super) needs_quorum: bool,
     pub(super) hello: Hello,
-    pub(super) how: Dialling,
+    pub(super) dial_options: DialOptions,
 }
 
-/// What came of an attempt.
 #[derive(Debug)]
-pub(super) struct Report {
-    pub(super) findings: Vec<Finding>,
-    pub(super) dialled: Option<(Target, Result<Line, DialError>)>,
+pub(super) struct AttemptResult {
+    pub(super) findings: Vec<ProbeResult>,
+    pub(super) dialled: Option<(Target, Result<NodeConnection, DialError>)>,
 }
 
 impl Attempt {
-    pub(super) async fn run(self) -> Report {
-        let findings = look(&self.survey, &self.hello, &self.how).await;
+    pub(super) async fn run(self) -> AttemptResult {
+        let findings = probe_all(&self.survey, &self.hello, &self.dial_options).await;
         let dialled = match &self.target {
             Some(target) => Some((target.clone(), self.connect(target).await)),
             None => None,
         };
-        Report { findings, dialled }
+        AttemptResult { findings, dialled }
     }
 
-    async fn connect(&self, target: &Target) -> Result<Line, DialError> {
+    async fn connect(&self, target: &Target) -> Result<NodeConnection, DialError> {
         let address = match &target.address {
             Endpoint::Tcp(address) => handshake::Target::Tcp(address),
             Endpoint::Unix(path) => handshake::Target::Unix(path),
         };
-        let connection = dial(address, &self.hello, &self.how.in_turn(target.rotation)).await?;
-        let mut line = Line::over_socket(connection, &self.hello.host);
-        let within = self.how.deadline;
-        if self.needs_quorum && timeout(within, has_quorum(&mut line)).await != Ok(true) {
-            return Err(DialError::Silent(within));
+        let connection =
+            dial(address, &self.hello, &self.dial_options.with_address_index(target.rotation))
+                .await?;
+        let mut conn = NodeConnection::over_socket(connection, &self.hello.host);
+        let deadline = self.dial_options.timeout;
+        if self.needs_quorum && timeout(deadline, has_quorum(&mut conn)).await != Ok(true) {
+            return Err(DialError::Silent(deadline));
         }
-        Ok(line)
+        Ok(conn)
     }
 }
 
-async fn has_quorum(line: &mut Line) -> bool {
-    if line.to.send(ClientFrame { number: u64::MAX, question: Question::Confirm }).is_err() {
+async fn has_quorum(connection: &mut NodeConnection) -> bool {
+    if connection
+        .sender
+        .send(ClientFrame { number: u64::MAX, question: ClientRequest::Confirm })
+        .is_err()
+    {
         return false;
     }
     loop {
-        match line.next().await {
-            Ok(NodeFrame::Answer { reply: Reply::Founding(id), .. }) => line.founding = Some(id),
+        match connection.next().await {
+            Ok(NodeFrame::Answer { reply: Reply::Founding(id), .. }) => {
+                connection.founding = Some(id);
+            }
             Ok(NodeFrame::Answer { reply, .. }) => return reply == Reply::Confirmed,
             Ok(_) => {}
             Err(_) => return false,

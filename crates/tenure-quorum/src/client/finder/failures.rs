@@ -1,4 +1,4 @@
-//! What went wrong at each address since a node last served, and whether it is of any use to go on.
+//! The last error at each endpoint since the last connection, and whether retrying can help.
 
 use std::collections::BTreeMap;
 
@@ -23,18 +23,22 @@ impl Failures {
         self.errors.remove(endpoint);
     }
 
-    /// The error that a user must hear of, once: the two ends do not trust each other, or all of so
-    /// many addresses were tried and one says that the cluster was replaced. Where the cluster
-    /// `is_named`, another start would change nothing.
-    pub(super) fn warning(&mut self, addresses: usize, is_named: bool) -> Option<String> {
+    /// Returns a warning, at most once: either TLS verification failed, or all `addresses` were
+    /// tried and one reports that the cluster was replaced. The latter is skipped if the cluster id
+    /// is explicit, because a restart would not help then.
+    pub(super) fn warning(
+        &mut self,
+        addresses: usize,
+        is_cluster_explicit: bool,
+    ) -> Option<String> {
         let warning = self.errors.iter().find_map(|(endpoint, error)| match error {
             DialError::Rejected(Rejected::Cluster { replaced: true, .. })
-                if !is_named && self.errors.len() >= addresses =>
+                if !is_cluster_explicit && self.errors.len() >= addresses =>
             {
                 let stays = "this process stays with its cluster until it is started again";
                 Some(format!("{stays}: {endpoint}: {error}"))
             }
-            _ => error.is_distrust().then(|| format!("no connection: {endpoint}: {error}")),
+            _ => error.is_auth_failure().then(|| format!("no connection: {endpoint}: {error}")),
         })?;
         (!std::mem::replace(&mut self.has_warned, true)).then_some(warning)
     }
@@ -50,24 +54,26 @@ impl Failures {
                         | Rejected::NotMember { .. }
                         | Rejected::Directory { .. }
                 ) | DialError::Protocol(_)
-            ) || error.is_distrust()
+            ) || error.is_auth_failure()
         };
-        // One node's word is enough for these. Other addresses may be dead for good.
+        // One node's response is enough for these. Other addresses may be permanently dead.
         let is_conclusive = |error: &DialError| match error {
             DialError::Rejected(Rejected::NotMember { .. }) => true,
             DialError::Rejected(Rejected::Cluster { replaced, .. }) => is_relay && *replaced,
-            // The version of a cluster never goes back.
+            // A cluster's version never decreases.
             DialError::Rejected(Rejected::Protocol { ours, theirs }) => is_relay && theirs < ours,
-            error => error.is_about_this_end(),
+            error => error.is_local_misconfiguration(),
         };
-        let certain = self.errors.values().any(is_conclusive);
-        if self.errors.len() < addresses || !(certain || self.errors.values().all(is_final)) {
+        let has_conclusive = self.errors.values().any(is_conclusive);
+        if self.errors.len() < addresses || !(has_conclusive || self.errors.values().all(is_final))
+        {
             return None;
         }
         self.errors.iter().find_map(|(endpoint, error)| match error {
-            error if certain && !is_conclusive(error) => None,
-            error if error.is_distrust() => {
-                let (endpoint, why) = (endpoint.to_string(), error.to_string());
+            error if has_conclusive && !is_conclusive(error) => None,
+            error if error.is_auth_failure() => {
+                let endpoint = endpoint.to_string();
+                let why = error.to_string();
                 Some(ClientError::Untrusted { endpoint, why })
             }
             DialError::Rejected(why) => {
@@ -77,8 +83,8 @@ impl Failures {
         })
     }
 
-    /// What happened last at each address, in words.
-    pub(super) fn words(&self) -> impl Iterator<Item = String> {
+    /// The last error at each endpoint, formatted.
+    pub(super) fn messages(&self) -> impl Iterator<Item = String> {
         self.errors.iter().map(|(endpoint, error)| format!("{endpoint}: {error}"))
     }
 }
@@ -94,17 +100,17 @@ mod tests {
         Endpoint::Tcp(format!("127.0.0.1:{port}"))
     }
 
-    /// Regression: with one node down, a client without certificates waited for ever, as if the
-    /// cluster were away.
+    /// Regression: with one node down, a client without certificates waited forever, as if the
+    /// whole cluster were down.
     #[test]
-    fn what_one_node_says_of_this_end_needs_no_word_of_those_that_are_down() {
+    fn client_certificate_error_is_fatal_even_if_other_nodes_are_down() {
         let unencrypted = || DialError::Rejected(Rejected::Unencrypted);
         let other_ca = || DialError::Untrusted(TlsError::OtherCa);
         let expired = || DialError::Untrusted(TlsError::Expired { until: "yesterday".into() });
         for (error, is_final) in [
             (unencrypted as fn() -> DialError, true),
             (other_ca, true),
-            // The node's own certificate has ended: another node may have a better one.
+            // The node's own certificate has expired. Another node may have a valid one.
             (expired, false),
         ] {
             let mut failures = Failures::default();
@@ -112,7 +118,8 @@ mod tests {
             failures.add(endpoint(2), error());
             assert_eq!(failures.fatal_error(3, false), None, "another one may serve");
             failures.add(endpoint(3), DialError::Closed);
-            let (endpoint, why) = (endpoint(2).to_string(), error().to_string());
+            let endpoint = endpoint(2).to_string();
+            let why = error().to_string();
             let expected = is_final.then_some(ClientError::Untrusted { endpoint, why });
             assert_eq!(failures.fatal_error(3, false), expected);
         }
@@ -120,7 +127,7 @@ mod tests {
 
     /// Regression: a removed relay retried for ever, because a removed voter never responded.
     #[test]
-    fn one_voter_suffices_to_tell_a_relay_that_it_is_out() {
+    fn rejection_by_one_voter_is_fatal_for_relay() {
         let [ours, theirs] = [2, 1].map(ClusterId::new);
         for (why, is_fatal) in [
             (Rejected::NotMember { id: tenure_core::NodeId::new(4).unwrap() }, true),
@@ -136,19 +143,20 @@ mod tests {
         }
     }
 
-    /// Regression: a client looked for its lost cluster in silence for as long as it lived, since the
-    /// other nodes were gone and refused nobody.
+    /// Regression: a client searched for its replaced cluster forever without a warning, because
+    /// the other nodes were down and so rejected nothing.
     #[test]
-    fn a_client_that_stays_with_a_replaced_cluster_says_so_once_when_all_were_tried_in_vain() {
-        let (ours, theirs) = (ClusterId::new(2), ClusterId::new(1));
-        for is_named in [false, true] {
+    fn replaced_cluster_warns_once_after_all_addresses_fail() {
+        let ours = ClusterId::new(2);
+        let theirs = ClusterId::new(1);
+        for is_cluster_explicit in [false, true] {
             let mut failures = Failures::default();
             let replaced = Rejected::Cluster { ours, theirs, replaced: true };
             failures.add(endpoint(1), DialError::Rejected(replaced));
-            assert_eq!(failures.warning(2, is_named), None, "another node may serve");
+            assert_eq!(failures.warning(2, is_cluster_explicit), None, "another node may serve");
             failures.add(endpoint(2), DialError::Closed);
-            assert_eq!(failures.warning(2, is_named).is_some(), !is_named);
-            assert_eq!(failures.warning(2, is_named), None);
+            assert_eq!(failures.warning(2, is_cluster_explicit).is_some(), !is_cluster_explicit);
+            assert_eq!(failures.warning(2, is_cluster_explicit), None);
         }
     }
 }

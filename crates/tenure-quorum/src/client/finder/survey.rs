@@ -1,5 +1,5 @@
-//! What answers at the addresses that a client was given: whether it is one cluster, and which node
-//! is nearest.
+//! Probes a client's configured addresses, to check that they belong to one cluster and to find the
+//! nearest node.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,27 +11,27 @@ use tokio::{
 };
 
 use crate::{
-    client::{Endpoint, elsewhere, is_loopback},
+    client::{Endpoint, anonymous_host, is_loopback},
     transport::{
         distance,
-        handshake::{DialError, Dialling, Target, dial, resolve},
+        handshake::{DialError, DialOptions, Target, dial, resolve},
         this_host,
     },
     wire::Hello,
 };
 
-/// After the first answer, the others have four times as long as that took, and at least this.
-const GRACE: Duration = Duration::from_millis(250);
+/// After the first response, wait four times its latency for the others, but at least this long.
+const MIN_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
-/// One address behind an endpoint: a name may stand for several.
-type Place = (Endpoint, String);
+/// An endpoint and one of the addresses that it resolves to.
+type ResolvedAddress = (Endpoint, String);
 
-/// What was found at one address.
+/// The result of probing one address.
 #[derive(Debug)]
-pub(super) struct Finding {
+pub(super) struct ProbeResult {
     pub(super) endpoint: Endpoint,
     pub(super) address: String,
-    pub(super) answer: Result<(ClusterId, Distance), DialError>,
+    pub(super) result: Result<(ClusterId, Distance), DialError>,
     pub(super) founding: Option<ClusterId>,
 }
 
@@ -39,73 +39,79 @@ pub(super) struct Finding {
 /// replaces the cluster id of a finding by its founding id, so that they count as different clusters.
 /// `wanted` is the id that the client asks for, and `pinned` the founding id that it has seen.
 pub(super) fn separate_foundings(
-    findings: &mut [Finding],
+    findings: &mut [ProbeResult],
     wanted: Option<ClusterId>,
     pinned: Option<ClusterId>,
 ) {
-    let ids = |finding: &Finding| Some((finding.answer.as_ref().ok()?.0, finding.founding?));
+    let ids = |finding: &ProbeResult| Some((finding.result.as_ref().ok()?.0, finding.founding?));
     let seen: Vec<_> = findings.iter().filter_map(ids).chain(wanted.zip(pinned)).collect();
     for finding in findings {
-        let (Ok((cluster, _)), Some(founding)) = (&mut finding.answer, finding.founding) else {
+        let (Ok((cluster, _)), Some(founding)) = (&mut finding.result, finding.founding) else {
             continue;
         };
-        let has_twin = seen.iter().any(|(id, other)| id == cluster && *other != founding);
-        if wanted == Some(founding) || (has_twin && pinned != Some(founding)) {
+        let is_ambiguous = seen.iter().any(|(id, other)| id == cluster && *other != founding);
+        if wanted == Some(founding) || (is_ambiguous && pinned != Some(founding)) {
             *cluster = founding;
         }
     }
 }
 
-/// Asks all addresses at the same time which node is there. Ends soon after the first answer: a
-/// host that is down must not hold up a client that has found others.
-pub(super) async fn look(endpoints: &[Endpoint], hello: &Hello, how: &Dialling) -> Vec<Finding> {
+/// Probes all addresses concurrently. Returns soon after the first response, so that a dead host
+/// does not delay the client.
+pub(super) async fn probe_all(
+    endpoints: &[Endpoint],
+    hello: &Hello,
+    dial_options: &DialOptions,
+) -> Vec<ProbeResult> {
     if endpoints.is_empty() {
         return Vec::new();
     }
-    let hello = Hello { cluster: None, host: elsewhere(), ..hello.clone() };
-    let how = Dialling { local_proof: false, ..how.clone() };
-    let places = places(endpoints, how.deadline).await;
-    let begun = Instant::now();
-    let mut looking = JoinSet::new();
-    for (number, (endpoint, address)) in places.iter().cloned().enumerate() {
+    let hello = Hello { cluster: None, host: anonymous_host(), ..hello.clone() };
+    let dial_options = DialOptions { local_proof: false, ..dial_options.clone() };
+    let resolved = resolve_all(endpoints, dial_options.timeout).await;
+    let started = Instant::now();
+    let mut tasks = JoinSet::new();
+    for (index, (endpoint, address)) in resolved.iter().cloned().enumerate() {
         let hello = hello.clone();
-        let how = how.clone();
-        looking.spawn(async move {
+        let dial_options = dial_options.clone();
+        tasks.spawn(async move {
             let target = match &endpoint {
                 Endpoint::Tcp(_) => Target::Tcp(&address),
                 Endpoint::Unix(path) => Target::Unix(path),
             };
-            (number, dial(target, &hello, &how).await.map(|dialled| dialled.welcome))
+            (index, dial(target, &hello, &dial_options).await.map(|dialled| dialled.welcome))
         });
     }
-    let mut answers: Vec<_> = places.iter().map(|_| None).collect();
-    let mut until = None;
+    let mut results: Vec<_> = resolved.iter().map(|_| None).collect();
+    let mut grace_deadline = None;
     loop {
-        let next = match until {
-            Some(until) => timeout_at(until, looking.join_next()).await.ok().flatten(),
-            None => looking.join_next().await,
+        let next = match grace_deadline {
+            Some(grace_deadline) => {
+                timeout_at(grace_deadline, tasks.join_next()).await.ok().flatten()
+            }
+            None => tasks.join_next().await,
         };
         let Some(joined) = next else { break };
-        let Ok((number, answer)) = joined else { continue };
-        if answer.is_ok() && until.is_none() {
-            until = Some(Instant::now() + (begun.elapsed() * 4).max(GRACE));
+        let Ok((index, result)) = joined else { continue };
+        if result.is_ok() && grace_deadline.is_none() {
+            grace_deadline = Some(Instant::now() + (started.elapsed() * 4).max(MIN_GRACE_PERIOD));
         }
-        answers[number] = Some(answer);
+        results[index] = Some(result);
     }
-    let waited = begun.elapsed();
-    let ours = this_host();
-    let found = places.into_iter().zip(answers).map(|((endpoint, address), answer)| {
-        let welcome = answer.unwrap_or(Err(DialError::Silent(waited)));
+    let waited = started.elapsed();
+    let local_host = this_host();
+    let found = resolved.into_iter().zip(results).map(|((endpoint, address), result)| {
+        let welcome = result.unwrap_or(Err(DialError::Silent(waited)));
         let founding = welcome.as_ref().ok().and_then(|welcome| welcome.founding);
-        let answer = welcome.map(|welcome| (welcome.cluster, distance(&welcome.host, &ours)));
-        Finding { endpoint, address, answer, founding }
+        let result = welcome.map(|welcome| (welcome.cluster, distance(&welcome.host, &local_host)));
+        ProbeResult { endpoint, address, result, founding }
     });
     found.collect()
 }
 
-/// All addresses. A name that cannot be looked up stands for itself.
-async fn places(endpoints: &[Endpoint], deadline: Duration) -> Vec<Place> {
-    let looking: Vec<_> = endpoints
+/// Resolves all endpoints. A name that fails to resolve is kept as it is.
+async fn resolve_all(endpoints: &[Endpoint], deadline: Duration) -> Vec<ResolvedAddress> {
+    let tasks: Vec<_> = endpoints
         .iter()
         .cloned()
         .map(|endpoint| {
@@ -122,44 +128,49 @@ async fn places(endpoints: &[Endpoint], deadline: Duration) -> Vec<Place> {
             })
         })
         .collect();
-    let mut places = Vec::new();
-    for looked in looking {
-        if let Ok((endpoint, addresses)) = looked.await {
-            places.extend(addresses.into_iter().map(|address| (endpoint.clone(), address)));
+    let mut all_addresses = Vec::new();
+    for task in tasks {
+        if let Ok((endpoint, addresses)) = task.await {
+            all_addresses.extend(addresses.into_iter().map(|address| (endpoint.clone(), address)));
         }
     }
-    places
+    all_addresses
 }
 
-/// What the given addresses have said so far.
+/// The cluster ids that the configured addresses have reported so far.
 #[derive(Debug)]
-pub(super) struct Census {
-    /// The only cluster that will do, when the caller has said so.
-    named: Option<ClusterId>,
-    said: BTreeMap<Place, Option<ClusterId>>,
+pub(super) struct ClusterIds {
+    /// The cluster that the caller requires, if any.
+    required: Option<ClusterId>,
+    reported: BTreeMap<ResolvedAddress, Option<ClusterId>>,
     /// Whether the cluster is known, or there is nothing to compare.
     is_settled: bool,
-    /// Which two clusters were found, in words.
+    /// Describes the two conflicting clusters.
     conflict: Option<String>,
 }
 
-/// What follows from a census.
+/// Which cluster the addresses belong to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// No node that will do has answered yet.
-    Nobody,
-    /// The nodes are of this cluster, but for a few that are not used.
-    One(ClusterId),
-    /// The nodes are of several clusters, and none has most of the addresses.
-    Several(String),
+pub(super) enum ClusterMatch {
+    /// No acceptable node has responded yet.
+    NoMatch,
+    /// This cluster. A minority of nodes from other clusters is ignored.
+    Unique(ClusterId),
+    /// Several clusters, none of which has a majority of the addresses.
+    Conflict(String),
 }
 
-impl Census {
-    pub(super) fn new(given: &[Endpoint], named: Option<ClusterId>) -> Self {
-        Self { named, said: BTreeMap::new(), is_settled: !Self::is_needed(given), conflict: None }
+impl ClusterIds {
+    pub(super) fn new(given: &[Endpoint], required: Option<ClusterId>) -> Self {
+        Self {
+            required,
+            reported: BTreeMap::new(),
+            is_settled: !Self::is_needed(given),
+            conflict: None,
+        }
     }
 
-    /// Whether there is anything to compare. A list with a socket file was written by the cluster
+    /// Whether there is anything to compare. A list with a unix socket was written by the cluster
     /// itself.
     fn is_needed(endpoints: &[Endpoint]) -> bool {
         match endpoints {
@@ -172,7 +183,7 @@ impl Census {
     }
 
     pub(super) fn is_named(&self) -> bool {
-        self.named.is_some()
+        self.required.is_some()
     }
 
     pub(super) fn is_settled(&self) -> bool {
@@ -183,69 +194,76 @@ impl Census {
         self.conflict.as_deref()
     }
 
-    /// Adds what was found. `ours` is the cluster that this client has found before.
-    pub(super) fn add(&mut self, found: &[Finding], ours: Option<ClusterId>) -> Verdict {
-        for Finding { endpoint, address, answer, .. } in found {
-            let place = (endpoint.clone(), address.clone());
-            let said = self.said.entry(place).or_default();
-            // A node that has answered once is remembered while it is down.
-            *said = answer.as_ref().ok().map(|(cluster, _)| *cluster).or(*said);
+    /// Records probe results. `ours` is the cluster that this client used before.
+    pub(super) fn add(&mut self, found: &[ProbeResult], ours: Option<ClusterId>) -> ClusterMatch {
+        for ProbeResult { endpoint, address, result, .. } in found {
+            let key = (endpoint.clone(), address.clone());
+            let id = self.reported.entry(key).or_default();
+            // Keep a node's last reported id while it is down.
+            *id = result.as_ref().ok().map(|(cluster, _)| *cluster).or(*id);
         }
-        let verdict = self.verdict(ours);
-        (self.is_settled, self.conflict) = match &verdict {
-            Verdict::Nobody => (self.is_settled, None),
-            Verdict::One(_) => (true, None),
-            Verdict::Several(why) => {
-                // All are asked again, and a node that is gone by then counts no more.
-                self.said.clear();
+        let decision = self.decide(ours);
+        (self.is_settled, self.conflict) = match &decision {
+            ClusterMatch::NoMatch => (self.is_settled, None),
+            ClusterMatch::Unique(_) => (true, None),
+            ClusterMatch::Conflict(why) => {
+                // Probe all addresses again, so that a node that has gone no longer counts.
+                self.reported.clear();
                 (false, Some(why.clone()))
             }
         };
-        verdict
+        decision
     }
 
-    /// Whether a node has ever answered at this endpoint.
-    pub(super) fn has_heard(&self, endpoint: &Endpoint) -> bool {
-        self.said.iter().any(|((at, _), said)| at == endpoint && said.is_some())
+    /// Whether this endpoint has ever responded.
+    pub(super) fn has_responded(&self, endpoint: &Endpoint) -> bool {
+        self.reported.iter().any(|((address, _), id)| address == endpoint && id.is_some())
     }
 
-    /// Endpoints that never answered, where a node may still turn up.
-    pub(super) fn unheard(&self) -> Vec<Endpoint> {
-        let silent = self.said.iter().filter(|(_, said)| said.is_none());
+    /// Endpoints that never responded, where a node may still appear.
+    pub(super) fn unresponsive(&self) -> Vec<Endpoint> {
+        let silent = self.reported.iter().filter(|(_, id)| id.is_none());
         // `localhost` has an address in each family, and one of them is enough.
-        let silent = silent.filter(|((at, _), _)| !(at.is_here() && self.has_heard(at)));
+        let silent = silent.filter(|((address, _), _)| {
+            !(address.is_on_this_host() && self.has_responded(address))
+        });
         let mut silent: Vec<_> = silent.map(|((endpoint, _), _)| endpoint.clone()).collect();
         silent.dedup();
         silent
     }
 
-    /// Which cluster counts.
+    /// Decides which cluster to use.
     ///
-    /// Two clusters are two leaders, each with tokens of its own. If clients went to the node that
-    /// answers first, one could be elected by one cluster, and the next by the other. The cluster
-    /// with more than half of the addresses is the same for all clients that were given them,
-    /// whatever their order.
-    fn verdict(&self, ours: Option<ClusterId>) -> Verdict {
-        let said = || self.said.iter().filter_map(|((_, at), said)| said.map(|said| (at, said)));
-        if let Some(named) = self.named {
-            let is_there = said().any(|(_, cluster)| cluster == named);
-            return if is_there { Verdict::One(named) } else { Verdict::Nobody };
+    /// Two clusters mean two leaders with independent tokens. If clients used the first node to
+    /// respond, different clusters could elect them. The cluster with a majority of the addresses
+    /// is the same for all clients with that list, in any order.
+    fn decide(&self, ours: Option<ClusterId>) -> ClusterMatch {
+        let reported = || {
+            self.reported
+                .iter()
+                .filter_map(|((_, address), reported)| reported.map(|reported| (address, reported)))
+        };
+        if let Some(required) = self.required {
+            let is_found = reported().any(|(_, cluster)| cluster == required);
+            return if is_found { ClusterMatch::Unique(required) } else { ClusterMatch::NoMatch };
         }
-        let Some((first, one)) = said().next() else { return Verdict::Nobody };
-        let Some((second, other)) = said().find(|(_, cluster)| *cluster != one) else {
+        let Some((first, first_id)) = reported().next() else { return ClusterMatch::NoMatch };
+        let Some((second, second_id)) = reported().find(|(_, cluster)| *cluster != first_id) else {
             return match ours {
-                Some(ours) if ours != one => Verdict::Nobody,
-                _ => Verdict::One(one),
+                Some(ours) if ours != first_id => ClusterMatch::NoMatch,
+                _ => ClusterMatch::Unique(first_id),
             };
         };
-        let count = |wanted| said().filter(|(_, cluster)| *cluster == wanted).count();
-        let most = said().map(|(_, cluster)| cluster).max_by_key(|cluster| count(*cluster));
-        match most.filter(|most| count(*most) * 2 > self.said.len()) {
-            Some(most) if ours.is_none_or(|ours| ours == most) => Verdict::One(most),
-            _ => Verdict::Several(format!(
-                "{first} belongs to cluster {one}, and {second} to cluster {other}: two clusters are \
+        let count = |wanted| reported().filter(|(_, cluster)| *cluster == wanted).count();
+        let majority = reported().map(|(_, cluster)| cluster).max_by_key(|cluster| count(*cluster));
+        match majority.filter(|majority| count(*majority) * 2 > self.reported.len()) {
+            Some(majority) if ours.is_none_or(|ours| ours == majority) => {
+                ClusterMatch::Unique(majority)
+            }
+            _ => ClusterMatch::Conflict(format!(
+                "{first} belongs to cluster {first_id}, and {second} to cluster {second_id}: two clusters are \
                  two leaders. Name the nodes of one of them, or say which one is meant: \
-                 ?cluster={one}"
+                 ?cluster={first_id}"
             )),
         }
     }
@@ -258,85 +276,94 @@ mod tests {
     const A: ClusterId = ClusterId::new(0xa);
     const B: ClusterId = ClusterId::new(0xb);
 
-    fn found(host: u8, cluster: Option<ClusterId>) -> Finding {
+    fn found(host: u8, cluster: Option<ClusterId>) -> ProbeResult {
         let address = format!("10.0.0.{host}:7400");
-        let answer = match cluster {
+        let result = match cluster {
             Some(cluster) => Ok((cluster, Distance::Elsewhere)),
             None => Err(DialError::Closed),
         };
-        Finding { endpoint: Endpoint::Tcp(address.clone()), address, answer, founding: None }
+        ProbeResult { endpoint: Endpoint::Tcp(address.clone()), address, result, founding: None }
     }
 
-    fn findings(clusters: &[Option<ClusterId>]) -> Vec<Finding> {
-        (1..).zip(clusters).map(|(host, it)| found(host, *it)).collect()
+    fn findings(clusters: &[Option<ClusterId>]) -> Vec<ProbeResult> {
+        (1..).zip(clusters).map(|(host, item)| found(host, *item)).collect()
     }
 
-    fn census(named: Option<ClusterId>) -> Census {
-        Census::new(&[1, 2].map(|host| found(host, None).endpoint), named)
+    fn census(required: Option<ClusterId>) -> ClusterIds {
+        ClusterIds::new(&[1, 2].map(|host| found(host, None).endpoint), required)
     }
 
-    fn is_mixed(verdict: &Verdict) -> bool {
-        matches!(verdict, Verdict::Several(why)
+    fn is_mixed(verdict: &ClusterMatch) -> bool {
+        matches!(verdict, ClusterMatch::Conflict(why)
             if why.contains(&A.to_string()) && why.contains(&B.to_string()))
     }
 
     #[test]
-    fn addresses_of_two_clusters_are_one_cluster_only_for_whoever_has_most_of_them() {
+    fn cluster_with_majority_of_addresses_wins() {
         for (clusters, expected) in [
-            (vec![None, None], Verdict::Nobody),
-            (vec![Some(A), None, None], Verdict::One(A)),
-            (vec![Some(A), Some(A), Some(B)], Verdict::One(A)),
-            (vec![Some(B), Some(A), Some(A)], Verdict::One(A)),
+            (vec![None, None], ClusterMatch::NoMatch),
+            (vec![Some(A), None, None], ClusterMatch::Unique(A)),
+            (vec![Some(A), Some(A), Some(B)], ClusterMatch::Unique(A)),
+            (vec![Some(B), Some(A), Some(A)], ClusterMatch::Unique(A)),
         ] {
             assert_eq!(census(None).add(&findings(&clusters), None), expected, "{clusters:?}");
         }
-        // With one of three down, no cluster has most of them.
+        // With one of three nodes down, no cluster has a majority.
         for clusters in [vec![Some(A), Some(B)], vec![Some(A), None, Some(B)]] {
             assert!(is_mixed(&census(None).add(&findings(&clusters), None)), "{clusters:?}");
-            assert_eq!(census(Some(B)).add(&findings(&clusters), None), Verdict::One(B));
+            assert_eq!(census(Some(B)).add(&findings(&clusters), None), ClusterMatch::Unique(B));
         }
     }
 
     #[test]
-    fn whoever_contends_keeps_its_cluster_and_never_goes_over_to_another() {
-        assert_eq!(census(None).add(&findings(&[None, Some(B)]), Some(A)), Verdict::Nobody);
+    fn client_never_switches_clusters() {
+        assert_eq!(census(None).add(&findings(&[None, Some(B)]), Some(A)), ClusterMatch::NoMatch);
         assert!(is_mixed(&census(None).add(&findings(&[Some(A), Some(B), Some(B)]), Some(A))));
-        // A node that has answered counts while it is down.
+        // A node that has responded still counts while it is down.
         let mut census = census(None);
         census.add(&findings(&[Some(A), Some(A), None]), None);
-        assert_eq!(census.unheard(), [found(3, None).endpoint]);
-        assert_eq!(census.add(&findings(&[None, None, Some(B)]), Some(A)), Verdict::One(A));
-        assert!(census.unheard().is_empty());
+        assert_eq!(census.unresponsive(), [found(3, None).endpoint]);
+        assert_eq!(census.add(&findings(&[None, None, Some(B)]), Some(A)), ClusterMatch::Unique(A));
+        assert!(census.unresponsive().is_empty());
     }
 
     #[test]
     fn two_foundings_with_one_cluster_id_count_as_two_clusters() {
         let [first, second] = [1, 2].map(ClusterId::new);
-        let verdict = |foundings: &[Option<ClusterId>], named| {
-            let with = |(host, founding): (u8, &_)| Finding {
+        let verdict = |foundings: &[Option<ClusterId>], required| {
+            let with = |(host, founding): (u8, &_)| ProbeResult {
                 founding: *founding,
                 ..found(host, Some(A))
             };
             let mut findings: Vec<_> = (1..).zip(foundings).map(with).collect();
-            separate_foundings(&mut findings, named, None);
-            census(named).add(&findings, named)
+            separate_foundings(&mut findings, required, None);
+            census(required).add(&findings, required)
         };
-        assert_eq!(verdict(&[Some(first), None], None), Verdict::One(A));
-        assert_eq!(verdict(&[Some(first), None], Some(first)), Verdict::One(first));
-        assert_eq!(verdict(&[Some(second), Some(first), Some(first)], None), Verdict::One(first));
-        assert!(matches!(verdict(&[Some(first), Some(second)], None), Verdict::Several(_)));
-        assert_eq!(verdict(&[Some(first), Some(second)], Some(second)), Verdict::One(second));
-        assert_eq!(verdict(&[Some(first), Some(second)], Some(A)), Verdict::Nobody);
+        assert_eq!(verdict(&[Some(first), None], None), ClusterMatch::Unique(A));
+        assert_eq!(verdict(&[Some(first), None], Some(first)), ClusterMatch::Unique(first));
+        assert_eq!(
+            verdict(&[Some(second), Some(first), Some(first)], None),
+            ClusterMatch::Unique(first)
+        );
+        assert!(matches!(verdict(&[Some(first), Some(second)], None), ClusterMatch::Conflict(_)));
+        assert_eq!(
+            verdict(&[Some(first), Some(second)], Some(second)),
+            ClusterMatch::Unique(second)
+        );
+        assert_eq!(verdict(&[Some(first), Some(second)], Some(A)), ClusterMatch::NoMatch);
     }
 
     #[test]
-    fn one_address_needs_no_comparison_and_a_name_may_be_several() {
+    fn only_host_names_and_address_lists_need_probing() {
         let needed = |list: &[&str]| {
-            let list: Vec<_> = list.iter().map(|it| Endpoint::Tcp((*it).to_owned())).collect();
-            Census::is_needed(&list)
+            let list: Vec<_> = list.iter().map(|item| Endpoint::Tcp((*item).to_owned())).collect();
+            ClusterIds::is_needed(&list)
         };
         assert!(!needed(&["10.0.0.1:1"]) && !needed(&["localhost:1"]) && !needed(&["[::1]:1"]));
         assert!(needed(&["tenure.example:1"]) && needed(&["127.0.0.1:1", "127.0.0.1:2"]));
-        assert!(!Census::is_needed(&[Endpoint::Unix("/s".into()), Endpoint::Tcp("a:1".into())]));
+        assert!(!ClusterIds::is_needed(&[
+            Endpoint::Unix("/s".into()),
+            Endpoint::Tcp("a:1".into())
+        ]));
     }
 }

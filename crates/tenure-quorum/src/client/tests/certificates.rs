@@ -1,41 +1,42 @@
-//! Clients whose connections are encrypted.
+//! Clients that use TLS.
 
 use tokio::time::timeout;
 
-use super::{Answering, connect, helpful, quick};
+use super::{MockNode, connect, fast_options, responsive};
 use crate::{
     client::{ClientEvent, ClientOptions},
     clock,
     tls::{
         Credentials,
-        tests::{Application, Ca, at, client, node},
+        tests::{Ca, CertSpec, client, from_now, node},
     },
     transport::{
-        Settings,
-        tests::{PATIENCE, Rig, identity},
+        TransportConfig,
+        tests::{TEST_TIMEOUT, TestNode, identity},
     },
 };
 
-/// Regression: all clients of a node lost it in the moment in which its certificate ended.
+/// Regression: all clients of a node disconnected at the instant its certificate expired.
 #[tokio::test]
-async fn a_client_connects_anew_before_a_certificate_ends() {
-    const LIFE: i64 = 6;
+async fn client_reconnects_before_certificate_expires() {
+    const LIFETIME_SECS: i64 = 6;
     let ca = Ca::new("one");
-    // A certificate says only in which second it ends.
-    let end = at(LIFE - 1);
-    let short = ca.issue("short", &Application { until: LIFE, ..node("n1") });
+    // Certificate expiry has one-second resolution.
+    let expiry = from_now(LIFETIME_SECS - 1);
+    let short = ca.issue("short", &CertSpec { until: LIFETIME_SECS, ..node("n1") });
     let credentials = Some(Credentials::load(short).unwrap());
-    let settings = Settings { credentials, ..Settings::default() };
-    let node = Answering::serve(Rig::with(identity(1, 10), settings, "127.0.0.1:0"), helpful());
+    let settings = TransportConfig { credentials, ..TransportConfig::default() };
+    let node =
+        MockNode::serve(TestNode::with(identity(1, 10), settings, "127.0.0.1:0"), responsive());
     let credentials = Some(ca.credentials(&client("ci")));
-    let options = ClientOptions { credentials, local_proof: false, ..quick() };
+    let options = ClientOptions { credentials, local_proof: false, ..fast_options() };
     let client = connect(&[&node], options).await;
     let mut events = client.subscribe_raw();
-    let why = loop {
-        let event = timeout(PATIENCE, events.recv()).await.expect("an event in time");
-        if let ClientEvent::Disconnected { why } = event.expect("a client") {
-            break why;
+    let reason = loop {
+        let event = timeout(TEST_TIMEOUT, events.recv()).await.expect("an event in time");
+        if let ClientEvent::Disconnected { why: reason } = event.expect("a client") {
+            break reason;
         }
     };
-    assert!(clock::wall() < end, "{why}");
+    assert!(clock::wall() < expiry, "{reason}");
 }

@@ -1,105 +1,106 @@
-//! What has come over the connections of a node, and in which order it is taken in.
+//! Prioritizes a node's incoming transport events.
 //!
-//! A hundred clients may ask for a hundred thousand things at once. What other nodes say does not wait
-//! behind that: who hears no heartbeat for as long asks for votes. Nor does a death, since somebody may
-//! lead after it, nor a renewal: what the crowd was granted would be lost again while it asks for more.
+//! Clients may queue a hundred thousand requests at once. Three kinds of events skip that queue:
+//! peer messages, because delayed heartbeats trigger an election; deaths, because a successor may
+//! be waiting; and renewals, because granted leases would otherwise expire under load.
 //!
-//! **Invariant:** what comes from one client stays in order, its death after its last words. The
-//! transport tells of that when they were dealt with. Only its campaigns are overtaken, by renewals: these
-//! say nothing about an election for which the client does not contend yet.
+//! **Invariant:** each client's events stay in order, and its death follows its last request,
+//! because the transport reports it only after those were handled. The one exception is that
+//! renewals overtake campaigns: a renewal confirms nothing about an election that the client has
+//! not joined yet.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use core::time::Duration;
 use tenure_core::ledger::Command;
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::{Driver, Happening};
+use super::{Driver, DriverEvent};
 use crate::{
     clock,
     transport::TransportEvent,
-    wire::{ClientFrame, Question},
+    wire::{ClientFrame, ClientRequest},
 };
 
-/// Events taken in before what follows from them is carried out: a burst shares one flush.
-const BURST: usize = 64;
-/// Like [`BURST`], for what clients ask. Questions take little time as a rule, and no more of them
-/// are taken in after [`MOMENT`].
-const QUESTIONS: usize = 256;
-const MOMENT: Duration = Duration::from_millis(5);
-/// So few questions take no time that counts: what follows from them leaves together with the rest.
-const FEW: usize = 16;
+/// Events handled before outputs are processed, so that a burst shares one flush.
+const MAX_BATCH: usize = 64;
+/// Like [`MAX_BATCH`], for client requests, which are usually cheap. A batch also ends after
+/// [`REQUEST_TIME_BUDGET`].
+const MAX_REQUEST_BATCH: usize = 256;
+const REQUEST_TIME_BUDGET: Duration = Duration::from_millis(5);
+/// This many requests take negligible time, so their outputs are batched with the rest.
+const SMALL_REQUEST_BATCH: usize = 16;
 
-/// What waits to be taken in. Connections are not read on while too much of theirs does.
+/// Queued events. The transport stops reading a connection that has too many queued.
 #[derive(Debug)]
 pub(super) struct Inbox {
     events: UnboundedReceiver<TransportEvent>,
-    of_nodes: VecDeque<TransportEvent>,
+    peer_events: VecDeque<TransportEvent>,
     deaths: VecDeque<TransportEvent>,
     renewals: VecDeque<TransportEvent>,
-    of_clients: VecDeque<TransportEvent>,
-    /// How much of that came from each client and must not be overtaken.
+    client_events: VecDeque<TransportEvent>,
+    /// The number of events per client in `client_events` that must not be overtaken.
     ordered: BTreeMap<u64, usize>,
 }
 
 impl Inbox {
     pub(super) fn new(events: UnboundedReceiver<TransportEvent>) -> Self {
-        let (of_nodes, deaths, renewals, of_clients) = Default::default();
-        Self { events, of_nodes, deaths, renewals, of_clients, ordered: BTreeMap::new() }
+        let (peer_events, deaths, renewals, client_events) = Default::default();
+        Self { events, peer_events, deaths, renewals, client_events, ordered: BTreeMap::new() }
     }
 
-    /// The next event, once there is one. Cancel safe.
+    /// Waits for the next event. Cancel safe.
     pub(super) async fn next(&mut self) -> Option<TransportEvent> {
-        let next = self.next_of_node().or_else(|| self.next_death());
-        match next.or_else(|| self.next_question()) {
+        let next = self.next_peer_event().or_else(|| self.next_death());
+        match next.or_else(|| self.next_request()) {
             None => self.events.recv().await,
             event => event,
         }
     }
 
-    /// How much waits.
-    pub(super) fn waiting(&mut self) -> usize {
-        self.sort();
-        self.of_nodes.len() + self.deaths.len() + self.questions()
+    /// The number of queued events.
+    pub(super) fn backlog(&mut self) -> usize {
+        self.classify();
+        self.peer_events.len() + self.deaths.len() + self.client_backlog()
     }
 
-    fn questions(&self) -> usize {
-        self.renewals.len() + self.of_clients.len()
+    fn client_backlog(&self) -> usize {
+        self.renewals.len() + self.client_events.len()
     }
 
-    fn next_of_node(&mut self) -> Option<TransportEvent> {
-        self.sort();
-        next(&mut self.of_nodes)
+    fn next_peer_event(&mut self) -> Option<TransportEvent> {
+        self.classify();
+        pop_and_shrink(&mut self.peer_events)
     }
 
     fn next_death(&mut self) -> Option<TransportEvent> {
-        next(&mut self.deaths)
+        pop_and_shrink(&mut self.deaths)
     }
 
-    /// Renewals always come first: what their client said after them must not overtake them either.
-    fn next_question(&mut self) -> Option<TransportEvent> {
-        self.next_renewal().or_else(|| self.next_of_client())
+    /// Renewals always go first, so that a client's later requests cannot overtake them.
+    fn next_request(&mut self) -> Option<TransportEvent> {
+        self.next_renewal().or_else(|| self.next_client_event())
     }
 
     fn next_renewal(&mut self) -> Option<TransportEvent> {
-        next(&mut self.renewals)
+        pop_and_shrink(&mut self.renewals)
     }
 
-    fn next_of_client(&mut self) -> Option<TransportEvent> {
-        let event = next(&mut self.of_clients)?;
-        if let Some(client) = in_order(&event)
-            && let Some(waiting) = self.ordered.get_mut(&client)
+    fn next_client_event(&mut self) -> Option<TransportEvent> {
+        let event = pop_and_shrink(&mut self.client_events)?;
+        if let Some(client) = ordered_client(&event)
+            && let Some(count) = self.ordered.get_mut(&client)
         {
-            *waiting -= 1;
-            if *waiting == 0 {
+            *count -= 1;
+            if *count == 0 {
                 self.ordered.remove(&client);
             }
         }
         Some(event)
     }
 
-    fn sort(&mut self) {
+    fn classify(&mut self) {
         while let Ok(event) = self.events.try_recv() {
             let queue = match &event {
                 TransportEvent::PeerUp { .. }
@@ -107,20 +108,20 @@ impl Inbox {
                 | TransportEvent::Stranger { .. }
                 | TransportEvent::PeerFrame { .. }
                 | TransportEvent::PeerDown { .. }
-                | TransportEvent::Rejected { .. } => &mut self.of_nodes,
+                | TransportEvent::Rejected { .. } => &mut self.peer_events,
                 TransportEvent::Died { .. } => &mut self.deaths,
                 TransportEvent::ClientFrame { client, frame, .. }
-                    if renews(frame) && !self.ordered.contains_key(client) =>
+                    if is_renewal(frame) && !self.ordered.contains_key(client) =>
                 {
                     &mut self.renewals
                 }
                 TransportEvent::ClientUp { .. }
                 | TransportEvent::ClientFrame { .. }
                 | TransportEvent::ClientDown { .. } => {
-                    if let Some(client) = in_order(&event) {
+                    if let Some(client) = ordered_client(&event) {
                         *self.ordered.entry(client).or_default() += 1;
                     }
-                    &mut self.of_clients
+                    &mut self.client_events
                 }
             };
             queue.push_back(event);
@@ -128,15 +129,18 @@ impl Inbox {
     }
 }
 
-/// Whether somebody's lease, or its belief that this node is there, depends on the answer.
-fn renews(frame: &ClientFrame) -> bool {
-    matches!(frame.question, Question::Renew { .. } | Question::KeepAlive { .. } | Question::Ping)
+/// Whether a lease, or the client's liveness check of this node, depends on the response.
+fn is_renewal(frame: &ClientFrame) -> bool {
+    matches!(
+        frame.question,
+        ClientRequest::Renew { .. } | ClientRequest::KeepAlive { .. } | ClientRequest::Ping
+    )
 }
 
-/// The client of whose words none may overtake this.
-fn in_order(event: &TransportEvent) -> Option<u64> {
+/// The client whose later events must not overtake this one, if any.
+fn ordered_client(event: &TransportEvent) -> Option<u64> {
     match event {
-        TransportEvent::ClientFrame { frame, .. } if campaigns(frame) => None,
+        TransportEvent::ClientFrame { frame, .. } if is_campaign(frame) => None,
         TransportEvent::ClientUp { client, .. }
         | TransportEvent::ClientFrame { client, .. }
         | TransportEvent::ClientDown { client } => Some(*client),
@@ -144,44 +148,44 @@ fn in_order(event: &TransportEvent) -> Option<u64> {
     }
 }
 
-fn campaigns(frame: &ClientFrame) -> bool {
-    let Question::Wish { wish, .. } = &frame.question else { return false };
-    matches!(wish, Wish::Command(Command::Campaign { .. }))
+fn is_campaign(frame: &ClientFrame) -> bool {
+    let ClientRequest::Wish { wish: write, .. } = &frame.question else { return false };
+    matches!(write, WriteRequest::Command(Command::Campaign { .. }))
 }
 
-fn next(queue: &mut VecDeque<TransportEvent>) -> Option<TransportEvent> {
+fn pop_and_shrink(queue: &mut VecDeque<TransportEvent>) -> Option<TransportEvent> {
     let next = queue.pop_front();
     if queue.is_empty() {
-        // After a crowd: an idle node is small.
-        queue.shrink_to(BURST);
+        // Release the memory of a burst.
+        queue.shrink_to(MAX_BATCH);
     }
     next
 }
 
 impl Driver {
-    /// Takes in what has come meanwhile: all that nodes say, as a rule, all deaths, and some of what
-    /// clients do.
-    pub(super) fn take_in_more(&mut self) {
-        for _ in 0..BURST {
-            let next = self.disk_events.try_recv().ok().map(Happening::Disk);
-            let next = next.or_else(|| self.inbox.next_of_node().map(Happening::Transport));
-            let Some(happening) = next else { break };
-            self.take_in(happening);
+    /// Handles a batch of queued events: normally all peer events and deaths, and some client
+    /// requests.
+    pub(super) fn handle_batch(&mut self) {
+        for _ in 0..MAX_BATCH {
+            let next = self.disk_events.try_recv().ok().map(DriverEvent::Disk);
+            let next = next.or_else(|| self.inbox.next_peer_event().map(DriverEvent::Transport));
+            let Some(input) = next else { break };
+            self.handle_event(input);
         }
-        for _ in 0..BURST {
+        for _ in 0..MAX_BATCH {
             let Some(death) = self.inbox.next_death() else { break };
             self.on_transport(death);
         }
-        // Each step on the way to the next leader would wait until a crowd was answered. What clients have
-        // asked enters the log together.
-        if !self.asked && self.inbox.questions() > FEW {
-            self.carry_out();
+        // Process outputs now, or each step of a failover would wait for a full batch of requests.
+        // Skip this if writes are pending, so that they enter the log together.
+        if !self.needs_tick && self.inbox.client_backlog() > SMALL_REQUEST_BATCH {
+            self.process_outputs();
         }
-        let until = clock::moment() + MOMENT;
-        for _ in 0..QUESTIONS {
-            let Some(event) = self.inbox.next_question() else { break };
+        let deadline = clock::moment() + REQUEST_TIME_BUDGET;
+        for _ in 0..MAX_REQUEST_BATCH {
+            let Some(event) = self.inbox.next_request() else { break };
             self.on_transport(event);
-            if clock::moment() >= until {
+            if clock::moment() >= deadline {
                 break;
             }
         }
@@ -197,38 +201,40 @@ mod tests {
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
-    use crate::{transport::Hold, wire::Interest};
+    use crate::{transport::FlowPermit, wire::Interest};
 
     const PROCESS: Incarnation = Incarnation::from_random(1);
     const SESSION: SessionId = SessionId { process: PROCESS, number: 1 };
 
-    fn campaign() -> Question {
-        let wish = Wish::Command(Command::Campaign {
+    fn campaign() -> ClientRequest {
+        let write = WriteRequest::Command(Command::Campaign {
             session: SESSION,
             election: ElectionName::new("e").unwrap(),
             candidate: CandidateId::new("me").unwrap(),
             value: Value::default(),
             standing: Standing::default(),
         });
-        Question::Wish { request: RequestId { process: PROCESS, number: 1 }, wish }
+        ClientRequest::Wish { request: RequestId { process: PROCESS, number: 1 }, wish: write }
     }
 
-    fn subscription() -> Question {
+    fn subscription() -> ClientRequest {
         let interest = Interest::Contends;
-        Question::Subscribe { elections: Vec::new(), prefix: None, interest }
+        ClientRequest::Subscribe { elections: Vec::new(), prefix: None, interest }
     }
 
-    /// Lets clients ask this, in this order, and gives the numbers of the questions in the order in which
-    /// they are taken in.
-    async fn taken_in(asked: impl IntoIterator<Item = (u64, Question)>) -> Vec<u64> {
+    /// Enqueues the requests, numbered from 1, and returns their numbers in processing order.
+    async fn processing_order(
+        requests: impl IntoIterator<Item = (u64, ClientRequest)>,
+    ) -> Vec<u64> {
         let (events, received) = unbounded_channel();
         let mut inbox = Inbox::new(received);
-        for (number, (client, question)) in (1..).zip(asked) {
-            let (frame, hold) = (ClientFrame { number, question }, Hold::none());
+        for (number, (client, request)) in (1..).zip(requests) {
+            let frame = ClientFrame { number, question: request };
+            let hold = FlowPermit::none();
             events.send(TransportEvent::ClientFrame { client, frame, hold }).unwrap();
         }
         let mut order = Vec::new();
-        while inbox.waiting() > 0 {
+        while inbox.backlog() > 0 {
             let Some(TransportEvent::ClientFrame { frame, .. }) = inbox.next().await else { break };
             order.push(frame.number);
         }
@@ -236,30 +242,31 @@ mod tests {
         order
     }
 
-    /// A thousand processes lost what they had been granted while they asked for more.
+    /// Regression: a thousand processes lost their leases while campaigning for more elections.
     #[tokio::test]
-    async fn a_renewal_comes_before_campaigns_also_of_the_same_client() {
-        let renewal = Question::Renew { session: SESSION };
-        let asked = (1..=1000).map(|client| (client, campaign())).chain([(7, renewal)]);
-        let order = taken_in(asked).await;
+    async fn renewal_overtakes_campaigns_even_of_same_client() {
+        let renewal = ClientRequest::Renew { session: SESSION };
+        let requests = (1..=1000).map(|client| (client, campaign())).chain([(7, renewal)]);
+        let order = processing_order(requests).await;
         assert_eq!(order[0], 1001);
         assert_eq!(order[1..], (1..=1000).collect::<Vec<_>>());
     }
 
-    /// Taken in after the end of its connection, it would leave a trace of the client for good.
+    /// A renewal handled after the disconnect would leak the client's state.
     #[tokio::test]
-    async fn the_end_of_a_client_comes_after_all_its_renewals() {
+    async fn disconnect_is_handled_after_clients_renewals() {
         let (events, received) = unbounded_channel();
         let mut inbox = Inbox::new(received);
         for client in 1..=100 {
-            let question = Question::Renew { session: SESSION };
-            let (frame, hold) = (ClientFrame { number: 1, question }, Hold::none());
+            let request = ClientRequest::Renew { session: SESSION };
+            let frame = ClientFrame { number: 1, question: request };
+            let hold = FlowPermit::none();
             events.send(TransportEvent::ClientFrame { client, frame, hold }).unwrap();
             events.send(TransportEvent::ClientDown { client }).unwrap();
         }
-        assert_eq!(inbox.waiting(), 200);
+        assert_eq!(inbox.backlog(), 200);
         let mut renewed = std::collections::BTreeSet::new();
-        while let Some(event) = inbox.next_question() {
+        while let Some(event) = inbox.next_request() {
             match event {
                 TransportEvent::ClientFrame { client, .. } => assert!(renewed.insert(client)),
                 TransportEvent::ClientDown { client } => assert!(renewed.remove(&client)),
@@ -269,35 +276,36 @@ mod tests {
         assert!(renewed.is_empty() && inbox.ordered.is_empty());
     }
 
-    /// Whoever comes over from another node is to hear what it has missed before its session is renewed.
+    /// A client that fails over from another node must see what it missed before its session is
+    /// renewed.
     #[tokio::test]
-    async fn a_renewal_does_not_overtake_what_its_client_wants_to_hear() {
-        let renewal = || Question::Renew { session: SESSION };
-        let asked = [
+    async fn renewal_does_not_overtake_own_subscription() {
+        let renewal = || ClientRequest::Renew { session: SESSION };
+        let requests = [
             (1, campaign()),
             (1, subscription()),
             (1, renewal()),
             (2, renewal()),
             (1, campaign()),
-            (1, Question::Ping),
+            (1, ClientRequest::Ping),
         ];
-        assert_eq!(taken_in(asked).await, [4, 1, 2, 3, 5, 6]);
+        assert_eq!(processing_order(requests).await, [4, 1, 2, 3, 5, 6]);
     }
 
-    /// A heartbeat waited behind all that clients had asked before it came, and so did the death of a
-    /// leader.
+    /// Regression: heartbeats and a leader's death waited behind all earlier client requests.
     #[tokio::test]
-    async fn what_nodes_say_and_deaths_come_before_what_clients_have_asked() {
+    async fn peer_events_and_deaths_precede_client_events() {
         let (events, received) = unbounded_channel();
         let mut inbox = Inbox::new(received);
         for client in 1..=1000 {
             events.send(TransportEvent::ClientDown { client }).unwrap();
         }
-        let (id, incarnation) = (NodeId::new(2).unwrap(), Incarnation::from_random(2));
+        let id = NodeId::new(2).unwrap();
+        let incarnation = Incarnation::from_random(2);
         let observed = WallTime::default();
         events.send(TransportEvent::Died { process: incarnation, observed }).unwrap();
         events.send(TransportEvent::PeerUp { id, incarnation }).unwrap();
-        assert_eq!(inbox.waiting(), 1002);
+        assert_eq!(inbox.backlog(), 1002);
         let first = inbox.next().await;
         assert!(matches!(first, Some(TransportEvent::PeerUp { .. })), "{first:?}");
         let second = inbox.next().await;
@@ -308,6 +316,6 @@ mod tests {
                 matches!(next, Some(TransportEvent::ClientDown { client }) if client == number);
             assert!(is_next, "{next:?} as number {number}");
         }
-        assert_eq!(inbox.waiting(), 0);
+        assert_eq!(inbox.backlog(), 0);
     }
 }

@@ -1,30 +1,29 @@
-//! A driver that takes in only what it is given here.
+//! Tests that step a driver by hand.
 
 use core::time::Duration;
 use tempfile::TempDir;
 use tenure_core::{NodeName, RequestId, SessionId, ledger::Command, timing::Ttl};
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 use tokio::sync::mpsc::unbounded_channel;
 
-use super::{Control, Driver, Happening};
+use super::{Control, Driver, DriverEvent};
 use crate::{
     clock,
-    node::{Life, NodeConfig, Start, Voice, begin},
+    node::{NodeConfig, NodeMode, Notifier, Start, start_node},
     transport::{LocalClient, TransportEvent, local_pair},
-    wire::{ClientFrame, NodeFrame, Question},
+    wire::{ClientFrame, ClientRequest, NodeFrame},
 };
 
-/// A lone founder that never hears that its first write is done: it has no quorum, and does not
-/// know.
-struct Scene {
+/// A lone founder whose first write is never reported as durable, so it has no quorum.
+struct Fixture {
     driver: Box<Driver>,
     /// The driver's key of the client.
     client: u64,
-    there: LocalClient,
+    client_end: LocalClient,
     _directory: TempDir,
 }
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let name = NodeName::new("a").unwrap();
@@ -32,137 +31,141 @@ impl Scene {
         let start = Start::Found { peers, cluster: None };
         let listen = String::from("127.0.0.1:0");
         let config = NodeConfig::new(name, directory.path().join("a"), listen, start);
-        let voice = Voice {
+        let notifier = Notifier {
             notices: unbounded_channel().0,
             commits: unbounded_channel().0,
-            outside: Default::default(),
+            is_excluded: Default::default(),
         };
-        let mut driver = match begin(config, &voice).await.unwrap() {
-            Life::Replica(driver) => driver,
-            Life::Member(_) => panic!("a founder keeps the log"),
+        let mut driver = match start_node(config, &notifier).await.unwrap() {
+            NodeMode::Replica(driver) => driver,
+            NodeMode::Relay(_) => panic!("a founder keeps the log"),
         };
-        let (there, ends) = local_pair(driver.transport.identity().incarnation);
+        let (client_end, ends) = local_pair(driver.transport.identity().incarnation);
         driver.transport.attach(ends);
         let event = driver.inbox.next().await.unwrap();
         let TransportEvent::ClientUp { client, .. } = &event else { panic!("{event:?}") };
         let client = *client;
         driver.on_transport(event);
-        Self { driver, client, there, _directory: directory }
+        Self { driver, client, client_end, _directory: directory }
     }
 
-    fn asks(&mut self, number: u64, question: Question) {
-        self.driver.on_question(self.client, ClientFrame { number, question });
+    fn send(&mut self, number: u64, request: ClientRequest) {
+        self.driver.on_request(self.client, ClientFrame { number, question: request });
     }
 
-    /// What happens next of itself.
-    async fn happening(&mut self) -> Happening {
+    /// Waits for the next disk or timer event.
+    async fn next_event(&mut self) -> DriverEvent {
         let driver = &mut *self.driver;
-        driver.alarm.set(driver.replica.next_deadline()).unwrap();
+        driver.timer.set(driver.replica.next_deadline()).unwrap();
         tokio::select! {
-            Some(event) = driver.disk_events.recv() => Happening::Disk(event),
-            () = driver.alarm.rings() => Happening::Time,
+            Some(event) = driver.disk_events.recv() => DriverEvent::Disk(event),
+            () = driver.timer.expired() => DriverEvent::Timer,
         }
     }
 
-    fn heard(&mut self) -> Vec<NodeFrame> {
-        self.driver.voter.outlet().flush();
-        std::iter::from_fn(|| self.there.frames.try_recv().ok()).collect()
+    fn received(&mut self) -> Vec<NodeFrame> {
+        self.driver.voter.sink().flush();
+        std::iter::from_fn(|| self.client_end.frames.try_recv().ok()).collect()
     }
 }
 
-/// Each that came cost the node a look at all that were there.
+/// Regression: every new relay caused a scan of all connected relays.
 #[tokio::test]
-async fn the_replica_hears_once_of_relays_that_come_one_after_another() {
-    let mut scene = Scene::new().await;
-    let driver = &mut scene.driver;
+async fn relay_updates_are_rate_limited() {
+    let mut fixture = Fixture::new().await;
+    let driver = &mut fixture.driver;
     let now = clock::moment();
-    assert_eq!(driver.next_members(), None);
+    assert_eq!(driver.relay_update_deadline(), None);
     driver.members_changed = true;
-    driver.tell_members(now);
-    assert_eq!(driver.next_members(), None);
+    driver.report_relays(now);
+    assert_eq!(driver.relay_update_deadline(), None);
     driver.members_changed = true;
-    driver.tell_members(now);
-    let next = driver.next_members().unwrap();
+    driver.report_relays(now);
+    let next = driver.relay_update_deadline().unwrap();
     assert!(next > now);
-    driver.tell_members(next);
-    assert_eq!(driver.next_members(), None);
+    driver.report_relays(next);
+    assert_eq!(driver.relay_update_deadline(), None);
 }
 
-/// Regression: the node read nothing else, and did not hear that it was to end, before all
-/// questions had their answers.
+/// Regression: the node read no sockets and missed the stop command until it had responded to all
+/// requests.
 #[tokio::test]
-async fn a_node_reads_on_and_can_be_ended_while_clients_ask_very_much() {
-    const QUESTIONS: usize = 1000;
-    let Scene { mut driver, mut there, _directory, .. } = Scene::new().await;
-    for number in 0..QUESTIONS as u64 {
-        there.questions.try_send(ClientFrame { number, question: Question::Ping }).unwrap();
+async fn node_can_be_stopped_under_request_flood() {
+    const REQUESTS: usize = 1000;
+    let Fixture { mut driver, mut client_end, _directory, .. } = Fixture::new().await;
+    for number in 0..REQUESTS as u64 {
+        client_end
+            .questions
+            .try_send(ClientFrame { number, question: ClientRequest::Ping })
+            .unwrap();
     }
-    while driver.inbox.waiting() < QUESTIONS {
+    while driver.inbox.backlog() < REQUESTS {
         tokio::task::yield_now().await;
     }
-    let (orders, mut ordered) = unbounded_channel();
-    // Like all that reads from a connection, this waits for the thread.
-    let order = tokio::spawn(async move { orders.send(Control::Stop) });
-    driver.run(&mut ordered).await;
-    order.await.unwrap().unwrap();
-    let answered = std::iter::from_fn(|| there.frames.try_recv().ok()).count();
-    assert!((1..QUESTIONS).contains(&answered), "{answered}");
+    let (control_tx, mut control_rx) = unbounded_channel();
+    // Like the socket readers, this task runs only when the driver yields.
+    let stop_task = tokio::spawn(async move { control_tx.send(Control::Stop) });
+    driver.run(&mut control_rx).await;
+    stop_task.await.unwrap().unwrap();
+    let responses = std::iter::from_fn(|| client_end.frames.try_recv().ok()).count();
+    assert!((1..REQUESTS).contains(&responses), "{responses}");
 }
 
-/// Regression: what follows from a write waited until the node had dealt with all questions, or for
-/// five milliseconds, at each step between the death of a leader and the word to the next one.
+/// Regression: at each step of a failover, the outputs of a write waited for the whole request
+/// backlog, or for five milliseconds.
 #[tokio::test]
-async fn what_follows_from_a_write_does_not_wait_until_a_crowd_was_answered() {
-    const CROWD: usize = 100;
-    let mut scene = Scene::new().await;
-    let process = scene.there.process;
-    let (session, request) = (SessionId { process, number: 1 }, RequestId { process, number: 1 });
+async fn write_outcome_does_not_wait_for_request_backlog() {
+    const BACKLOG: usize = 100;
+    let mut fixture = Fixture::new().await;
+    let process = fixture.client_end.process;
+    let session = SessionId { process, number: 1 };
+    let request = RequestId { process, number: 1 };
     let ttl = Ttl::new(Duration::from_secs(5)).unwrap();
-    let open = Wish::Command(Command::OpenSession { session, ttl, supersedes: None });
-    scene.asks(0, Question::Wish { request, wish: open });
+    let open = WriteRequest::Command(Command::OpenSession { session, ttl, supersedes: None });
+    fixture.send(0, ClientRequest::Wish { request, wish: open });
     let is_outcome = |frame: &NodeFrame| matches!(frame, NodeFrame::Answer { number: 0, .. });
-    let heard = loop {
-        for number in 1..=CROWD as u64 {
-            let question = ClientFrame { number, question: Question::Ping };
-            scene.there.questions.try_send(question).unwrap();
+    let frames = loop {
+        for number in 1..=BACKLOG as u64 {
+            let request = ClientFrame { number, question: ClientRequest::Ping };
+            fixture.client_end.questions.try_send(request).unwrap();
         }
-        while scene.driver.inbox.waiting() < CROWD {
+        while fixture.driver.inbox.backlog() < BACKLOG {
             tokio::task::yield_now().await;
         }
-        let happening = scene.happening().await;
-        scene.driver.turn(happening);
-        let heard = scene.heard();
-        if heard.iter().any(is_outcome) {
-            break heard;
+        let event = fixture.next_event().await;
+        fixture.driver.step(event);
+        let frames = fixture.received();
+        if frames.iter().any(is_outcome) {
+            break frames;
         }
     };
-    assert!(is_outcome(&heard[0]) && heard.len() > 1, "{heard:?}");
+    assert!(is_outcome(&frames[0]) && frames.len() > 1, "{frames:?}");
 }
 
-/// With a crowd before it, a node carries out twice in one turn. When the founders could not be written
-/// down, all that had to wait for that left the second time.
+/// Regression: with a backlog, a node processes outputs twice per step. After a failure to persist
+/// the founders, the second pass sent the outputs that depended on that write.
 #[tokio::test]
-async fn nothing_leaves_a_node_that_must_stop() {
-    let mut scene = Scene::new().await;
-    scene.driver.stop = Some(Some(String::from("the disk is full")));
-    scene.asks(1, Question::TransferQuorum { to: None });
-    scene.driver.carry_out();
-    let heard = scene.heard();
-    assert!(heard.is_empty(), "{heard:?}");
+async fn failed_node_sends_nothing() {
+    let mut fixture = Fixture::new().await;
+    fixture.driver.stop = Some(Some(String::from("the disk is full")));
+    fixture.send(1, ClientRequest::TransferQuorum { to: None });
+    fixture.driver.process_outputs();
+    let frames = fixture.received();
+    assert!(frames.is_empty(), "{frames:?}");
 }
 
-/// A quorum leader that was only asked how elections stand sent no heartbeat.
+/// Regression: a quorum leader that only served reads sent no heartbeats.
 #[tokio::test]
-async fn time_passes_for_a_node_that_has_only_questions_to_answer() {
-    let mut scene = Scene::new().await;
-    let due = scene.driver.replica.next_deadline();
+async fn replica_ticks_under_read_only_load() {
+    let mut fixture = Fixture::new().await;
+    let due = fixture.driver.replica.next_deadline();
     while clock::moment() < due {
-        scene.driver.alarm.set(due).unwrap();
-        scene.driver.alarm.rings().await;
+        fixture.driver.timer.set(due).unwrap();
+        fixture.driver.timer.expired().await;
     }
-    let question = ClientFrame { number: 1, question: Question::Ping };
-    scene.there.questions.send(question).await.unwrap();
-    let event = scene.driver.inbox.next().await.unwrap();
-    scene.driver.turn(Happening::Transport(event));
-    assert!(scene.driver.replica.next_deadline() > due);
+    let request = ClientFrame { number: 1, question: ClientRequest::Ping };
+    fixture.client_end.questions.send(request).await.unwrap();
+    let event = fixture.driver.inbox.next().await.unwrap();
+    fixture.driver.step(DriverEvent::Transport(event));
+    assert!(fixture.driver.replica.next_deadline() > due);
 }

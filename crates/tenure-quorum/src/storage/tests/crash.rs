@@ -1,5 +1,5 @@
-//! Crashes: at every step of a fixed history, and at random steps of random histories. What
-//! was acknowledged must come back, and the batch at hand whole or not at all.
+//! Crashes at every step of a fixed history, and at random steps of random histories. Acknowledged
+//! batches must survive, and the batch in progress must be atomic.
 
 use std::collections::BTreeMap;
 
@@ -8,39 +8,39 @@ use tenure_replica::{HardState, Persist, Restored};
 
 use super::{
     entries, entry,
-    fake_disk::{Dice, Failure, FakeDisk},
-    home, identity,
+    fake_disk::{Failure, FakeDisk, SplitMix64},
+    identity,
     model::Model,
-    name, snapshot, vote,
+    name, node_dir, snapshot, vote,
 };
 use crate::storage::{
     Peers, Storage, StorageError,
     data_dir::{FIRST_FORMAT, create, read_identity, write_identity, write_json},
     disk::Disk,
-    home::Home,
-    member::{VOTERS, begin_log},
-    peers::{PEERS, found},
+    node_dir::NodeDir,
+    peers::{PEERS_FILE, found},
+    relay::{VOTERS_FILE, begin_log},
 };
 
 /// Small, so that a short history fills several files.
 const SEGMENT_BYTES: u64 = 4096;
 
-fn on(disk: &FakeDisk) -> Home {
-    home(disk.clone(), "/fake")
+fn dir_on(disk: &FakeDisk) -> NodeDir {
+    node_dir(disk.clone(), "/fake")
 }
 
 fn open(disk: &FakeDisk) -> Result<(Storage, Restored), StorageError> {
-    Storage::open_in(on(disk), SEGMENT_BYTES)
+    Storage::open_in(dir_on(disk), SEGMENT_BYTES)
 }
 
 fn new_disk() -> FakeDisk {
     let disk = FakeDisk::default();
-    create(&on(&disk), SEGMENT_BYTES).unwrap();
+    create(&dir_on(&disk), SEGMENT_BYTES).unwrap();
     disk
 }
 
-/// Every kind of work, over several files: votes, entries small and larger than a file,
-/// overwritten ones, hints, a snapshot made here and one received, and units merged.
+/// Every kind of write, over several segments: votes, small and oversized entries, overwrites,
+/// commit-only updates, local and received snapshots, and merged units.
 fn history() -> Vec<Vec<Persist>> {
     let mut history = vec![vec![vote(1, 1, 0)]];
     for index in 1..=12 {
@@ -59,7 +59,7 @@ fn history() -> Vec<Vec<Persist>> {
     }
     let local = Persist { snapshot: Some(snapshot(39, 3, 10)), ..entries([]) };
     history.push(vec![Persist { compact_to: Some(35), ..local }]);
-    // One received for a place where the log holds something else.
+    // A received snapshot that conflicts with the log.
     let conflict = Persist { snapshot: Some(snapshot(40, 4, 10)), ..vote(4, 3, 40) };
     history.push(vec![entries([entry(41, 3, 100)])]);
     history.push(vec![conflict]);
@@ -68,8 +68,8 @@ fn history() -> Vec<Vec<Persist>> {
     history
 }
 
-/// Persists until the first failure. Returns what must come back, and what may come back
-/// instead: the same and the batch at hand.
+/// Persists until the first failure. `model` ends up as the acknowledged state. Returns the other
+/// allowed state, which includes the failed batch.
 fn run(storage: &mut Storage, model: &mut Model, history: &[Vec<Persist>]) -> Model {
     for batch in history {
         let mut next = model.clone();
@@ -97,7 +97,7 @@ fn check(disk: &FakeDisk, model: &Model, next: &Model, context: &str) {
 }
 
 #[test]
-fn every_step_of_a_history_can_be_the_last() {
+fn acknowledged_batches_survive_a_failure_at_every_step() {
     let steps = {
         let disk = new_disk();
         let start = disk.steps();
@@ -118,23 +118,23 @@ fn every_step_of_a_history_can_be_the_last() {
             let next = run(&mut storage, &mut model, &history());
             for seed in 0..8 {
                 let context = format!("{failure:?} at step {step}, seed {seed}");
-                let disk = disk.after_power_cut(&mut Dice(seed));
+                let disk = disk.after_power_cut(&mut SplitMix64(seed));
                 check(&disk, &model, &next, &context);
             }
-            // A restarted process sees the page cache. What it is given must be on the disk,
-            // even if the kernel takes it for clean: so the power goes right after.
+            // A restarted process reads from the page cache. What it restores must be durable even
+            // if the kernel considers the pages clean, so cut the power right afterwards.
             let disk = disk.after_kill();
             let context = format!("{failure:?} at step {step}, killed");
             let (_, restored) = open(&disk).unwrap_or_else(|error| panic!("{context}: {error}"));
             assert!([&model.restored, &next.restored].contains(&&restored), "{context}");
-            let cut = disk.after_power_cut(&mut Dice(step));
+            let cut = disk.after_power_cut(&mut SplitMix64(step));
             assert_eq!(open(&cut).unwrap().1, restored, "{context}, then power cut");
         }
     }
 }
 
 #[test]
-fn a_crash_during_the_repair_is_repaired_in_the_same_way() {
+fn crash_during_repair_is_recoverable() {
     for torn_at in 1..400 {
         let disk = new_disk();
         let (mut storage, _) = open(&disk).unwrap();
@@ -144,16 +144,16 @@ fn a_crash_during_the_repair_is_repaired_in_the_same_way() {
         if next == model {
             return;
         }
-        let torn = disk.after_power_cut(&mut Dice(torn_at));
+        let torn = disk.after_power_cut(&mut SplitMix64(torn_at));
         let restored = open(&torn.after_kill()).unwrap().1;
         for step in 1.. {
             let disk = torn.after_kill();
             disk.fail_after(step, Failure::PowerCut);
             let done = open(&disk).is_ok();
-            let image = disk.after_power_cut(&mut Dice(step));
+            let image = disk.after_power_cut(&mut SplitMix64(step));
             let context = format!("torn at {torn_at}, repair cut at {step}");
-            let (_, again) = open(&image).unwrap_or_else(|error| panic!("{context}: {error}"));
-            assert_eq!(again, restored, "{context}");
+            let (_, reopened) = open(&image).unwrap_or_else(|error| panic!("{context}: {error}"));
+            assert_eq!(reopened, restored, "{context}");
             if done {
                 break;
             }
@@ -163,16 +163,16 @@ fn a_crash_during_the_repair_is_repaired_in_the_same_way() {
 }
 
 #[test]
-fn a_directory_is_made_whole_or_can_be_made_again() {
+fn directory_creation_completes_or_can_be_retried() {
     for step in 1.. {
         let disk = FakeDisk::default();
         disk.fail_after(step, Failure::PowerCut);
-        let done = create(&on(&disk), SEGMENT_BYTES).is_ok();
+        let done = create(&dir_on(&disk), SEGMENT_BYTES).is_ok();
         for seed in 0..20 {
-            let image = disk.after_power_cut(&mut Dice(seed));
+            let image = disk.after_power_cut(&mut SplitMix64(seed));
             match read_identity(&image, "/fake".as_ref()).unwrap() {
                 Some(found) => assert_eq!(found, identity()),
-                None => create(&on(&image), SEGMENT_BYTES).unwrap(),
+                None => create(&dir_on(&image), SEGMENT_BYTES).unwrap(),
             }
             assert_eq!(open(&image).unwrap().1, Restored::default(), "step {step}, seed {seed}");
         }
@@ -183,19 +183,19 @@ fn a_directory_is_made_whole_or_can_be_made_again() {
 }
 
 #[test]
-fn a_founder_that_has_an_identity_knows_with_whom_it_founds() {
+fn founder_with_an_identity_always_has_its_peer_list() {
     let peers = BTreeMap::from([(name("n1"), String::from("a:1"))]);
     let peers = Peers { peers, cluster: None };
     for step in 1.. {
         let disk = FakeDisk::default();
         disk.fail_after(step, Failure::PowerCut);
-        let done = found(&on(&disk), &peers).is_ok();
+        let done = found(&dir_on(&disk), &peers).is_ok();
         for seed in 0..20 {
-            let image = disk.after_power_cut(&mut Dice(seed));
+            let image = disk.after_power_cut(&mut SplitMix64(seed));
             if read_identity(&image, "/fake".as_ref()).unwrap().is_none() {
-                found(&on(&image), &peers).unwrap();
+                found(&dir_on(&image), &peers).unwrap();
             }
-            let known = serde_json::from_slice::<Peers>(&image.read(PEERS).unwrap()).unwrap();
+            let known = serde_json::from_slice::<Peers>(&image.read(PEERS_FILE).unwrap()).unwrap();
             assert_eq!(known, peers, "step {step}, seed {seed}");
         }
         if done {
@@ -205,18 +205,18 @@ fn a_founder_that_has_an_identity_knows_with_whom_it_founds() {
 }
 
 #[test]
-fn a_relay_that_is_to_keep_the_log_begins_it_or_can_begin_it_again() {
+fn relay_promotion_completes_or_can_be_retried() {
     for step in 1.. {
         let disk = FakeDisk::default();
-        write_json(&on(&disk), VOTERS, &["127.0.0.1:1"]).unwrap();
-        write_identity(&on(&disk), FIRST_FORMAT).unwrap();
+        write_json(&dir_on(&disk), VOTERS_FILE, &["127.0.0.1:1"]).unwrap();
+        write_identity(&dir_on(&disk), FIRST_FORMAT).unwrap();
         disk.fail_after(step, Failure::PowerCut);
-        let done = begin_log(&on(&disk)).is_ok();
+        let done = begin_log(&dir_on(&disk)).is_ok();
         for seed in 0..8 {
-            let image = disk.after_power_cut(&mut Dice(seed));
-            // The node starts as a relay, and is enrolled once more.
-            if image.list().unwrap().iter().any(|name| name == VOTERS) {
-                begin_log(&on(&image)).unwrap();
+            let image = disk.after_power_cut(&mut SplitMix64(seed));
+            // The node starts as a relay and is promoted again.
+            if image.list().unwrap().iter().any(|name| name == VOTERS_FILE) {
+                begin_log(&dir_on(&image)).unwrap();
             }
             let context = format!("step {step}, seed {seed}");
             let (_, restored) = open(&image).unwrap_or_else(|error| panic!("{context}: {error}"));
@@ -228,7 +228,7 @@ fn a_relay_that_is_to_keep_the_log_begins_it_or_can_begin_it_again() {
     }
 }
 
-/// One unit of a random history, with numbers that are made to fit the state it meets.
+/// One unit of a random history. Its numbers are relative to the current state.
 #[derive(Clone, Debug)]
 enum Step {
     Append {
@@ -248,7 +248,7 @@ enum Step {
     Receive {
         ahead: u64,
     },
-    /// A snapshot whose last entry is another one than the log holds there.
+    /// A snapshot whose last entry conflicts with the log.
     Conflict {
         back: u64,
     },
@@ -267,7 +267,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The unit of a step, as a right replica would ask for it.
+/// The unit that a correct replica would persist for this step.
 fn unit(step: &Step, model: &Model) -> Persist {
     let known = model.hard_state;
     let last = model.last();
@@ -308,21 +308,21 @@ fn receive(index: u64, term: u64) -> Persist {
     Persist { snapshot: Some(snapshot(index, term, 200)), ..vote(term, 0, index) }
 }
 
-/// One life of the process: batches, then an end.
+/// One run of the process: some batches, then a crash.
 #[derive(Clone, Debug)]
-struct Life {
+struct ProcessRun {
     batches: Vec<Vec<Step>>,
-    /// Which step fails, if the life is that long.
+    /// The step that fails, if the run gets that far.
     end: u64,
     seed: u64,
     /// Only the process dies, not the machine.
     killed: bool,
 }
 
-fn life() -> impl Strategy<Value = Life> {
+fn process_run() -> impl Strategy<Value = ProcessRun> {
     let batches = prop::collection::vec(prop::collection::vec(step(), 1..4), 1..25);
     (batches, 1u64..120, any::<u64>(), any::<bool>())
-        .prop_map(|(batches, end, seed, killed)| Life { batches, end, seed, killed })
+        .prop_map(|(batches, end, seed, killed)| ProcessRun { batches, end, seed, killed })
 }
 
 proptest! {
@@ -330,21 +330,21 @@ proptest! {
 
     #[test]
     fn acknowledged_work_survives_any_history_of_crashes(
-        lives in prop::collection::vec(life(), 1..6)
+        runs in prop::collection::vec(process_run(), 1..6)
     ) {
         let mut disk = new_disk();
         let mut model = Model::default();
         let mut next = model.clone();
-        for life in lives {
+        for process_run in runs {
             let (mut storage, restored) = open(&disk).unwrap();
             prop_assert!(
                 restored == model.restored || restored == next.restored,
                 "{restored:#?}\nis neither\n{:#?}\nnor\n{:#?}", model.restored, next.restored
             );
             model = Model { hard_state: restored.hard_state, restored };
-            disk.fail_after(life.end, Failure::PowerCut);
+            disk.fail_after(process_run.end, Failure::PowerCut);
             next = model.clone();
-            for steps in &life.batches {
+            for steps in &process_run.batches {
                 let mut batch = Vec::new();
                 for step in steps {
                     let mut so_far = model.clone();
@@ -359,10 +359,11 @@ proptest! {
                 }
                 model = next.clone();
             }
-            disk = match life.killed {
-                true => disk.after_kill(),
-                false => disk.after_power_cut(&mut Dice(life.seed)),
-            };
+            disk = if process_run.killed {
+disk.after_kill()
+} else {
+disk.after_power_cut(&mut SplitMix64(process_run.seed))
+};
         }
         let (_, restored) = open(&disk).unwrap();
         prop_assert!(restored == model.restored || restored == next.restored);

@@ -1,4 +1,4 @@
-//! To which node a directory belongs, and the explanations when it is not usable.
+//! Ownership of a data directory, and the errors when it is unusable.
 
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt};
 
@@ -6,33 +6,35 @@ use tenure_core::ClusterId;
 use tenure_replica::Restored;
 
 use super::{entries, entry, name, new_data_dir, node, vote};
-use crate::storage::{DataDir, Expectation, Identity, Storage, StorageError, founders, is_in_use};
+use crate::storage::{
+    DataDir, ExpectedIdentity, Identity, Storage, StorageError, founders, is_in_use,
+};
 
 #[test]
 fn a_new_directory_is_private_and_keeps_its_identity() {
-    let temporary = tempfile::tempdir().unwrap();
-    let path = temporary.path().join("a/b/data");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let path = temp_dir.path().join("a/b/data");
     let mut directory = DataDir::open(&path, None).unwrap();
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
     assert_eq!(directory.identity(), None);
     assert!(matches!(Storage::open(&directory), Err(StorageError::NoIdentity { .. })));
     let cluster = ClusterId::new(u64::MAX);
-    let made = directory.create_identity(cluster, node(3), name("n3"), 11).unwrap().clone();
-    let again = directory.create_identity(cluster, node(3), name("n3"), 11);
-    assert!(matches!(again, Err(StorageError::IdentityExists { .. })));
+    let created = directory.create_identity(cluster, node(3), name("n3"), 11).unwrap().clone();
+    let second = directory.create_identity(cluster, node(3), name("n3"), 11);
+    assert!(matches!(second, Err(StorageError::IdentityExists { .. })));
     drop(directory);
-    let expected = Expectation { cluster: Some(cluster), node: None, name: Some(name("n3")) };
+    let expected = ExpectedIdentity { cluster: Some(cluster), node: None, name: Some(name("n3")) };
     let directory = DataDir::open(&path, Some(&expected)).unwrap();
-    assert_eq!(directory.identity(), Some(&made));
-    assert_eq!((made.cluster, made.node, made.name), (cluster, node(3), name("n3")));
+    assert_eq!(directory.identity(), Some(&created));
+    assert_eq!((created.cluster, created.node, created.name), (cluster, node(3), name("n3")));
 }
 
 #[test]
-fn an_emptied_directory_is_told_from_the_one_it_was() {
-    let (temporary, directory) = new_data_dir();
+fn recreated_directory_has_a_new_id() {
+    let (temp_dir, directory) = new_data_dir();
     assert_eq!(directory.identity().unwrap().directory, 11);
     drop(directory);
-    let path = temporary.path().join("data");
+    let path = temp_dir.path().join("data");
     fs::remove_dir_all(&path).unwrap();
     let mut directory = DataDir::open(&path, None).unwrap();
     assert_eq!(directory.identity(), None);
@@ -45,26 +47,27 @@ fn an_emptied_directory_is_told_from_the_one_it_was() {
 
 #[test]
 fn the_directory_of_another_node_or_cluster_is_refused_with_both_names() {
-    let (temporary, directory) = new_data_dir();
+    let (temp_dir, directory) = new_data_dir();
     drop(directory);
-    let path = temporary.path().join("data");
-    let cluster = Expectation { cluster: Some(ClusterId::new(8)), ..Expectation::default() };
+    let path = temp_dir.path().join("data");
+    let cluster =
+        ExpectedIdentity { cluster: Some(ClusterId::new(8)), ..ExpectedIdentity::default() };
     let error = DataDir::open(&path, Some(&cluster)).unwrap_err().to_string();
     assert!(error.contains("0000000000000007") && error.contains("0000000000000008"), "{error}");
-    let other = Expectation { name: Some(name("n2")), ..Expectation::default() };
+    let other = ExpectedIdentity { name: Some(name("n2")), ..ExpectedIdentity::default() };
     let error = DataDir::open(&path, Some(&other)).unwrap_err().to_string();
     assert!(error.contains("starts as n2") && error.contains("--id n1"), "{error}");
-    let other = Expectation { node: Some(node(2)), ..Expectation::default() };
+    let other = ExpectedIdentity { node: Some(node(2)), ..ExpectedIdentity::default() };
     let error = DataDir::open(&path, Some(&other)).unwrap_err().to_string();
     assert!(error.contains("n1 (id 2)"), "{error}");
 }
 
 #[test]
-fn a_second_use_is_refused_with_the_pid_until_the_storage_is_gone() {
-    let (temporary, directory) = new_data_dir();
+fn lock_is_held_and_reports_the_pid_until_storage_is_dropped() {
+    let (temp_dir, directory) = new_data_dir();
     let (storage, _) = Storage::open(&directory).unwrap();
     drop(directory);
-    let path = temporary.path().join("data");
+    let path = temp_dir.path().join("data");
     let error = DataDir::open(&path, None).unwrap_err();
     let StorageError::Locked { pid, .. } = error else { panic!("{error}") };
     assert_eq!(pid, Some(std::process::id()));
@@ -75,22 +78,22 @@ fn a_second_use_is_refused_with_the_pid_until_the_storage_is_gone() {
 }
 
 #[test]
-fn an_identity_is_never_guessed() {
-    let (temporary, directory) = new_data_dir();
+fn corrupt_identity_file_is_rejected() {
+    let (temp_dir, directory) = new_data_dir();
     let identity = directory.identity().unwrap().clone();
     drop(directory);
-    let path = temporary.path().join("data");
+    let path = temp_dir.path().join("data");
     let file = path.join("identity.json");
-    let whole = fs::read(&file).unwrap();
-    for at in 0..whole.len() {
-        let mut flipped = whole.clone();
-        flipped[at] ^= 1 << (at % 7);
+    let original = fs::read(&file).unwrap();
+    for offset in 0..original.len() {
+        let mut flipped = original.clone();
+        flipped[offset] ^= 1 << (offset % 7);
         fs::write(&file, flipped).unwrap();
         let error = match DataDir::open(&path, None) {
             Err(error) => error,
             // White space, or an `a` that became an `A`.
             Ok(same) => {
-                assert_eq!(same.identity(), Some(&identity), "byte {at}");
+                assert_eq!(same.identity(), Some(&identity), "byte {offset}");
                 continue;
             }
         };
@@ -98,7 +101,7 @@ fn an_identity_is_never_guessed() {
             error,
             StorageError::IdentityUnreadable { .. } | StorageError::NewerFormat { .. }
         );
-        assert!(refused, "byte {at}: {error}");
+        assert!(refused, "byte {offset}: {error}");
     }
     fs::write(&file, r#"{"format": 99, "unheard": "of"}"#).unwrap();
     let error = DataDir::open(&path, None).unwrap_err().to_string();
@@ -107,39 +110,39 @@ fn an_identity_is_never_guessed() {
 
 #[test]
 fn a_log_without_its_identity_is_not_overwritten() {
-    let (temporary, directory) = new_data_dir();
+    let (temp_dir, directory) = new_data_dir();
     let (mut storage, _) = Storage::open(&directory).unwrap();
     storage.persist(&[entries([entry(1, 1, 10)]), vote(1, 1, 0)]).unwrap();
     drop((storage, directory));
-    let path = temporary.path().join("data");
+    let path = temp_dir.path().join("data");
     fs::remove_file(path.join("identity.json")).unwrap();
     let mut directory = DataDir::open(&path, None).unwrap();
     let error = directory.create_identity(ClusterId::new(7), node(1), name("n1"), 11).unwrap_err();
     assert!(matches!(error, StorageError::IdentityMissing { .. }), "{error}");
 }
 
-/// Somebody removed the log and the identity, and not this file. A new node there took itself for one that
-/// had found the others, and voted without asking them.
+/// Regression: the log and identity were removed, but not `founders.json`. A new node in the
+/// directory assumed that it had contacted the founders, and voted without asking them.
 #[test]
-fn founders_are_known_to_the_node_that_found_them_and_to_none_that_follows() {
-    let (temporary, directory) = new_data_dir();
-    let path = temporary.path().join("data");
+fn founders_file_of_a_previous_node_is_ignored() {
+    let (temp_dir, directory) = new_data_dir();
+    let path = temp_dir.path().join("data");
     let own = directory.identity().unwrap().clone();
     let (storage, _) = Storage::open(&directory).unwrap();
     let known = BTreeMap::from([(node(1), 11), (node(2), 12)]);
-    storage.notes().write_founders(&known).unwrap();
+    storage.metadata_writer().write_founders(&known).unwrap();
     assert_eq!(founders(&path, &own), Some(known));
     assert_eq!(founders(&path, &Identity { directory: 13, ..own }), None);
 }
 
 #[test]
-fn nodes_that_start_at_once_share_the_directories_above() {
+fn parent_directories_can_be_created_concurrently() {
     for _ in 0..50 {
-        let temporary = tempfile::tempdir().unwrap();
+        let temp_dir = tempfile::tempdir().unwrap();
         let start = std::sync::Barrier::new(4);
         std::thread::scope(|scope| {
             for name in ["a", "b", "c", "d"] {
-                let path = temporary.path().join("state/tenure/nodes").join(name);
+                let path = temp_dir.path().join("state/tenure/nodes").join(name);
                 let start = &start;
                 scope.spawn(move || {
                     start.wait();
@@ -151,9 +154,9 @@ fn nodes_that_start_at_once_share_the_directories_above() {
 }
 
 #[test]
-fn what_is_not_a_directory_is_refused() {
-    let temporary = tempfile::tempdir().unwrap();
-    let file = temporary.path().join("file");
+fn non_directory_path_is_rejected() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let file = temp_dir.path().join("file");
     fs::write(&file, "x").unwrap();
     for path in [file.clone(), file.join("below")] {
         let error = DataDir::open(path, None).unwrap_err();
@@ -163,9 +166,9 @@ fn what_is_not_a_directory_is_refused() {
 
 #[test]
 fn a_directory_without_access_is_explained() {
-    let temporary = tempfile::tempdir().unwrap();
-    let path = temporary.path().join("data");
-    // Nobody may write there, not even root.
+    let temp_dir = tempfile::tempdir().unwrap();
+    let path = temp_dir.path().join("data");
+    // Not even root can write there.
     let error = DataDir::open("/proc/1/tenure", None).unwrap_err().to_string();
     assert!(error.contains("cannot create /proc/1/tenure"), "{error}");
     if rustix::process::geteuid().is_root() {
@@ -179,12 +182,12 @@ fn a_directory_without_access_is_explained() {
 }
 
 #[test]
-fn a_directory_says_which_format_is_in_it() {
+fn identity_file_records_the_highest_format() {
     use tenure_core::ledger::Versions;
     use tenure_replica::Entry;
 
-    let (temporary, directory) = new_data_dir();
-    let path = temporary.path().join("data");
+    let (temp_dir, directory) = new_data_dir();
+    let path = temp_dir.path().join("data");
     let format = || {
         let text = fs::read_to_string(path.join("identity.json")).unwrap();
         serde_json::from_str::<serde_json::Value>(&text).unwrap()["format"].as_u64()
@@ -197,7 +200,7 @@ fn a_directory_says_which_format_is_in_it() {
     let (mut storage, _) = Storage::open(&directory).unwrap();
     storage.persist(&[snapshot, entries([of_version(2, 1)])]).unwrap();
     assert_eq!(format(), Some(1));
-    let latest = u8::try_from(Versions::HERE.most).unwrap();
+    let latest = u8::try_from(Versions::SUPPORTED.most).unwrap();
     storage.persist(&[entries([of_version(3, latest)])]).unwrap();
     assert_eq!(format(), Some(u64::from(latest)));
     drop((storage, directory));

@@ -1,5 +1,5 @@
-//! A disk behind the real port that keeps what is live apart from what is durable, fails at a
-//! chosen step, and shows what a power cut may leave behind.
+//! A fake disk that tracks cached and durable data separately, fails at a chosen step, and
+//! simulates what a power cut leaves behind.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,24 +8,24 @@ use std::{
 };
 
 use crate::storage::{
-    disk::{Beside, Disk, DiskFile, Job},
-    frame::SECTOR,
+    disk::{BackgroundJob, Disk, DiskFile, Job},
+    frame::SECTOR_SIZE,
 };
 
 /// What happens at the chosen step.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Failure {
-    /// The power goes: a write at that step may reach the disk, a flush does not happen, and
-    /// everything later fails.
+    /// Power loss: a write at that step may reach the disk, an fsync does not, and every later step
+    /// fails.
     PowerCut,
-    /// A flush fails once and the kernel forgets that the pages were dirty, as Linux does.
+    /// An fsync fails once and the kernel marks the dirty pages clean, as Linux does.
     LostFlush,
     /// No space is left from then on.
     Full,
 }
 
 #[derive(Clone, Default)]
-struct Content {
+struct FileState {
     live: Vec<u8>,
     durable: Vec<u8>,
     /// Sectors whose live content may not be durable.
@@ -33,19 +33,19 @@ struct Content {
 }
 
 #[derive(Clone)]
-enum NameChange {
+enum DirOp {
     Link(String, usize),
     Rename(String, String),
     Unlink(String),
 }
 
-impl NameChange {
+impl DirOp {
     fn apply(&self, names: &mut BTreeMap<String, usize>) {
         match self {
             Self::Link(name, id) => {
                 names.insert(name.clone(), *id);
             }
-            // What was never linked, as far as the disk knows, cannot be renamed.
+            // If the link was lost, the rename has no effect.
             Self::Rename(from, to) => {
                 if let Some(id) = names.remove(from) {
                     names.insert(to.clone(), id);
@@ -60,35 +60,35 @@ impl NameChange {
 
 #[derive(Clone, Default)]
 struct State {
-    files: Vec<Content>,
+    files: Vec<FileState>,
     names: BTreeMap<String, usize>,
     durable_names: BTreeMap<String, usize>,
-    pending_names: Vec<NameChange>,
+    pending_names: Vec<DirOp>,
     steps: u64,
     fail_at: Option<(u64, Failure)>,
-    meanwhile: Option<(u64, Arc<dyn Fn() + Send + Sync>)>,
+    step_hook: Option<(u64, Arc<dyn Fn() + Send + Sync>)>,
 }
 
 impl State {
-    /// Counts a step that changes something. `Err` when it fails, after `change` was made if
-    /// a power cut can leave it half done.
+    /// Counts a mutating step. Returns `Err` if it fails; `change` is still applied if a power cut
+    /// could leave it partly done.
     fn step(&mut self, flush: bool, change: impl FnOnce(&mut Self)) -> io::Result<()> {
         self.steps += 1;
         let now = self.steps;
-        if let Some((_, happens)) = self.meanwhile.take_if(|(at, _)| *at == now) {
-            happens();
+        if let Some((_, hook)) = self.step_hook.take_if(|(at_step, _)| *at_step == now) {
+            hook();
         }
         match self.fail_at {
-            Some((at, Failure::PowerCut)) if now >= at => {
-                if now == at && !flush {
+            Some((at_step, Failure::PowerCut)) if now >= at_step => {
+                if now == at_step && !flush {
                     change(self);
                 }
                 Err(io::Error::other("the power is gone"))
             }
-            Some((at, Failure::Full)) if now >= at && !flush => {
+            Some((at_step, Failure::Full)) if now >= at_step && !flush => {
                 Err(io::ErrorKind::StorageFull.into())
             }
-            Some((at, Failure::LostFlush)) if now == at && flush => {
+            Some((at_step, Failure::LostFlush)) if now == at_step && flush => {
                 self.files.iter_mut().for_each(|file| file.dirty.clear());
                 Err(io::Error::other("the flush failed"))
             }
@@ -100,16 +100,16 @@ impl State {
     }
 }
 
-/// A cheap generator for choices that only have to differ: splitmix64.
-pub(super) struct Dice(pub(super) u64);
+/// A cheap deterministic RNG.
+pub(super) struct SplitMix64(pub(super) u64);
 
-impl Dice {
-    pub(super) fn roll(&mut self, sides: u64) -> u64 {
+impl SplitMix64 {
+    pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (z ^ (z >> 31)) % sides
+        (z ^ (z >> 31)) % bound
     }
 }
 
@@ -121,21 +121,21 @@ impl FakeDisk {
         self.0.lock().unwrap()
     }
 
-    /// Steps so far that changed something.
+    /// The number of mutating steps so far.
     pub(super) fn steps(&self) -> u64 {
         self.state().steps
     }
 
-    /// Lets a step from now fail; 1 is the next one.
+    /// Injects a failure after `steps` steps; 1 is the next step.
     pub(super) fn fail_after(&self, steps: u64, failure: Failure) {
         let mut state = self.state();
         state.fail_at = Some((state.steps + steps, failure));
     }
 
-    /// Lets something else happen while a step from now is under way; 1 is the next one.
-    pub(super) fn meanwhile(&self, steps: u64, happens: impl Fn() + Send + Sync + 'static) {
+    /// Runs a hook during a later step; 1 is the next step.
+    pub(super) fn on_step(&self, steps: u64, hook: impl Fn() + Send + Sync + 'static) {
         let mut state = self.state();
-        state.meanwhile = Some((state.steps + steps, Arc::new(happens)));
+        state.step_hook = Some((state.steps + steps, Arc::new(hook)));
     }
 
     /// The disk as the next process finds it after a kill: nothing is lost, nothing is flushed.
@@ -145,31 +145,31 @@ impl FakeDisk {
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// What may be on the disk after a power cut: all that is durable, and any part of the
-    /// rest, sector by sector and name by name.
-    pub(super) fn after_power_cut(&self, dice: &mut Dice) -> Self {
+    /// A possible disk image after a power cut: all durable data, plus a random subset of the
+    /// unsynced sectors and directory operations.
+    pub(super) fn after_power_cut(&self, rng: &mut SplitMix64) -> Self {
         let state = self.state();
-        // All, nothing, or each with its own chance.
-        let share = [0, 100, 50, 90][dice.roll(4) as usize];
+        // The probability that each unsynced change survives.
+        let percent = [0, 100, 50, 90][rng.below(4) as usize];
         let mut files = Vec::new();
         for file in &state.files {
             let mut durable = file.durable.clone();
-            if file.live.len() > durable.len() && dice.roll(100) < share {
+            if file.live.len() > durable.len() && rng.below(100) < percent {
                 durable.resize(file.live.len(), 0);
             }
             for &sector in &file.dirty {
-                let from = sector * SECTOR;
-                let to = (from + SECTOR).min(file.live.len());
-                if dice.roll(100) < share && from < to {
+                let from = sector * SECTOR_SIZE;
+                let to = (from + SECTOR_SIZE).min(file.live.len());
+                if rng.below(100) < percent && from < to {
                     durable.resize(durable.len().max(to), 0);
                     durable[from..to].copy_from_slice(&file.live[from..to]);
                 }
             }
-            files.push(Content { live: durable.clone(), durable, dirty: BTreeSet::new() });
+            files.push(FileState { live: durable.clone(), durable, dirty: BTreeSet::new() });
         }
         let mut names = state.durable_names.clone();
         for change in &state.pending_names {
-            if dice.roll(100) < share {
+            if rng.below(100) < percent {
                 change.apply(&mut names);
             }
         }
@@ -177,7 +177,7 @@ impl FakeDisk {
         Self(Arc::new(Mutex::new(State { files, names, durable_names, ..State::default() })))
     }
 
-    fn change_names(&self, change: NameChange) -> io::Result<()> {
+    fn change_names(&self, change: DirOp) -> io::Result<()> {
         self.state().step(false, |state| {
             change.apply(&mut state.names);
             state.pending_names.push(change);
@@ -203,10 +203,10 @@ impl Disk for FakeDisk {
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let id = {
             let mut state = self.state();
-            state.files.push(Content::default());
+            state.files.push(FileState::default());
             state.files.len() - 1
         };
-        self.change_names(NameChange::Link(name.to_owned(), id))?;
+        self.change_names(DirOp::Link(name.to_owned(), id))?;
         Ok(Box::new(FakeFile { disk: self.clone(), id }))
     }
 
@@ -216,12 +216,12 @@ impl Disk for FakeDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.id(from)?;
-        self.change_names(NameChange::Rename(from.to_owned(), to.to_owned()))
+        self.change_names(DirOp::Rename(from.to_owned(), to.to_owned()))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.id(name)?;
-        self.change_names(NameChange::Unlink(name.to_owned()))
+        self.change_names(DirOp::Unlink(name.to_owned()))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -231,8 +231,8 @@ impl Disk for FakeDisk {
         })
     }
 
-    fn beside(&self, job: Job) -> Beside {
-        Beside::done(job())
+    fn spawn(&self, job: Job) -> BackgroundJob {
+        BackgroundJob::finished(job())
     }
 }
 
@@ -243,13 +243,14 @@ struct FakeFile {
 
 impl DiskFile for FakeFile {
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let (id, from) = (self.id, offset as usize);
+        let id = self.id;
+        let from = offset as usize;
         self.disk.state().step(false, |state| {
             let file = &mut state.files[id];
             let to = from + bytes.len();
             file.live.resize(file.live.len().max(to), 0);
             file.live[from..to].copy_from_slice(bytes);
-            file.dirty.extend(from / SECTOR..to.div_ceil(SECTOR));
+            file.dirty.extend(from / SECTOR_SIZE..to.div_ceil(SECTOR_SIZE));
         })
     }
 
@@ -257,11 +258,12 @@ impl DiskFile for FakeFile {
         let id = self.id;
         self.disk.state().step(true, |state| {
             let file = &mut state.files[id];
-            // Only what is dirty: pages that a failed flush left clean stay behind.
+            // Only dirty sectors are written: pages that a failed fsync marked clean are skipped.
             let length = file.live.len();
             file.durable.resize(length, 0);
             for sector in std::mem::take(&mut file.dirty) {
-                let (from, to) = (sector * SECTOR, ((sector + 1) * SECTOR).min(length));
+                let from = sector * SECTOR_SIZE;
+                let to = ((sector + 1) * SECTOR_SIZE).min(length);
                 file.durable[from..to].copy_from_slice(&file.live[from..to]);
             }
         })

@@ -1,12 +1,12 @@
-//! What a storage must remember, computed the obvious way.
+//! A simple reference model of the storage.
 
 use tenure_replica::{HardState, Persist, Restored};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Model {
-    /// What a start must give back.
+    /// The state that a restart must restore.
     pub(super) restored: Restored,
-    /// What the replica knows, the commit hint included.
+    /// The replica's hard state, including a deferred commit index.
     pub(super) hard_state: HardState,
 }
 
@@ -17,21 +17,21 @@ impl Model {
                 self.hard_state = hard_state;
             }
         }
-        // A hint may be lost, so it only counts once something else makes it durable.
+        // A commit-only update may be lost, so it only counts once another write makes it durable.
         if batch.iter().any(|unit| unit.must_sync) {
             self.restored.hard_state = self.hard_state;
         }
         for unit in batch {
-            self.take_log(unit);
+            self.apply_log(unit);
         }
     }
 
-    fn take_log(&mut self, unit: &Persist) {
+    fn apply_log(&mut self, unit: &Persist) {
         let log = &mut self.restored.entries;
         if let Some(snapshot) = &unit.snapshot {
-            let at = log.iter().find(|entry| entry.index == snapshot.index);
+            let existing = log.iter().find(|entry| entry.index == snapshot.index);
             let older = self.restored.snapshot.as_ref().map_or(0, |older| older.index);
-            if at.map_or(snapshot.index > older, |entry| entry.term != snapshot.term) {
+            if existing.map_or(snapshot.index > older, |entry| entry.term != snapshot.term) {
                 log.clear();
             }
             self.restored.snapshot = Some(snapshot.clone());
@@ -49,7 +49,7 @@ impl Model {
         self.restored.snapshot.as_ref().map_or(0, |snapshot| snapshot.index)
     }
 
-    /// Index of the last entry, or of what takes its place.
+    /// Index of the last entry, or of the snapshot if there are no entries.
     pub(super) fn last(&self) -> u64 {
         self.restored.entries.last().map_or(self.snapshot_index(), |entry| entry.index)
     }

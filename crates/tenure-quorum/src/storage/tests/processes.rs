@@ -19,8 +19,8 @@ fn batch(number: u64) -> [Persist; 2] {
     [vote(number, number % 3, number - 1), entries([entry(number, number, 300)])]
 }
 
-/// Not a test of its own: what the child process of the tests below does. It says `ok N` once
-/// batch N is acknowledged.
+/// Not a test: the body of the child process for the tests below. Prints `ok N` once batch N is
+/// acknowledged.
 #[test]
 fn child() {
     let Some(path) = env::var_os(CHILD_PATH) else { return };
@@ -34,9 +34,9 @@ fn child() {
     }
 }
 
-struct Victim(Child);
+struct ChildProcess(Child);
 
-impl Victim {
+impl ChildProcess {
     fn start(path: &Path) -> (Self, impl Iterator<Item = u64> + use<>) {
         let mut child = Command::new(env::current_exe().unwrap())
             .args(["--exact", "storage::tests::processes::child", "--nocapture"])
@@ -52,7 +52,7 @@ impl Victim {
     }
 }
 
-impl Drop for Victim {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         // SIGKILL: no handler, no destructor.
         self.0.kill().unwrap();
@@ -62,33 +62,33 @@ impl Drop for Victim {
 
 #[test]
 fn a_second_process_is_refused_and_a_killed_one_loses_nothing() {
-    let (temporary, directory) = new_data_dir();
-    let path = temporary.path().join("data");
+    let (temp_dir, directory) = new_data_dir();
+    let path = temp_dir.path().join("data");
     drop(directory);
-    for lives in 1..=5 {
-        let (child, mut acknowledged) = Victim::start(&path);
+    for round in 1..=5 {
+        let (child, mut acknowledged) = ChildProcess::start(&path);
         let mut last = acknowledged.next().expect("the child opened the directory");
         match DataDir::open(&path, None) {
             Err(StorageError::Locked { pid, .. }) => assert_eq!(pid, Some(child.0.id())),
             other => panic!("{other:?}"),
         }
-        for _ in 0..lives * 37 {
+        for _ in 0..round * 37 {
             last = acknowledged.next().expect("the child goes on");
         }
         drop(child);
-        // Also what it said between our last look and its end.
+        // Include what the child printed between the last read and its death.
         last = acknowledged.last().unwrap_or(last);
         let directory = DataDir::open(&path, None).unwrap();
         let (_, restored) = Storage::open(&directory).unwrap();
-        let got = restored.entries.len() as u64;
-        assert!(got == last || got == last + 1, "{got} entries, {last} acknowledged");
+        let count = restored.entries.len() as u64;
+        assert!(count == last || count == last + 1, "{count} entries, {last} acknowledged");
         let mut model = Model::default();
-        (1..=got).for_each(|number| model.persist(&batch(number)));
+        (1..=count).for_each(|number| model.persist(&batch(number)));
         assert_eq!(restored, model.restored);
     }
 }
 
-/// A small file system of our own, for as long as the value lives.
+/// A small tmpfs, unmounted on drop.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -110,8 +110,8 @@ impl Drop for SmallDisk {
 
 #[test]
 fn a_full_disk_stops_the_node_and_loses_nothing() {
-    let temporary = tempfile::tempdir().unwrap();
-    let Some(disk) = SmallDisk::mount(temporary.path().join("disk")) else {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let Some(disk) = SmallDisk::mount(temp_dir.path().join("disk")) else {
         eprintln!("SKIPPED: the full disk is not tested, since only root may mount a tmpfs");
         return;
     };
@@ -126,7 +126,7 @@ fn a_full_disk_stops_the_node_and_loses_nothing() {
     assert!(model.restored.entries.len() > 20);
     assert!(matches!(storage.persist(&[vote(2, 1, 0)]), Err(StorageError::Stopped)));
     drop(storage);
-    // A start needs no space. A snapshot does, and still finds none.
+    // Opening needs no space. A snapshot does, and fails.
     let (mut storage, restored) = Storage::open(&directory).unwrap();
     assert_eq!(restored, model.restored);
     let last = model.last();

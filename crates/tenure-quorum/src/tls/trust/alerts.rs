@@ -1,31 +1,31 @@
-//! Puts the errors of the TLS library into words.
+//! Converts rustls errors and TLS alerts to readable messages.
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, pki_types::UnixTime};
 use tenure_core::WallTime;
 
-use super::date;
+use super::format_time;
 use crate::tls::{Certificate, TlsError};
 
 impl TlsError {
-    /// What the TLS library found wrong with the other end, or was told by it about `own`.
-    pub(crate) fn of(error: &Error, own: &Certificate) -> Self {
+    /// Converts a rustls error about the peer, or the peer's alert about `own`.
+    pub(crate) fn from_rustls(error: &Error, own: &Certificate) -> Self {
         match error {
             Error::NoCertificatesPresented => Self::NoCertificate,
-            Error::InvalidCertificate(why) => Self::of_certificate(why),
-            Error::AlertReceived(alert) => Self::Distrusted(distrusted(*alert, own)),
+            Error::InvalidCertificate(cause) => Self::from_certificate_error(cause),
+            Error::AlertReceived(alert) => Self::Distrusted(describe_alert(*alert, own)),
             Error::InvalidMessage(InvalidMessage::InvalidContentType) => Self::Plain,
             error => Self::Broken(error.to_string()),
         }
     }
 
-    fn of_certificate(error: &CertificateError) -> Self {
+    fn from_certificate_error(error: &CertificateError) -> Self {
         match error {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => Self::OtherCa,
             CertificateError::ExpiredContext { not_after, .. } => {
-                Self::Expired { until: date(wall(*not_after)) }
+                Self::Expired { until: format_time(to_wall_time(*not_after)) }
             }
             CertificateError::NotValidYetContext { not_before, .. } => {
-                Self::NotYetValid { from: date(wall(*not_before)) }
+                Self::NotYetValid { from: format_time(to_wall_time(*not_before)) }
             }
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
                 Self::NotForNodes
@@ -35,8 +35,8 @@ impl TlsError {
     }
 }
 
-/// What the other end means; it says only a number.
-fn distrusted(alert: AlertDescription, own: &Certificate) -> String {
+/// Explains an alert, which is only a code on the wire.
+fn describe_alert(alert: AlertDescription, own: &Certificate) -> String {
     match alert {
         AlertDescription::CertificateRequired => {
             String::from("it wants to see a certificate, and this end has shown none")
@@ -48,16 +48,16 @@ fn distrusted(alert: AlertDescription, own: &Certificate) -> String {
         ),
         AlertDescription::CertificateExpired => format!(
             "by its clock the certificate of this end is not valid now: it is from {} until {}",
-            date(own.from),
-            date(own.until)
+            format_time(own.from),
+            format_time(own.until)
         ),
         AlertDescription::UnsupportedCertificate => {
-            String::from("the certificate of this end is not for what it does here")
+            String::from("the certificate of this end is not valid for this purpose")
         }
         alert => format!("it refuses the connection ({alert:?})"),
     }
 }
 
-fn wall(time: UnixTime) -> WallTime {
+fn to_wall_time(time: UnixTime) -> WallTime {
     WallTime::from_micros(time.as_secs().saturating_mul(1_000_000))
 }

@@ -1,4 +1,4 @@
-//! Reads what a certificate says.
+//! X.509 certificate parsing.
 
 use core::time::Duration;
 use std::path::Path;
@@ -11,52 +11,54 @@ use x509_cert::{
     time::Time,
 };
 
-use super::certificates;
+use super::read_certificates;
 use crate::tls::{Bearer, Certificate, TlsError};
 
-/// What all certificates of a file say.
+/// Parses all certificates in a file.
 ///
 /// # Errors
 /// [`TlsError::File`].
 pub fn read(path: &Path) -> Result<Vec<Certificate>, TlsError> {
-    let failed = |why: TlsError| TlsError::File { path: path.to_owned(), why: why.to_string() };
-    let all = certificates(path)?;
-    all.iter().map(|der| Certificate::read(der).map_err(failed)).collect()
+    let file_error =
+        |error: TlsError| TlsError::File { path: path.to_owned(), why: error.to_string() };
+    let all = read_certificates(path)?;
+    all.iter().map(|der| Certificate::read(der).map_err(file_error)).collect()
 }
 
 impl Certificate {
-    /// Reads a certificate.
+    /// Parses a DER certificate.
     ///
     /// # Errors
-    /// [`TlsError::Unreadable`] when it is none.
+    /// [`TlsError::Unreadable`] if it is not a valid certificate.
     pub fn read(der: &CertificateDer<'_>) -> Result<Self, TlsError> {
-        let unreadable = |error| TlsError::Unreadable(format!("it is no certificate ({error})"));
-        let read = x509_cert::Certificate::from_der(der).map_err(unreadable)?.tbs_certificate;
-        let names = read.get::<SubjectAltName>().map_err(unreadable)?;
+        let unreadable = |error| TlsError::Unreadable(format!("it is not a certificate ({error})"));
+        let tbs = x509_cert::Certificate::from_der(der).map_err(unreadable)?.tbs_certificate;
+        let names = tbs.get::<SubjectAltName>().map_err(unreadable)?;
         let names = names.map(|(_, names)| names.0).unwrap_or_default();
         let mut bearers = names.iter().filter_map(|name| match name {
             GeneralName::UniformResourceIdentifier(uri) => Bearer::from_uri(uri.as_str()),
             _ => None,
         });
-        // Two of them would leave it open which one speaks.
+        // A certificate with two bearers is ambiguous, so it counts as having none.
         let bearer = bearers.next().filter(|_| bearers.next().is_none());
         Ok(Self {
             bearer,
-            subject: read.subject.to_string(),
-            issuer: read.issuer.to_string(),
-            from: wall(read.validity.not_before),
-            until: wall(read.validity.not_after),
+            subject: tbs.subject.to_string(),
+            issuer: tbs.issuer.to_string(),
+            from: to_wall_time(tbs.validity.not_before),
+            until: to_wall_time(tbs.validity.not_after),
         })
     }
 }
 
-fn wall(time: Time) -> WallTime {
+fn to_wall_time(time: Time) -> WallTime {
     let micros = time.to_unix_duration().as_micros();
     WallTime::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
-/// A time for people, to the second.
-pub(crate) fn date(time: WallTime) -> String {
+/// Formats a time for display, to the second.
+pub(crate) fn format_time(time: WallTime) -> String {
     let time = Duration::from_secs(time.as_micros() / 1_000_000);
-    DateTime::from_unix_duration(time).map_or_else(|_| format!("{time:?}"), |it| it.to_string())
+    DateTime::from_unix_duration(time)
+        .map_or_else(|_| format!("{time:?}"), |date_time| date_time.to_string())
 }

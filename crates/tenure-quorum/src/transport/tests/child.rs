@@ -1,4 +1,4 @@
-//! Other processes: this test binary started once more, in a role of its own.
+//! Helper processes: this test binary, re-executed in a given role.
 
 use std::{
     collections::BTreeMap,
@@ -11,10 +11,10 @@ use std::{
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, setrlimit};
 use tenure_core::Incarnation;
 
-use super::{PATIENCE, Rig, client_hello, framed, identity, node_id};
+use super::{TEST_TIMEOUT, TestNode, client_hello, framed, identity, node_id};
 use crate::{
     client::{Client, ClientOptions, Endpoint},
-    transport::{Settings, TransportEvent},
+    transport::{TransportConfig, TransportEvent},
     wire::MAGIC,
 };
 
@@ -27,7 +27,7 @@ pub(super) const PROCESS: Incarnation = Incarnation::from_random(0xdead);
 /// A process in a role; killed when dropped.
 pub(super) struct Helper {
     child: Child,
-    /// What the process said when it was ready.
+    /// What the process printed when it was ready.
     pub(super) ready: String,
 }
 
@@ -64,28 +64,29 @@ impl Drop for Helper {
     }
 }
 
-fn ready(what: impl std::fmt::Display) {
-    println!("READY {what}");
+fn ready(message: impl std::fmt::Display) {
+    println!("READY {message}");
     std::io::stdout().flush().unwrap();
 }
 
-/// Until the parent closes our stdin or kills us.
-fn wait_for_the_end() {
+/// Blocks until the parent closes stdin or kills this process.
+fn wait_for_stdin_close() {
     let _ = std::io::stdin().lines().next();
 }
 
-/// Not a test: what the other processes do.
+/// Not a test: the entry point of the helper processes.
 #[test]
 fn role() {
     let Ok(role) = std::env::var(ROLE) else { return };
-    let (address, socket) = (std::env::var(ADDRESS).unwrap(), std::env::var(SOCKET).unwrap());
+    let address = std::env::var(ADDRESS).unwrap();
+    let socket = std::env::var(SOCKET).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     match role.as_str() {
         "client" => runtime.block_on(client(address)),
         "node" => runtime.block_on(node(&address)),
-        "parent" => parent_of_an_heir(&socket),
+        "parent" => pass_socket_to_child(&socket),
         "impostor" => impostor(&socket),
-        "few files" => runtime.block_on(few_files()),
+        "few files" => runtime.block_on(node_with_low_fd_limit()),
         other => panic!("no such role: {other}"),
     }
 }
@@ -98,11 +99,12 @@ async fn client(address: String) {
 }
 
 async fn node(address: &str) {
-    let mut rig = Rig::with(identity(2, PROCESS.get()), Settings::default(), "127.0.0.1:0");
+    let mut rig =
+        TestNode::with(identity(2, PROCESS.get()), TransportConfig::default(), "127.0.0.1:0");
     let peers = BTreeMap::from([(node_id(1), address.to_owned())]);
     rig.transport.set_peers(peers);
-    rig.up(1).await;
-    rig.linked(1).await;
+    rig.wait_peer_up(1).await;
+    rig.wait_linked(1).await;
     ready(rig.address);
     loop {
         rig.send(node_id(1), &super::numbered(2, 1, 1));
@@ -110,10 +112,10 @@ async fn node(address: &str) {
     }
 }
 
-/// A connection over the socket file, by hand.
-fn by_hand(socket: &str, process: Incarnation, pid: u32) -> UnixStream {
+/// Connects to the Unix socket and runs the handshake manually.
+fn raw_connect(socket: &str, process: Incarnation, pid: u32) -> UnixStream {
     let mut stream = UnixStream::connect(socket).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let mut hello = client_hello();
     (hello.incarnation, hello.host.pid) = (process, pid);
     stream.write_all(&MAGIC).unwrap();
@@ -122,31 +124,32 @@ fn by_hand(socket: &str, process: Incarnation, pid: u32) -> UnixStream {
     stream
 }
 
-/// Leaves its connection to a child that outlives it.
-fn parent_of_an_heir(socket: &str) {
-    let stream = by_hand(socket, PROCESS, std::process::id());
+/// Passes its connection to a child that outlives it.
+fn pass_socket_to_child(socket: &str) {
+    let stream = raw_connect(socket, PROCESS, std::process::id());
     let inherited = OwnedFd::from(stream);
-    let heir = Command::new("sleep").arg("60").stdin(inherited).stdout(Stdio::null()).spawn();
-    ready(heir.unwrap().id());
-    wait_for_the_end();
+    let child = Command::new("sleep").arg("60").stdin(inherited).stdout(Stdio::null()).spawn();
+    ready(child.unwrap().id());
+    wait_for_stdin_close();
 }
 
-/// Speaks for a process that it is not: the one whose pid its parent has.
+/// Claims its parent's pid in the handshake.
 fn impostor(socket: &str) {
     let parent = rustix::process::getppid().unwrap().as_raw_nonzero().get();
-    let _stream = by_hand(socket, PROCESS, u32::try_from(parent).unwrap());
+    let _stream = raw_connect(socket, PROCESS, u32::try_from(parent).unwrap());
     ready("");
-    wait_for_the_end();
+    wait_for_stdin_close();
 }
 
-/// A node that may open few files only. Echoes what clients ask.
-async fn few_files() {
+/// A node with a low open file limit. Responds to every request with a pong.
+async fn node_with_low_fd_limit() {
     let mut limit = rustix::process::getrlimit(Resource::Nofile);
     limit.current = Some(40);
     setrlimit(Resource::Nofile, Rlimit { ..limit }).unwrap();
-    // The library would protect itself by its limits; here the kernel's is to be met.
-    let settings = Settings { max_clients: 1000, max_strangers: 1000, ..Settings::default() };
-    let mut rig = Rig::with(identity(2, 2), settings, "127.0.0.1:0");
+    // Raise the transport's own limits, so that the kernel's limit is hit first.
+    let settings =
+        TransportConfig { max_clients: 1000, max_strangers: 1000, ..TransportConfig::default() };
+    let mut rig = TestNode::with(identity(2, 2), settings, "127.0.0.1:0");
     ready(rig.address);
     let mut clients = BTreeMap::new();
     loop {

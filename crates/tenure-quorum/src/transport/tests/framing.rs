@@ -1,4 +1,4 @@
-//! Messages over byte streams that behave badly.
+//! Framing over fragmented, slow and invalid byte streams.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use proptest::prelude::*;
 use tokio::io::AsyncWriteExt;
 
 use super::framed;
-use crate::transport::framing::{FrameError, FrameReader, Packet, Patience, write_packet};
+use crate::transport::framing::{FrameError, FrameReader, Packet, ReadTimeout, write_packet};
 
-const PATIENCE: Patience = Patience::Whole(Duration::from_secs(5));
+const READ_TIMEOUT: ReadTimeout = ReadTimeout::Whole(Duration::from_secs(5));
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
@@ -18,7 +18,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn messages_survive_any_cut_into_pieces(
+    fn messages_survive_any_fragmentation(
         messages in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3000), 1..8),
         cuts in prop::collection::vec(1_usize..700, 1..20),
     ) {
@@ -35,7 +35,7 @@ proptest! {
                 }
                 to.shutdown().await.unwrap();
             };
-            let mut reader = FrameReader::new(from, 1 << 20, PATIENCE);
+            let mut reader = FrameReader::new(from, 1 << 20, READ_TIMEOUT);
             let reading = async {
                 let mut read = Vec::new();
                 while let Some((message, _)) = reader.next::<Vec<u8>>().await.unwrap() {
@@ -53,17 +53,17 @@ proptest! {
         bytes in prop::collection::vec(any::<u8>(), 0..200),
     ) {
         block_on(async {
-            let mut reader = FrameReader::new(bytes.as_slice(), 128, PATIENCE);
+            let mut reader = FrameReader::new(bytes.as_slice(), 128, READ_TIMEOUT);
             while let Ok(Some(_)) = reader.next::<crate::wire::ClientFrame>().await {}
         });
     }
 }
 
 #[test]
-fn a_length_above_the_bound_is_refused_before_a_byte_is_allocated_for_it() {
+fn oversized_length_is_rejected_before_allocating() {
     let bytes = [0xff, 0xff, 0xff, 0xff, 1, 2, 3];
     let error = block_on(async {
-        FrameReader::new(bytes.as_slice(), 4096, PATIENCE).next::<u64>().await.unwrap_err()
+        FrameReader::new(bytes.as_slice(), 4096, READ_TIMEOUT).next::<u64>().await.unwrap_err()
     });
     assert!(matches!(error, FrameError::Oversized { length: u32::MAX, max: 4096 }), "{error}");
 }
@@ -74,17 +74,18 @@ fn an_announced_length_allocates_only_as_bytes_arrive() {
         let (mut to, from) = tokio::io::duplex(64);
         to.write_all(&(200_u32 << 20).to_be_bytes()).await.unwrap();
         let mut reader =
-            FrameReader::new(from, 256 << 20, Patience::Whole(Duration::from_millis(50)));
+            FrameReader::new(from, 256 << 20, ReadTimeout::Whole(Duration::from_millis(50)));
         assert!(reader.next::<u64>().await.is_err());
         assert!(reader.capacity() <= 128 << 10, "{} bytes are held", reader.capacity());
     });
 }
 
 #[test]
-fn a_message_that_is_begun_and_not_finished_is_given_up() {
+fn incomplete_message_times_out() {
     block_on(async {
         let (mut to, from) = tokio::io::duplex(64);
-        let mut reader = FrameReader::new(from, 4096, Patience::Whole(Duration::from_millis(30)));
+        let mut reader =
+            FrameReader::new(from, 4096, ReadTimeout::Whole(Duration::from_millis(30)));
         to.write_all(&[0, 0]).await.unwrap();
         let error = reader.next::<u64>().await.unwrap_err();
         assert!(matches!(error, FrameError::Slow(_)), "{error}");
@@ -92,10 +93,11 @@ fn a_message_that_is_begun_and_not_finished_is_given_up() {
 }
 
 #[test]
-fn trickling_does_not_buy_time() {
+fn trickling_does_not_extend_the_timeout() {
     block_on(async {
         let (mut to, from) = tokio::io::duplex(64);
-        let mut reader = FrameReader::new(from, 4096, Patience::Whole(Duration::from_millis(60)));
+        let mut reader =
+            FrameReader::new(from, 4096, ReadTimeout::Whole(Duration::from_millis(60)));
         let trickle = async {
             for byte in framed(&vec![0_u8; 100]) {
                 if to.write_all(&[byte]).await.is_err() {
@@ -115,11 +117,11 @@ fn trickling_does_not_buy_time() {
 }
 
 #[test]
-fn whoever_speaks_regularly_may_say_much() {
+fn idle_timeout_restarts_on_each_read() {
     block_on(async {
         let (mut to, from) = tokio::io::duplex(1024);
-        let patience = Patience::Piece(Duration::from_millis(100));
-        let mut reader = FrameReader::new(from, 4096, patience);
+        let read_timeout = ReadTimeout::Piece(Duration::from_millis(100));
+        let mut reader = FrameReader::new(from, 4096, read_timeout);
         let message = vec![7_u8; 40];
         let trickle = async {
             for piece in framed(&message).chunks(4) {
@@ -134,13 +136,13 @@ fn whoever_speaks_regularly_may_say_much() {
 }
 
 #[test]
-fn an_end_between_messages_is_no_error_and_one_within_is() {
+fn eof_is_an_error_only_inside_a_message() {
     block_on(async {
         let whole = framed(&7_u64);
-        let mut reader = FrameReader::new(whole.as_slice(), 64, PATIENCE);
+        let mut reader = FrameReader::new(whole.as_slice(), 64, READ_TIMEOUT);
         assert_eq!(reader.next::<u64>().await.unwrap().map(|(n, _)| n), Some(7));
         assert!(reader.next::<u64>().await.unwrap().is_none());
-        let mut reader = FrameReader::new(&whole[..whole.len() - 1], 64, PATIENCE);
+        let mut reader = FrameReader::new(&whole[..whole.len() - 1], 64, READ_TIMEOUT);
         assert!(matches!(reader.next::<u64>().await.unwrap_err(), FrameError::Truncated));
     });
 }
@@ -149,7 +151,7 @@ fn an_end_between_messages_is_no_error_and_one_within_is() {
 fn reading_is_cancel_safe() {
     block_on(async {
         let (mut to, from) = tokio::io::duplex(64);
-        let mut reader = FrameReader::new(from, 4096, PATIENCE);
+        let mut reader = FrameReader::new(from, 4096, READ_TIMEOUT);
         for byte in framed(&String::from("in many small pieces")) {
             to.write_all(&[byte]).await.unwrap();
             let cancelled = tokio::time::timeout(Duration::from_millis(1), reader.next::<String>());
@@ -163,11 +165,11 @@ fn reading_is_cancel_safe() {
 }
 
 #[test]
-fn what_is_written_is_read_and_what_is_too_long_is_not_written() {
+fn packet_round_trips_and_oversized_packet_is_rejected() {
     block_on(async {
         let (mut to, from) = tokio::io::duplex(1 << 16);
         write_packet(&mut to, &Packet::new(&"hello", 64).unwrap()).await.unwrap();
-        let mut reader = FrameReader::new(from, 64, PATIENCE);
+        let mut reader = FrameReader::new(from, 64, READ_TIMEOUT);
         assert_eq!(reader.next::<String>().await.unwrap().unwrap().0, "hello");
         let error = Packet::new(&"x".repeat(100), 64).unwrap_err();
         assert!(matches!(error, FrameError::Oversized { max: 64, .. }), "{error}");

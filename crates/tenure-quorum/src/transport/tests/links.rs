@@ -1,4 +1,4 @@
-//! Links between nodes: order, ends, reconnects, and what is lost when.
+//! Links between nodes: ordering, disconnects, reconnects and frame loss.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,12 +8,12 @@ use tenure_core::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Rig, eventually, identity, members, node_id, number_of, numbered};
-use crate::transport::{Reason, Settings, TransportEvent};
+use super::{TestNode, eventually, identity, members, node_id, number_of, numbered};
+use crate::transport::{Reason, TransportConfig, TransportEvent};
 
 #[tokio::test]
 async fn frames_arrive_in_order_also_when_the_driver_is_slow() {
-    let (one, mut two) = Rig::pair().await;
+    let (one, mut two) = TestNode::pair().await;
     let count = 3000;
     for number in 0..count {
         one.send(node_id(2), &numbered(1, 2, number));
@@ -27,8 +27,8 @@ async fn frames_arrive_in_order_also_when_the_driver_is_slow() {
 }
 
 #[tokio::test]
-async fn frames_that_were_pushed_leave_together() {
-    let (one, mut two) = Rig::pair().await;
+async fn pushed_frames_are_sent_on_flush() {
+    let (one, mut two) = TestNode::pair().await;
     let link = one.transport.link(node_id(2)).unwrap();
     for number in 0..200 {
         link.push(&numbered(1, 2, number));
@@ -43,17 +43,17 @@ async fn frames_that_were_pushed_leave_together() {
 
 #[tokio::test]
 async fn a_connection_is_not_read_further_while_the_driver_holds_its_frames() {
-    let (one, mut two) = Rig::pair().await;
+    let (one, mut two) = TestNode::pair().await;
     let mut big = numbered(1, 2, 0);
-    big.body = tenure_replica::PeerBody::Wishes(vec![tenure_replica::NamedWish {
+    big.body = tenure_replica::PeerBody::Wishes(vec![tenure_replica::ForwardedWrite {
         request: tenure_core::RequestId { process: Incarnation::from_random(1), number: 1 },
         at: WallTime::from_micros(0),
-        wish: tenure_replica::Wish::Member(tenure_replica::MemberWish::Add {
+        wish: tenure_replica::WriteRequest::Member(tenure_replica::MemberRequest::Add {
             name: NodeName::new("x").unwrap(),
             address: "a".repeat(1 << 20),
             directory: 1,
             zone: None,
-            speaks: tenure_core::ledger::Versions::HERE,
+            speaks: tenure_core::ledger::Versions::SUPPORTED,
         }),
     }]);
     for _ in 0..16 {
@@ -72,8 +72,8 @@ async fn a_connection_is_not_read_further_while_the_driver_holds_its_frames() {
 }
 
 #[tokio::test]
-async fn the_end_comes_after_the_last_frame() {
-    let (one, mut two) = Rig::pair().await;
+async fn peer_down_follows_the_last_frame() {
+    let (one, mut two) = TestNode::pair().await;
     two.transport.set_peers(BTreeMap::new());
     for number in 0..100 {
         one.send(node_id(2), &numbered(1, 2, number));
@@ -99,42 +99,43 @@ async fn the_end_comes_after_the_last_frame() {
 }
 
 #[tokio::test]
-async fn nodes_of_one_machine_go_over_to_the_socket_file_and_hold_a_pidfd() {
-    let (one, two) = Rig::pair().await;
-    assert!(one.transport.would_prove(node_id(2)));
-    assert!(two.transport.would_prove(node_id(1)));
+async fn local_nodes_switch_to_the_unix_socket_and_hold_a_pidfd() {
+    let (one, two) = TestNode::pair().await;
+    assert!(one.transport.can_prove_death(node_id(2)));
+    assert!(two.transport.can_prove_death(node_id(1)));
 }
 
 #[tokio::test]
 async fn without_local_proof_nodes_stay_with_tcp() {
-    let settings = Settings { local_proof: false, ..Settings::default() };
-    let mut one = Rig::with(identity(1, 1), settings.clone(), "127.0.0.1:0");
-    let mut two = Rig::with(identity(2, 2), settings, "127.0.0.1:0");
+    let settings = TransportConfig { local_proof: false, ..TransportConfig::default() };
+    let mut one = TestNode::with(identity(1, 1), settings.clone(), "127.0.0.1:0");
+    let mut two = TestNode::with(identity(2, 2), settings, "127.0.0.1:0");
     one.dial(&two);
-    two.up(1).await;
+    two.wait_peer_up(1).await;
     one.assert_reaches(&mut two).await;
-    assert!(!two.transport.would_prove(node_id(1)));
-    assert!(!one.transport.would_prove(node_id(2)));
+    assert!(!two.transport.can_prove_death(node_id(1)));
+    assert!(!one.transport.can_prove_death(node_id(2)));
 }
 
 #[tokio::test]
-async fn a_restarted_node_is_back_at_once() {
-    let (mut one, two) = Rig::pair().await;
+async fn restarted_node_reconnects_promptly() {
+    let (mut one, two) = TestNode::pair().await;
     let address = two.address.to_string();
     drop(two);
     let down =
         |event: &TransportEvent| matches!(event, TransportEvent::PeerDown { .. }).then_some(());
     one.until(down).await;
-    let begun = Instant::now();
-    let mut two = Rig::with(identity(2, 2002), Settings::default(), &address);
-    one.up(2).await;
+    let started = Instant::now();
+    let mut two = TestNode::with(identity(2, 2002), TransportConfig::default(), &address);
+    one.wait_peer_up(2).await;
     one.assert_reaches(&mut two).await;
-    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
 }
 
 #[tokio::test]
-async fn an_address_that_somebody_else_answers_is_not_used() {
-    let (mut one, other) = (Rig::start(1), Rig::start(3));
+async fn address_of_the_wrong_node_is_not_used() {
+    let mut one = TestNode::start(1);
+    let other = TestNode::start(3);
     one.transport.set_peers(BTreeMap::from([(node_id(2), other.address.to_string())]));
     let refusals = one.transport.refusals();
     eventually("a wrong answer", || refusals.count(Reason::Misdialled) > 0).await;
@@ -142,10 +143,10 @@ async fn an_address_that_somebody_else_answers_is_not_used() {
 }
 
 #[tokio::test]
-async fn a_changed_address_is_dialled_and_a_dropped_peer_is_let_go() {
-    let mut one = Rig::start(1);
+async fn changed_address_is_dialled_and_removed_peer_is_disconnected() {
+    let mut one = TestNode::start(1);
     one.transport.set_peers(BTreeMap::from([(node_id(2), String::from("127.0.0.1:1"))]));
-    let mut two = Rig::start(2);
+    let mut two = TestNode::start(2);
     one.dial(&two);
     one.assert_reaches(&mut two).await;
     one.transport.set_peers(BTreeMap::new());
@@ -156,30 +157,33 @@ async fn a_changed_address_is_dialled_and_a_dropped_peer_is_let_go() {
 }
 
 #[tokio::test]
-async fn a_node_that_falls_silent_is_given_up() {
-    let settings =
-        Settings { limit: Duration::from_millis(200), local_proof: false, ..Settings::default() };
-    let mut one = Rig::with(identity(1, 1), settings.clone(), "127.0.0.1:0");
-    let mut two = Rig::with(identity(2, 2), settings, "127.0.0.1:0");
+async fn idle_node_is_disconnected() {
+    let settings = TransportConfig {
+        limit: Duration::from_millis(200),
+        local_proof: false,
+        ..TransportConfig::default()
+    };
+    let mut one = TestNode::with(identity(1, 1), settings.clone(), "127.0.0.1:0");
+    let mut two = TestNode::with(identity(2, 2), settings, "127.0.0.1:0");
     one.dial(&two);
     one.assert_reaches(&mut two).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let down =
         |event: &TransportEvent| matches!(event, TransportEvent::PeerDown { .. }).then_some(());
     two.until(down).await;
-    assert!(begun.elapsed() >= Duration::from_millis(350), "{:?}", begun.elapsed());
+    assert!(started.elapsed() >= Duration::from_millis(350), "{:?}", started.elapsed());
     assert_eq!(two.transport.refusals().count(Reason::Silent), 1);
     // The link comes back by itself.
     one.assert_reaches(&mut two).await;
 }
 
-/// As a learner and a voter that does not lead the quorum, which have nothing to say to each other.
+/// A learner and a voter that does not lead the quorum exchange no frames.
 #[tokio::test]
-async fn a_node_without_a_vote_may_be_silent() {
+async fn non_voter_may_be_idle() {
     let limit = Duration::from_millis(100);
-    let settings = Settings { limit, local_proof: false, ..Settings::default() };
-    let mut voter = Rig::with(identity(1, 1), settings.clone(), "127.0.0.1:0");
-    let mut learner = Rig::with(identity(2, 2), settings, "127.0.0.1:0");
+    let settings = TransportConfig { limit, local_proof: false, ..TransportConfig::default() };
+    let mut voter = TestNode::with(identity(1, 1), settings.clone(), "127.0.0.1:0");
+    let mut learner = TestNode::with(identity(2, 2), settings, "127.0.0.1:0");
     let mut ledger = Ledger::new(members(1, None));
     let joins = MemberChange::Add {
         id: node_id(2),
@@ -197,20 +201,20 @@ async fn a_node_without_a_vote_may_be_silent() {
     learner.dial(&voter);
     voter.assert_reaches(&mut learner).await;
     learner.assert_reaches(&mut voter).await;
-    let refused = |node: &Rig| node.transport.refusals().count(Reason::Silent);
+    let refused = |node: &TestNode| node.transport.refusals().count(Reason::Silent);
     sleep(limit * 8).await;
     assert_eq!((refused(&voter), refused(&learner)), (0, 0));
-    // Once both vote, their silence means something, also on the connections that are there.
+    // Once both are voters, the idle timeout also applies to their existing connections.
     for node in [&voter, &learner] {
         node.transport.set_members(&members(2, None));
     }
-    eventually("the end", || refused(&voter) > 0 && refused(&learner) > 0).await;
+    eventually("the idle timeout", || refused(&voter) > 0 && refused(&learner) > 0).await;
 }
 
 #[tokio::test]
 async fn a_name_is_resolved_and_a_bad_one_tried_again() {
-    let mut one = Rig::start(1);
-    let mut two = Rig::start(2);
+    let mut one = TestNode::start(1);
+    let mut two = TestNode::start(2);
     let address = format!("localhost:{}", two.address.port());
     one.transport.set_peers(BTreeMap::from([(node_id(2), address)]));
     one.assert_reaches(&mut two).await;
@@ -220,45 +224,47 @@ async fn a_name_is_resolved_and_a_bad_one_tried_again() {
 async fn a_node_that_dials_is_dialled_back_at_once() {
     let mut waited = Duration::ZERO;
     for round in 1..=4 {
-        let place = Rig::with(identity(2, round), Settings::default(), "127.0.0.1:0");
-        let address = place.address.to_string();
-        drop(place);
-        let mut one = Rig::start(1);
+        let placeholder =
+            TestNode::with(identity(2, round), TransportConfig::default(), "127.0.0.1:0");
+        let address = placeholder.address.to_string();
+        drop(placeholder);
+        let mut one = TestNode::start(1);
         one.transport.set_peers(BTreeMap::from([(node_id(2), address.clone())]));
-        // By now the pauses between the attempts have grown to half a second.
+        // By now the retry delay has grown to half a second.
         sleep(Duration::from_secs(1)).await;
-        let mut two = Rig::with(identity(2, 100 + round), Settings::default(), &address);
+        let mut two =
+            TestNode::with(identity(2, 100 + round), TransportConfig::default(), &address);
         two.dial(&one);
-        one.up(2).await;
-        let begun = Instant::now();
-        one.linked(2).await;
-        waited += begun.elapsed();
+        one.wait_peer_up(2).await;
+        let started = Instant::now();
+        one.wait_linked(2).await;
+        waited += started.elapsed();
     }
-    // Without being woken it would wait for a quarter of a second on average, each time.
+    // Without the wakeup, each round would wait a quarter of a second on average.
     assert!(waited < Duration::from_millis(300), "{waited:?}");
 }
 
-/// As when it is started again: it reaches others a moment before it answers them.
+/// A restarting node dials its peers shortly before it responds to them.
 #[tokio::test]
-async fn a_node_that_dials_while_it_is_dialled_in_vain_is_dialled_again_at_once() {
-    let mut one = Rig::start(1);
-    let place = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = place.local_addr().unwrap().to_string();
+async fn incoming_connection_during_a_failing_dial_skips_the_backoff() {
+    let mut one = TestNode::start(1);
+    let placeholder = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = placeholder.local_addr().unwrap().to_string();
     one.transport.set_peers(BTreeMap::from([(node_id(2), address)]));
-    // Until the pauses between the attempts have grown to half a second.
-    let mut begun = Instant::now();
+    // Fail attempts until the retry delay has grown to half a second.
+    let mut started = Instant::now();
     for _ in 0..8 {
-        drop(place.accept().await.unwrap());
-        begun = Instant::now();
+        drop(placeholder.accept().await.unwrap());
+        started = Instant::now();
     }
-    let in_vain = place.accept().await.unwrap();
-    let usual = begun.elapsed();
-    let mut two = Rig::start(2);
+    let pending_attempt = placeholder.accept().await.unwrap();
+    let normal_delay = started.elapsed();
+    let mut two = TestNode::start(2);
     two.dial(&one);
-    one.up(2).await;
-    drop(in_vain);
-    let begun = Instant::now();
-    place.accept().await.unwrap();
-    let waited = begun.elapsed();
-    assert!(waited < usual / 2, "{waited:?}, and {usual:?} before");
+    one.wait_peer_up(2).await;
+    drop(pending_attempt);
+    let started = Instant::now();
+    placeholder.accept().await.unwrap();
+    let waited = started.elapsed();
+    assert!(waited < normal_delay / 2, "{waited:?}, and {normal_delay:?} before");
 }

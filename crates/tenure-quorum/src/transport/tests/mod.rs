@@ -2,13 +2,13 @@
 
 mod certificates;
 mod child;
-mod doubts;
 mod framing;
 mod handshake;
 mod links;
 mod pressure;
 mod proof;
 mod streams;
+mod suspect_links;
 mod users;
 
 use std::{
@@ -27,12 +27,13 @@ use tokio::{
 };
 
 use super::{
-    Identity, Listener, Settings, Transport, TransportEvent, handshake::Dialling, this_host,
+    Identity, Listener, Transport, TransportConfig, TransportEvent, handshake::DialOptions,
+    this_host,
 };
 use crate::wire::{Dialler, Greeting, Hello, MAGIC, PROTOCOL};
 
 /// Long enough for a loaded machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::new(0xc1);
 
@@ -41,7 +42,7 @@ pub(crate) fn node_id(id: u64) -> NodeId {
 }
 
 /// A transport with its events, in a directory of its own.
-pub(crate) struct Rig {
+pub(crate) struct TestNode {
     pub(crate) transport: Transport,
     pub(crate) events: UnboundedReceiver<TransportEvent>,
     pub(crate) address: SocketAddr,
@@ -61,14 +62,14 @@ pub(crate) fn identity(id: u64, incarnation: u64) -> Identity {
     }
 }
 
-impl Rig {
+impl TestNode {
     pub(crate) fn start(id: u64) -> Self {
-        // Tests let links rest for longer than nodes do.
-        let settings = Settings { limit: PATIENCE, ..Settings::default() };
+        // Links stay idle for longer in tests than between real nodes.
+        let settings = TransportConfig { limit: TEST_TIMEOUT, ..TransportConfig::default() };
         Self::with(identity(id, id * 1000), settings, "127.0.0.1:0")
     }
 
-    pub(crate) fn with(identity: Identity, settings: Settings, address: &str) -> Self {
+    pub(crate) fn with(identity: Identity, settings: TransportConfig, address: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("node.sock");
         let listener = Listener::bind(address, Some(&socket)).unwrap();
@@ -92,32 +93,33 @@ impl Rig {
     }
 
     pub(crate) async fn next(&mut self) -> TransportEvent {
-        timeout(PATIENCE, self.events.recv()).await.expect("an event in time").expect("events")
+        timeout(TEST_TIMEOUT, self.events.recv()).await.expect("an event in time").expect("events")
     }
 
-    /// Skips events until one fits.
+    /// Skips events until one matches.
     pub(crate) async fn until<T>(
         &mut self,
-        mut fits: impl FnMut(&TransportEvent) -> Option<T>,
+        mut matcher: impl FnMut(&TransportEvent) -> Option<T>,
     ) -> T {
         loop {
             let event = self.next().await;
-            if let Some(found) = fits(&event) {
+            if let Some(found) = matcher(&event) {
                 return found;
             }
         }
     }
 
-    pub(crate) async fn up(&mut self, id: u64) {
+    pub(crate) async fn wait_peer_up(&mut self, id: u64) {
         let id = node_id(id);
         self.until(|event| {
-            matches!(event, TransportEvent::PeerUp { id: up, .. } if *up == id).then_some(())
+            matches!(event, TransportEvent::PeerUp { id: wait_peer_up, .. } if *wait_peer_up == id)
+                .then_some(())
         })
         .await;
     }
 
     /// Waits until the link to a node can be used.
-    pub(crate) async fn linked(&self, id: u64) {
+    pub(crate) async fn wait_linked(&self, id: u64) {
         eventually("a link", || self.transport.link(node_id(id)).unwrap().is_up()).await;
     }
 
@@ -131,19 +133,21 @@ impl Rig {
 
     /// Two nodes, each linked with the other.
     pub(crate) async fn pair() -> (Self, Self) {
-        let (mut one, mut two) = (Self::start(1), Self::start(2));
+        let mut one = Self::start(1);
+        let mut two = Self::start(2);
         one.dial(&two);
         two.dial(&one);
-        one.up(2).await;
-        two.up(1).await;
-        one.linked(2).await;
-        two.linked(1).await;
+        one.wait_peer_up(2).await;
+        two.wait_peer_up(1).await;
+        one.wait_linked(2).await;
+        two.wait_linked(1).await;
         (one, two)
     }
 
-    /// A frame gets through from here to there, at last when it is repeated.
+    /// Sends a frame repeatedly until `other` receives it.
     pub(crate) async fn assert_reaches(&self, other: &mut Self) {
-        let (from, to) = (self.transport.identity().id, other.transport.identity().id);
+        let from = self.transport.identity().id;
+        let to = other.transport.identity().id;
         let sending = async {
             loop {
                 self.send(to, &numbered(from.get(), to.get(), 4711));
@@ -178,16 +182,16 @@ pub(crate) fn number_of(frame: &PeerFrame) -> u64 {
     }
 }
 
-pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let waited = timeout(PATIENCE, async {
-        while !holds() {
+pub(crate) async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
+    let waited = timeout(TEST_TIMEOUT, async {
+        while !condition() {
             sleep(Duration::from_millis(2)).await;
         }
     });
-    waited.await.unwrap_or_else(|_| panic!("{what} did not come about"));
+    waited.await.unwrap_or_else(|_| panic!("{description} did not happen in time"));
 }
 
-/// Members 1 to `count` with the directories that [`identity`] gives them; `removed` is gone.
+/// Members 1 to `count`, with the directory ids from [`identity`], minus `removed`.
 pub(crate) fn members(count: u64, removed: Option<u64>) -> Members {
     use tenure_core::{
         WallTime,
@@ -206,10 +210,17 @@ pub(crate) fn members(count: u64, removed: Option<u64>) -> Members {
     ledger.members().clone()
 }
 
-/// How to dial: patiently, with proof and without certificates.
-pub(crate) fn plainly() -> Dialling {
-    let (deadline, silence) = (PATIENCE, PATIENCE);
-    Dialling { deadline, silence, local_proof: true, credentials: None, turn: 0 }
+/// Dial options with long timeouts, local proof and no certificates.
+pub(crate) fn plain_dial_options() -> DialOptions {
+    let deadline = TEST_TIMEOUT;
+    let idle_timeout = TEST_TIMEOUT;
+    DialOptions {
+        timeout: deadline,
+        idle_timeout,
+        local_proof: true,
+        credentials: None,
+        address_index: 0,
+    }
 }
 
 pub(crate) fn client_hello() -> Hello {
@@ -222,7 +233,7 @@ pub(crate) fn client_hello() -> Hello {
         host: this_host(),
         reads_boards: false,
         reads_parts: true,
-        speaks: tenure_core::ledger::Versions::HERE,
+        speaks: tenure_core::ledger::Versions::SUPPORTED,
     }
 }
 
@@ -233,23 +244,23 @@ pub(crate) fn framed<T: serde::Serialize>(message: &T) -> Vec<u8> {
     bytes
 }
 
-/// A stranger with a plain blocking socket, used from helper threads of the test.
-pub(crate) struct Stranger(pub(crate) TcpStream);
+/// A client on a plain blocking socket, for use on a test's helper threads.
+pub(crate) struct RawClient(pub(crate) TcpStream);
 
-impl Stranger {
+impl RawClient {
     pub(crate) fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         Self(stream)
     }
 
-    pub(crate) fn say(&mut self, bytes: &[u8]) {
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.0.write_all(bytes).unwrap();
     }
 
     pub(crate) fn hello(&mut self, hello: &Hello) {
-        self.say(&MAGIC);
-        self.say(&framed(hello));
+        self.send(&MAGIC);
+        self.send(&framed(hello));
     }
 
     pub(crate) fn greeting(&mut self) -> Greeting {
@@ -257,25 +268,27 @@ impl Stranger {
     }
 
     pub(crate) fn message(&mut self) -> Vec<u8> {
-        let mut head = [0; 4];
-        self.0.read_exact(&mut head).unwrap();
-        let mut body = vec![0; u32::from_be_bytes(head) as usize];
+        let mut prefix = [0; 4];
+        self.0.read_exact(&mut prefix).unwrap();
+        let mut body = vec![0; u32::from_be_bytes(prefix) as usize];
         self.0.read_exact(&mut body).unwrap();
         body
     }
 
     /// Waits until the other end has closed the connection.
-    pub(crate) fn wait_for_the_end(&mut self) {
+    pub(crate) fn wait_for_close(&mut self) {
         let mut rest = [0; 1024];
         while !matches!(self.0.read(&mut rest), Ok(0) | Err(_)) {}
     }
 }
 
-/// Runs blocking test code on a thread of its own while the transport goes on.
-pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+/// Runs blocking test code on its own thread while the transport keeps running.
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
     let (done, result) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
         let _ = done.send(work());
     });
-    timeout(PATIENCE, result).await.expect("in time").expect("no panic aside")
+    timeout(TEST_TIMEOUT, result).await.expect("in time").expect("the blocking task did not panic")
 }

@@ -5,17 +5,20 @@ use tenure_core::{
     ledger::{Event, EventKind, Outcome, Refusal},
 };
 
-use super::{Rig, Stranger, aside, client_hello, eventually, framed, node_id, number_of, numbered};
+use super::{
+    RawClient, TestNode, client_hello, eventually, framed, node_id, number_of, numbered,
+    run_blocking,
+};
 use crate::{
     transport::{
-        Broadcast, ClientSender, Reason, TransportEvent, local_pair, sender::CLIENT_BOUND,
+        Broadcast, ClientSender, Reason, TransportEvent, local_pair, sender::CLIENT_QUEUE_LIMIT,
     },
-    wire::{ClientFrame, Greeting, NodeFrame, Push, Question, Reply},
+    wire::{ClientFrame, ClientRequest, Greeting, NodeFrame, Push, Reply},
 };
 
-async fn client(rig: &mut Rig) -> (u64, ClientSender) {
+async fn client(rig: &mut TestNode) -> (u64, ClientSender) {
     rig.until(|event| match event {
-        TransportEvent::ClientUp { client, to, .. } => Some((*client, to.clone())),
+        TransportEvent::ClientUp { client, to: sender, .. } => Some((*client, sender.clone())),
         _ => None,
     })
     .await
@@ -41,18 +44,18 @@ fn push(number: u64) -> NodeFrame {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_is_dropped_and_the_others_go_on() {
-    let mut rig = Rig::start(1);
+async fn slow_client_is_dropped_without_affecting_others() {
+    let mut rig = TestNode::start(1);
     let address = rig.address;
     let connect = move || {
-        let mut stranger = Stranger::connect(address);
-        stranger.hello(&client_hello());
-        assert!(matches!(stranger.greeting(), Greeting::Welcome(_)));
-        stranger
+        let mut raw_client = RawClient::connect(address);
+        raw_client.hello(&client_hello());
+        assert!(matches!(raw_client.greeting(), Greeting::Welcome(_)));
+        raw_client
     };
-    let _slow = aside(connect).await;
+    let _slow = run_blocking(connect).await;
     let (slow_key, slow) = client(&mut rig).await;
-    let mut quick = aside(connect).await;
+    let mut quick = run_blocking(connect).await;
     let (_, quick_sender) = client(&mut rig).await;
     for number in 0..6000 {
         slow.send(push(number));
@@ -67,47 +70,48 @@ async fn a_client_that_does_not_read_is_dropped_and_the_others_go_on() {
     assert_eq!(rig.transport.refusals().count(Reason::SlowClient), 1);
     quick_sender.push(&Broadcast::new(push(1)));
     quick_sender.flush();
-    aside(move || {
+    run_blocking(move || {
         let frame: NodeFrame = tenure_replica::decode(&quick.message()).unwrap();
         assert_eq!(frame, push(1));
     })
     .await;
 }
 
-/// Nothing was sent, and whoever had asked did so again for as long as it needed the answer.
+/// Regression: nothing was sent, so the client retried indefinitely.
 #[tokio::test]
-async fn whoever_waits_for_what_is_too_long_is_told_so() {
-    let mut rig = Rig::start(1);
+async fn oversized_frames_are_replaced_by_fallbacks() {
+    let mut rig = TestNode::start(1);
     let address = rig.address;
-    let connecting = aside(move || {
-        let mut stranger = Stranger::connect(address);
-        stranger.hello(&client_hello());
-        stranger.greeting();
-        stranger
+    let connecting = run_blocking(move || {
+        let mut raw_client = RawClient::connect(address);
+        raw_client.hello(&client_hello());
+        raw_client.greeting();
+        raw_client
     });
-    let mut stranger = connecting.await;
-    let (_, to) = client(&mut rig).await;
+    let mut raw_client = connecting.await;
+    let (_, sender) = client(&mut rig).await;
     let long = || "x".repeat(5 << 20);
     let refusal = Refusal::Member { why: long() };
     let replies = [Reply::Voters(vec![long()]), Reply::Outcome(Outcome::Refused(refusal))];
     for (number, reply) in (1..).zip(replies) {
-        to.send(NodeFrame::Answer { number, reply });
+        sender.send(NodeFrame::Answer { number, reply });
     }
-    let NodeFrame::Push(mut news) = push(3) else { panic!("a push") };
-    let (id, name) = (node_id(1), NodeName::new("n1").unwrap());
+    let NodeFrame::Push(mut update) = push(3) else { panic!("a push") };
+    let id = node_id(1);
+    let name = NodeName::new("n1").unwrap();
     let kind = EventKind::MemberAdded { id, name, address: long() };
-    news.events = vec![Event { revision: Revision::new(3), at: WallTime::default(), kind }];
-    to.send(NodeFrame::Push(news));
-    aside(move || {
-        let mut next = || tenure_replica::decode::<NodeFrame>(&stranger.message()).unwrap();
-        let told = next();
-        let NodeFrame::Answer { number: 1, reply: Reply::Denied { why } } = &told else {
-            panic!("{told:?}")
+    update.events = vec![Event { revision: Revision::new(3), at: WallTime::default(), kind }];
+    sender.send(NodeFrame::Push(update));
+    run_blocking(move || {
+        let mut next = || tenure_replica::decode::<NodeFrame>(&raw_client.message()).unwrap();
+        let frame = next();
+        let NodeFrame::Answer { number: 1, reply: Reply::Denied { why } } = &frame else {
+            panic!("{frame:?}")
         };
         assert!(why.contains("4194304"), "{why}");
-        // What was wished was done: nobody may take this for a no.
-        let told = next();
-        assert!(matches!(told, NodeFrame::Answer { number: 2, reply: Reply::Unavailable { .. } }));
+        // The write was applied, so the response must not look like a refusal.
+        let frame = next();
+        assert!(matches!(frame, NodeFrame::Answer { number: 2, reply: Reply::Unavailable { .. } }));
         assert_eq!(next(), push(3));
     })
     .await;
@@ -115,14 +119,14 @@ async fn whoever_waits_for_what_is_too_long_is_told_so() {
 
 #[tokio::test]
 async fn a_client_gets_every_frame_when_it_reads() {
-    let mut rig = Rig::start(1);
+    let mut rig = TestNode::start(1);
     let address = rig.address;
-    let reading = tokio::spawn(aside(move || {
-        let mut stranger = Stranger::connect(address);
-        stranger.hello(&client_hello());
-        stranger.greeting();
+    let reading = tokio::spawn(run_blocking(move || {
+        let mut raw_client = RawClient::connect(address);
+        raw_client.hello(&client_hello());
+        raw_client.greeting();
         for number in 0..2000 {
-            let frame: NodeFrame = tenure_replica::decode(&stranger.message()).unwrap();
+            let frame: NodeFrame = tenure_replica::decode(&raw_client.message()).unwrap();
             assert_eq!(frame, push(number));
         }
     }));
@@ -137,28 +141,28 @@ async fn a_client_gets_every_frame_when_it_reads() {
 }
 
 #[tokio::test]
-async fn a_client_that_misspeaks_later_is_dropped_and_counted() {
-    let mut rig = Rig::start(1);
+async fn invalid_frame_after_the_handshake_drops_the_client() {
+    let mut rig = TestNode::start(1);
     let address = rig.address;
-    aside(move || {
-        let mut stranger = Stranger::connect(address);
-        stranger.hello(&client_hello());
-        stranger.greeting();
-        stranger.say(&framed(&ClientFrame { number: 1, question: Question::Ping }));
-        stranger.say(&[0xff; 8]);
-        stranger.wait_for_the_end();
+    run_blocking(move || {
+        let mut raw_client = RawClient::connect(address);
+        raw_client.hello(&client_hello());
+        raw_client.greeting();
+        raw_client.send(&framed(&ClientFrame { number: 1, question: ClientRequest::Ping }));
+        raw_client.send(&[0xff; 8]);
+        raw_client.wait_for_close();
     })
     .await;
     let (key, _) = client(&mut rig).await;
-    let asked = rig.next().await;
-    assert!(matches!(asked, TransportEvent::ClientFrame { client, .. } if client == key));
+    let event = rig.next().await;
+    assert!(matches!(event, TransportEvent::ClientFrame { client, .. } if client == key));
     assert!(matches!(rig.next().await, TransportEvent::ClientDown { client } if client == key));
     assert_eq!(rig.transport.refusals().count(Reason::Oversized), 1);
 }
 
 #[tokio::test]
 async fn a_full_link_loses_the_oldest_frames_and_keeps_the_order() {
-    let (one, mut two) = Rig::pair().await;
+    let (one, mut two) = TestNode::pair().await;
     // Nothing is read while this loop runs, so the socket and then the queue fill up.
     let count = 60_000;
     for number in 0..count {
@@ -180,20 +184,20 @@ async fn a_full_link_loses_the_oldest_frames_and_keeps_the_order() {
 
 #[tokio::test]
 async fn a_snapshot_longer_than_the_queue_gets_through() {
-    let (one, mut two) = Rig::pair().await;
+    let (one, mut two) = TestNode::pair().await;
     let mut huge = numbered(1, 2, 0);
-    huge.body = tenure_replica::PeerBody::Wishes(vec![tenure_replica::NamedWish {
+    huge.body = tenure_replica::PeerBody::Wishes(vec![tenure_replica::ForwardedWrite {
         request: tenure_core::RequestId {
             process: tenure_core::Incarnation::from_random(1),
             number: 1,
         },
         at: WallTime::from_micros(0),
-        wish: tenure_replica::Wish::Member(tenure_replica::MemberWish::Add {
+        wish: tenure_replica::WriteRequest::Member(tenure_replica::MemberRequest::Add {
             name: NodeName::new("x").unwrap(),
             address: "a".repeat(40 << 20),
             directory: 1,
             zone: None,
-            speaks: tenure_core::ledger::Versions::HERE,
+            speaks: tenure_core::ledger::Versions::SUPPORTED,
         }),
     }]);
     one.send(node_id(2), &huge);
@@ -209,31 +213,31 @@ async fn a_snapshot_longer_than_the_queue_gets_through() {
 }
 
 #[tokio::test]
-async fn a_client_in_the_process_says_and_hears_the_same_frames() {
-    let mut rig = Rig::start(1);
+async fn in_process_client_exchanges_the_same_frames() {
+    let mut rig = TestNode::start(1);
     let (mut end, ends) = local_pair(rig.transport.identity().incarnation);
     rig.transport.attach(ends);
-    let (key, to) = client(&mut rig).await;
-    let frame = ClientFrame { number: 5, question: Question::Ping };
+    let (key, sender) = client(&mut rig).await;
+    let frame = ClientFrame { number: 5, question: ClientRequest::Ping };
     end.questions.send(frame.clone()).await.unwrap();
     match rig.next().await {
-        TransportEvent::ClientFrame { client, frame: heard, .. } => {
-            assert_eq!((client, heard), (key, frame));
+        TransportEvent::ClientFrame { client, frame: received, .. } => {
+            assert_eq!((client, received), (key, frame));
         }
         other => panic!("{other:?}"),
     }
-    let answer = NodeFrame::Answer { number: 5, reply: Reply::Pong };
-    to.send(answer.clone());
-    assert_eq!(end.frames.recv().await, Some(answer.clone()));
+    let response = NodeFrame::Answer { number: 5, reply: Reply::Pong };
+    sender.send(response.clone());
+    assert_eq!(end.frames.recv().await, Some(response.clone()));
     // The client does not read: its channel ends after what was sent.
     for _ in 0..70_000 {
-        to.send(answer.clone());
+        sender.send(response.clone());
     }
-    let mut heard = 0;
+    let mut received = 0;
     while end.frames.recv().await.is_some() {
-        heard += 1;
+        received += 1;
     }
-    assert_eq!(heard, CLIENT_BOUND.packets);
+    assert_eq!(received, CLIENT_QUEUE_LIMIT.packets);
     drop(end);
     let down = rig.next().await;
     assert!(matches!(down, TransportEvent::ClientDown { client } if client == key), "{down:?}");

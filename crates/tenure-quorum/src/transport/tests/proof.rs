@@ -1,4 +1,4 @@
-//! The death of other processes, proved; and everything that looks like it and is not.
+//! Proof of death, and the cases that must not be mistaken for it.
 
 use std::{
     fs,
@@ -11,22 +11,22 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
 
 use super::{
-    Rig, Stranger, aside,
+    RawClient, TestNode,
     child::{Helper, PROCESS},
-    client_hello,
+    client_hello, run_blocking,
 };
 use crate::{
     clock,
-    transport::{BindError, Listener, Settings, TransportEvent},
+    transport::{BindError, Listener, TransportConfig, TransportEvent},
 };
 
 /// Long enough for a death to be seen if there was one.
-const QUIET: Duration = Duration::from_millis(400);
+const DEATH_WAIT: Duration = Duration::from_millis(400);
 
-async fn other(rig: &Rig, role: &'static str) -> Helper {
+async fn spawn_helper(rig: &TestNode, role: &'static str) -> Helper {
     let address = rig.address.to_string();
     let socket = rig.transport.socket().unwrap().to_owned();
-    aside(move || Helper::start(role, &address, &socket)).await
+    run_blocking(move || Helper::start(role, &address, &socket)).await
 }
 
 fn client_up(event: &TransportEvent) -> Option<u64> {
@@ -36,121 +36,125 @@ fn client_up(event: &TransportEvent) -> Option<u64> {
     }
 }
 
-fn death_of_it(event: &TransportEvent) -> Option<()> {
+fn helper_died(event: &TransportEvent) -> Option<()> {
     matches!(event, TransportEvent::Died { process: PROCESS, .. }).then_some(())
 }
 
-async fn assert_nobody_dies(rig: &mut Rig) {
-    let died = timeout(QUIET, rig.until(death_of_it)).await;
+async fn assert_no_death(rig: &mut TestNode) {
+    let died = timeout(DEATH_WAIT, rig.until(helper_died)).await;
     assert!(died.is_err(), "a death was reported");
 }
 
 #[tokio::test]
 async fn a_killed_client_is_proved_dead() {
-    let mut rig = Rig::start(1);
-    let mut client = other(&rig, "client").await;
-    assert_eq!(client.ready, "true", "it went over to the socket file");
+    let mut rig = TestNode::start(1);
+    let mut client = spawn_helper(&rig, "client").await;
+    assert_eq!(client.ready, "true", "it switched to the Unix socket");
     client.kill();
-    rig.until(death_of_it).await;
+    rig.until(helper_died).await;
 }
 
-/// A death does not wait behind what others ask, and a process that resigns and ends did not die as the
-/// leader.
+/// A death skips other clients' requests but not the client's own: a process that resigns and then
+/// exits did not die as the leader.
 #[tokio::test]
-async fn the_death_of_a_client_is_told_after_its_last_words_were_dealt_with() {
-    let mut rig = Rig::start(1);
-    let mut client = other(&rig, "client").await;
-    let asked = loop {
+async fn client_death_is_reported_after_its_requests_are_processed() {
+    let mut rig = TestNode::start(1);
+    let mut client = spawn_helper(&rig, "client").await;
+    let request = loop {
         let event = rig.next().await;
         if matches!(event, TransportEvent::ClientFrame { .. }) {
             break event;
         }
     };
     client.kill();
-    assert_nobody_dies(&mut rig).await;
-    let told_from = clock::wall();
-    drop(asked);
+    assert_no_death(&mut rig).await;
+    let released_at = clock::wall();
+    drop(request);
     let seen = |event: &TransportEvent| match event {
         TransportEvent::Died { process: PROCESS, observed } => Some(*observed),
         _ => None,
     };
-    assert!(rig.until(seen).await < told_from, "it has the time at which it was told");
+    assert!(
+        rig.until(seen).await < released_at,
+        "the event must carry the time of the death, not of the report"
+    );
 }
 
 #[tokio::test]
-async fn a_stopped_client_is_not_dead_until_it_is() {
-    let mut rig = Rig::start(1);
-    let mut client = other(&rig, "client").await;
-    assert_eq!(client.ready, "true", "it went over to the socket file");
+async fn stopped_client_is_not_reported_dead_until_killed() {
+    let mut rig = TestNode::start(1);
+    let mut client = spawn_helper(&rig, "client").await;
+    assert_eq!(client.ready, "true", "it switched to the Unix socket");
     client.signal(Signal::STOP);
-    assert_nobody_dies(&mut rig).await;
+    assert_no_death(&mut rig).await;
     client.signal(Signal::CONT);
-    assert_nobody_dies(&mut rig).await;
+    assert_no_death(&mut rig).await;
     client.signal(Signal::STOP);
     client.kill();
-    rig.until(death_of_it).await;
+    rig.until(helper_died).await;
 }
 
 #[tokio::test]
-async fn a_connection_that_outlives_its_process_in_a_child_does_not_hide_the_death() {
-    let mut rig = Rig::start(1);
-    let mut parent = other(&rig, "parent").await;
-    let heir: i32 = parent.ready.parse().unwrap();
+async fn inherited_socket_does_not_hide_a_death() {
+    let mut rig = TestNode::start(1);
+    let mut parent = spawn_helper(&rig, "parent").await;
+    let child_pid: i32 = parent.ready.parse().unwrap();
     let client = rig.until(client_up).await;
     parent.kill();
-    rig.until(death_of_it).await;
-    // The heir still holds the socket; the connection of the dead is closed all the same.
+    rig.until(helper_died).await;
+    // The child still holds the socket, but the dead process's connection is closed anyway.
     let down = |event: &TransportEvent| {
         matches!(event, TransportEvent::ClientDown { client: gone } if *gone == client)
             .then_some(())
     };
     rig.until(down).await;
-    kill_process(Pid::from_raw(heir).unwrap(), Signal::KILL).unwrap();
+    kill_process(Pid::from_raw(child_pid).unwrap(), Signal::KILL).unwrap();
 }
 
 #[tokio::test]
-async fn a_process_that_speaks_for_another_proves_nothing() {
-    let mut rig = Rig::start(1);
-    let mut impostor = other(&rig, "impostor").await;
+async fn process_with_a_false_pid_is_not_proved_dead() {
+    let mut rig = TestNode::start(1);
+    let mut impostor = spawn_helper(&rig, "impostor").await;
     rig.until(client_up).await;
     impostor.kill();
-    assert_nobody_dies(&mut rig).await;
+    assert_no_death(&mut rig).await;
 }
 
 #[tokio::test]
-async fn without_local_proof_nobody_is_proved_dead() {
-    let settings = Settings { local_proof: false, ..Settings::default() };
-    let mut rig = Rig::with(super::identity(1, 1), settings, "127.0.0.1:0");
-    let mut client = other(&rig, "client").await;
+async fn no_death_is_reported_without_local_proof() {
+    let settings = TransportConfig { local_proof: false, ..TransportConfig::default() };
+    let mut rig = TestNode::with(super::identity(1, 1), settings, "127.0.0.1:0");
+    let mut client = spawn_helper(&rig, "client").await;
     client.kill();
-    assert_nobody_dies(&mut rig).await;
+    assert_no_death(&mut rig).await;
 }
 
 #[tokio::test]
-async fn the_end_of_a_connection_is_no_proof() {
-    let mut rig = Rig::start(1);
+async fn closed_connection_is_not_proof_of_death() {
+    let mut rig = TestNode::start(1);
     let address = rig.address;
-    aside(move || {
-        let mut stranger = Stranger::connect(address);
-        stranger.hello(&client_hello());
-        stranger.greeting();
+    run_blocking(move || {
+        let mut raw_client = RawClient::connect(address);
+        raw_client.hello(&client_hello());
+        raw_client.greeting();
     })
     .await;
     rig.until(|event| matches!(event, TransportEvent::ClientDown { .. }).then_some(())).await;
-    let died = timeout(QUIET, rig.events.recv()).await;
+    let died = timeout(DEATH_WAIT, rig.events.recv()).await;
     assert!(died.is_err(), "{died:?}");
 }
 
 #[tokio::test]
 async fn a_killed_node_is_proved_dead_and_its_links_end() {
-    let mut rig = Rig::start(1);
-    let mut node = other(&rig, "node").await;
+    let mut rig = TestNode::start(1);
+    let mut node = spawn_helper(&rig, "node").await;
     let address = node.ready.clone();
     rig.transport.set_peers(std::collections::BTreeMap::from([(super::node_id(2), address)]));
-    rig.linked(2).await;
-    assert!(rig.transport.would_prove(super::node_id(2)));
+    rig.wait_linked(2).await;
+    assert!(rig.transport.can_prove_death(super::node_id(2)));
     node.kill();
-    let (mut died, mut down) = (false, false);
+    let mut died = false;
+    let mut down = false;
     while !(died && down) {
         match rig.next().await {
             TransportEvent::Died { process, .. } => {
@@ -159,7 +163,7 @@ async fn a_killed_node_is_proved_dead_and_its_links_end() {
             }
             TransportEvent::PeerDown { incarnation, proven, .. } => {
                 assert_eq!(incarnation, PROCESS);
-                assert!(died || !proven, "a proof came before the death was told");
+                assert!(died || !proven, "a proof came before the death was reported");
                 down = true;
             }
             TransportEvent::PeerFrame { .. } => assert!(!down, "a frame came after the end"),
@@ -169,25 +173,26 @@ async fn a_killed_node_is_proved_dead_and_its_links_end() {
 }
 
 #[tokio::test]
-async fn a_stopped_node_stays_up_until_it_is_given_up_and_is_never_dead() {
-    let settings = Settings { limit: Duration::from_millis(300), ..Settings::default() };
-    let mut rig = Rig::with(super::identity(1, 1), settings, "127.0.0.1:0");
-    let node = other(&rig, "node").await;
-    rig.up(2).await;
+async fn stopped_node_times_out_but_is_not_reported_dead() {
+    let settings =
+        TransportConfig { limit: Duration::from_millis(300), ..TransportConfig::default() };
+    let mut rig = TestNode::with(super::identity(1, 1), settings, "127.0.0.1:0");
+    let node = spawn_helper(&rig, "node").await;
+    rig.wait_peer_up(2).await;
     node.signal(Signal::STOP);
     let (proven, elapsed) = {
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         let down = |event: &TransportEvent| match event {
             TransportEvent::PeerDown { proven, .. } => Some(*proven),
             TransportEvent::Died { .. } => panic!("it is only stopped"),
             _ => None,
         };
-        (rig.until(down).await, begun.elapsed())
+        (rig.until(down).await, started.elapsed())
     };
     assert!(!proven);
     assert!(elapsed >= Duration::from_millis(500), "{elapsed:?}");
     node.signal(Signal::CONT);
-    rig.up(2).await;
+    rig.wait_peer_up(2).await;
 }
 
 #[tokio::test]
@@ -206,7 +211,7 @@ async fn a_stale_socket_file_is_replaced_and_a_living_one_is_not() {
 }
 
 #[test]
-fn a_path_that_is_too_long_costs_only_the_socket_file() {
+fn overlong_path_only_disables_the_unix_socket() {
     let directory = tempfile::tempdir().unwrap();
     let deep = directory.path().join("d".repeat(100));
     fs::create_dir(&deep).unwrap();
@@ -214,18 +219,18 @@ fn a_path_that_is_too_long_costs_only_the_socket_file() {
     assert_eq!(listener.socket(), None);
 }
 
-/// Whoever was given the other address of the same name was refused.
+/// Regression: a client that used another address of the same name was refused.
 #[test]
-fn a_name_is_listened_at_with_all_its_addresses() {
+fn listener_binds_all_addresses_of_a_name() {
     let listener = Listener::bind("localhost:0", None).unwrap();
     let all = ("localhost", listener.address().port()).to_socket_addrs().unwrap();
-    for address in all.filter(|it| std::net::UdpSocket::bind((it.ip(), 0)).is_ok()) {
+    for address in all.filter(|candidate| std::net::UdpSocket::bind((candidate.ip(), 0)).is_ok()) {
         std::net::TcpStream::connect(address).unwrap();
     }
 }
 
 #[test]
-fn a_taken_port_is_named() {
+fn bind_error_names_the_address() {
     let taken = Listener::bind("127.0.0.1:0", None).unwrap();
     let address = taken.address().to_string();
     let error = Listener::bind(&address, None).unwrap_err().to_string();
@@ -236,25 +241,25 @@ fn a_taken_port_is_named() {
 
 #[tokio::test]
 async fn a_node_out_of_files_keeps_its_links_and_recovers() {
-    let node = aside(|| Helper::start("few files", "", "")).await;
+    let node = run_blocking(|| Helper::start("few files", "", "")).await;
     let address = node.ready.parse().unwrap();
-    aside(move || {
-        let ping = |stranger: &mut Stranger| {
-            let question = crate::wire::Question::Ping;
-            stranger.say(&super::framed(&crate::wire::ClientFrame { number: 1, question }));
-            stranger.message();
+    run_blocking(move || {
+        let ping = |raw_client: &mut RawClient| {
+            let question = crate::wire::ClientRequest::Ping;
+            raw_client.send(&super::framed(&crate::wire::ClientFrame { number: 1, question }));
+            raw_client.message();
         };
-        let mut first = Stranger::connect(address);
+        let mut first = RawClient::connect(address);
         first.hello(&client_hello());
         first.greeting();
         ping(&mut first);
-        let mut crowd: Vec<_> = (0..60).map(|_| Stranger::connect(address)).collect();
-        crowd.iter_mut().for_each(|stranger| stranger.hello(&client_hello()));
+        let mut crowd: Vec<_> = (0..60).map(|_| RawClient::connect(address)).collect();
+        crowd.iter_mut().for_each(|raw_client| raw_client.hello(&client_hello()));
         ping(&mut first);
         std::thread::sleep(Duration::from_millis(300));
         ping(&mut first);
         drop(crowd);
-        let mut late = Stranger::connect(address);
+        let mut late = RawClient::connect(address);
         late.hello(&client_hello());
         late.greeting();
         ping(&mut late);

@@ -1,4 +1,4 @@
-//! An encrypted byte stream whose socket takes little at a time.
+//! A TLS stream over a socket with a small send buffer.
 
 use std::{io, io::IoSlice, sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::PATIENCE;
+use super::TEST_TIMEOUT;
 use crate::{
     tls::tests::{Ca, client, node},
     transport::conn::{Conn, Stream},
@@ -20,21 +20,27 @@ async fn connected() -> (Conn, Conn) {
     let dialled = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (accepted, _) = listener.accept().await.unwrap();
     sockopt::set_socket_send_buffer_size(&dialled, 4096).unwrap();
-    let (dialled, accepted) = (Conn::secure(dialled, PATIENCE), Conn::secure(accepted, PATIENCE));
-    let (dialled, accepted) = (dialled.unwrap(), accepted.unwrap());
+    let dialled = Conn::secure(dialled, TEST_TIMEOUT);
+    let accepted = Conn::secure(accepted, TEST_TIMEOUT);
+    let dialled = dialled.unwrap();
+    let accepted = accepted.unwrap();
     let ca = Ca::new("one");
-    let (ours, theirs) = (ca.credentials(&client("ci")), ca.credentials(&node("n1")));
-    let (one, two) = tokio::join!(dialled.dial_secure(&ours), accepted.accept_secure(&theirs));
+    let client_credentials = ca.credentials(&client("ci"));
+    let node_credentials = ca.credentials(&node("n1"));
+    let (one, two) = tokio::join!(
+        dialled.connect_tls(&client_credentials),
+        accepted.accept_tls(&node_credentials)
+    );
     one.unwrap();
     two.unwrap();
     (dialled, accepted)
 }
 
-/// Writes pieces as an outbox does, several with one call, and compares what arrives.
-pub(super) async fn through(pieces: Vec<usize>, pause: u64) {
+/// Writes slices with vectored writes, as an outbox does, and checks what arrives.
+pub(super) async fn assert_round_trip(pieces: Vec<usize>, delay_us: u64) {
     let (from, to) = connected().await;
     let total: usize = pieces.iter().sum();
-    let bytes: Vec<u8> = (0..total).map(|at| u8::try_from(at % 251).unwrap()).collect();
+    let bytes: Vec<u8> = (0..total).map(|offset| u8::try_from(offset % 251).unwrap()).collect();
     let writing = async {
         let mut written = 0;
         while written < total {
@@ -58,17 +64,18 @@ pub(super) async fn through(pieces: Vec<usize>, pause: u64) {
     };
     let reading = async {
         let mut stream = Stream(Arc::new(to));
-        let mut seen = Vec::new();
-        while seen.len() < total {
+        let mut received = Vec::new();
+        while received.len() < total {
             let mut part = Vec::with_capacity(10_000);
             assert!(stream.read_buf(&mut part).await.unwrap() > 0);
-            seen.extend(part);
-            if pause > 0 {
-                sleep(Duration::from_micros(pause)).await;
+            received.extend(part);
+            if delay_us > 0 {
+                sleep(Duration::from_micros(delay_us)).await;
             }
         }
-        seen
+        received
     };
-    let ((), seen) = timeout(PATIENCE, async { tokio::join!(writing, reading) }).await.unwrap();
-    assert!(seen == bytes, "{} bytes of {total}", seen.len());
+    let ((), received) =
+        timeout(TEST_TIMEOUT, async { tokio::join!(writing, reading) }).await.unwrap();
+    assert!(received == bytes, "{} bytes of {total}", received.len());
 }

@@ -1,4 +1,4 @@
-//! Other users of this machine: they reach the port of a node that has no certificates.
+//! Other local users, who can reach the port of a node without certificates.
 
 use std::{
     io::{Read, Write},
@@ -11,17 +11,18 @@ use tenure_core::{
     candidate::Seen,
     ledger::{Command as Application, Location},
 };
-use tenure_replica::Wish;
+use tenure_replica::WriteRequest;
 
-use super::{Rig, aside, client_hello, framed, node_id};
+use super::{TestNode, client_hello, framed, node_id, run_blocking};
 use crate::{
-    transport::{Reason, TransportEvent, admission::confine, veil::NOBODY},
+    transport::{Reason, TransportEvent, admission::restrict_other_user, redact::REDACTED_PROCESS},
     wire::{
-        ClientFrame, Dialler, Greeting, Hello, MAGIC, NodeFrame, Push, Question, Rejected, Reply,
+        ClientFrame, ClientRequest, Dialler, Greeting, Hello, MAGIC, NodeFrame, Push, Rejected,
+        Reply,
     },
 };
 
-const STRANGER: u32 = 3002;
+const OTHER_UID: u32 = 3002;
 
 fn is_root() -> bool {
     let is_root = rustix::process::geteuid().is_root();
@@ -31,20 +32,20 @@ fn is_root() -> bool {
     is_root
 }
 
-/// The answers to a process of that user that says this: as many messages as are waited for.
-async fn answers(port: u16, said: Vec<u8>, count: usize) -> Vec<Vec<u8>> {
-    aside(move || {
+/// Sends `sent` from a process of another user, and returns the first `count` messages received.
+async fn exchange_as_other_user(port: u16, sent: Vec<u8>, count: usize) -> Vec<Vec<u8>> {
+    run_blocking(move || {
         let script = format!("exec 3<>/dev/tcp/127.0.0.1/{port}; cat >&3; exec cat <&3");
         let mut shell = Command::new("bash");
-        shell.args(["-c", &script]).uid(STRANGER).gid(STRANGER).current_dir("/");
+        shell.args(["-c", &script]).uid(OTHER_UID).gid(OTHER_UID).current_dir("/");
         let mut child = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        child.stdin.take().unwrap().write_all(&said).unwrap();
-        let mut heard = child.stdout.take().unwrap();
+        child.stdin.take().unwrap().write_all(&sent).unwrap();
+        let mut received = child.stdout.take().unwrap();
         let messages = (0..count).map(|_| {
-            let mut head = [0; 4];
-            heard.read_exact(&mut head).unwrap();
-            let mut body = vec![0; u32::from_be_bytes(head) as usize];
-            heard.read_exact(&mut body).unwrap();
+            let mut prefix = [0; 4];
+            received.read_exact(&mut prefix).unwrap();
+            let mut body = vec![0; u32::from_be_bytes(prefix) as usize];
+            received.read_exact(&mut body).unwrap();
             body
         });
         let messages = messages.collect();
@@ -60,45 +61,46 @@ fn greeting(hello: &Hello) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn another_user_is_no_node_and_so_reports_no_death() {
+async fn another_user_cannot_connect_as_a_node() {
     if !is_root() {
         return;
     }
-    let rig = Rig::start(1);
-    let (id, name) = (node_id(2), NodeName::new("n2").unwrap());
+    let rig = TestNode::start(1);
+    let id = node_id(2);
+    let name = NodeName::new("n2").unwrap();
     let node = Dialler::Node { id, name: name.clone(), directory: 200, address: None };
     let member = Dialler::Member { id, name, directory: 200, at: Location::default() };
     for dialler in [node, member] {
         let hello = Hello { dialler, ..client_hello() };
-        let heard = answers(rig.address.port(), greeting(&hello), 1).await;
-        let greeting: Greeting = tenure_replica::decode(&heard[0]).unwrap();
+        let received = exchange_as_other_user(rig.address.port(), greeting(&hello), 1).await;
+        let greeting: Greeting = tenure_replica::decode(&received[0]).unwrap();
         assert_eq!(greeting, Greeting::Rejected(Rejected::OtherUser));
     }
     assert_eq!(rig.transport.refusals().count(Reason::OtherUser), 2);
 }
 
 #[tokio::test]
-async fn another_user_speaks_for_itself_only_and_learns_nobodys_session() {
+async fn another_user_cannot_evict_or_see_other_sessions() {
     if !is_root() {
         return;
     }
-    let mut rig = Rig::start(1);
-    let (election, own) =
-        (tenure_core::ElectionName::new("e").unwrap(), client_hello().incarnation);
+    let mut rig = TestNode::start(1);
+    let election = tenure_core::ElectionName::new("e").unwrap();
+    let own = client_hello().incarnation;
     let request = RequestId { process: own, number: 1 };
     let evict = Application::Evict { election: election.clone(), if_token: None, ban: None };
-    let evict = Question::Wish { request, wish: Wish::Command(evict) };
-    let mut said = greeting(&client_hello());
-    said.extend(framed(&ClientFrame { number: 1, question: evict }));
-    said.extend(framed(&ClientFrame { number: 2, question: Question::Ping }));
-    let answering = tokio::spawn(answers(rig.address.port(), said, 4));
+    let evict = ClientRequest::Wish { request, wish: WriteRequest::Command(evict) };
+    let mut sent = greeting(&client_hello());
+    sent.extend(framed(&ClientFrame { number: 1, question: evict }));
+    sent.extend(framed(&ClientFrame { number: 2, question: ClientRequest::Ping }));
+    let exchange = tokio::spawn(exchange_as_other_user(rig.address.port(), sent, 4));
     let serving = async {
         let mut sender = None;
         loop {
             match rig.next().await {
                 TransportEvent::ClientUp { to, .. } => sender = Some(to),
                 TransportEvent::ClientFrame { frame, .. } => {
-                    assert_eq!(frame.question, Question::Ping, "nothing else gets through");
+                    assert_eq!(frame.question, ClientRequest::Ping, "nothing else gets through");
                     break sender.unwrap();
                 }
                 _ => {}
@@ -114,7 +116,8 @@ async fn another_user_speaks_for_itself_only_and_learns_nobodys_session() {
             age: std::time::Duration::ZERO,
             reason: None,
         };
-        let (holder, next) = (Some(session(process)), Some(session(process)));
+        let holder = Some(session(process));
+        let next = Some(session(process));
         NodeFrame::Push(Box::new(Push { holder, next, ..Push::of(election.clone(), view) }))
     };
     to.send(push(Incarnation::from_random(4711)));
@@ -126,32 +129,35 @@ async fn another_user_speaks_for_itself_only_and_learns_nobodys_session() {
         revoked: false,
     };
     to.send(NodeFrame::Contests(vec![(election.clone(), seen(own))]));
-    let heard = answering.await.unwrap();
-    let Ok(Greeting::Welcome(welcome)) = tenure_replica::decode(&heard[0]) else { panic!() };
-    assert_eq!(welcome.incarnation, NOBODY);
-    let frame = |at: usize| tenure_replica::decode::<NodeFrame>(&heard[at]).unwrap();
+    let received = exchange.await.unwrap();
+    let Ok(Greeting::Welcome(welcome)) = tenure_replica::decode(&received[0]) else { panic!() };
+    assert_eq!(welcome.incarnation, REDACTED_PROCESS);
+    let frame = |index: usize| tenure_replica::decode::<NodeFrame>(&received[index]).unwrap();
     let NodeFrame::Answer { number: 1, reply: Reply::Denied { why } } = frame(1) else {
         panic!("{:?}", frame(1))
     };
     assert!(why.contains("user 3002") && why.contains("certificate"), "{why}");
     let NodeFrame::Push(push) = frame(2) else { panic!("{:?}", frame(2)) };
-    assert_eq!(push.holder, Some(SessionId { process: NOBODY, number: 0 }));
+    assert_eq!(push.holder, Some(SessionId { process: REDACTED_PROCESS, number: 0 }));
     assert_eq!(push.next, push.holder);
-    // The client's own session is not hidden: by that it learns that it leads.
+    // The client's own session is not redacted: that is how it learns that it leads.
     assert_eq!(frame(3), NodeFrame::Contests(vec![(election, seen(own))]));
 }
 
-/// The number of a lease is no secret: `tenure status` shows it.
+/// A lease id is not secret: `tenure status` shows it.
 #[test]
-fn another_user_neither_ends_nor_renews_a_lease_of_etcd() {
+fn another_user_cannot_revoke_or_renew_an_etcd_lease() {
     let process = client_hello().incarnation;
     let request = RequestId { process, number: 1 };
-    for (session, may) in [(SessionId::lease(77), false), (SessionId { process, number: 1 }, true)]
+    for (session, allowed) in
+        [(SessionId::lease(77), false), (SessionId { process, number: 1 }, true)]
     {
         let reason = tenure_core::ledger::SessionEnd::Closed;
-        let wish = Wish::Command(Application::CloseSession { session, reason });
-        for mut question in [Question::Wish { request, wish }, Question::Renew { session }] {
-            assert_eq!(confine(&mut question).is_ok(), may, "{question:?}");
+        let wish = WriteRequest::Command(Application::CloseSession { session, reason });
+        for mut question in
+            [ClientRequest::Wish { request, wish }, ClientRequest::Renew { session }]
+        {
+            assert_eq!(restrict_other_user(&mut question).is_ok(), allowed, "{question:?}");
         }
     }
 }

@@ -1,17 +1,17 @@
-//! Everything at once, from a seed: crashes, one-way cuts, lost frames, slow disks, false ends of
-//! connections, transfers and membership changes. `net` checks safety at every step (one leader
-//! per term, one entry and one state per index, persist before send, no honest message refused);
-//! here only liveness after the faults is left to check. Seeds: `CHAOS_SEEDS=from..to`.
+//! Seeded random faults: crashes, one-way cuts, lost frames, slow disks, spurious disconnects,
+//! leadership transfers and membership changes. `net` checks safety at every step (one leader per
+//! term, one entry and one state per index, persist before send, no valid message rejected), so
+//! this only checks liveness after the faults. Seeds: `CHAOS_SEEDS=from..to`.
 
 use super::super::MembershipChange;
-use super::net::{MS, Net, Shape, id};
+use super::net::{MS, Net, NetConfig, id};
 use crate::status::RaftRole;
 use tenure_core::NodeId;
 
 fn pick(net: &mut Net) -> NodeId {
     let all: Vec<NodeId> = net.nodes.keys().copied().collect();
-    let at = net.random(all.len() as u64);
-    all[usize::try_from(at).expect("small")]
+    let index = net.random(all.len() as u64);
+    all[usize::try_from(index).expect("small")]
 }
 
 /// Proposes a change without waiting for it.
@@ -23,7 +23,7 @@ fn try_change(net: &mut Net, change: MembershipChange) {
     }
 }
 
-fn change_something(net: &mut Net) {
+fn random_membership_change(net: &mut Net) {
     let Some(leader) = net.leader() else { return };
     let membership = net.consensus(leader).membership();
     let learner = membership.learners.first().copied();
@@ -35,16 +35,17 @@ fn change_something(net: &mut Net) {
             try_change(net, MembershipChange::AddLearner(id(next)));
         }
         (2, _) if membership.voters.len() > 3 => {
-            let at = net.random(membership.voters.len() as u64);
-            let leaves = membership.voters[usize::try_from(at).expect("small")];
-            try_change(net, MembershipChange::Remove(leaves));
+            let index = net.random(membership.voters.len() as u64);
+            let removed = membership.voters[usize::try_from(index).expect("small")];
+            try_change(net, MembershipChange::Remove(removed));
         }
         _ => {}
     }
 }
 
-fn fault(net: &mut Net, down: &mut Vec<NodeId>) {
-    let (a, b) = (pick(net), pick(net));
+fn inject_fault(net: &mut Net, down: &mut Vec<NodeId>) {
+    let a = pick(net);
+    let b = pick(net);
     match net.random(12) {
         0..=2 if down.len() < 2 && !down.contains(&a) => {
             let eof =
@@ -63,19 +64,25 @@ fn fault(net: &mut Net, down: &mut Vec<NodeId>) {
                 net.drain(leader);
             }
         }
-        _ => change_something(net),
+        _ => random_membership_change(net),
     }
 }
 
-fn storm(seed: u64) {
+fn run_chaos(seed: u64) {
     let disk = [(MS / 10, MS / 2), (MS, 30 * MS)][usize::try_from(seed % 2).expect("small")];
-    let (loss, snapshot_every) = ((seed % 3) * 10, 10 + (seed % 5) * 20);
-    let shape =
-        Shape { relay: !seed.is_multiple_of(4), disk, loss, snapshot_every, ..Shape::default() };
-    let mut net = Net::new(seed, &[1, 2, 3, 4, 5], shape);
+    let loss = (seed % 3) * 10;
+    let snapshot_every = 10 + (seed % 5) * 20;
+    let config = NetConfig {
+        relay: !seed.is_multiple_of(4),
+        disk,
+        loss,
+        snapshot_every,
+        ..NetConfig::default()
+    };
+    let mut net = Net::new(seed, &[1, 2, 3, 4, 5], config);
     let mut down = Vec::new();
     for _ in 0..80 {
-        fault(&mut net, &mut down);
+        inject_fault(&mut net, &mut down);
         for _ in 0..5 {
             net.propose(b"a command");
             let pause = net.random(30 * MS);
@@ -86,26 +93,27 @@ fn storm(seed: u64) {
     for node in down {
         net.restart(node.get());
     }
-    net.shape.loss = 0;
+    net.config.loss = 0;
     assert!(net.commit(5_000 * MS).is_some(), "seed {seed}: no commit after the faults");
     net.run(2_000 * MS);
     let leader = net.leader().expect("leads");
-    let (state, members) = (net.nodes[&leader].state, net.consensus(leader).membership());
+    let state = net.nodes[&leader].state;
+    let members = net.consensus(leader).membership();
     for member in members.voters.iter().chain(&members.learners) {
         assert_eq!(net.nodes[member].state, state, "seed {seed}: node {member} is behind");
-        let standing = net.consensus(*member).standing();
+        let raft_state = net.consensus(*member).state();
         let learner = members.learners.contains(member);
-        assert_eq!(standing.leader, Some(leader), "seed {seed}: node {member}");
-        assert_eq!(standing.role == RaftRole::Learner, learner, "seed {seed}: node {member}");
+        assert_eq!(raft_state.leader, Some(leader), "seed {seed}: node {member}");
+        assert_eq!(raft_state.role == RaftRole::Learner, learner, "seed {seed}: node {member}");
     }
 }
 
 #[test]
-fn storms_pass() {
+fn cluster_recovers_from_random_faults() {
     let range = std::env::var("CHAOS_SEEDS").unwrap_or_else(|_| String::from("0..30"));
     let (from, to) = range.split_once("..").expect("CHAOS_SEEDS=from..to");
     let number = |text: &str| text.parse::<u64>().expect("a number");
     for seed in number(from)..number(to) {
-        storm(seed);
+        run_chaos(seed);
     }
 }

@@ -1,13 +1,13 @@
 //! Which node is elected, and how fast.
 
-use super::net::{MS, Net, Shape, id};
+use super::net::{MS, Net, NetConfig, id};
 use crate::status::RaftRole;
 
 #[test]
 fn clusters_of_one_three_and_five_elect_and_commit() {
     for voters in [&[1][..], &[1, 2, 3], &[1, 2, 3, 4, 5]] {
         for seed in 0..20 {
-            let mut net = Net::new(seed, voters, Shape::default());
+            let mut net = Net::new(seed, voters, NetConfig::default());
             net.elect();
             assert!(net.commit(1_000 * MS).is_some(), "seed {seed} voters {voters:?}");
             net.run(200 * MS);
@@ -18,9 +18,9 @@ fn clusters_of_one_three_and_five_elect_and_commit() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn same_seed_gives_the_same_trace() {
     let run = |seed| {
-        let mut net = Net::new(seed, &[1, 2, 3], Shape { relay: true, ..Shape::default() });
+        let mut net = Net::new(seed, &[1, 2, 3], NetConfig { relay: true, ..NetConfig::default() });
         let leader = net.elect();
         net.commit(1_000 * MS);
         net.kill(leader, None);
@@ -35,12 +35,12 @@ fn the_same_seed_is_the_same_run() {
 }
 
 #[test]
-fn the_end_of_the_leaders_connection_elects_within_hops() {
+fn leader_disconnect_elects_within_a_few_round_trips() {
     for (voters, proven) in [(3, false), (5, false), (3, true), (5, true)] {
         let all: Vec<u64> = (1..=voters).collect();
         let mut slowest = 0;
         for seed in 0..60 {
-            let mut net = Net::new(seed, &all, Shape::default());
+            let mut net = Net::new(seed, &all, NetConfig::default());
             let leader = net.elect();
             net.run(500 * MS);
             net.commit(1_000 * MS).expect("a healthy cluster commits");
@@ -48,46 +48,47 @@ fn the_end_of_the_leaders_connection_elects_within_hops() {
             let took = net.commit(2_000 * MS).expect("the survivors commit");
             slowest = slowest.max(took);
         }
-        // One EOF, pre-vote, vote and append, each a round trip and some a write; the stagger
-        // adds where the first in rank has the shorter log. An election time-out is 150 ms.
+        // One EOF, then pre-vote, vote and append: a round trip each, some with a write. The
+        // stagger adds time if the first-ranked voter has the shorter log. The election timeout is
+        // 150 ms.
         assert!(slowest < 40 * MS, "{voters} voters, proven {proven}: {} us", slowest / 1000);
     }
 }
 
 #[test]
-fn a_spurious_end_of_connection_deposes_nobody() {
+fn spurious_disconnect_does_not_depose_the_leader() {
     for seed in 0..50 {
-        let mut net = Net::new(seed, &[1, 2, 3, 4, 5], Shape::default());
+        let mut net = Net::new(seed, &[1, 2, 3, 4, 5], NetConfig::default());
         let leader = net.elect();
         net.run(300 * MS);
-        let term = net.consensus(leader).standing().term;
+        let term = net.consensus(leader).state().term;
         let follower = net.others(leader)[seed as usize % 4];
         net.eof(follower, leader, false);
         net.run(1_000 * MS);
-        let after = net.consensus(leader).standing();
+        let after = net.consensus(leader).state();
         assert_eq!((after.role, after.term), (RaftRole::Leader, term), "seed {seed}");
-        assert_eq!(net.consensus(follower).standing().leader, Some(leader));
+        assert_eq!(net.consensus(follower).state().leader, Some(leader));
     }
 }
 
 #[test]
 fn a_leader_without_its_quorum_steps_down() {
-    let mut net = Net::new(3, &[1, 2, 3], Shape::default());
+    let mut net = Net::new(3, &[1, 2, 3], NetConfig::default());
     let leader = net.elect();
     net.run(100 * MS);
     for other in net.others(leader) {
         net.cut_both(leader, other);
     }
     net.run(400 * MS);
-    let standing = net.consensus(leader).standing();
-    assert_ne!(standing.role, RaftRole::Leader);
-    assert_eq!(standing.leader, None);
+    let state = net.consensus(leader).state();
+    assert_ne!(state.role, RaftRole::Leader);
+    assert_eq!(state.leader, None);
 }
 
 #[test]
-fn leadership_is_handed_over_on_request() {
+fn leadership_is_transferred_on_request() {
     for seed in 0..20 {
-        let mut net = Net::new(seed, &[1, 2, 3], Shape::default());
+        let mut net = Net::new(seed, &[1, 2, 3], NetConfig::default());
         let leader = net.elect();
         net.run(200 * MS);
         let to = net.others(leader)[0];
@@ -102,20 +103,20 @@ fn leadership_is_handed_over_on_request() {
 }
 
 #[test]
-fn who_has_no_vote_never_campaigns() {
-    let mut net = Net::new(1, &[1, 2, 3], Shape::default());
+fn non_voter_never_campaigns() {
+    let mut net = Net::new(1, &[1, 2, 3], NetConfig::default());
     net.elect();
     net.join(9);
     assert!(!net.consensus(id(9)).campaign());
     assert!(!net.consensus(id(9)).campaign_forced());
     net.run(2_000 * MS);
-    let standing = net.consensus(id(9)).standing();
-    assert_eq!((standing.role, standing.term), (RaftRole::Learner, 0));
+    let state = net.consensus(id(9)).state();
+    assert_eq!((state.role, state.term), (RaftRole::Learner, 0));
 }
 
 #[test]
-fn a_read_barrier_right_before_a_heartbeat_costs_no_message() {
-    let mut net = Net::new(5, &[1, 2, 3], Shape::default());
+fn read_barrier_shares_a_due_heartbeat() {
+    let mut net = Net::new(5, &[1, 2, 3], NetConfig::default());
     let leader = net.elect();
     net.run(1_000 * MS);
     let consensus = net.consensus(leader);
@@ -133,7 +134,7 @@ fn a_read_barrier_right_before_a_heartbeat_costs_no_message() {
 
 #[test]
 fn a_read_barrier_is_confirmed_by_a_quorum_only() {
-    let mut net = Net::new(5, &[1, 2, 3], Shape::default());
+    let mut net = Net::new(5, &[1, 2, 3], NetConfig::default());
     let leader = net.elect();
     let follower = net.others(leader)[0];
     assert!(!net.consensus(follower).read_barrier(1));

@@ -1,14 +1,14 @@
-//! No message from the network takes a node down.
+//! Fuzz tests: no network message may crash a node.
 
 use super::super::message::{MessageKind, RaftMessage};
-use super::super::{Consensus, Founding, StepError};
-use super::net::{MS, Net, Shape, id, members, settings};
+use super::super::{Bootstrap, Consensus, StepError};
+use super::net::{MS, Net, NetConfig, id, members, settings};
 use crate::log::{Entry, EntryKind, Membership, Restored, Snapshot};
 use crate::status::RaftRole;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-/// Small numbers that hit, large ones that overflow.
+/// Small numbers that match real state, and large ones that overflow.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![
         6 => 0..12_u64,
@@ -72,7 +72,7 @@ prop_compose! {
         reject in any::<bool>(), reject_hint in number(), context in context(),
         fitting in 0..4,
     ) -> RaftMessage {
-        // Most random messages would be refused for their shape: make three in four fit.
+        // Most random messages would fail validation, so make three in four well-formed.
         let fit = fitting > 0;
         let mut entries = entries;
         if fit {
@@ -106,8 +106,8 @@ prop_compose! {
 #[derive(Clone, Debug)]
 enum Op {
     Message(RaftMessage),
-    /// A message of the node's own term: that is what a leader listens to.
-    Timely(RaftMessage),
+    /// A message in the node's current term, which a leader does not ignore.
+    CurrentTerm(RaftMessage),
     /// Node 2 votes for this one.
     Elect,
     Tick(u8),
@@ -115,7 +115,7 @@ enum Op {
     Forced,
     Propose,
     Barrier,
-    /// All units handed out but this many.
+    /// Completes all issued batches except the last this many.
     Persist(u64),
     Apply,
     Snapshot,
@@ -125,7 +125,7 @@ enum Op {
 fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         8 => message().prop_map(Op::Message),
-        8 => message().prop_map(Op::Timely),
+        8 => message().prop_map(Op::CurrentTerm),
         2 => Just(Op::Elect),
         3 => (1..40_u8).prop_map(Op::Tick),
         1 => Just(Op::Campaign),
@@ -139,31 +139,31 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// One node and what a shell with a slow disk knows about it.
+/// A node with a minimal shell that has a slow disk.
 struct Shell {
     node: Consensus,
     issued: u64,
     done: u64,
     applied: u64,
     /// A snapshot that is being encoded.
-    begun: Option<Snapshot>,
+    pending_snapshot: Option<Snapshot>,
 }
 
 impl Shell {
     fn run(node: Consensus, ops: Vec<Op>) {
         let applied = node.applied();
-        let mut shell = Self { node, issued: 0, done: 0, applied, begun: None };
+        let mut shell = Self { node, issued: 0, done: 0, applied, pending_snapshot: None };
         for op in ops {
-            shell.one(op);
+            shell.apply_op(op);
             shell.drain();
         }
     }
 
-    fn one(&mut self, op: Op) {
+    fn apply_op(&mut self, op: Op) {
         match op {
             Op::Message(message) => drop(self.node.step(message)),
-            Op::Timely(message) => {
-                let term = self.node.standing().term;
+            Op::CurrentTerm(message) => {
+                let term = self.node.state().term;
                 drop(self.node.step(RaftMessage { term, ..message }));
             }
             Op::Elect => self.elect(),
@@ -172,29 +172,30 @@ impl Shell {
             Op::Forced => _ = self.node.campaign_forced(),
             Op::Propose => drop(self.node.propose(vec![vec![9; 8]])),
             Op::Barrier => _ = self.node.read_barrier(7),
-            Op::Persist(but) => self.persist(but),
+            Op::Persist(except) => self.persist(except),
             Op::Apply => self.node.applied_to(self.applied),
             Op::Snapshot => self.snapshot(),
             Op::Report(peer) => self.node.report_unreachable(id(peer)),
         }
     }
 
-    /// The one that was begun the last time is encoded by now.
+    /// Finishes the previously started snapshot and starts the next.
     fn snapshot(&mut self) {
-        let begun = std::mem::replace(&mut self.begun, self.node.blank_snapshot());
-        if let Some(blank) = begun {
-            self.node.offer_snapshot(Snapshot { data: vec![3; 16].into(), ..blank }, 48, None);
+        let pending_snapshot =
+            std::mem::replace(&mut self.pending_snapshot, self.node.snapshot_metadata());
+        if let Some(metadata) = pending_snapshot {
+            self.node.offer_snapshot(Snapshot { data: vec![3; 16].into(), ..metadata }, 48, None);
         }
     }
 
-    fn persist(&mut self, but: u64) {
-        self.done = self.issued.saturating_sub(but).max(self.done);
+    fn persist(&mut self, except: u64) {
+        self.done = self.issued.saturating_sub(except).max(self.done);
         self.node.persisted(self.done);
     }
 
     fn drain(&mut self) {
         while let Some(ready) = self.node.ready() {
-            self.issued = ready.persist.map_or(self.issued, |unit| unit.number);
+            self.issued = ready.persist.map_or(self.issued, |batch| batch.number);
             self.applied = ready.install.map_or(self.applied, |snapshot| snapshot.index);
             self.applied = ready.committed.last().map_or(self.applied, |last| last.index);
         }
@@ -207,14 +208,14 @@ impl Shell {
             self.drain();
             self.persist(0);
             let pre = u64::from(kind == MessageKind::PreVoteResponse);
-            let term = self.node.standing().term + pre;
+            let term = self.node.state().term + pre;
             drop(self.node.step(RaftMessage { kind, term, ..heartbeat(0) }));
         }
     }
 }
 
 fn founder(voters: &[u64], seed: u64) -> Consensus {
-    let founding = Founding { membership: members(voters), data: vec![0; 16] };
+    let founding = Bootstrap { membership: members(voters), data: vec![0; 16] };
     Consensus::new(settings(id(1)), Restored::default(), Some(founding), seed).expect("starts")
 }
 
@@ -256,7 +257,7 @@ fn heartbeat(commit: u64) -> RaftMessage {
 }
 
 #[test]
-fn a_log_shorter_than_what_the_leader_knows_is_said_to_be_lost() {
+fn commit_beyond_local_log_reports_log_lost() {
     let mut node = founder(&[1, 2, 3], 1);
     let lost = StepError::LogLost { leader: id(2), confirmed: 9, last: 1 };
     assert_eq!(node.step(heartbeat(9)), Err(lost));
@@ -264,7 +265,7 @@ fn a_log_shorter_than_what_the_leader_knows_is_said_to_be_lost() {
 }
 
 #[test]
-fn each_kind_of_nonsense_is_refused() {
+fn each_kind_of_invalid_message_is_rejected() {
     let entry = |index, term| Entry { index, term, kind: EntryKind::Command, data: vec![1] };
     let append = |entries| RaftMessage {
         kind: MessageKind::Append,
@@ -312,17 +313,18 @@ fn each_kind_of_nonsense_is_refused() {
         let outcome = founder(&[1, 2, 3], 1).step(message);
         assert!(matches!(outcome, Err(StepError::Misdelivered { .. })));
     }
-    let stranger = RaftMessage { kind: MessageKind::VoteResponse, from: id(8), ..heartbeat(0) };
-    assert_eq!(founder(&[1, 2, 3], 1).step(stranger), Err(StepError::NotMember(id(8))));
+    let from_non_member =
+        RaftMessage { kind: MessageKind::VoteResponse, from: id(8), ..heartbeat(0) };
+    assert_eq!(founder(&[1, 2, 3], 1).step(from_non_member), Err(StepError::NotMember(id(8))));
     assert_eq!(founder(&[1, 2, 3], 1).step(append(vec![entry(2, 2), entry(3, 5)])), Ok(()));
 }
 
 #[test]
-fn nobody_confirms_entries_that_the_leader_does_not_have() {
-    let mut net = Net::new(1, &[1, 2, 3], Shape::default());
+fn ack_beyond_the_leaders_log_is_rejected() {
+    let mut net = Net::new(1, &[1, 2, 3], NetConfig::default());
     let leader = net.elect();
     let other = net.others(leader)[0];
-    let term = net.consensus(leader).standing().term;
+    let term = net.consensus(leader).state().term;
     let response = RaftMessage {
         kind: MessageKind::AppendResponse,
         from: other,
@@ -341,26 +343,26 @@ fn nobody_confirms_entries_that_the_leader_does_not_have() {
 }
 
 #[test]
-fn a_vote_counts_when_the_candidates_own_is_written() {
+fn votes_count_only_after_own_vote_is_durable() {
     let mut node = founder(&[1, 2, 3], 1);
     while node.ready().is_some() {}
     node.persisted(1);
     assert!(node.campaign_forced());
-    let term = node.standing().term;
+    let term = node.state().term;
     let vote = RaftMessage { kind: MessageKind::VoteResponse, term, ..heartbeat(0) };
     node.step(vote.clone()).expect("from before a crash");
-    assert_eq!(node.standing().role, RaftRole::Candidate);
-    let asked = std::iter::from_fn(|| node.ready()).flat_map(|ready| ready.messages);
-    assert_eq!(asked.count(), 2, "the others are asked meanwhile");
+    assert_eq!(node.state().role, RaftRole::Candidate);
+    let requests = std::iter::from_fn(|| node.ready()).flat_map(|ready| ready.messages);
+    assert_eq!(requests.count(), 2, "the others are asked meanwhile");
     node.step(RaftMessage { term: term - 1, from: id(3), ..vote.clone() }).expect("ignored");
     node.step(vote).expect("kept");
-    assert_eq!(node.standing().role, RaftRole::Candidate);
+    assert_eq!(node.state().role, RaftRole::Candidate);
     node.persisted(2);
-    assert_eq!(node.standing().role, RaftRole::Leader);
+    assert_eq!(node.state().role, RaftRole::Leader);
 }
 
 #[test]
-fn nobody_campaigns_between_a_snapshot_and_its_write() {
+fn no_campaign_until_received_snapshot_is_durable() {
     let mut node = founder(&[1, 2, 3], 1);
     while node.ready().is_some() {}
     node.persisted(1);
@@ -376,15 +378,11 @@ fn nobody_campaigns_between_a_snapshot_and_its_write() {
     assert!(!node.campaign());
     assert!(!node.campaign_forced());
     (0..100).for_each(|_| node.tick());
-    assert_eq!(node.standing().role, RaftRole::Follower);
+    assert_eq!(node.state().role, RaftRole::Follower);
     node.persisted(ready.persist.expect("the snapshot").number);
     node.tick();
-    assert_eq!(
-        node.standing().role,
-        RaftRole::Follower,
-        "the time-out begins with its term written"
-    );
-    let campaigns = |node: &Consensus| node.standing().role == RaftRole::PreCandidate;
+    assert_eq!(node.state().role, RaftRole::Follower, "the time-out begins with its term written");
+    let campaigns = |node: &Consensus| node.state().role == RaftRole::PreCandidate;
     assert!((0..100).any(|_| {
         node.tick();
         campaigns(&node)
@@ -392,12 +390,12 @@ fn nobody_campaigns_between_a_snapshot_and_its_write() {
 }
 
 #[test]
-fn only_the_leader_may_hand_over() {
-    let mut net = Net::new(1, &[1, 2, 3], Shape::default());
+fn timeout_now_is_only_accepted_from_the_leader() {
+    let mut net = Net::new(1, &[1, 2, 3], NetConfig::default());
     let leader = net.elect();
     net.run(200 * MS);
     let others = net.others(leader);
-    let term = net.consensus(leader).standing().term;
+    let term = net.consensus(leader).state().term;
     let from = |from| RaftMessage {
         kind: MessageKind::TimeoutNow,
         from,
@@ -406,9 +404,9 @@ fn only_the_leader_may_hand_over() {
         ..heartbeat(0)
     };
     let target = net.consensus(others[0]);
-    let mut role_after = |from_whom| {
-        target.step(from(from_whom)).expect("is taken, or ignored");
-        target.standing().role
+    let mut role_after = |sender| {
+        target.step(from(sender)).expect("is taken, or ignored");
+        target.state().role
     };
     assert_eq!(role_after(others[1]), RaftRole::Follower);
     assert_eq!(role_after(leader), RaftRole::Candidate);

@@ -1,7 +1,7 @@
-//! Nodes join, get a vote and leave.
+//! Tests for adding, promoting and removing nodes.
 
 use super::super::{MembershipChange, ProposeError};
-use super::net::{MS, Net, Shape, id};
+use super::net::{MS, Net, NetConfig, id};
 use crate::status::RaftRole;
 
 fn join_and_promote(net: &mut Net, node: u64) {
@@ -15,17 +15,17 @@ fn join_and_promote(net: &mut Net, node: u64) {
     let took = net.until(3_000 * MS, caught_up);
     assert!(took.is_some_and(|took| took < 60 * MS), "the learner took {took:?}");
     net.change(MembershipChange::AddVoter(id(node)));
-    let there = |net: &Net| {
+    let is_follower = |net: &Net| {
         let c = net.nodes[&id(node)].consensus.as_ref();
-        c.is_some_and(|c| c.standing().role == RaftRole::Follower)
+        c.is_some_and(|c| c.state().role == RaftRole::Follower)
     };
-    assert!(net.until(1_000 * MS, there).is_some());
+    assert!(net.until(1_000 * MS, is_follower).is_some());
 }
 
 #[test]
-fn one_grows_to_three_and_survives_its_founder() {
+fn single_node_grows_to_three_and_survives_losing_the_first() {
     for seed in 0..20 {
-        let mut net = Net::new(seed, &[1], Shape::default());
+        let mut net = Net::new(seed, &[1], NetConfig::default());
         net.elect();
         for _ in 0..5 {
             net.commit(1_000 * MS).expect("a single voter commits");
@@ -41,19 +41,19 @@ fn one_grows_to_three_and_survives_its_founder() {
 }
 
 #[test]
-fn a_leader_that_removes_itself_hands_over() {
+fn leader_that_removes_itself_transfers_leadership() {
     for seed in 0..30 {
-        let mut net = Net::new(seed, &[1, 2, 3], Shape::default());
+        let mut net = Net::new(seed, &[1, 2, 3], NetConfig::default());
         let leader = net.elect();
         net.run(200 * MS);
         net.change(MembershipChange::Remove(leader));
-        // More behind it, proposed while it still led or not.
+        // Propose another entry, whether or not it is still the leader.
         net.propose(b"after");
         let took = net.commit(2_000 * MS).expect("the others commit");
         assert!(took < 60 * MS, "seed {seed}: {} us", took / 1000);
         net.run(1_000 * MS);
-        let gone = net.consensus(leader).standing();
-        assert_eq!(gone.role, RaftRole::Learner);
+        let removed_state = net.consensus(leader).state();
+        assert_eq!(removed_state.role, RaftRole::Learner);
         assert_ne!(net.leader(), Some(leader));
         let now = net.leader().expect("leads");
         assert_eq!(net.consensus(now).membership().voters.len(), 2);
@@ -61,9 +61,9 @@ fn a_leader_that_removes_itself_hands_over() {
 }
 
 #[test]
-fn entries_in_flight_when_the_leader_leaves_are_no_harm() {
+fn leader_removal_with_entries_in_flight_is_safe() {
     for seed in 0..30 {
-        let mut net = Net::new(seed, &[1, 2, 3], Shape::default());
+        let mut net = Net::new(seed, &[1, 2, 3], NetConfig::default());
         let leader = net.elect();
         net.run(200 * MS);
         let change = MembershipChange::Remove(leader);
@@ -79,29 +79,29 @@ fn entries_in_flight_when_the_leader_leaves_are_no_harm() {
 }
 
 #[test]
-fn two_shrink_to_one() {
+fn two_voters_shrink_to_one() {
     for seed in 0..30 {
-        let shape = Shape { disk: (MS, 20 * MS), ..Shape::default() };
+        let shape = NetConfig { disk: (MS, 20 * MS), ..NetConfig::default() };
         let mut net = Net::new(seed, &[1, 2], shape);
         let leader = net.elect();
         let other = net.others(leader)[0];
-        let leaves = if seed % 2 == 0 { leader } else { other };
+        let removed = if seed % 2 == 0 { leader } else { other };
         for _ in 0..3 {
             net.propose(b"in flight");
         }
-        net.change(MembershipChange::Remove(leaves));
-        // Until the one that stays knows, it would need the vote of the one that leaves.
+        net.change(MembershipChange::Remove(removed));
+        // Until the remaining node applies the change, it needs the removed node's vote.
         net.run(200 * MS);
-        net.kill(leaves, None);
+        net.kill(removed, None);
         assert!(net.commit(5_000 * MS).is_some(), "seed {seed}");
     }
 }
 
-/// Nothing was written after the change, so only its own entry could say that it is committed.
+/// No entry follows the change, so its commit index has to be persisted separately.
 #[test]
-fn a_node_that_left_is_not_needed_after_a_restart_either() {
+fn removed_node_is_not_needed_after_a_restart() {
     for seed in 0..30 {
-        let mut net = Net::new(seed, &[1, 2], Shape::default());
+        let mut net = Net::new(seed, &[1, 2], NetConfig::default());
         let leader = net.elect();
         let other = net.others(leader)[0];
         net.run(200 * MS);
@@ -115,25 +115,25 @@ fn a_node_that_left_is_not_needed_after_a_restart_either() {
 }
 
 #[test]
-fn changes_that_make_no_sense_are_refused() {
-    let mut net = Net::new(1, &[1, 2, 3], Shape::default());
+fn invalid_membership_changes_are_rejected() {
+    let mut net = Net::new(1, &[1, 2, 3], NetConfig::default());
     let leader = net.elect();
     net.run(100 * MS);
-    let mut ask = |change| net.consensus(leader).propose_membership(change, Vec::new());
+    let mut propose = |change| net.consensus(leader).propose_membership(change, Vec::new());
     let refused = Err(ProposeError::ChangeRefused);
-    assert_eq!(ask(MembershipChange::AddLearner(id(2))), refused);
-    assert_eq!(ask(MembershipChange::AddVoter(id(2))), refused);
-    assert_eq!(ask(MembershipChange::AddVoter(id(8))), refused);
-    assert_eq!(ask(MembershipChange::Remove(id(8))), refused);
+    assert_eq!(propose(MembershipChange::AddLearner(id(2))), refused);
+    assert_eq!(propose(MembershipChange::AddVoter(id(2))), refused);
+    assert_eq!(propose(MembershipChange::AddVoter(id(8))), refused);
+    assert_eq!(propose(MembershipChange::Remove(id(8))), refused);
     let change = MembershipChange::AddLearner(id(8));
     let data = rmp_serde::to_vec(&change).expect("ours");
     assert!(net.consensus(leader).propose_membership(change, data).is_ok());
-    let again = net.consensus(leader).propose_membership(change, Vec::new());
-    assert_eq!(again, Err(ProposeError::ChangePending));
+    let second = net.consensus(leader).propose_membership(change, Vec::new());
+    assert_eq!(second, Err(ProposeError::ChangePending));
     let follower = net.others(leader)[0];
     let elsewhere = net.consensus(follower).propose_membership(change, Vec::new());
     assert_eq!(elsewhere, Err(ProposeError::NotLeader));
-    let mut one = Net::new(1, &[1], Shape::default());
+    let mut one = Net::new(1, &[1], NetConfig::default());
     let leader = one.elect();
     let last = one.consensus(leader).propose_membership(MembershipChange::Remove(id(1)), vec![]);
     assert_eq!(last, Err(ProposeError::ChangeRefused));

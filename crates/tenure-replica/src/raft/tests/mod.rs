@@ -1,4 +1,4 @@
-//! The wrapped library under a simulated network, disk and clock.
+//! Tests of the Raft wrapper with a simulated network, disk and clock.
 
 mod chaos;
 mod elections;

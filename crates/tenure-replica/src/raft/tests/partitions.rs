@@ -1,17 +1,17 @@
 //! Partial partitions with the one-hop relay. The scenarios are those of H. Ng, S. Haridi,
 //! P. Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity", EuroSys 2023.
-//! Links go dark without a word; the relay has to find out by itself.
+//! Links fail silently, so the mesh has to detect that itself.
 
-use super::net::{MS, Net, Shape};
+use super::net::{MS, Net, NetConfig};
 use crate::status::RaftRole;
 use tenure_core::NodeId;
 
-fn relaying() -> Shape {
-    Shape { relay: true, ..Shape::default() }
+fn relaying() -> NetConfig {
+    NetConfig { relay: true, ..NetConfig::default() }
 }
 
-fn settled(seed: u64, voters: &[u64], shape: Shape) -> (Net, NodeId, Vec<NodeId>) {
-    let mut net = Net::new(seed, voters, shape);
+fn settled(seed: u64, voters: &[u64], config: NetConfig) -> (Net, NodeId, Vec<NodeId>) {
+    let mut net = Net::new(seed, voters, config);
     let leader = net.elect();
     net.run(500 * MS);
     net.commit(1_000 * MS).expect("a healthy cluster commits");
@@ -21,17 +21,18 @@ fn settled(seed: u64, voters: &[u64], shape: Shape) -> (Net, NodeId, Vec<NodeId>
 
 fn slowest(name: &str, mut took: Vec<u64>) -> u64 {
     took.sort_unstable();
-    let (p50, max) = (took[took.len() / 2], took[took.len() - 1]);
+    let p50 = took[took.len() / 2];
+    let max = took[took.len() - 1];
     println!("{name}: p50 {} ms, max {} ms", p50 / MS, max / MS);
     max
 }
 
 #[test]
-fn chained3_is_no_outage() {
+fn chained3_causes_no_outage() {
     for middle_leads in [false, true] {
         let took = (0..40).map(|seed| {
             let (mut net, leader, others) = settled(seed, &[1, 2, 3], relaying());
-            let term = net.consensus(leader).standing().term;
+            let term = net.consensus(leader).state().term;
             if middle_leads {
                 net.cut_both(others[0], others[1]);
             } else {
@@ -39,7 +40,7 @@ fn chained3_is_no_outage() {
             }
             let took = net.commit(20_000 * MS).expect("commits");
             net.run(2_000 * MS);
-            let after = net.consensus(leader).standing();
+            let after = net.consensus(leader).state();
             assert_eq!((after.role, after.term), (RaftRole::Leader, term), "seed {seed}");
             took
         });
@@ -49,8 +50,8 @@ fn chained3_is_no_outage() {
 
 /// Time to the next commit after all links but those of one hub are cut, the hub not leading,
 /// and whether the leader stayed.
-fn quorum_loss5(seed: u64, shape: Shape) -> (u64, bool) {
-    let (mut net, leader, others) = settled(seed, &[1, 2, 3, 4, 5], shape);
+fn quorum_loss5(seed: u64, config: NetConfig) -> (u64, bool) {
+    let (mut net, leader, others) = settled(seed, &[1, 2, 3, 4, 5], config);
     let hub = others[seed as usize % 4];
     let leaves: Vec<_> = net.others(hub);
     for (i, a) in leaves.iter().enumerate() {
@@ -66,17 +67,17 @@ fn quorum_loss5(seed: u64, shape: Shape) -> (u64, bool) {
 
 #[test]
 fn quorum_loss5_is_bridged_without_an_election() {
-    // Election time-outs as they are by default: three dark times.
-    let shape = Shape { election_ticks: 50, ..relaying() };
-    let runs: Vec<_> = (0..40).map(|seed| quorum_loss5(seed, shape)).collect();
+    // The default election timeout: three link timeouts.
+    let config = NetConfig { election_ticks: 50, ..relaying() };
+    let runs: Vec<_> = (0..40).map(|seed| quorum_loss5(seed, config)).collect();
     assert!(runs.iter().all(|(_, stayed)| *stayed), "{runs:?}");
     let took = runs.into_iter().map(|(took, _)| took).collect();
     assert!(slowest("quorum-loss5", took) < 200 * MS);
 }
 
 #[test]
-fn quorum_loss5_with_a_time_out_as_short_as_the_dark_time() {
-    // The followers miss the leader just when the way round is found: some elect first.
+fn quorum_loss5_recovers_when_election_timeout_equals_link_timeout() {
+    // The followers time out just as the route is found, so some runs hold an election first.
     let runs = (0..40).map(|seed| quorum_loss5(seed, relaying()).0);
     assert!(slowest("quorum-loss5, short time-out", runs.collect()) < 600 * MS);
 }
@@ -106,7 +107,7 @@ fn constrained5(seed: u64, hub_lags: bool) -> u64 {
     net.run(MS);
     let before = net.log.last_key_value().map_or(0, |(index, _)| *index);
     let start = net.now;
-    // The cut-off leader takes proposals for a while; only what the others commit counts.
+    // The isolated leader accepts proposals for a while. Only the others' commits count.
     while net.now < start + 20_000 * MS {
         net.run(MS);
         let now = net.leader().filter(|now| *now != leader);
@@ -133,7 +134,7 @@ fn constrained5_with_a_lagging_hub_elects_around_it() {
 }
 
 #[test]
-fn a_leader_that_hears_nobody_gives_way() {
+fn leader_without_inbound_links_is_replaced() {
     let took = (0..40).map(|seed| {
         let (mut net, leader, others) = settled(seed, &[1, 2, 3], relaying());
         for other in &others {
@@ -145,8 +146,8 @@ fn a_leader_that_hears_nobody_gives_way() {
         net.commit(20_000 * MS).expect("commits");
         net.now - start
     });
-    // Check-quorum looks once per election time-out and needs a whole silent one; then the
-    // others have to miss its heartbeats.
+    // Check-quorum runs once per election timeout and needs a full interval without responses. Then
+    // the followers have to time out.
     assert!(slowest("deaf leader", took.collect()) < 900 * MS);
 }
 
@@ -155,7 +156,8 @@ fn a_cut_in_one_direction_is_bridged() {
     for outgoing in [false, true] {
         let took = (0..40).map(|seed| {
             let (mut net, leader, others) = settled(seed, &[1, 2, 3], relaying());
-            let (a, b) = (leader, others[seed as usize % 2]);
+            let a = leader;
+            let b = others[seed as usize % 2];
             net.cut.insert(if outgoing { (a, b) } else { (b, a) });
             net.run(1_000 * MS);
             let took = net.commit(20_000 * MS).expect("commits");
@@ -163,7 +165,7 @@ fn a_cut_in_one_direction_is_bridged() {
                 net.nodes[&other]
                     .consensus
                     .as_ref()
-                    .is_some_and(|c| c.standing().leader == Some(leader))
+                    .is_some_and(|c| c.state().leader == Some(leader))
             });
             assert!(heard, "seed {seed}: a follower lost its leader behind a one-way cut");
             assert!(net.relayed > 0);

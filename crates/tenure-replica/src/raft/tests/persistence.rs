@@ -1,17 +1,18 @@
-//! What the disk must have seen before what, and what comes back after a crash.
+//! Tests for persist before send, and for crash recovery.
 
 use super::super::{Consensus, ConsensusError, MembershipChange};
-use super::net::{MS, Net, Shape, id, settings};
+use super::net::{MS, Net, NetConfig, id, settings};
 use crate::log::{Entry, EntryKind, HardState, Membership, Restored, Snapshot};
 use crate::status::RaftRole;
 use tenure_core::NodeId;
 
 #[test]
-fn nothing_that_needs_the_disk_leaves_before_it() {
-    // `net` checks every message against the disk; slow and uneven disks make it bite.
+fn messages_wait_for_the_writes_they_depend_on() {
+    // `net` checks every message against the disk. Slow, uneven disks expose violations.
     for seed in 0..40 {
-        let shape = Shape { disk: (MS, 40 * MS), loss: 20, snapshot_every: 20, ..Shape::default() };
-        let mut net = Net::new(seed, &[1, 2, 3], shape);
+        let config =
+            NetConfig { disk: (MS, 40 * MS), loss: 20, snapshot_every: 20, ..NetConfig::default() };
+        let mut net = Net::new(seed, &[1, 2, 3], config);
         for _ in 0..30 {
             net.commit(2_000 * MS);
         }
@@ -20,7 +21,7 @@ fn nothing_that_needs_the_disk_leaves_before_it() {
 
 #[test]
 fn a_follower_with_a_stuck_disk_confirms_nothing() {
-    let mut net = Net::new(2, &[1, 2, 3], Shape::default());
+    let mut net = Net::new(2, &[1, 2, 3], NetConfig::default());
     let leader = net.elect();
     net.run(200 * MS);
     let followers = net.others(leader);
@@ -32,9 +33,9 @@ fn a_follower_with_a_stuck_disk_confirms_nothing() {
     assert!(net.commit(500 * MS).is_some());
 }
 
-/// Three voters, and their leader; the disks of the others stand still and have something to write.
+/// Three voters and their leader. The followers' disks are frozen with a write pending.
 fn with_stuck_followers() -> (Net, NodeId) {
-    let mut net = Net::new(2, &[1, 2, 3], Shape::default());
+    let mut net = Net::new(2, &[1, 2, 3], NetConfig::default());
     let leader = net.elect();
     net.run(200 * MS);
     for follower in net.others(leader) {
@@ -46,7 +47,7 @@ fn with_stuck_followers() -> (Net, NodeId) {
 }
 
 #[test]
-fn followers_with_stuck_disks_still_say_whom_they_hear() {
+fn followers_with_stuck_disks_still_confirm_reads() {
     let (mut net, leader) = with_stuck_followers();
     assert!(net.consensus(leader).read_barrier(42));
     net.drain(leader);
@@ -55,28 +56,28 @@ fn followers_with_stuck_disks_still_say_whom_they_hear() {
 }
 
 #[test]
-fn a_stuck_disk_holds_up_the_vote_and_not_the_question_before_it() {
+fn stuck_disk_blocks_the_vote_but_not_the_pre_vote() {
     let (mut net, leader) = with_stuck_followers();
     net.kill(leader, Some(false));
-    let asks = |net: &Net| {
-        let standing = |node: &Consensus| node.standing().role == RaftRole::Candidate;
-        net.live().any(|(_, node)| node.consensus.as_ref().is_some_and(standing))
+    let has_candidate = |net: &Net| {
+        let is_candidate = |node: &Consensus| node.state().role == RaftRole::Candidate;
+        net.live().any(|(_, node)| node.consensus.as_ref().is_some_and(is_candidate))
     };
-    assert!(net.until(50 * MS, asks).is_some());
+    assert!(net.until(50 * MS, has_candidate).is_some());
     assert_eq!(net.commit(50 * MS), None);
 }
 
 #[test]
 fn a_leader_with_a_slow_disk_commits_by_the_others_but_applies_late() {
-    let mut net = Net::new(2, &[1, 2, 3], Shape::default());
+    let mut net = Net::new(2, &[1, 2, 3], NetConfig::default());
     let leader = net.elect();
     net.run(200 * MS);
     net.freeze_disk(leader, true);
     let applied = net.consensus(leader).applied();
     let (_, index) = net.propose(b"x").expect("leads");
     let followers = net.others(leader);
-    let there = |net: &Net| followers.iter().all(|f| net.nodes[f].applied >= index);
-    assert!(net.until(200 * MS, there).is_some());
+    let caught_up = |net: &Net| followers.iter().all(|f| net.nodes[f].applied >= index);
+    assert!(net.until(200 * MS, caught_up).is_some());
     assert!(net.consensus(leader).committed() >= index);
     assert_eq!(net.consensus(leader).applied(), applied);
     net.freeze_disk(leader, false);
@@ -87,9 +88,13 @@ fn a_leader_with_a_slow_disk_commits_by_the_others_but_applies_late() {
 #[test]
 fn crashes_and_restarts_lose_nothing_that_was_committed() {
     for seed in 0..60 {
-        let shape =
-            Shape { disk: (MS / 10, 8 * MS), loss: 5, snapshot_every: 15, ..Shape::default() };
-        let mut net = Net::new(seed, &[1, 2, 3], shape);
+        let config = NetConfig {
+            disk: (MS / 10, 8 * MS),
+            loss: 5,
+            snapshot_every: 15,
+            ..NetConfig::default()
+        };
+        let mut net = Net::new(seed, &[1, 2, 3], config);
         let mut down = None;
         for round in 0..40 {
             net.commit(3_000 * MS).unwrap_or_else(|| panic!("seed {seed}: stuck in round {round}"));
@@ -115,10 +120,11 @@ fn crashes_and_restarts_lose_nothing_that_was_committed() {
 }
 
 #[test]
-fn a_lone_voter_tells_its_learner_nothing_of_a_term_that_a_crash_would_take_back() {
+fn single_voter_sends_nothing_before_its_term_is_durable() {
     // `net` checks that the term is on disk; only a lone voter leads before it is.
     for seed in 0..20 {
-        let mut net = Net::new(seed, &[1], Shape { disk: (MS, 20 * MS), ..Shape::default() });
+        let mut net =
+            Net::new(seed, &[1], NetConfig { disk: (MS, 20 * MS), ..NetConfig::default() });
         net.elect();
         net.join(2);
         net.change(MembershipChange::AddLearner(id(2)));
@@ -135,10 +141,10 @@ fn a_lone_voter_tells_its_learner_nothing_of_a_term_that_a_crash_would_take_back
 }
 
 #[test]
-fn a_whole_cluster_comes_back() {
+fn cluster_recovers_from_a_full_restart() {
     for voters in [&[1][..], &[1, 2, 3]] {
-        let shape = Shape { snapshot_every: 10, ..Shape::default() };
-        let mut net = Net::new(11, voters, shape);
+        let config = NetConfig { snapshot_every: 10, ..NetConfig::default() };
+        let mut net = Net::new(11, voters, config);
         for _ in 0..25 {
             net.commit(1_000 * MS).expect("commits");
         }
@@ -158,8 +164,8 @@ fn a_whole_cluster_comes_back() {
 #[test]
 fn a_follower_far_behind_gets_a_snapshot() {
     for seed in 0..10 {
-        let shape = Shape { snapshot_every: 600, ..Shape::default() };
-        let mut net = Net::new(seed, &[1, 2, 3], shape);
+        let config = NetConfig { snapshot_every: 600, ..NetConfig::default() };
+        let mut net = Net::new(seed, &[1, 2, 3], config);
         let leader = net.elect();
         let behind = net.others(leader)[0];
         net.kill(behind, None);
@@ -168,22 +174,22 @@ fn a_follower_far_behind_gets_a_snapshot() {
             net.run(MS);
         }
         net.restart(behind.get());
-        let there = |net: &Net| net.nodes[&behind].state == net.nodes[&leader].state;
-        assert!(net.until(1_000 * MS, there).is_some(), "seed {seed}");
+        let caught_up = |net: &Net| net.nodes[&behind].state == net.nodes[&leader].state;
+        assert!(net.until(1_000 * MS, caught_up).is_some(), "seed {seed}");
         assert_eq!(net.nodes[&behind].installed, 1);
-        // And it lives through a crash right behind it.
+        // It also survives a crash right after the install.
         net.kill(behind, None);
         net.restart(behind.get());
         net.commit(1_000 * MS).expect("commits");
-        assert!(net.until(1_000 * MS, there).is_some());
+        assert!(net.until(1_000 * MS, caught_up).is_some());
         assert_eq!(net.nodes[&behind].installed, 0);
     }
 }
 
 #[test]
 fn a_lost_snapshot_is_sent_again() {
-    let shape = Shape { snapshot_every: 600, ..Shape::default() };
-    let mut net = Net::new(4, &[1, 2, 3], shape);
+    let config = NetConfig { snapshot_every: 600, ..NetConfig::default() };
+    let mut net = Net::new(4, &[1, 2, 3], config);
     let leader = net.elect();
     let behind = net.others(leader)[0];
     net.kill(behind, None);
@@ -200,8 +206,8 @@ fn a_lost_snapshot_is_sent_again() {
     net.cut_both(leader, behind);
     net.run(5 * MS);
     net.cut.clear();
-    let there = |net: &Net| net.nodes[&behind].installed == 1;
-    assert!(net.until(1_000 * MS, there).is_some());
+    let caught_up = |net: &Net| net.nodes[&behind].installed == 1;
+    assert!(net.until(1_000 * MS, caught_up).is_some());
 }
 
 fn entry(index: u64, term: u64) -> Entry {
@@ -215,13 +221,13 @@ fn stored(entries: Vec<Entry>, commit: u64) -> Restored {
 }
 
 #[test]
-fn a_disk_that_contradicts_itself_is_refused() {
+fn inconsistent_stored_state_is_rejected() {
     let start = |restored| Consensus::new(settings(id(1)), restored, None, 1);
     let corrupt = |restored| matches!(start(restored), Err(ConsensusError::Corrupt { .. }));
     assert!(start(stored(vec![entry(3, 1), entry(4, 2), entry(5, 3)], 5)).is_ok());
     assert!(start(stored(vec![entry(5, 3)], 4)).is_ok());
     assert!(start(stored(Vec::new(), 0)).is_ok());
-    // What a snapshot replaced is left behind.
+    // A log that a snapshot replaced is discarded.
     let stale = start(stored(vec![entry(3, 1), entry(4, 1), entry(5, 1)], 4));
     assert_eq!(stale.map(|c| c.last_index()).ok(), Some(4));
     assert!(corrupt(stored(vec![entry(6, 3)], 4)));

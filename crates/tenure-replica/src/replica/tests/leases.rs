@@ -1,10 +1,10 @@
-//! In which order a quorum leader ends what runs out together, and how much of it at a time.
+//! Tests for the order and rate at which the quorum leader closes sessions that expire together.
 
 use super::*;
 use crate::{Proposal, decode};
 use tenure_core::{CandidateId, ElectionName, Value, ledger::Standing};
 
-/// What a lone voter that begins with this state puts into the log within two seconds.
+/// The commands that a single voter with this initial state proposes within two seconds.
 fn proposed(ledger: Ledger) -> Vec<Command> {
     let mut moment = Moment::from_nanos(1_000_000_000);
     let now = |moment| Now { moment, wall: WallTime::default() };
@@ -14,10 +14,10 @@ fn proposed(ledger: Ledger) -> Vec<Command> {
     let mut commands = Vec::new();
     for _ in 0..100 {
         while let Some(output) = replica.poll() {
-            let Output::Persist(unit) = output else { continue };
-            let proposals = unit.entries.iter().map(|entry| decode::<Proposal>(&entry.data));
+            let Output::Persist(batch) = output else { continue };
+            let proposals = batch.entries.iter().map(|entry| decode::<Proposal>(&entry.data));
             commands.extend(proposals.flatten().map(|proposal| proposal.command));
-            replica.handle(Input::Persisted(unit.number), now(moment));
+            replica.handle(Input::Persisted(batch.number), now(moment));
         }
         moment = moment + MS * 20;
         replica.handle(Input::Tick, now(moment));
@@ -25,16 +25,18 @@ fn proposed(ledger: Ledger) -> Vec<Command> {
     commands
 }
 
-/// A new quorum leader counts from one moment for both. If it let the next one lead and was gone
-/// before it had ended the lease, the quorum leader after it renewed that. The evicted holder hears
-/// of nothing else, and went on.
+/// Regression: a new quorum leader starts both timers at the same time. If it finished the eviction
+/// and failed before closing the lease, the next leader renewed the lease. The evicted holder only
+/// sees renewals, so it kept acting as leader.
 #[test]
-fn a_lease_that_was_evicted_is_over_before_another_leads() {
+fn evicted_lease_is_closed_before_the_eviction_finishes() {
     let mut ledger = Ledger::new(Members::founding([(name(1), String::from("a:1"))]));
     let election = ElectionName::new("x").expect("a name of letters");
     let candidate = CandidateId::new("c").expect("a name of letters");
-    let (session, ttl) = (SessionId::lease(7), Ttl::try_from(100).expect("a ttl in range"));
-    let (value, standing) = (Value::default(), Standing::default());
+    let session = SessionId::lease(7);
+    let ttl = Ttl::try_from(100).expect("a ttl in range");
+    let value = Value::default();
+    let standing = Standing::default();
     for command in [
         Command::Member(ledger.members().raise_to(2)),
         Command::OpenSession { session, ttl, supersedes: None },
@@ -43,19 +45,20 @@ fn a_lease_that_was_evicted_is_over_before_another_leads() {
     ] {
         ledger.apply(None, WallTime::default(), command);
     }
-    let mut ends = proposed(ledger);
-    ends.retain(|command| {
+    let mut commands = proposed(ledger);
+    commands.retain(|command| {
         matches!(command, Command::CloseSession { .. } | Command::FinishEviction { .. })
     });
-    let [Command::CloseSession { .. }, Command::FinishEviction { .. }] = &ends[..] else {
-        panic!("{ends:?}")
+    let [Command::CloseSession { .. }, Command::FinishEviction { .. }] = &commands[..] else {
+        panic!("{commands:?}")
     };
 }
 
-/// All sessions of a dead process ended in the log at once. Whoever was to lead instead had its renewals answered when
-/// the last election had changed hands, which for 200 000 took longer than its lease.
+/// Regression: all sessions of a dead process were closed at once. The successor's renewals were
+/// only acknowledged after the last election was reassigned, which for 200 000 elections took
+/// longer than its lease.
 #[test]
-fn a_renewal_does_not_wait_until_everything_that_a_dead_process_led_has_changed_hands() {
+fn renewal_does_not_wait_for_all_sessions_of_a_dead_process() {
     let mut ledger = Ledger::new(Members::founding([(name(1), String::from("a:1"))]));
     let [dead, alive] = [1, 2].map(Incarnation::from_random);
     let ttl = Ttl::try_from(60_000).expect("a ttl in range");
@@ -67,7 +70,8 @@ fn a_renewal_does_not_wait_until_everything_that_a_dead_process_led_has_changed_
         for number in 0..5 {
             let election = ElectionName::new(format!("{session}-{number}")).expect("a short name");
             let candidate = CandidateId::new("c").expect("a name of letters");
-            let (value, standing) = (Value::default(), Standing::default());
+            let value = Value::default();
+            let standing = Standing::default();
             let campaign = Command::Campaign { session, election, candidate, value, standing };
             ledger.apply(None, WallTime::default(), campaign);
         }
@@ -78,62 +82,62 @@ fn a_renewal_does_not_wait_until_everything_that_a_dead_process_led_has_changed_
     let config = Config { changes_at_once: 10, ..Config::new(id(1), 1) };
     let replica = Replica::start(config, Restored::default(), Some(ledger), 1, now(moment));
     let mut replica = replica.expect("an empty disk");
-    let mut is_answered = false;
-    let mut carry_out = |replica: &mut Replica, moment| {
+    let mut has_response = false;
+    let mut drain = |replica: &mut Replica, moment| {
         while let Some(output) = replica.poll() {
-            is_answered |= matches!(output, Output::Reply { .. });
-            if let Output::Persist(unit) = output {
-                replica.handle(Input::Persisted(unit.number), now(moment));
+            has_response |= matches!(output, Output::Reply { .. });
+            if let Output::Persist(batch) = output {
+                replica.handle(Input::Persisted(batch.number), now(moment));
             }
         }
-        is_answered
+        has_response
     };
     for _ in 0..10 {
-        carry_out(&mut replica, moment);
+        drain(&mut replica, moment);
         moment = moment + MS * 20;
         replica.handle(Input::Tick, now(moment));
     }
     replica.handle(Input::Died { process: dead, observed: WallTime::default() }, now(moment));
-    let ask = Ask::Confirm(vec![renewed]);
+    let ask = ReplicaRequest::Confirm(vec![renewed]);
     replica.handle(Input::Asked { client: 1, number: 1, ask }, now(moment));
     let open = |replica: &Replica| replica.ledger().sessions_of(dead).count();
-    while !carry_out(&mut replica, moment) {
+    while !drain(&mut replica, moment) {
         moment = moment + MS;
         replica.handle(Input::Tick, now(moment));
     }
     assert!((1..100).contains(&open(&replica)), "{} are open", open(&replica));
     for _ in 0..1000 {
-        carry_out(&mut replica, moment);
+        drain(&mut replica, moment);
         moment = moment + MS;
         replica.handle(Input::Tick, now(moment));
     }
     assert_eq!(open(&replica), 0);
 }
 
-/// Regression: a session's end waited behind those of a dead process. When the log took none, since
-/// the quorum was being handed over, the session counted as open again: a renewal that had come
-/// while it was ending was acknowledged, and the session ended before that renewal ran out.
+/// Regression: a session's close was queued behind those of a dead process. When proposals failed
+/// during a leadership transfer, the session counted as open again. A renewal that had arrived
+/// while it was closing was acknowledged, and the session was closed before that renewal expired.
 #[test]
-fn a_session_whose_end_waits_is_not_renewed_while_the_quorum_is_handed_over() {
+fn session_queued_for_close_is_not_renewed_during_leadership_transfer() {
     let settings = |_, config| Config { voters: 3, changes_at_once: 1, ..config };
     let mut cluster = Cluster::with(3, MS * 50, settings);
     cluster.run(5000);
-    let leader = (1..=3).find(|number| cluster.leads(*number)).expect("one leads");
+    let leader = (1..=3).find(|number| cluster.is_leader(*number)).expect("one leads");
     let ttl = |millis| Ttl::try_from(millis).expect("a ttl in range");
     let dead = Incarnation::from_random(1);
     for number in 1..=100 {
         let session = SessionId { process: dead, number };
         let open = Command::OpenSession { session, ttl: ttl(60_000), supersedes: None };
-        cluster.wish(leader, Wish::Command(open));
+        cluster.write(leader, WriteRequest::Command(open));
     }
     cluster.run(500);
     let late = SessionId { process: Incarnation::from_random(2), number: 1 };
     let open = Command::OpenSession { session: late, ttl: ttl(1000), supersedes: None };
-    cluster.wish(leader, Wish::Command(open));
+    cluster.write(leader, WriteRequest::Command(open));
     cluster.run(900);
 
-    cluster.flush = MS * 50;
-    cluster.give(id(leader), Input::Died { process: dead, observed: WallTime::default() });
+    cluster.fsync_latency = MS * 50;
+    cluster.input(id(leader), Input::Died { process: dead, observed: WallTime::default() });
     cluster.deliver();
     cluster.run(200);
     let is_open = |cluster: &Cluster| {
@@ -142,50 +146,59 @@ fn a_session_whose_end_waits_is_not_renewed_while_the_quorum_is_handed_over() {
     };
     let (late_is_open, others) = is_open(&cluster);
     assert!(late_is_open && (9..100).contains(&others), "its end waits with {others} others");
-    let renewal = cluster.ask(leader, Ask::Confirm(vec![late]));
-    // The voter that is to take over hears nothing.
-    let heir = (1..=3).find(|number| *number != leader).expect("there are three");
-    cluster.deaf.insert(id(heir));
-    cluster.ask(leader, Ask::TransferQuorum(Some(id(heir))));
-    while !cluster.answered(renewal) {
+    let renewal = cluster.request(leader, ReplicaRequest::Confirm(vec![late]));
+    // The transfer target receives nothing.
+    let successor = (1..=3).find(|number| *number != leader).expect("there are three");
+    cluster.drop_inbound.insert(id(successor));
+    cluster.request(leader, ReplicaRequest::TransferQuorum(Some(id(successor))));
+    while !cluster.has_response(renewal) {
         cluster.run(1);
     }
-    let answer = cluster.answers.iter().find(|(number, _)| *number == renewal);
-    assert_eq!(answer.map(|it| &it.1), Some(&Answer::Confirmed { gone: vec![late] }));
-    cluster.deaf.clear();
+    let response = cluster.responses.iter().find(|(number, _)| *number == renewal);
+    assert_eq!(
+        response.map(|entry| &entry.1),
+        Some(&ReplicaResponse::Confirmed { gone: vec![late] })
+    );
+    cluster.drop_inbound.clear();
     cluster.run(20_000);
-    let open = cluster.replicas.values().map(|it| it.ledger().sessions().count());
+    let open = cluster.replicas.values().map(|entry| entry.ledger().sessions().count());
     assert_eq!(open.collect::<Vec<_>>(), [0, 0, 0]);
 }
 
-/// Regression: a lost host was replaced later if it had led the quorum, by the time that the
-/// election took.
+/// Regression: failover from a lost host took one election longer if that host was the quorum
+/// leader.
 #[test]
-fn no_lease_lasts_longer_because_the_quorum_has_lost_its_leader() {
+fn quorum_leader_change_does_not_extend_leases() {
     let settings = |_, config| Config { voters: 3, ..config };
     let mut cluster = Cluster::with(3, MS * 50, settings);
     cluster.run(5000);
-    let leader = (1..=3).find(|number| cluster.leads(*number)).expect("one leads");
+    let leader = (1..=3).find(|number| cluster.is_leader(*number)).expect("one leads");
     let session = SessionId { process: Incarnation::from_random(1), number: 1 };
     let ttl = Ttl::try_from(4000).expect("a ttl in range");
-    cluster.wish(leader, Wish::Command(Command::OpenSession { session, ttl, supersedes: None }));
+    cluster.write(
+        leader,
+        WriteRequest::Command(Command::OpenSession { session, ttl, supersedes: None }),
+    );
     cluster.run(100);
-    // The quorum leader hears nobody, and gives up leading after a while.
-    cluster.deaf.insert(id(leader));
-    while cluster.leads(leader) {
+    // The quorum leader receives nothing, and eventually steps down.
+    cluster.drop_inbound.insert(id(leader));
+    while cluster.is_leader(leader) {
         cluster.run(1);
     }
-    let silent = cluster.now;
+    let stepped_down_at = cluster.now;
     let next = loop {
         cluster.run(1);
-        if let Some(next) = (1..=3).find(|number| cluster.leads(*number)) {
+        if let Some(next) = (1..=3).find(|number| cluster.is_leader(*number)) {
             break next;
         }
     };
-    assert!(cluster.now.since(silent) > MS * 100, "the others wait for an election timeout");
+    assert!(
+        cluster.now.since(stepped_down_at) > MS * 100,
+        "the others wait for an election timeout"
+    );
     while cluster.replicas[&id(next)].ledger().session(session).is_some() {
         cluster.run(1);
     }
-    let lasted = cluster.now.since(silent);
+    let lasted = cluster.now.since(stepped_down_at);
     assert!((MS * 3990..MS * 4100).contains(&lasted), "{lasted:?}");
 }

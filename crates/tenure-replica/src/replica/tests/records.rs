@@ -1,81 +1,85 @@
-//! Transactions that are too much for a node.
+//! Tests for transaction limits.
 
 use super::{version::outcome, *};
-use crate::{NamedWish, decode, encode};
+use crate::{ForwardedWrite, decode, encode};
 use tenure_core::ledger::{
     Outcome,
     records::{
-        Bound, Condition, Keys, MAX_SENT, MAX_STEPS, Operation, Property, Put, RecordRefusal,
-        Relation, Transaction,
+        Condition, KeyRange, MAX_REQUEST_BYTES, MAX_STEPS, Operation, Property, Put, RecordRefusal,
+        Relation, SessionBinding, Transaction,
     },
 };
 
-/// So many within another one, each the only step of the one around it.
-fn nested(many: usize) -> Transaction {
-    (0..many).fold(Transaction::default(), |inner, _| Transaction {
+/// `count` nested transactions, each the only operation of its parent.
+fn nested(count: usize) -> Transaction {
+    (0..count).fold(Transaction::default(), |inner, _| Transaction {
         then: vec![Operation::Within(inner)],
         ..Transaction::default()
     })
 }
 
-/// No node could read forty of them in a snapshot, or a few more in the log: all stopped, and none
-/// could start again.
+/// Regression: forty levels could not be decoded from a snapshot, nor a few more from the log. All
+/// nodes stopped, and none could restart.
 #[test]
-fn the_deepest_transaction_is_read_wherever_it_goes_and_a_deeper_one_goes_nowhere() {
+fn max_depth_transaction_decodes_everywhere_and_deeper_is_rejected() {
     let mut cluster = Cluster::new(2, MS * 50);
     cluster.run(5000);
-    let wish = |transaction| Wish::Command(Command::Transact(transaction));
-    let done = outcome(&mut cluster, 2, wish(nested(MAX_STEPS)));
+    let write = |transaction| WriteRequest::Command(Command::Transact(transaction));
+    let done = outcome(&mut cluster, 2, write(nested(MAX_STEPS)));
     assert!(matches!(done, Outcome::Transacted(_)), "{done:?}");
-    // The answer is remembered there.
+    // The ledger caches the response.
     let replica = &cluster.replicas[&id(2)];
     decode::<Ledger>(&encode(replica.ledger())).expect("a state");
     let request = RequestId { process: Incarnation::from_random(1), number: 1 };
-    let named = NamedWish { request, at: WallTime::default(), wish: wish(nested(MAX_STEPS)) };
-    let frame = replica.frame(id(1), PeerBody::Wishes(vec![named]), cluster.time());
+    let forwarded =
+        ForwardedWrite { request, at: WallTime::default(), wish: write(nested(MAX_STEPS)) };
+    let frame = replica.build_frame(id(1), PeerBody::Wishes(vec![forwarded]), cluster.time());
     decode::<PeerFrame>(&encode(&frame)).expect("a frame");
 
-    // Nothing of it would be carried out.
+    // The branch that is too deep would not even run.
     let otherwise = vec![Operation::Within(nested(MAX_STEPS))];
     let deeper = Transaction { otherwise, ..Transaction::default() };
     let refused = Outcome::NotTransacted(RecordRefusal::TooManySteps { max: MAX_STEPS as u64 });
-    assert_eq!(outcome(&mut cluster, 2, wish(deeper)), refused);
+    assert_eq!(outcome(&mut cluster, 2, write(deeper)), refused);
 }
 
-/// Regression: a transaction went into the log however long it was, and every node refused it then.
+/// Regression: a transaction of any size was appended to the log, and only then rejected by every
+/// node.
 #[test]
-fn a_transaction_that_is_far_too_long_is_refused_where_it_is_asked_for() {
+fn oversized_transaction_is_rejected_before_the_log() {
     let mut cluster = Cluster::new(2, MS * 50);
     cluster.run(5000);
-    let value = Some(vec![0_u8; MAX_SENT].into());
-    let put = Put { key: "a".into(), value, session: Bound::Nothing, tell: false };
+    let value = Some(vec![0_u8; MAX_REQUEST_BYTES].into());
+    let put = Put { key: "a".into(), value, session: SessionBinding::Nothing, tell: false };
     let otherwise = vec![Operation::Put(put)];
-    let wish = Command::Transact(Transaction { otherwise, ..Transaction::default() });
-    cluster.wish(2, Wish::Command(wish));
-    let Some((_, Answer::Outcome(Outcome::NotTransacted(refusal)))) = cluster.answers.last() else {
-        panic!("{:?}", cluster.answers.last())
+    let write = Command::Transact(Transaction { otherwise, ..Transaction::default() });
+    cluster.write(2, WriteRequest::Command(write));
+    let Some((_, ReplicaResponse::Outcome(Outcome::NotTransacted(refusal)))) =
+        cluster.responses.last()
+    else {
+        panic!("{:?}", cluster.responses.last())
     };
     assert!(refusal.to_string().contains("at most 4194304"), "{refusal}");
 }
 
-/// Every node compared them all, each with every record, and nothing else happened meanwhile.
+/// Regression: every node compared each condition with every record, and stalled meanwhile.
 #[test]
-fn very_many_conditions_are_refused_where_they_are_asked_for() {
+fn too_many_conditions_are_rejected_before_the_log() {
     let mut cluster = Cluster::new(2, MS * 50);
     cluster.run(5000);
-    let with = |many| {
+    let with = |count| {
         let condition = Condition::Record {
-            keys: Keys::beginning_with(b""),
+            keys: KeyRange::beginning_with(b""),
             with: Property::Version(0),
             is: Relation::Equal,
         };
-        Transaction { conditions: vec![condition; many], ..Transaction::default() }
+        Transaction { conditions: vec![condition; count], ..Transaction::default() }
     };
-    let wish = |transaction| Wish::Command(Command::Transact(transaction));
-    let done = outcome(&mut cluster, 2, wish(with(MAX_STEPS)));
+    let write = |transaction| WriteRequest::Command(Command::Transact(transaction));
+    let done = outcome(&mut cluster, 2, write(with(MAX_STEPS)));
     assert!(matches!(done, Outcome::Transacted(_)), "{done:?}");
     let then = vec![Operation::Within(with(MAX_STEPS))];
     let refused = Outcome::NotTransacted(RecordRefusal::TooManySteps { max: MAX_STEPS as u64 });
     let more = Transaction { then, ..with(1) };
-    assert_eq!(outcome(&mut cluster, 2, wish(more)), refused);
+    assert_eq!(outcome(&mut cluster, 2, write(more)), refused);
 }

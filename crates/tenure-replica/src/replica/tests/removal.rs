@@ -1,14 +1,14 @@
-//! Nodes leave for good, by an operator's word.
+//! Tests for removing nodes at an operator's request.
 
 use super::*;
 use tenure_core::ledger::Outcome;
 
-fn plain(_: u64, config: Config) -> Config {
+fn three_voters(_: u64, config: Config) -> Config {
     Config { voters: 3, ..config }
 }
 
-fn three() -> Cluster {
-    let cluster = Cluster::with(3, MS * 50, plain);
+fn three_node_cluster() -> Cluster {
+    let cluster = Cluster::with(3, MS * 50, three_voters);
     assert_eq!(voters(&cluster), [1, 2, 3]);
     cluster
 }
@@ -17,24 +17,24 @@ fn voters(cluster: &Cluster) -> Vec<u64> {
     cluster.replicas[&id(1)].voters.iter().map(|id| id.get()).collect()
 }
 
-/// Asks node 1 to remove a node, and gives what it is answered.
+/// Sends a removal request to node 1 and returns the outcome.
 fn remove(cluster: &mut Cluster, number: u64) -> Outcome {
-    let before = cluster.answers.len();
-    cluster.wish(1, Wish::Member(MemberWish::Remove { name: name(number) }));
+    let before = cluster.responses.len();
+    cluster.write(1, WriteRequest::Member(MemberRequest::Remove { name: name(number) }));
     cluster.run(2000);
-    let Some((_, Answer::Outcome(outcome))) = cluster.answers.get(before) else {
-        panic!("{:?}", cluster.answers.get(before))
+    let Some((_, ReplicaResponse::Outcome(outcome))) = cluster.responses.get(before) else {
+        panic!("{:?}", cluster.responses.get(before))
     };
     outcome.clone()
 }
 
 #[test]
-fn nobody_is_removed_whom_a_quorum_needs() {
-    // Dead for long, and dead since this very moment.
-    for silence in [3000, 0] {
-        let mut cluster = three();
-        cluster.away.insert(id(3));
-        cluster.run(silence);
+fn removal_that_would_break_quorum_is_rejected() {
+    // A node that has been down for long, and one that just went down.
+    for downtime in [3000, 0] {
+        let mut cluster = three_node_cluster();
+        cluster.partitioned.insert(id(3));
+        cluster.run(downtime);
         let Outcome::Refused(refusal) = remove(&mut cluster, 2) else { panic!("removed") };
         assert_eq!(
             refusal.to_string(),
@@ -46,82 +46,86 @@ fn nobody_is_removed_whom_a_quorum_needs() {
         assert_eq!(remove(&mut cluster, 3), Outcome::Member { id: id(3) });
         assert_eq!(remove(&mut cluster, 2), Outcome::Member { id: id(2) });
         assert_eq!(voters(&cluster), [1]);
-        assert!(cluster.leads(1));
+        assert!(cluster.is_leader(1));
     }
 }
 
 #[test]
-fn the_quorums_leader_does_not_leave_without_a_quorum_either() {
-    let mut cluster = three();
-    assert!(cluster.leads(1));
-    cluster.away.insert(id(3));
+fn leader_removal_that_would_break_quorum_is_rejected() {
+    let mut cluster = three_node_cluster();
+    assert!(cluster.is_leader(1));
+    cluster.partitioned.insert(id(3));
     assert!(matches!(remove(&mut cluster, 1), Outcome::Refused(_)));
-    assert!(cluster.leads(1));
+    assert!(cluster.is_leader(1));
 }
 
 #[test]
-fn whoever_asks_hears_why_not_however_long_the_proof_of_life_takes() {
+fn removal_rejection_arrives_before_the_request_times_out() {
     let mut cluster = Cluster::with(3, MS * 50, |_, config| Config {
         voters: 3,
         patience: config.election_timeout,
         ..config
     });
-    cluster.away.insert(id(3));
+    cluster.partitioned.insert(id(3));
     assert!(matches!(remove(&mut cluster, 2), Outcome::Refused(_)));
 }
 
-/// The node that was asked is the one that went, and its answer with it.
+/// The node that got the request is the one removed, so its response is lost.
 #[test]
-fn a_removal_that_is_asked_for_again_elsewhere_has_its_first_outcome() {
-    let mut cluster = three();
+fn removal_retried_at_another_node_returns_the_original_outcome() {
+    let mut cluster = three_node_cluster();
     let request = RequestId { process: Incarnation::from_random(99), number: 1000 };
-    let ask = || Ask::Wish(request, Wish::Member(MemberWish::Remove { name: name(2) }));
-    cluster.ask(2, ask());
+    let ask = || {
+        ReplicaRequest::Wish(request, WriteRequest::Member(MemberRequest::Remove { name: name(2) }))
+    };
+    cluster.request(2, ask());
     cluster.run(1000);
     assert_eq!(voters(&cluster), [1, 3]);
-    // The name is used again meanwhile; that node is not meant.
-    let (address, directory) = (String::from("a:1"), 4);
-    let (same, speaks) = (name(2), Versions::HERE);
-    cluster.change(MemberWish::Add { name: same, address, directory, zone: None, speaks });
+    // The name is reused in the meantime. The retry must not remove the new node.
+    let address = String::from("a:1");
+    let directory = 4;
+    let same = name(2);
+    let speaks = Versions::SUPPORTED;
+    cluster.change(MemberRequest::Add { name: same, address, directory, zone: None, speaks });
     for at in [1, 3] {
-        let number = cluster.ask(at, ask());
+        let number = cluster.request(at, ask());
         cluster.run(1000);
-        let answer = cluster.answers.iter().find(|(known, _)| *known == number);
+        let response = cluster.responses.iter().find(|(known, _)| *known == number);
         let outcome = Outcome::Member { id: id(2) };
-        assert_eq!(answer, Some(&(number, Answer::Outcome(outcome))));
+        assert_eq!(response, Some(&(number, ReplicaResponse::Outcome(outcome))));
     }
     assert!(cluster.replicas[&id(1)].ledger().members().find(&name(2)).is_some());
 }
 
-/// A reboot of its host took longer than that, and it was out of the cluster.
+/// Regression: a voter whose reboot took longer than `replace_after` was removed from the cluster.
 #[test]
 fn a_voter_that_was_replaced_comes_back_and_may_vote_again() {
     let replace = |_, config| Config { voters: 3, replace_after: Some(MS * 1000), ..config };
     let mut cluster = Cluster::with(4, MS * 50, replace);
     assert_eq!(voters(&cluster), [1, 2, 3]);
-    cluster.away.insert(id(3));
+    cluster.partitioned.insert(id(3));
     cluster.run(3000);
     assert_eq!(voters(&cluster), [1, 2, 4]);
-    cluster.away.clear();
+    cluster.partitioned.clear();
     cluster.run(1000);
     let revision = |number| cluster.replicas[&id(number)].ledger().revision();
     assert_eq!(revision(3), revision(1));
-    cluster.away.insert(id(2));
+    cluster.partitioned.insert(id(2));
     cluster.run(3000);
     assert_eq!(voters(&cluster), [1, 3, 4]);
 }
 
-/// Regression: the name of a node that had lost its data was taken until somebody removed the
-/// member that it had been.
+/// Regression: a node that lost its data could not reuse its name until its old member was removed
+/// by hand.
 #[test]
-fn a_node_that_lost_its_data_takes_its_own_place_and_nobody_elses() {
-    let mut cluster = three();
-    let joins = |directory| MemberWish::Add {
+fn joining_node_replaces_its_namesake_only_if_that_is_down() {
+    let mut cluster = three_node_cluster();
+    let joins = |directory| MemberRequest::Add {
         name: name(3),
         address: String::from("a:1"),
         directory,
         zone: None,
-        speaks: Versions::HERE,
+        speaks: Versions::SUPPORTED,
     };
     let known = |cluster: &Cluster| {
         let (id, member) = cluster.replicas[&id(1)].ledger().members().find(&name(3)).expect("one");
@@ -131,17 +135,18 @@ fn a_node_that_lost_its_data_takes_its_own_place_and_nobody_elses() {
     cluster.change(joins(33));
     cluster.run(2000);
     assert_eq!(known(&cluster), before);
-    let Some((_, Answer::Outcome(Outcome::Refused(refusal)))) = cluster.answers.last() else {
-        panic!("{:?}", cluster.answers.last())
+    let Some((_, ReplicaResponse::Outcome(Outcome::Refused(refusal)))) = cluster.responses.last()
+    else {
+        panic!("{:?}", cluster.responses.last())
     };
     assert!(refusal.to_string().contains("and it runs"), "{refusal}");
-    cluster.away.insert(id(3));
+    cluster.partitioned.insert(id(3));
     cluster.run(1000);
     cluster.change(joins(34));
     cluster.run(2000);
     assert_eq!(known(&cluster), (4, Some(34)));
     assert_eq!(
-        cluster.answers.last().map(|it| &it.1),
-        Some(&Answer::Outcome(Outcome::Member { id: id(4) }))
+        cluster.responses.last().map(|entry| &entry.1),
+        Some(&ReplicaResponse::Outcome(Outcome::Member { id: id(4) }))
     );
 }

@@ -1,4 +1,4 @@
-//! Votes go where they are wanted, one change at a time.
+//! Tests for placing voters across zones, one change at a time.
 
 use super::*;
 use tenure_core::{
@@ -6,7 +6,7 @@ use tenure_core::{
     ledger::{Location, Member},
 };
 
-/// Three voters wanted; the first three nodes are in one zone, each other one in its own.
+/// Three voters. Nodes 1 to 3 share a zone, and every other node has its own.
 fn zoned(number: u64, config: Config) -> Config {
     let zone = if number <= 3 { 1 } else { number };
     let zone = Zone::new(format!("z{zone}")).expect("a name");
@@ -15,12 +15,12 @@ fn zoned(number: u64, config: Config) -> Config {
     Config { voters: 3, replace_after, location, ..config }
 }
 
-fn plain(_: u64, config: Config) -> Config {
+fn three_voters(_: u64, config: Config) -> Config {
     Config { voters: 3, ..config }
 }
 
 fn members(cluster: &Cluster) -> Vec<(u64, Member)> {
-    let leader = (1..=5).find(|number| cluster.leads(*number)).expect("a leader");
+    let leader = (1..=5).find(|number| cluster.is_leader(*number)).expect("a leader");
     let members = cluster.replicas[&id(leader)].ledger().members();
     members.iter().map(|(id, member)| (id.get(), member.clone())).collect()
 }
@@ -36,14 +36,14 @@ fn zone(cluster: &Cluster, number: u64) -> Option<String> {
 }
 
 #[test]
-fn votes_move_to_zones_without_any_and_then_stay() {
+fn voters_are_rebalanced_across_zones_and_then_stay() {
     let mut cluster = Cluster::with(3, MS * 50, zoned);
     cluster.run(2000);
     for number in [4, 5] {
         cluster.join(number);
     }
     cluster.run(1100);
-    // A node that was added without a zone says it itself, once a second at most.
+    // A node that was added without a zone reports it, at most once a second.
     assert_eq!(zone(&cluster, 4).as_deref(), Some("z4"));
     let mut seen = vec![voters(&cluster)];
     for _ in 0..600 {
@@ -61,43 +61,44 @@ fn votes_move_to_zones_without_any_and_then_stay() {
     cluster.run(10_000);
     assert_eq!(cluster.replicas[&id(4)].ledger().revision(), revision, "nothing moves any more");
     let roles = members(&cluster);
-    assert_eq!(roles.iter().filter(|(_, it)| it.role == Role::Learner).count(), 2);
-    assert!(roles.iter().all(|(_, it)| !it.retiring));
+    assert_eq!(roles.iter().filter(|(_, member)| member.role == Role::Learner).count(), 2);
+    assert!(roles.iter().all(|(_, member)| !member.retiring));
 }
 
 #[test]
-fn the_quorums_leader_hands_over_before_it_makes_room() {
-    let mut cluster = Cluster::with(4, MS * 50, plain);
+fn leader_transfers_leadership_before_being_demoted() {
+    let mut cluster = Cluster::with(4, MS * 50, three_voters);
     assert_eq!(voters(&cluster), [1, 2, 3]);
-    let vote = |instead_of| MemberWish::Vote { name: name(4), instead_of: Some(name(instead_of)) };
-    assert!(cluster.leads(1));
+    let vote =
+        |instead_of| MemberRequest::Vote { name: name(4), instead_of: Some(name(instead_of)) };
+    assert!(cluster.is_leader(1));
     cluster.change(vote(1));
     cluster.run(1000);
     assert_eq!(voters(&cluster), [2, 3, 4]);
-    assert!(!cluster.leads(1));
-    // Node 1 has the log, and may take its place again.
-    cluster.change(MemberWish::Vote { name: name(1), instead_of: None });
+    assert!(!cluster.is_leader(1));
+    // Node 1 still has the log and can be promoted again.
+    cluster.change(MemberRequest::Vote { name: name(1), instead_of: None });
     cluster.run(1000);
     assert_eq!(voters(&cluster).len(), 3);
     assert!(voters(&cluster).contains(&1));
 }
 
 #[test]
-fn whoever_has_not_caught_up_gets_no_vote_by_hand() {
-    let mut cluster = Cluster::with(4, MS * 50, plain);
-    cluster.away.insert(id(4));
+fn unresponsive_learner_cannot_be_promoted_manually() {
+    let mut cluster = Cluster::with(4, MS * 50, three_voters);
+    cluster.partitioned.insert(id(4));
     cluster.run(1000);
-    let before = cluster.answers.len();
-    cluster.change(MemberWish::Vote { name: name(4), instead_of: None });
+    let before = cluster.responses.len();
+    cluster.change(MemberRequest::Vote { name: name(4), instead_of: None });
     cluster.run(100);
-    let (_, answer) = &cluster.answers[before];
-    let Answer::Outcome(tenure_core::ledger::Outcome::Refused(refusal)) = answer else {
-        panic!("{answer:?}")
+    let (_, response) = &cluster.responses[before];
+    let ReplicaResponse::Outcome(tenure_core::ledger::Outcome::Refused(refusal)) = response else {
+        panic!("{response:?}")
     };
-    assert_eq!(refusal.to_string(), "n4 says nothing");
-    cluster.away.clear();
+    assert_eq!(refusal.to_string(), "n4 is not responding");
+    cluster.partitioned.clear();
     cluster.run(1000);
-    cluster.change(MemberWish::Vote { name: name(4), instead_of: None });
+    cluster.change(MemberRequest::Vote { name: name(4), instead_of: None });
     cluster.run(1000);
     assert!(voters(&cluster).contains(&4));
 }

@@ -4,58 +4,58 @@ use proptest::{prelude::*, test_runner::RngSeed};
 
 use super::*;
 
-/// What the world may do next, whatever the machine did.
+/// A random event, chosen independently of the machine's state.
 #[derive(Debug, Clone)]
 enum Step {
-    Pass(u64),
+    Elapse(u64),
     Renew,
     Lost(bool),
-    Ask,
+    Handover,
     Exit(u8),
     Empty,
     Hook(bool),
     Signal(i32),
-    Check,
-    Front,
-    Job,
+    CheckFailed,
+    FrontGone,
+    HookStarted,
     Attempts(bool),
     CtrlC,
-    Yes,
+    Complete,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
-        6 => (0u64..400).prop_map(Step::Pass),
+        6 => (0u64..400).prop_map(Step::Elapse),
         4 => Just(Step::Renew),
         1 => any::<bool>().prop_map(Step::Lost),
-        1 => Just(Step::Ask),
+        1 => Just(Step::Handover),
         2 => any::<u8>().prop_map(Step::Exit),
         4 => Just(Step::Empty),
         3 => any::<bool>().prop_map(Step::Hook),
         1 => prop_oneof![Just(1), Just(2), Just(15), Just(10)].prop_map(Step::Signal),
-        1 => Just(Step::Check),
-        1 => Just(Step::Front),
-        1 => Just(Step::Job),
+        1 => Just(Step::CheckFailed),
+        1 => Just(Step::FrontGone),
+        1 => Just(Step::HookStarted),
         1 => any::<bool>().prop_map(Step::Attempts),
         1 => Just(Step::CtrlC),
-        6 => Just(Step::Yes),
+        6 => Just(Step::Complete),
     ];
     prop::collection::vec(step, 1..60)
 }
 
-fn any_rules() -> impl Strategy<Value = Rules> {
+fn any_rules() -> impl Strategy<Value = Config> {
     let on_exit = prop_oneof![
         Just(OnExit::Resign),
         Just(OnExit::Hold),
         Just(OnExit::Restart { max_restarts: None }),
     ];
     (any::<[bool; 6]>(), 0u64..100, on_exit).prop_map(|([a, b, c, d, e, f], delay, on_exit)| {
-        Rules {
+        Config {
             standby_after_loss: a,
             promote: b,
             demote: c,
             holds_address: d && a,
-            checked: d,
+            has_checks: d,
             is_forever: e,
             time_limit: f.then_some(ms(500)),
             delay: ms(delay),
@@ -65,22 +65,22 @@ fn any_rules() -> impl Strategy<Value = Rules> {
     })
 }
 
-/// A world that keeps the books: what is alive, who holds the lease, until when.
+/// A model of the running processes and the lease.
 #[derive(Default)]
-struct World {
+struct Model {
     alive: bool,
     command: bool,
-    contends: bool,
+    campaigning: bool,
     deadline: Option<u64>,
     releasing: bool,
     hook: bool,
     soft: bool,
     killed: bool,
-    over: bool,
+    exited: bool,
 }
 
-impl World {
-    fn take(&mut self, effect: Effect, now: u64) {
+impl Model {
+    fn apply(&mut self, effect: Effect, now: u64) {
         match effect {
             Effect::Start => {
                 let deadline = self.deadline.expect("a start without a lease");
@@ -93,24 +93,24 @@ impl World {
                 assert!(!self.command, "a hook beside the command");
                 (self.alive, self.hook, self.soft, self.killed) = (true, true, false, false);
             }
-            Effect::SoftStop | Effect::StopRest => self.soft = true,
+            Effect::SoftStop | Effect::StopLeftovers => self.soft = true,
             Effect::HardKill => self.killed = true,
             Effect::Release { .. } => {
                 assert!(!self.alive, "leadership was given up while something was alive");
-                (self.deadline, self.contends, self.releasing) = (None, false, true);
+                (self.deadline, self.campaigning, self.releasing) = (None, false, true);
             }
             Effect::Exit(_) => {
                 assert!(!self.alive && self.deadline.is_none(), "an exit while something is left");
-                self.over = true;
+                self.exited = true;
             }
-            Effect::Contend => self.contends = true,
+            Effect::Campaign => self.campaigning = true,
             Effect::Alarm => assert!(self.alive && now >= self.deadline.unwrap()),
             Effect::Forward(signal) => self.soft |= STOP_SIGNALS.contains(&signal),
             Effect::Prepare => {}
         }
     }
 
-    /// What can happen in this world.
+    /// Converts a step to an input, if it is possible in this state.
     fn input(&mut self, step: &Step, phase: Phase, now: u64) -> Option<Input> {
         let leading = self.deadline.is_some();
         match *step {
@@ -118,13 +118,13 @@ impl World {
                 self.deadline = Some(now + 990);
                 Some(Input::Deadline(at(now + 990)))
             }
-            Step::Lost(at_once) if leading => {
+            Step::Lost(immediate) if leading => {
                 let deadline = self.deadline?;
-                let left = (!at_once).then_some(at(deadline));
-                self.deadline = Some(if at_once { deadline.min(now + 100) } else { deadline });
-                Some(Input::Lost(left))
+                let valid_until = (!immediate).then_some(at(deadline));
+                self.deadline = Some(if immediate { deadline.min(now + 100) } else { deadline });
+                Some(Input::Lost(valid_until))
             }
-            Step::Ask if leading => Some(Input::HandoverAsked),
+            Step::Handover if leading => Some(Input::HandoverRequested),
             Step::Exit(code) if self.command => {
                 self.command = false;
                 Some(Input::ChildExited(End::Code(code)))
@@ -138,20 +138,20 @@ impl World {
                 Some(Input::HookDone { ok })
             }
             Step::Signal(signal) => Some(Input::Signal(signal)),
-            Step::Attempts(any) if phase == Phase::Contending => Some(Input::AttemptsLeft(any)),
+            Step::Attempts(any) if phase == Phase::Campaigning => Some(Input::AttemptsLeft(any)),
             Step::CtrlC if self.command => {
                 self.soft = true;
                 Some(Input::Interrupted)
             }
-            Step::Check => Some(Input::CheckFailed),
-            Step::Front => Some(Input::FrontGone),
-            Step::Job if leading && phase == Phase::Running => {
+            Step::CheckFailed => Some(Input::CheckFailed),
+            Step::FrontGone => Some(Input::FrontGone),
+            Step::HookStarted if leading && phase == Phase::Running => {
                 self.alive = true;
-                Some(Input::JobStarted)
+                Some(Input::HookStarted)
             }
-            Step::Yes => match phase {
+            Step::Complete => match phase {
                 Phase::Preparing => Some(Input::Prepared),
-                Phase::Contending if self.contends => {
+                Phase::Campaigning if self.campaigning => {
                     self.deadline = Some(now + 990);
                     Some(Input::Elected(at(now + 990)))
                 }
@@ -165,8 +165,8 @@ impl World {
         }
     }
 
-    /// What must have been done by now.
-    fn judge(&self, now: u64) {
+    /// Asserts that the soft stop and the hard kill were on time.
+    fn check_invariants(&self, now: u64) {
         let Some(deadline) = self.deadline.filter(|_| self.alive) else { return };
         if now >= deadline - 400 {
             assert!(self.soft || self.killed || self.hook, "not asked to stop at {now}");
@@ -184,67 +184,69 @@ proptest! {
     })]
 
     #[test]
-    fn nothing_outlives_the_lease_unasked_and_nothing_is_given_up_alive(
+    fn work_stops_within_the_lease_and_before_release(
         rules in any_rules(), steps in steps(),
     ) {
-        let mut machine = Machine::new(rules, at(10_000));
-        let (mut world, mut now) = (World::default(), 10_000);
-        let turn = |machine: &mut Machine, world: &mut World, input, now| {
+        let mut machine = StateMachine::new(rules, at(10_000));
+        let mut model = Model::default();
+        let mut now = 10_000;
+        let step_machine = |machine: &mut StateMachine, model: &mut Model, input, now| {
             if let Some(input) = input {
                 machine.handle(input, at(now));
             }
             while let Some(effect) = machine.poll() {
-                world.take(effect, now);
+                model.apply(effect, now);
             }
-            world.judge(now);
+            model.check_invariants(now);
         };
-        turn(&mut machine, &mut world, None, now);
+        step_machine(&mut machine, &mut model, None, now);
         for step in &steps {
-            if world.over {
+            if model.exited {
                 break;
             }
-            if let Step::Pass(length) = step {
+            if let Step::Elapse(length) = step {
                 let end = now + length;
-                // A tick at each due time, as the shell gives it.
+                // Tick at each deadline, as the supervisor does.
                 while let Some(due) = machine.next_deadline() {
                     let due = due.as_nanos().div_ceil(1_000_000).max(now);
                     if due > end { break; }
                     now = due;
-                    turn(&mut machine, &mut world, Some(Input::Tick), now);
-                    if world.over { break; }
+                    step_machine(&mut machine, &mut model, Some(Input::Tick), now);
+                    if model.exited { break; }
                 }
                 now = end;
             }
-            let input = world.input(step, machine.phase(), now);
-            turn(&mut machine, &mut world, input, now);
+            let input = model.input(step, machine.phase(), now);
+            step_machine(&mut machine, &mut model, input, now);
         }
     }
 
-    /// Whatever happened before, a world that does what it is told comes to an end.
+    /// After any history, a stop signal leads to an exit if the effects are executed.
     #[test]
-    fn a_signal_always_leads_to_an_end(rules in any_rules(), steps in steps()) {
-        let mut machine = Machine::new(rules, at(10_000));
-        let (mut world, mut now) = (World::default(), 10_000);
+    fn stop_signal_always_leads_to_exit(rules in any_rules(), steps in steps()) {
+        let mut machine = StateMachine::new(rules, at(10_000));
+        let mut model = Model::default();
+        let mut now = 10_000;
         let mut last = vec![Step::Signal(15)];
         for _ in 0..4 {
-            last.extend([Step::Exit(0), Step::Hook(true), Step::Pass(2000), Step::Empty, Step::Yes]);
+            last.extend([Step::Exit(0), Step::Hook(true), Step::Elapse(2000), Step::Empty, Step::Complete]);
         }
         for step in steps.iter().chain(&last) {
             while let Some(effect) = machine.poll() {
-                world.take(effect, now);
+                model.apply(effect, now);
             }
-            if world.over { break; }
-            if let Step::Pass(length) = step {
+            if model.exited { break; }
+            if let Step::Elapse(length) = step {
                 now += length;
                 machine.handle(Input::Tick, at(now));
             }
-            if let Some(input) = world.input(step, machine.phase(), now) {
+            if let Some(input) = model.input(step, machine.phase(), now) {
                 machine.handle(input, at(now));
             }
         }
         while let Some(effect) = machine.poll() {
-            world.take(effect, now);
+            model.apply(effect, now);
         }
-        prop_assert!(world.over, "{:?}", machine.phase());
+        prop_assert!(model.exited, "{:?}", machine.phase());
     }
 }

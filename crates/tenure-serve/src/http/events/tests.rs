@@ -1,64 +1,70 @@
-//! Readers of events, without a node.
+//! Tests of event streams, without a node.
 
 use tokio::sync::Semaphore;
 
 use super::*;
 
-/// At a store that only holds leases.
+/// A vacant election on a lease-only store.
 fn vacant(election: &str, revision: u64) -> Arc<Push> {
-    let (view, revision) = (View::Vacant, Revision::new(revision));
+    let view = View::Vacant;
+    let revision = Revision::new(revision);
     let sighting = Sighting { view, revision, age: Duration::ZERO, reason: None };
-    push(source::line(ElectionName::new(election).unwrap(), sighting)).into()
+    push(source::lease_only_summary(ElectionName::new(election).unwrap(), sighting)).into()
 }
 
-/// A reader of one election, whose hub sends a sign after so much silence.
-fn read(election: &str, heartbeat: Duration) -> (Arc<Hub>, mpsc::Receiver<Bytes>) {
-    let mut hub = Hub::new(SharedSource::default(), Arc::new(Numbers::new()));
+/// Subscribes to one election, on a hub with this heartbeat interval.
+fn read(election: &str, heartbeat: Duration) -> (Arc<EventHub>, mpsc::Receiver<Bytes>) {
+    let mut hub = EventHub::new(SharedSource::default(), Arc::new(Metrics::new()));
     Arc::get_mut(&mut hub).unwrap().heartbeat = heartbeat;
-    let (to, from) = mpsc::channel(1);
-    let place = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+    let (sender, receiver) = mpsc::channel(1);
+    let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
     let only = Some(ElectionName::new(election).unwrap());
-    tokio::spawn(Arc::clone(&hub).follow(Filter { only, ..Filter::default() }, to, place));
-    (hub, from)
+    tokio::spawn(Arc::clone(&hub).follow(
+        EventFilter { only, ..EventFilter::default() },
+        sender,
+        permit,
+    ));
+    (hub, receiver)
 }
 
 #[tokio::test]
-async fn a_reader_that_is_cut_off_in_the_beginning_hears_it_again() {
-    let (hub, mut from) = read("e", HEARTBEAT);
-    let text = String::from_utf8(from.recv().await.unwrap().to_vec()).unwrap();
-    // With a number before the last line, it would go on behind what it has not heard.
-    let (told, number) = text.trim_end().rsplit_once('\n').unwrap();
-    assert!(told.starts_with("data: ") && !told.contains("id: "), "{text}");
-    assert_eq!(number, format!("id: {}-0", hub.tag));
+async fn snapshot_sends_the_event_id_last() {
+    let (hub, mut receiver) = read("e", HEARTBEAT_INTERVAL);
+    let text = String::from_utf8(receiver.recv().await.unwrap().to_vec()).unwrap();
+    // With an earlier id, a reader that is cut off would resume past state that it never received.
+    let (data, id_line) = text.trim_end().rsplit_once('\n').unwrap();
+    assert!(data.starts_with("data: ") && !data.contains("id: "), "{text}");
+    assert_eq!(id_line, format!("id: {}-0", hub.tag));
 }
 
-/// Programs and proxies give silent connections up.
+/// Clients and proxies close idle connections.
 #[tokio::test]
-async fn who_follows_a_quiet_election_hears_signs_while_others_change() {
-    let (hub, mut from) = read("quiet", Duration::from_millis(20));
-    assert!(from.recv().await.unwrap().starts_with(b"data: "));
+async fn idle_stream_gets_heartbeats_while_other_elections_change() {
+    let (hub, mut receiver) = read("quiet", Duration::from_millis(20));
+    assert!(receiver.recv().await.unwrap().starts_with(b"data: "));
     let changes = async {
         for revision in 1.. {
-            hub.on(&vacant("busy", revision));
+            hub.on_push(&vacant("busy", revision));
             tokio::task::yield_now().await;
         }
     };
     tokio::select! {
-        sign = from.recv() => assert_eq!(sign.unwrap(), SIGN),
+        chunk = receiver.recv() => assert_eq!(chunk.unwrap(), HEARTBEAT_COMMENT),
         () = changes => {}
     }
 }
 
 #[test]
-fn an_election_that_begins_at_a_store_of_leases_is_news_once() {
-    let mut past = Past::default();
-    // A reader was shown this one.
+fn new_election_on_a_lease_only_store_is_reported_once() {
+    let mut log = EventLog::default();
+    // This election was already sent to a reader.
     let Push { election, sighting, .. } = Arc::unwrap_or_clone(vacant("old", 1));
-    past.showed(&source::line(election, sighting));
+    log.mark_sent(&source::lease_only_summary(election, sighting));
     for _ in 0..2 {
-        past.take_in(&vacant("old", 1));
-        past.take_in(&vacant("new", 2));
-        let told: Vec<_> = past.told.iter().map(|told| told.push.election.as_str()).collect();
-        assert_eq!(told, ["new"]);
+        log.apply(&vacant("old", 1));
+        log.apply(&vacant("new", 2));
+        let logged: Vec<_> =
+            log.entries.iter().map(|logged| logged.push.election.as_str()).collect();
+        assert_eq!(logged, ["new"]);
     }
 }

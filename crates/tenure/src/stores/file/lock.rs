@@ -16,79 +16,80 @@ use nix::{
 };
 use tenure_core::{Moment, Token, backend::StoreError};
 
-use super::access::failed;
+use super::access::store_error;
 
-/// A process first locks everything before this byte, and the rest when its grant is written down.
-/// So an observer does not read the record of the former leader as that of the new one in between.
-/// Older versions lock everything at once, and are taken for what they are: holders.
-const REST: libc::off_t = libc::off_t::MAX / 2;
+/// A process first locks the bytes before this offset, and the rest once its grant is recorded.
+/// This keeps observers from attributing the previous leader's record to the new one in between.
+/// Older versions lock the whole file at once, and are correctly seen as holders.
+const ACQUIRE_RANGE_LEN: libc::off_t = libc::off_t::MAX / 2;
 
-/// How a lock stands, seen from outside.
+/// The state of a lock, as seen by other processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum LockState {
     Free,
-    /// Somebody has it, and has not written down that it leads.
-    Taken,
+    /// Locked, but the grant is not recorded yet.
+    Acquiring,
     Held,
 }
 
-impl State {
-    /// Asking disturbs nobody.
-    pub(super) fn of(path: &Path) -> Result<Self, StoreError> {
+impl LockState {
+    /// Queries the lock without taking it.
+    pub(super) fn probe(path: &Path) -> Result<Self, StoreError> {
         let file = match File::open(path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::Free),
-            Err(error) => return Err(failed(path, &error)),
+            Err(error) => return Err(store_error(path, &error)),
         };
-        let mut lock = range(libc::F_WRLCK, 0);
+        let mut lock = lock_range(libc::F_WRLCK, 0);
         fcntl(file.as_fd(), FcntlArg::F_OFD_GETLK(&mut lock))
-            .map_err(|error| failed(path, &error.into()))?;
+            .map_err(|error| store_error(path, &error.into()))?;
         Ok(match lock.l_len {
             _ if i32::from(lock.l_type) == libc::F_UNLCK => Self::Free,
-            REST => Self::Taken,
+            ACQUIRE_RANGE_LEN => Self::Acquiring,
             _ => Self::Held,
         })
     }
 }
 
-/// The lock file of an election where it was kept before.
+/// An election's lock file in a legacy directory.
 #[derive(Debug)]
-pub(super) struct Former {
+pub(super) struct LegacyLock {
     file: File,
     kind: libc::c_int,
 }
 
-impl Former {
-    /// None where there is no such file: nobody holds anything there, and none is made.
+impl LegacyLock {
+    /// Returns `None` if the file does not exist, which means that there is no holder. Never
+    /// creates the file.
     pub(super) fn open(path: &Path) -> Result<Option<Self>, StoreError> {
         let opened = match File::options().read(true).write(true).open(path) {
             Ok(file) => Ok(Self { file, kind: libc::F_WRLCK }),
-            // A file that may only be read can still be locked against its holder.
+            // A read lock on a read-only file still conflicts with a holder's write lock.
             Err(_) => File::open(path).map(|file| Self { file, kind: libc::F_RDLCK }),
         };
         match opened {
-            Ok(former) => Ok(Some(former)),
+            Ok(legacy) => Ok(Some(legacy)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(failed(path, &error)),
+            Err(error) => Err(store_error(path, &error)),
         }
     }
 }
 
-/// The file, open for as long as this process contends or leads.
+/// The lock file, kept open while this process contends or leads.
 #[derive(Debug)]
-pub(super) struct Lock {
+pub(super) struct ElectionLock {
     file: File,
-    former: Vec<Former>,
+    legacy: Vec<LegacyLock>,
     locked: bool,
-    /// The tenure that this lock is, once somebody was told that it is a hold on the election.
+    /// The tenure's token, once the grant is recorded.
     granted: Option<Token>,
-    /// When this file was first locked in the place of another one that is gone.
-    pub(super) replaced: Option<Moment>,
+    /// When this file was first locked as the replacement for a deleted lock file.
+    pub(super) replaced_at: Option<Moment>,
 }
 
-impl Lock {
-    pub(super) fn new(file: File, former: Vec<Former>) -> Self {
-        Self { file, former, locked: false, granted: None, replaced: None }
+impl ElectionLock {
+    pub(super) fn new(file: File, legacy: Vec<LegacyLock>) -> Self {
+        Self { file, legacy, locked: false, granted: None, replaced_at: None }
     }
 
     pub(super) fn is_locked(&self) -> bool {
@@ -105,29 +106,29 @@ impl Lock {
         self.locked && self.granted == Some(token)
     }
 
-    /// Nothing runs under its tenure any more: from now on it is like a lock that was just taken.
+    /// Records that the tenure's work has stopped. The lock then behaves as if newly acquired.
     pub(super) fn end_tenure(&mut self) {
         self.granted = None;
     }
 
-    /// Whether somebody may hold the election elsewhere, where nothing tells of its end.
-    pub(super) fn may_be_held_elsewhere(&self) -> bool {
-        !self.former.is_empty()
+    /// Whether the election may be held in a legacy directory, where a release triggers no
+    /// notification.
+    pub(super) fn has_legacy_locks(&self) -> bool {
+        !self.legacy.is_empty()
     }
 
     pub(super) fn inode(&self) -> Option<u64> {
-        self.file.metadata().ok().map(|about| about.ino())
+        self.file.metadata().ok().map(|metadata| metadata.ino())
     }
 
-    /// Takes the lock if nobody has it, here or where the election was kept before. Taking it twice
-    /// changes nothing.
+    /// Takes the lock if it is free, both here and in the legacy directories. Idempotent.
     pub(super) fn try_lock(&mut self) -> Result<bool, StoreError> {
         if self.is_granted() {
             return Ok(true);
         }
-        self.locked = set(&self.file, libc::F_WRLCK, REST)?;
-        for Former { file, kind } in &self.former {
-            if self.locked && !set(file, *kind, 0)? {
+        self.locked = set_lock(&self.file, libc::F_WRLCK, ACQUIRE_RANGE_LEN)?;
+        for LegacyLock { file, kind } in &self.legacy {
+            if self.locked && !set_lock(file, *kind, 0)? {
                 self.unlock()?;
                 break;
             }
@@ -135,45 +136,45 @@ impl Lock {
         Ok(self.locked)
     }
 
-    /// The grant is written down: from now on the lock is a hold, for everybody who looks.
+    /// Locks the whole file after the grant is recorded, so that other processes see a hold.
     pub(super) fn grant(&mut self, token: Token) -> Result<(), StoreError> {
-        // Nobody locks the rest alone, so nobody can be in the way.
-        self.granted = set(&self.file, libc::F_WRLCK, 0)?.then_some(token);
+        // This cannot conflict: no process locks only the upper range.
+        self.granted = set_lock(&self.file, libc::F_WRLCK, 0)?.then_some(token);
         Ok(())
     }
 
     fn unlock(&mut self) -> Result<(), StoreError> {
-        for file in self.former.iter().map(|former| &former.file).chain([&self.file]) {
-            set(file, libc::F_UNLCK, 0)?;
+        for file in self.legacy.iter().map(|legacy| &legacy.file).chain([&self.file]) {
+            set_lock(file, libc::F_UNLCK, 0)?;
         }
         self.locked = false;
         Ok(())
     }
 
-    /// Gives the lock up for everybody who has a copy of it: whatever ran under it has ended.
-    /// Closing the file would not do that while a copy is open, and would tell nobody.
-    pub(super) fn give_up(mut self, path: &Path) {
+    /// Unlocks the file for all duplicates of the descriptor, because the work has ended. While a
+    /// duplicate is open, just closing the file would neither unlock it nor notify waiters.
+    pub(super) fn release(mut self, path: &Path) {
         if let Err(error) = self.unlock() {
             // The lock is still freed when the last copy is closed.
             tracing::warn!(%error, path = %path.display(), "cannot unlock a file");
         }
         drop(self);
-        // Closed once more: a copy keeps the kernel from telling the others of the first time.
+        // Open and close again to trigger inotify: a duplicate suppresses the first close event.
         let _ = File::options().write(true).open(path);
     }
 
-    /// Unlocks what could not be recorded. The file stays open: closing it would look like a
-    /// release to everybody, this process too, and all would try again at once, without end.
-    pub(super) fn let_go(&mut self) -> Result<(), StoreError> {
+    /// Unlocks after a grant could not be recorded. The file stays open: closing it would look like
+    /// a release to all processes, including this one, and cause an endless retry loop.
+    pub(super) fn unlock_if_ungranted(&mut self) -> Result<(), StoreError> {
         if self.locked && self.granted.is_none() { self.unlock() } else { Ok(()) }
     }
 
-    /// A copy, which keeps the lock for as long as it is open anywhere.
-    pub(super) fn copy(&self) -> io::Result<OwnedFd> {
+    /// Duplicates the descriptor. The lock lasts while any duplicate is open.
+    pub(super) fn dup(&self) -> io::Result<OwnedFd> {
         self.file.as_fd().try_clone_to_owned()
     }
 
-    /// Whether the file that is locked is still the one that everybody else would lock.
+    /// Whether the locked file is still the one at `path`.
     pub(super) fn is_in_place(&self, path: &Path) -> bool {
         match (self.file.metadata(), fs::metadata(path)) {
             (Ok(open), Ok(named)) => (open.dev(), open.ino()) == (named.dev(), named.ino()),
@@ -182,19 +183,19 @@ impl Lock {
     }
 }
 
-/// Locks or unlocks so many bytes, 0 for all there can be; says whether that was possible.
-fn set(file: &File, kind: libc::c_int, length: libc::off_t) -> Result<bool, StoreError> {
-    match fcntl(file.as_fd(), FcntlArg::F_OFD_SETLK(&range(kind, length))) {
+/// Locks or unlocks `length` bytes, or the whole file if 0. Returns false on a conflict.
+fn set_lock(file: &File, kind: libc::c_int, length: libc::off_t) -> Result<bool, StoreError> {
+    match fcntl(file.as_fd(), FcntlArg::F_OFD_SETLK(&lock_range(kind, length))) {
         Ok(_) => Ok(true),
         Err(Errno::EAGAIN | Errno::EACCES) => Ok(false),
         Err(error) => {
-            let why = format!("the file system cannot lock files: {error}");
-            Err(StoreError::Refused { why })
+            let reason = format!("the file system cannot lock files: {error}");
+            Err(StoreError::Refused { why: reason })
         }
     }
 }
 
-fn range(kind: libc::c_int, length: libc::off_t) -> libc::flock {
+fn lock_range(kind: libc::c_int, length: libc::off_t) -> libc::flock {
     libc::flock {
         l_type: i16::try_from(kind).unwrap_or_default(),
         l_whence: 0,
@@ -209,21 +210,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_is_a_hold_only_when_the_grant_is_written_down() {
+    fn lock_is_held_only_after_grant_is_recorded() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.lock");
-        let open = || Lock::new(super::super::access::open(&path).unwrap(), Vec::new());
-        let (mut first, mut second) = (open(), open());
-        assert_eq!(State::of(&path).unwrap(), State::Free);
+        let open = || ElectionLock::new(super::super::access::open(&path).unwrap(), Vec::new());
+        let mut first = open();
+        let mut second = open();
+        assert_eq!(LockState::probe(&path).unwrap(), LockState::Free);
         assert!(first.try_lock().unwrap() && !second.try_lock().unwrap());
-        assert_eq!(State::of(&path).unwrap(), State::Taken);
+        assert_eq!(LockState::probe(&path).unwrap(), LockState::Acquiring);
         first.grant(Token::new(1)).unwrap();
-        assert_eq!(State::of(&path).unwrap(), State::Held);
-        first.give_up(&path);
-        assert_eq!(State::of(&path).unwrap(), State::Free);
-        // As versions before this one do it.
-        assert!(set(&second.file, libc::F_WRLCK, 0).unwrap());
-        assert_eq!(State::of(&path).unwrap(), State::Held);
+        assert_eq!(LockState::probe(&path).unwrap(), LockState::Held);
+        first.release(&path);
+        assert_eq!(LockState::probe(&path).unwrap(), LockState::Free);
+        // Lock the whole file at once, as older versions do.
+        assert!(set_lock(&second.file, libc::F_WRLCK, 0).unwrap());
+        assert_eq!(LockState::probe(&path).unwrap(), LockState::Held);
         assert!(!open().try_lock().unwrap());
     }
 }

@@ -1,24 +1,26 @@
-//! `file:///directory`: elections among the processes of one machine, without any daemon.
+//! `file:///directory`: elections among the processes of one host, without a daemon.
 //!
-//! Each election has two files: `NAME.lock`, locked by its holder for as long as it holds, and
-//! `NAME.json`, which says who holds it with which token. The kernel releases the lock when the
-//! holder dies, however it dies, so a successor leads within a millisecond; and it never
-//! releases it before, so a holder that is only paused keeps it: nobody else can lead until it
-//! goes on or dies. A copy of the descriptor ([`Locks`]) keeps it as well: other processes that run
-//! the work get one, and the lock lives as long as the last of them. Giving leadership up unlocks,
-//! copies or not, because the work has ended. Deleting a lock file takes the election from its
-//! holder; the next one waits until that holder's lease is over. So that this holds also when the
-//! record is deleted, processes remember it, and whoever may lead writes it again.
+//! Each election has two files: `NAME.lock`, which the holder keeps locked, and `NAME.json`, which
+//! records the holder and its token. The kernel releases the lock when the holder dies, for any
+//! reason, so a successor starts within a millisecond. It never releases the lock earlier, so a
+//! paused holder blocks all other candidates until it resumes or dies. A duplicate of the
+//! descriptor ([`Locks`]) also keeps the lock: processes that run the work inherit one, and the
+//! lock lasts until the last of them exits. Giving up leadership unlocks even if duplicates remain,
+//! because the work has ended.
 //!
-//! `internals/stores.md` says which file stands for what.
+//! Deleting a lock file takes the election from its holder, and the successor waits out that
+//! holder's lease. To keep this safe when the record is deleted too, processes cache the record,
+//! and a process that may be leading restores it.
+//!
+//! `internals/stores.md` describes each file.
 
 mod access;
-mod files;
-mod hints;
+mod directory;
 mod lock;
 mod names;
 #[cfg(test)]
 mod tests;
+mod watcher;
 
 use std::{
     collections::BTreeMap,
@@ -43,185 +45,188 @@ use tenure_core::{
 use tokio::task::JoinError;
 
 use crate::system;
-use files::Directory;
-use hints::Hints;
-use lock::Lock;
+use directory::Directory;
+use lock::ElectionLock;
+use watcher::DirectoryWatcher;
 
-/// A lock that was closed a moment ago is free a moment later: the kernel tells of the closing
-/// first.
-const SOON: Duration = Duration::from_millis(1);
-/// Nothing tells when somebody gives up an election where it was kept before.
-const ELSEWHERE: Duration = Duration::from_millis(100);
+/// Retry delay after a close event: the kernel reports the close just before it releases the lock.
+const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(1);
+/// Polling interval for legacy directories, which are not watched.
+const LEGACY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// One asks the disk at a time. The others wait without a thread: a disk that stalls would gather
-/// one with each attempt, until none is left for renewals.
-type Turn = Arc<tokio::sync::Mutex<()>>;
+/// Serializes disk operations. Waiters do not occupy a thread; otherwise a stalled disk would tie
+/// up one thread per attempt, until none is left for renewals.
+type IoQueue = Arc<tokio::sync::Mutex<()>>;
 
 /// One process's locks in a directory.
 #[derive(Debug)]
-struct Files {
+struct FileStore {
     directory: Directory,
-    hints: Hints,
+    watcher: DirectoryWatcher,
     open: Arc<OpenFiles>,
-    turns: Turns,
+    queues: IoQueues,
     capabilities: Capabilities,
 }
 
-/// For what is about many elections.
+/// Queues for operations that span many elections.
 #[derive(Debug, Default)]
-struct Turns {
-    renewals: Turn,
-    looks: Turn,
-    closes: Turn,
+struct IoQueues {
+    renewals: IoQueue,
+    reads: IoQueue,
+    closes: IoQueue,
 }
 
-/// Files that are held or waited for. A waiter keeps its file open: closing it would look like
-/// a release to everybody else.
+/// The lock files that this process holds or waits for. A waiter keeps its file open, because
+/// closing it would look like a release to other processes.
 ///
-/// Each is behind a lock of its own: a slow disk that flushes the grant of one election does not
-/// hold up the renewals of others.
+/// Each entry has its own mutex, so that a slow fsync of one election's grant does not delay the
+/// renewals of others.
 #[derive(Debug, Default)]
 struct OpenFiles {
-    places: Mutex<BTreeMap<ElectionName, Arc<Place>>>,
-    /// Sessions with lower numbers are over. A bid of theirs may still wait for its turn.
-    first: AtomicU32,
+    entries: Mutex<BTreeMap<ElectionName, Arc<LockEntry>>>,
+    /// Sessions with lower numbers have ended, but may still have a queued acquisition.
+    min_session: AtomicU32,
 }
 
-/// One election's file.
+/// The state of one election's lock file.
 #[derive(Debug, Default)]
-struct Place {
-    /// Of what changes it.
-    turn: Turn,
-    kept: Mutex<Option<(SessionId, Lock)>>,
-    /// Until when this process may believe that it leads, by `CLOCK_BOOTTIME` in nanoseconds; 0 when
-    /// it has given that up. Changed while `kept` is locked, and read without that: nobody who looks is
-    /// in the way of a renewal.
-    believed: AtomicU64,
+struct LockEntry {
+    /// Serializes changes to this election.
+    queue: IoQueue,
+    state: Mutex<Option<(SessionId, ElectionLock)>>,
+    /// Until when this process may consider itself the leader, in `CLOCK_BOOTTIME` nanoseconds; 0
+    /// after a release. Written while `kept` is locked, but read without it, so that reads never
+    /// delay a renewal.
+    valid_until: AtomicU64,
 }
 
-impl Place {
-    /// A lease of this length was confirmed just now.
-    fn confirm(&self, ttl: Ttl) {
-        self.believed.store((system::moment() + ttl.get()).as_nanos(), Ordering::SeqCst);
+impl LockEntry {
+    /// Records that a lease with this TTL was just confirmed.
+    fn extend(&self, ttl: Ttl) {
+        self.valid_until.store((system::moment() + ttl.get()).as_nanos(), Ordering::SeqCst);
     }
 }
 
-/// Whether somebody waits for a change. A disk that stalls can hold one up until it is given up and
-/// asked for again: then it must not undo what has happened to the election since.
+/// Tracks whether the caller still waits for an operation. A stalled disk can delay an operation
+/// until it has been cancelled and retried. It must not then undo later changes to the election.
 #[derive(Debug)]
-struct Demand(Weak<()>);
+struct CallerGuard(Weak<()>);
 
-impl Demand {
-    /// To be looked at while the place of the election is locked, so that nothing comes in between.
-    fn is_given_up(&self) -> bool {
+impl CallerGuard {
+    /// Check this while the election's entry is locked, so that no other change can intervene.
+    fn is_cancelled(&self) -> bool {
         self.0.strong_count() == 0
     }
 }
 
 impl OpenFiles {
-    /// What is kept of an election, if anything is; there is room for it from now on.
-    fn of(&self, election: &ElectionName) -> Arc<Place> {
-        Arc::clone(lock(&self.places).entry(election.clone()).or_default())
+    /// Returns an election's entry, creating it if necessary.
+    fn get_or_insert(&self, election: &ElectionName) -> Arc<LockEntry> {
+        Arc::clone(lock(&self.entries).entry(election.clone()).or_default())
     }
 
-    fn turn(&self, election: &ElectionName) -> Turn {
-        Arc::clone(&self.of(election).turn)
+    fn queue(&self, election: &ElectionName) -> IoQueue {
+        Arc::clone(&self.get_or_insert(election).queue)
     }
 
-    fn known(&self, election: &ElectionName) -> Option<Arc<Place>> {
-        lock(&self.places).get(election).cloned()
+    fn get(&self, election: &ElectionName) -> Option<Arc<LockEntry>> {
+        lock(&self.entries).get(election).cloned()
     }
 
-    /// Whether this process may still believe that it leads, also if somebody has deleted the files.
+    /// Whether this process may still consider itself the leader, even if the files were deleted.
     fn may_lead(&self, election: &ElectionName) -> bool {
-        let until = self.known(election).map_or(0, |place| place.believed.load(Ordering::SeqCst));
-        until > system::moment().as_nanos()
+        let deadline =
+            self.get(election).map_or(0, |entry| entry.valid_until.load(Ordering::SeqCst));
+        deadline > system::moment().as_nanos()
     }
 
-    /// Takes out what is kept of an election, if it `may` go when its turn comes, by its session.
+    /// Removes an election's lock if `should_remove` returns true. The predicate runs while the
+    /// entry is locked.
     fn remove(
         &self,
         election: &ElectionName,
-        may: impl Fn(SessionId, &Lock) -> bool,
-    ) -> Option<Lock> {
-        let place = self.known(election)?;
-        let mut kept = lock(&place.kept);
-        let removed = kept.take_if(|(holder, had)| may(*holder, had));
+        should_remove: impl Fn(SessionId, &ElectionLock) -> bool,
+    ) -> Option<ElectionLock> {
+        let entry = self.get(election)?;
+        let mut state = lock(&entry.state);
+        let removed = state.take_if(|(holder, held)| should_remove(*holder, held));
         if removed.is_some() {
-            place.believed.store(0, Ordering::SeqCst);
+            entry.valid_until.store(0, Ordering::SeqCst);
         }
-        drop(kept);
-        drop(place);
-        let mut all = lock(&self.places);
-        // A thread that is at work on it has a copy, and may be about to put something in.
+        drop(state);
+        drop(entry);
+        let mut entries = lock(&self.entries);
+        // A thread that is working on the entry holds a reference, and may be about to fill it.
         let unused =
-            |place: &Arc<Place>| Arc::strong_count(place) == 1 && lock(&place.kept).is_none();
-        if all.get(election).is_some_and(unused) {
-            all.remove(election);
+            |entry: &Arc<LockEntry>| Arc::strong_count(entry) == 1 && lock(&entry.state).is_none();
+        if entries.get(election).is_some_and(unused) {
+            entries.remove(election);
         }
         removed.map(|(_, lock)| lock)
     }
 }
 
-/// The locks that this process holds, for callers that must keep one beyond its death.
+/// This process's locks, for callers that need a lock to outlive the process.
 #[derive(Debug, Clone)]
 pub(crate) struct Locks(Arc<OpenFiles>);
 
 impl Locks {
-    /// A copy of the lock on an election, when this process has it.
+    /// Duplicates the descriptor of an election's lock, if this process holds it.
     pub(crate) fn copy(&self, election: &ElectionName) -> io::Result<Option<OwnedFd>> {
-        let Some(place) = self.0.known(election) else { return Ok(None) };
-        let kept = lock(&place.kept);
-        let held = kept.as_ref().filter(|(_, lock)| lock.is_granted());
-        held.map(|(_, lock)| lock.copy()).transpose()
+        let Some(entry) = self.0.get(election) else { return Ok(None) };
+        let state = lock(&entry.state);
+        let held = state.as_ref().filter(|(_, lock)| lock.is_granted());
+        held.map(|(_, lock)| lock.dup()).transpose()
     }
 }
 
-/// What a URL names: a directory, and those in which the same elections were kept before.
-fn directories(url: &str) -> Result<(PathBuf, Vec<PathBuf>), String> {
+/// Parses a URL into its directory and the legacy directories that held the same elections before.
+fn parse_directories(url: &str) -> Result<(PathBuf, Vec<PathBuf>), String> {
     let text = url.trim_start_matches("file://");
     let (text, query) = text.split_once('?').unwrap_or((text, ""));
-    let path = names::path(text);
-    let mut former = Vec::new();
+    let path = names::decode_path(text);
+    let mut legacy = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        match pair.strip_prefix("also=").map(names::path) {
-            Some(path) if path.is_absolute() => former.push(path),
+        match pair.strip_prefix("also=").map(names::decode_path) {
+            Some(path) if path.is_absolute() => legacy.push(path),
             _ => return Err(format!("{pair:?} means nothing here: only also=/DIRECTORY does")),
         }
     }
     if !path.is_absolute() {
-        let why = "it needs the full path of a directory, for example file:///var/lock/jobs";
-        return Err(String::from(why));
+        let reason = "it needs the full path of a directory, for example file:///var/lock/jobs";
+        return Err(String::from(reason));
     }
-    // Versions before this one took `%20` for three characters.
-    former.extend(names::spellings(&path).into_iter().filter(|spelled| spelled.is_dir()));
-    former.retain(|former| *former != path);
-    former.dedup();
-    Ok((path, former))
+    // Earlier versions did not decode `%20`.
+    legacy.extend(names::encoded_variants(&path).into_iter().filter(|spelling| spelling.is_dir()));
+    legacy.retain(|legacy| *legacy != path);
+    legacy.dedup();
+    Ok((path, legacy))
 }
 
-/// Uses a directory, and makes it when it is not there, unless it is only to be looked at.
+/// Opens the directory, creating it if necessary unless the elector is read-only.
 pub(super) fn connect(
     connect: &Connect,
-    only_looks: bool,
+    read_only: bool,
 ) -> Result<(Arc<dyn Backend>, Locks), ConnectError> {
-    let bad = |why: String| connect.url.refused(why);
-    let unusable = |why: String| ConnectError::Unusable { store: connect.url.to_string(), why };
-    let (path, former) = directories(connect.url.expose()).map_err(bad)?;
-    let directory = if only_looks {
-        Directory::existing(path, former).map_err(bad)?
+    let invalid_url = |reason: String| connect.url.refused(reason);
+    let unusable =
+        |reason: String| ConnectError::Unusable { store: connect.url.to_string(), why: reason };
+    let (path, legacy) = parse_directories(connect.url.expose()).map_err(invalid_url)?;
+    let directory = if read_only {
+        Directory::existing(path, legacy).map_err(invalid_url)?
     } else {
         // Releases before percent-decoding may have created it under another spelling.
-        if !names::spellings(&path).iter().any(|spelled| spelled.is_dir()) {
-            names::check_new(&path).map_err(bad)?;
+        if !names::encoded_variants(&path).iter().any(|spelling| spelling.is_dir()) {
+            names::validate_new_path(&path).map_err(invalid_url)?;
         }
-        Directory::open(path, former).map_err(unusable)?
+        Directory::open(path, legacy).map_err(unusable)?
     };
-    let hints = Hints::of(directory.path());
+    let watcher = DirectoryWatcher::new(directory.path());
     let open = Arc::<OpenFiles>::default();
     let locks = Locks(Arc::clone(&open));
-    let (turns, capabilities) = (Turns::default(), capabilities());
-    Ok((Arc::new(Files { directory, hints, open, turns, capabilities }), locks))
+    let queues = IoQueues::default();
+    let capabilities = capabilities();
+    Ok((Arc::new(FileStore { directory, watcher, open, queues, capabilities }), locks))
 }
 
 fn capabilities() -> Capabilities {
@@ -248,25 +253,26 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn unfinished(error: &JoinError) -> StoreError {
-    StoreError::Unavailable { why: format!("the work was given up: {error}") }
+fn join_error(error: &JoinError) -> StoreError {
+    StoreError::Unavailable { why: format!("the file operation was aborted: {error}") }
 }
 
-impl Files {
-    /// Runs something that may wait for the disk. What is given up before its turn never begins.
-    fn aside<T: Send + 'static>(
+impl FileStore {
+    /// Runs a blocking disk operation. If cancelled while still queued, it never starts.
+    fn run_blocking<T: Send + 'static>(
         &self,
-        turn: Turn,
+        queue: IoQueue,
         work: impl FnOnce(&Directory, &OpenFiles) -> Result<T, StoreError> + Send + 'static,
     ) -> Answer<'static, T> {
-        let (directory, open) = (self.directory.clone(), Arc::clone(&self.open));
+        let directory = self.directory.clone();
+        let open = Arc::clone(&self.open);
         Box::pin(async move {
-            let turn = turn.lock_owned().await;
+            let permit = queue.lock_owned().await;
             let work = tokio::task::spawn_blocking(move || {
-                let _turn = turn;
+                let _permit = permit;
                 work(&directory, &open)
             });
-            work.await.unwrap_or_else(|error| Err(unfinished(&error)))
+            work.await.unwrap_or_else(|error| Err(join_error(&error)))
         })
     }
 
@@ -276,67 +282,70 @@ impl Files {
         election: ElectionName,
         write: impl FnOnce(&Directory) -> Result<T, StoreError> + Send + 'static,
     ) -> Answer<'_, T> {
-        self.aside(self.open.turn(&election), move |directory, open| {
-            let entry = open.of(&election);
-            let kept = lock(&entry.kept);
-            if !kept.as_ref().is_some_and(|(_, lock)| lock.is_granted()) {
-                let why = format!("this process does not hold {election}");
-                return Err(StoreError::Refused { why });
+        self.run_blocking(self.open.queue(&election), move |directory, open| {
+            let entry = open.get_or_insert(&election);
+            let state = lock(&entry.state);
+            if !state.as_ref().is_some_and(|(_, lock)| lock.is_granted()) {
+                let reason = format!("this process does not hold {election}");
+                return Err(StoreError::Refused { why: reason });
             }
             write(directory)
         })
     }
 
-    /// Like [`Self::aside`], for work that ends a hold: it takes effect also when nobody waits for
-    /// it any more. What is held here lasts as long as the process, if nobody ends it.
-    fn surely<T: Send + 'static>(
+    /// Like [`Self::run_blocking`], but completes even if the caller is cancelled. For operations
+    /// that end a hold, which would otherwise last until the process exits.
+    fn run_to_completion<T: Send + 'static>(
         &self,
-        turn: Turn,
+        queue: IoQueue,
         work: impl FnOnce(&Directory, &OpenFiles) -> Result<T, StoreError> + Send + 'static,
     ) -> Answer<'static, T> {
-        let work = self.aside(turn, work);
+        let work = self.run_blocking(queue, work);
         Box::pin(async move {
             let done = tokio::spawn(work).await;
-            done.unwrap_or_else(|error| Err(unfinished(&error)))
+            done.unwrap_or_else(|error| Err(join_error(&error)))
         })
     }
 
-    /// Like [`Self::aside`], for a change that must not take effect once nobody waits for it.
-    fn change<T: Send + 'static>(
+    /// Like [`Self::run_blocking`], for a change that must not take effect once the caller is
+    /// cancelled.
+    fn run_cancellable<T: Send + 'static>(
         &self,
-        turn: Turn,
-        work: impl FnOnce(&Directory, &OpenFiles, &Demand) -> Result<T, StoreError> + Send + 'static,
+        queue: IoQueue,
+        work: impl FnOnce(&Directory, &OpenFiles, &CallerGuard) -> Result<T, StoreError>
+        + Send
+        + 'static,
     ) -> Answer<'static, T> {
-        let waits = Arc::new(());
-        let asked = Demand(Arc::downgrade(&waits));
-        let done = self.aside(turn, move |directory, open| work(directory, open, &asked));
+        let alive = Arc::new(());
+        let caller = CallerGuard(Arc::downgrade(&alive));
+        let done = self.run_blocking(queue, move |directory, open| work(directory, open, &caller));
         Box::pin(async move {
             let done = done.await;
-            drop(waits);
+            drop(alive);
             done
         })
     }
 }
 
-impl Backend for Files {
+impl Backend for FileStore {
     fn capabilities(&self) -> &Capabilities {
         &self.capabilities
     }
 
     fn open(&self, session: SessionId, _ttl: Ttl) -> Answer<'_, ()> {
-        self.open.first.fetch_max(session.number, Ordering::SeqCst);
+        self.open.min_session.fetch_max(session.number, Ordering::SeqCst);
         Box::pin(core::future::ready(Ok(())))
     }
 
     fn close(&self, session: SessionId) -> Answer<'_, ()> {
-        self.open.first.fetch_max(session.number.saturating_add(1), Ordering::SeqCst);
-        self.surely(Arc::clone(&self.turns.closes), move |directory, open| {
-            let elections: Vec<_> = lock(&open.places).keys().cloned().collect();
-            // Nothing runs under the sessions before it either: what they held is theirs until then.
-            let is_over = |holder: SessionId, _: &Lock| holder.number <= session.number;
+        self.open.min_session.fetch_max(session.number.saturating_add(1), Ordering::SeqCst);
+        self.run_to_completion(Arc::clone(&self.queues.closes), move |directory, open| {
+            let elections: Vec<_> = lock(&open.entries).keys().cloned().collect();
+            // Work under earlier sessions has stopped too, and their locks are held until now.
+            let has_ended = |holder: SessionId, _: &ElectionLock| holder.number <= session.number;
             for election in elections {
-                if let Some(lock) = open.remove(&election, is_over) {
-                    lock.give_up(&directory.lock_path(&election));
+                if let Some(lock) = open.remove(&election, has_ended) {
+                    lock.release(&directory.lock_path(&election));
                 }
             }
             Ok(())
@@ -344,22 +353,23 @@ impl Backend for Files {
     }
 
     fn acquire(&self, bid: Bid) -> Answer<'_, Holding> {
-        let released = self.hints.released_lately();
-        self.change(self.open.turn(&bid.election), move |directory, open, asked| {
+        let released = self.watcher.closed_recently();
+        self.run_cancellable(self.open.queue(&bid.election), move |directory, open, caller| {
             let election = &bid.election;
-            let place = open.of(election);
-            let mut kept = lock(&place.kept);
-            if asked.is_given_up() {
-                let why = String::from("it was given up before its turn came");
-                return Err(StoreError::Unavailable { why });
+            let entry = open.get_or_insert(election);
+            let mut state = lock(&entry.state);
+            if caller.is_cancelled() {
+                let reason = String::from("the operation was cancelled before it started");
+                return Err(StoreError::Unavailable { why: reason });
             }
-            if bid.session.number < open.first.load(Ordering::SeqCst) {
+            if bid.session.number < open.min_session.load(Ordering::SeqCst) {
                 return Err(StoreError::NoSession { session: bid.session });
             }
-            let mut lock = match kept.take() {
+            let mut lock = match state.take() {
                 Some((holder, mut lock)) if lock.is_in_place(&directory.lock_path(election)) => {
                     if holder != bid.session {
-                        // A later campaign of this process says that nothing runs under the former.
+                        // A new session of this process implies that the previous session's work
+                        // has stopped.
                         lock.end_tenure();
                     }
                     lock
@@ -367,104 +377,112 @@ impl Backend for Files {
                 _ => directory.lock_file(election)?,
             };
             let held = lock.is_granted();
-            let mut stand = || {
-                let quiet = match lock.try_lock()? && !held {
-                    true => directory.quiet(election, &mut lock)?,
+            let mut try_acquire = || {
+                let grace = match lock.try_lock()? && !held {
+                    true => directory.replacement_wait(election, &mut lock)?,
                     false => None,
                 };
                 let mut holding = match lock.is_locked() {
-                    true if held || quiet.is_some() => directory.read(election)?,
+                    true if held || grace.is_some() => directory.last_holding(election)?,
                     true => directory.grant(&bid, &mut lock)?,
-                    false => directory.stand(election)?,
+                    false => directory.current_holding(election)?,
                 };
                 if !lock.is_granted() {
-                    let elsewhere = lock.may_be_held_elsewhere().then_some(ELSEWHERE);
-                    let soon = released.then_some(SOON).or(holding.again);
-                    holding.again = quiet.or(soon).or(elsewhere);
+                    let legacy_poll = lock.has_legacy_locks().then_some(LEGACY_POLL_INTERVAL);
+                    let retry = released.then_some(RELEASE_RETRY_DELAY).or(holding.again);
+                    holding.again = grace.or(retry).or(legacy_poll);
                 }
                 Ok(holding)
             };
-            let mut stood = stand();
-            if stood.is_err() {
-                stood = lock.let_go().and(stood);
+            let mut result = try_acquire();
+            if result.is_err() {
+                result = lock.unlock_if_ungranted().and(result);
             }
             if lock.is_granted() {
-                place.confirm(bid.ttl);
+                entry.extend(bid.ttl);
             }
-            *kept = Some((bid.session, lock));
-            stood
+            *state = Some((bid.session, lock));
+            result
         })
     }
 
     fn withdraw(&self, session: SessionId, election: ElectionName) -> Answer<'_, ()> {
-        self.change(self.open.turn(&election), move |_, open, asked| {
-            let may = |holder: SessionId, _: &Lock| holder == session && !asked.is_given_up();
-            drop(open.remove(&election, may));
+        self.run_cancellable(self.open.queue(&election), move |_, open, caller| {
+            let should_remove =
+                |holder: SessionId, _: &ElectionLock| holder == session && !caller.is_cancelled();
+            drop(open.remove(&election, should_remove));
             Ok(())
         })
     }
 
     fn renew(&self, session: SessionId, holds: Vec<Hold>) -> Answer<'_, Vec<ElectionName>> {
-        self.aside(Arc::clone(&self.turns.renewals), move |directory, open| {
-            let kept = |hold: &Hold| {
-                let Some(place) = open.known(&hold.election) else { return false };
-                match place.kept.try_lock() {
-                    Ok(kept) => {
-                        let holds = kept.as_ref().is_some_and(|(holder, lock)| {
+        self.run_blocking(Arc::clone(&self.queues.renewals), move |directory, open| {
+            let is_held = |hold: &Hold| {
+                let Some(entry) = open.get(&hold.election) else { return false };
+                match entry.state.try_lock() {
+                    Ok(state) => {
+                        let is_valid = state.as_ref().is_some_and(|(holder, lock)| {
                             let in_place = lock.is_in_place(&directory.lock_path(&hold.election));
                             *holder == session && lock.is_granted() && in_place
                         });
-                        if holds {
-                            place.confirm(hold.ttl);
+                        if is_valid {
+                            entry.extend(hold.ttl);
                         }
-                        holds
+                        is_valid
                     }
-                    // This process is at work on it, and does not lose it meanwhile, unless somebody
-                    // deletes the file.
+                    // This process is working on the entry, and cannot lose the lock meanwhile
+                    // unless the file is deleted.
                     Err(TryLockError::WouldBlock) => directory.is_in_place(hold),
                     Err(TryLockError::Poisoned(_)) => false,
                 }
             };
-            Ok(holds.iter().filter(|hold| !kept(hold)).map(|hold| hold.election.clone()).collect())
+            Ok(holds
+                .iter()
+                .filter(|hold| !is_held(hold))
+                .map(|hold| hold.election.clone())
+                .collect())
         })
     }
 
     fn release(&self, hold: Hold, _successor: Option<CandidateId>) -> Answer<'_, bool> {
-        // The hold's token says which tenure ends: the release does no harm to a later one.
-        self.surely(self.open.turn(&hold.election), move |directory, open| {
-            let is_it = |holder: SessionId, lock: &Lock| {
+        // The token identifies the tenure, so a late release cannot end a later one.
+        self.run_to_completion(self.open.queue(&hold.election), move |directory, open| {
+            let matches_hold = |holder: SessionId, lock: &ElectionLock| {
                 holder == hold.session && lock.is_granted_as(hold.token)
             };
-            let Some(lock) = open.remove(&hold.election, is_it) else {
+            let Some(lock) = open.remove(&hold.election, matches_hold) else {
                 return Ok(false);
             };
-            lock.give_up(&directory.lock_path(&hold.election));
-            directory.ended(&hold);
+            lock.release(&directory.lock_path(&hold.election));
+            directory.on_tenure_ended(&hold);
             Ok(true)
         })
     }
 
     fn look(&self, elections: Vec<ElectionName>) -> Answer<'_, Vec<Holding>> {
-        self.aside(Arc::clone(&self.turns.looks), move |directory, open| {
-            let stands = |election: &ElectionName| {
-                // Who has never seen the election knows of this process by its record alone.
+        self.run_blocking(Arc::clone(&self.queues.reads), move |directory, open| {
+            let read_state = |election: &ElectionName| {
+                // Restore a deleted record: it is the only way for a new process to learn of this
+                // leader.
                 if open.may_lead(election)
-                    && let Err(error) = directory.put_back(election)
+                    && let Err(error) = directory.restore_record(election)
                 {
-                    tracing::warn!(%election, %error, "the record of its leader is lost");
+                    tracing::warn!(%election, %error, "cannot restore the leader's record");
                 }
-                directory.stand(election)
+                directory.current_holding(election)
             };
-            elections.iter().map(stands).collect()
+            elections.iter().map(read_state).collect()
         })
     }
 
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
-        self.aside(Arc::clone(&self.turns.looks), move |directory, _| directory.list(&prefix))
+        self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
+            directory.list(&prefix)
+        })
     }
 
     fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
-        self.aside(Arc::clone(&self.turns.looks), move |directory, _| {
+        self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
             directory.run_record(&election)
         })
     }
@@ -481,11 +499,13 @@ impl Backend for Files {
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {
-        self.while_held(slot.election.clone(), move |directory| directory.take(&slot))
+        self.while_held(slot.election.clone(), move |directory| directory.take_slot(&slot))
     }
 
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
-        self.aside(Arc::clone(&self.turns.looks), move |directory, _| directory.slot(&election))
+        self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
+            directory.slot(&election)
+        })
     }
 
     fn follow(&self, _election: ElectionName) {}
@@ -493,6 +513,6 @@ impl Backend for Files {
     fn unfollow(&self, _election: &ElectionName) {}
 
     fn changed(&self) -> Pin<Box<dyn Future<Output = Change> + Send + '_>> {
-        Box::pin(self.hints.next())
+        Box::pin(self.watcher.next())
     }
 }

@@ -1,4 +1,4 @@
-//! Names of elections as names of files, and paths as parts of URLs.
+//! Encodes election names as file names, and decodes paths in URLs.
 
 use std::{
     ffi::OsString,
@@ -8,47 +8,45 @@ use std::{
 
 use tenure_core::ElectionName;
 
-/// Longest name of a file without its extension: file systems allow 255 bytes in all.
-const LONGEST: usize = 250;
-/// So much of a longer one is kept; the rest becomes a number.
-const KEPT: usize = 230;
-/// Stands between the two. No name has it: it would have been escaped.
-const SHORTENED: char = '~';
+/// Maximum length of a file name without its extension. File systems allow 255 bytes in total.
+const MAX_STEM_LEN: usize = 250;
+/// A longer name is truncated to this length and followed by a hash.
+const SHORTENED_PREFIX_LEN: usize = 230;
+/// Separates the prefix from the hash. In a name, this character would be escaped.
+const HASH_SEPARATOR: char = '~';
 
-/// A name as a file name: what is not a letter, a digit, `-` or `_` becomes `%` and two digits.
-pub(super) fn escaped(name: &str) -> String {
+/// Percent-encodes every byte other than letters, digits, `-` and `_`.
+pub(super) fn to_file_stem(name: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-    let escape = |byte: u8| match plain(byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
+    let escape =
+        |byte: u8| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
     let file: String = name.bytes().map(escape).collect();
     match file.len() {
-        ..=LONGEST => file,
-        _ => format!("{}{SHORTENED}{:016x}", &file[..KEPT], number(name)),
+        ..=MAX_STEM_LEN => file,
+        _ => format!("{}{HASH_SEPARATOR}{:016x}", &file[..SHORTENED_PREFIX_LEN], fnv1a(name)),
     }
 }
 
-/// The name again; none for a file that is not ours, or whose name was shortened.
-pub(super) fn unescaped(file: &str) -> Option<ElectionName> {
+/// Decodes a file name. Returns `None` for foreign files and shortened names.
+pub(super) fn from_file_name(file: &str) -> Option<ElectionName> {
     let stem = file.rsplit_once('.').map(|(stem, _)| stem)?;
-    ElectionName::new(String::from_utf8(decoded(stem)?).ok()?).ok()
+    ElectionName::new(String::from_utf8(percent_decode(stem)?).ok()?).ok()
 }
 
-/// Whether the name of an election was too long for that of its file.
+/// Whether the election's name was too long for a file name.
 pub(super) fn is_shortened(file: &str) -> bool {
-    file.contains(SHORTENED)
+    file.contains(HASH_SEPARATOR)
 }
 
-/// FNV-1a: the same in every version, on every machine. Two elections that share one would also
-/// share their lock, so one would wait for the other.
-fn number(name: &str) -> u64 {
-    let mix = |sum: u64, byte: u8| (sum ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
+/// FNV-1a, which is stable across versions and hosts. Two elections that collide would share a
+/// lock, so one would wait for the other.
+fn fnv1a(name: &str) -> u64 {
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     name.bytes().fold(0xcbf2_9ce4_8422_2325, mix)
 }
 
-/// What `%` and two digits stand for; none when something else follows a `%`.
-fn decoded(text: &str) -> Option<Vec<u8>> {
+/// Returns `None` if a `%` is not followed by two hex digits.
+fn percent_decode(text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {
@@ -64,14 +62,15 @@ fn decoded(text: &str) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// The path that a URL names, as in every URL: `%20` is a space. A `%` that means nothing is one.
-pub(super) fn path(text: &str) -> PathBuf {
-    decoded(text).map_or_else(|| PathBuf::from(text), |bytes| OsString::from_vec(bytes).into())
+/// Percent-decodes a URL path. A path with an invalid escape is taken literally.
+pub(super) fn decode_path(text: &str) -> PathBuf {
+    percent_decode(text)
+        .map_or_else(|| PathBuf::from(text), |bytes| OsString::from_vec(bytes).into())
 }
 
 /// Checks the part of a path that does not exist yet. A template that nobody expanded, or a stray
 /// comma, would otherwise create a second directory with elections and leaders of its own.
-pub(super) fn check_new(path: &Path) -> Result<(), String> {
+pub(super) fn validate_new_path(path: &Path) -> Result<(), String> {
     const PUNCTUATION: &str = "._-+=:@~#&'()";
     let is_valid = |c: char| c.is_alphanumeric() || c == ' ' || PUNCTUATION.contains(c);
     let missing = path.ancestors().take_while(|path| matches!(path.try_exists(), Ok(false)));
@@ -87,19 +86,18 @@ pub(super) fn check_new(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// How a URL may spell that path: with its blanks encoded, or with all that is not plain.
-pub(super) fn spellings(path: &Path) -> [PathBuf; 2] {
-    let blanks = |byte: u8| byte == b' ';
-    let strange = |byte: u8| !byte.is_ascii_alphanumeric() && !b"/-_.~".contains(&byte);
-    let spell = |is_encoded: &dyn Fn(u8) -> bool| {
+/// The encoded forms of a path: with only spaces encoded, and with all reserved characters encoded.
+pub(super) fn encoded_variants(path: &Path) -> [PathBuf; 2] {
+    let is_space = |byte: u8| byte == b' ';
+    let is_reserved = |byte: u8| !byte.is_ascii_alphanumeric() && !b"/-_.~".contains(&byte);
+    let encode = |is_encoded: &dyn Fn(u8) -> bool| {
         let bytes = path.as_os_str().as_bytes().iter();
-        let spelled = bytes.flat_map(|byte| match is_encoded(*byte) {
-            true => format!("%{byte:02X}").into_bytes(),
-            false => vec![*byte],
+        let encoded = bytes.flat_map(|byte| {
+            if is_encoded(*byte) { format!("%{byte:02X}").into_bytes() } else { vec![*byte] }
         });
-        PathBuf::from(OsString::from_vec(spelled.collect()))
+        PathBuf::from(OsString::from_vec(encoded.collect()))
     };
-    [spell(&blanks), spell(&strange)]
+    [encode(&is_space), encode(&is_reserved)]
 }
 
 #[cfg(test)]
@@ -107,21 +105,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_survive_as_file_names() {
+    fn names_round_trip_through_file_names() {
         for name in ["demo", "orders/eu:1", "a.b"] {
             let name = ElectionName::new(name).unwrap();
-            let file = format!("{}.lock", escaped(name.as_str()));
+            let file = format!("{}.lock", to_file_stem(name.as_str()));
             assert!(!file.contains('/'), "{file}");
-            assert_eq!(unescaped(&file), Some(name));
+            assert_eq!(from_file_name(&file), Some(name));
         }
-        assert_eq!(unescaped("a%+1.lock"), None);
+        assert_eq!(from_file_name("a%+1.lock"), None);
     }
 
     #[test]
-    fn every_name_fits_into_a_file_name_and_no_two_into_one() {
-        let mut files: Vec<_> = (240..=255).map(|length| escaped(&"x".repeat(length))).collect();
-        files.extend(["a/".repeat(120), "a/".repeat(121)].iter().map(|name| escaped(name)));
-        assert!(files.iter().all(|file| file.len() <= LONGEST), "{files:?}");
+    fn file_names_are_bounded_and_distinct() {
+        let mut files: Vec<_> =
+            (240..=255).map(|length| to_file_stem(&"x".repeat(length))).collect();
+        files.extend(["a/".repeat(120), "a/".repeat(121)].iter().map(|name| to_file_stem(name)));
+        assert!(files.iter().all(|file| file.len() <= MAX_STEM_LEN), "{files:?}");
         assert_eq!(files[10], "x".repeat(250), "what fitted before keeps its name");
         assert!(is_shortened(&files[11]) && !is_shortened(&files[10]));
         let count = files.len();
@@ -131,11 +130,11 @@ mod tests {
     }
 
     #[test]
-    fn a_path_means_the_same_as_in_every_url() {
+    fn url_paths_are_percent_decoded() {
         for (text, expected) in [("/a%20b", "/a b"), ("/a b", "/a b"), ("/100%/x", "/100%/x")] {
-            assert_eq!(path(text), PathBuf::from(expected));
+            assert_eq!(decode_path(text), PathBuf::from(expected));
         }
-        let spelled = spellings(Path::new("/a b/ü,c"));
-        assert_eq!(spelled, ["/a%20b/ü,c", "/a%20b/%C3%BC%2Cc"].map(PathBuf::from));
+        let encoded = encoded_variants(Path::new("/a b/ü,c"));
+        assert_eq!(encoded, ["/a%20b/ü,c", "/a%20b/%C3%BC%2Cc"].map(PathBuf::from));
     }
 }

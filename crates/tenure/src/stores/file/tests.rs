@@ -1,12 +1,13 @@
-//! Elections in a directory of this machine, operation by operation.
+//! Tests of the file store's individual operations.
 
 use super::*;
 use std::sync::mpsc;
 use tenure_core::{Incarnation, Value};
 
-fn files(directory: &std::path::Path, process: u64) -> (Arc<dyn Backend>, Locks, Bid) {
+fn open_store(directory: &std::path::Path, process: u64) -> (Arc<dyn Backend>, Locks, Bid) {
     let process = Incarnation::from_random(process);
-    let (url, ttl) = (format!("file://{}", directory.display()), Ttl::new(SECOND).unwrap());
+    let url = format!("file://{}", directory.display());
+    let ttl = Ttl::new(SECOND).unwrap();
     let url = url.into();
     let connected = Connect { url, process, ttl, timeout: SECOND, only_looks: false };
     let (backend, locks) = connect(&connected, false).unwrap();
@@ -23,121 +24,126 @@ fn files(directory: &std::path::Path, process: u64) -> (Arc<dyn Backend>, Locks,
 const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test]
-async fn a_grant_that_cannot_be_recorded_locks_nobody_out_and_wakes_nobody() {
+async fn failed_grant_unlocks_without_closing_the_file() {
     let dir = tempfile::tempdir().unwrap();
-    let (first, locks, bid) = files(dir.path(), 1);
-    let (second, _, other) = files(dir.path(), 2);
-    // Nothing can be renamed to the name of a directory.
+    let (first, locks, bid) = open_store(dir.path(), 1);
+    let (second, _, other) = open_store(dir.path(), 2);
+    // Renaming a file over a directory fails.
     let record = dir.path().join("demo.json");
     std::fs::create_dir(&record).unwrap();
     first.acquire(bid.clone()).await.unwrap_err();
-    // The file is still open: closing it would be a hint to try again at once.
-    let place = locks.0.known(&bid.election).unwrap();
-    assert!(lock(&place.kept).as_ref().is_some_and(|(_, lock)| !lock.is_locked()));
+    // The file stays open: closing it would trigger an immediate retry.
+    let entry = locks.0.get(&bid.election).unwrap();
+    assert!(lock(&entry.state).as_ref().is_some_and(|(_, lock)| !lock.is_locked()));
     std::fs::remove_dir(&record).unwrap();
     let won = second.acquire(other.clone()).await.unwrap();
     assert!(won.token_of(other.session).is_some(), "{won:?}");
 }
 
-/// A disk that does not answer to what is done for an election.
-struct Stall {
-    place: Arc<Place>,
-    goes_on: mpsc::Sender<()>,
+/// Simulates a disk that hangs on one election's operations.
+struct StalledDisk {
+    entry: Arc<LockEntry>,
+    resume: mpsc::Sender<()>,
     disk: std::thread::JoinHandle<()>,
 }
 
-impl Stall {
+impl StalledDisk {
     fn begin(locks: &Locks, election: &ElectionName) -> Self {
-        let place = locks.0.of(election);
-        let ((locked, is_locked), (goes_on, stalls)) = (mpsc::channel(), mpsc::channel());
-        let busy = Arc::clone(&place);
+        let entry = locks.0.get_or_insert(election);
+        let (locked, is_locked) = mpsc::channel();
+        let (resume, resumed) = mpsc::channel();
+        let busy = Arc::clone(&entry);
         let disk = std::thread::spawn(move || {
-            let _kept = lock(&busy.kept);
+            let _guard = lock(&busy.state);
             locked.send(()).unwrap();
-            // Also when a test has failed, and nobody says that it goes on.
-            let _ = stalls.recv();
+            // Also returns if the test fails and drops the sender.
+            let _ = resumed.recv();
         });
         is_locked.recv().unwrap();
-        Self { place, goes_on, disk }
+        Self { entry, resume, disk }
     }
 
-    /// Ready when a thread waits for the disk.
-    async fn holds_up_a_thread(&self) {
-        // All places, this one, the disk, and that thread.
-        while Arc::strong_count(&self.place) < 4 {
-            tokio::time::sleep(SOON).await;
+    /// Waits until a thread is blocked on the disk.
+    async fn wait_until_thread_blocks(&self) {
+        // References: the map, this value, the disk thread, and the blocked thread.
+        while Arc::strong_count(&self.entry) < 4 {
+            tokio::time::sleep(RELEASE_RETRY_DELAY).await;
         }
     }
 
-    /// Ready when what waited for the disk is done.
+    /// Ends the stall, and waits for the blocked operations to finish.
     async fn end(self) {
-        let Self { place, goes_on, disk } = self;
-        drop(goes_on);
+        let Self { entry, resume, disk } = self;
+        drop(resume);
         disk.join().unwrap();
-        while Arc::strong_count(&place) > 2 {
-            tokio::time::sleep(SOON).await;
+        while Arc::strong_count(&entry) > 2 {
+            tokio::time::sleep(RELEASE_RETRY_DELAY).await;
         }
     }
 }
 
-/// Gives an operation up that waits behind a disk that does not answer; then its turn comes.
-async fn give_up<T>(locks: &Locks, election: &ElectionName, operation: Answer<'_, T>) {
-    let stall = Stall::begin(locks, election);
+/// Cancels an operation that is blocked on a stalled disk, and then ends the stall.
+async fn cancel_while_stalled<T>(locks: &Locks, election: &ElectionName, operation: Answer<'_, T>) {
+    let stall = StalledDisk::begin(locks, election);
     tokio::select! {
-        _ = operation => panic!("it does not wait for its turn"),
-        () = stall.holds_up_a_thread() => {}
+        _ = operation => panic!("the operation was not blocked"),
+        () = stall.wait_until_thread_blocks() => {}
     }
     stall.end().await;
 }
 
-/// An acquisition could take an election that its process had left, and keep everybody from it
-/// until that process ended.
+/// Regression: a delayed acquisition locked an election that its process had left, and blocked all
+/// candidates until that process exited.
 #[tokio::test]
-async fn what_was_given_up_before_its_turn_came_changes_nothing() {
+async fn cancelled_operations_have_no_effect() {
     let dir = tempfile::tempdir().unwrap();
-    let (files, locks, bid) = files(dir.path(), 1);
-    let (session, election) = (bid.session, bid.election.clone());
-    let holds = || locks.copy(&election).unwrap().is_some();
-    give_up(&locks, &election, files.acquire(bid.clone())).await;
-    assert!(!holds());
+    let (files, locks, bid) = open_store(dir.path(), 1);
+    let session = bid.session;
+    let election = bid.election.clone();
+    let is_held = || locks.copy(&election).unwrap().is_some();
+    cancel_while_stalled(&locks, &election, files.acquire(bid.clone())).await;
+    assert!(!is_held());
     files.acquire(bid).await.unwrap();
-    give_up(&locks, &election, files.withdraw(session, election.clone())).await;
-    assert!(holds());
+    cancel_while_stalled(&locks, &election, files.withdraw(session, election.clone())).await;
+    assert!(is_held());
 }
 
-/// A process that was paused for longer than its ttl while it gave an election up, and led another
-/// one, forgot the former. Nobody led there until that process ended.
+/// Regression: a process that was paused for longer than its TTL during a release, while leading
+/// another election, never completed the release. The election had no leader until it exited.
 #[tokio::test]
-async fn a_release_ends_its_own_tenure_however_late_it_comes() {
+async fn late_release_ends_only_its_own_tenure() {
     let dir = tempfile::tempdir().unwrap();
-    let (files, locks, bid) = files(dir.path(), 1);
-    let (session, election, ttl) = (bid.session, bid.election.clone(), bid.ttl);
-    let holds = || locks.copy(&election).unwrap().is_some();
+    let (files, locks, bid) = open_store(dir.path(), 1);
+    let session = bid.session;
+    let election = bid.election.clone();
+    let ttl = bid.ttl;
+    let is_held = || locks.copy(&election).unwrap().is_some();
     let hold = |won: Holding| {
         let token = won.token_of(session).expect("nobody else contends");
         Hold { session, election: election.clone(), token, ttl }
     };
     let first = hold(files.acquire(bid.clone()).await.unwrap());
-    give_up(&locks, &election, files.release(first.clone(), None)).await;
-    assert!(!holds());
+    cancel_while_stalled(&locks, &election, files.release(first.clone(), None)).await;
+    assert!(!is_held());
     let second = hold(files.acquire(bid).await.unwrap());
     assert!(!files.release(first, None).await.unwrap(), "that one is over");
-    assert!(holds());
+    assert!(is_held());
     assert!(files.release(second, None).await.unwrap());
-    assert!(!holds());
+    assert!(!is_held());
 }
 
-/// Each attempt left a thread that waited for the disk, until there was none for renewals.
+/// Regression: each attempt left a thread blocked on the disk, until none was left for renewals.
 #[test]
-fn a_disk_that_stalls_holds_up_one_thread_for_each_election() {
+fn stalled_disk_blocks_one_thread_per_election() {
     let mut two_threads = tokio::runtime::Builder::new_current_thread();
     let runtime = two_threads.max_blocking_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
         let dir = tempfile::tempdir().unwrap();
-        let (files, locks, bid) = files(dir.path(), 1);
-        let stall = Stall::begin(&locks, &bid.election);
+        let (files, locks, bid) = open_store(dir.path(), 1);
+        let stall = StalledDisk::begin(&locks, &bid.election);
         for _ in 0..3 {
-            let acquired = tokio::time::timeout(SOON, files.acquire(bid.clone())).await;
+            let acquired =
+                tokio::time::timeout(RELEASE_RETRY_DELAY, files.acquire(bid.clone())).await;
             assert!(acquired.is_err(), "{acquired:?}");
         }
         let renewed = tokio::time::timeout(30 * SECOND, files.renew(bid.session, Vec::new()));
@@ -146,52 +152,55 @@ fn a_disk_that_stalls_holds_up_one_thread_for_each_election() {
     });
 }
 
-/// The next session of a process took the lock of the one before for its own when it could not
-/// write its grant down. Nobody led from then on, also when the disk had room again.
+/// Regression: when its grant could not be recorded, a new session mistook the previous session's
+/// lock for its own. The election then had no leader, even after the disk had space again.
 #[tokio::test]
-async fn a_grant_that_cannot_be_recorded_is_made_later_also_after_another_tenure() {
+async fn failed_grant_is_retried_after_an_earlier_tenure() {
     let dir = tempfile::tempdir().unwrap();
-    let (files, _, bid) = files(dir.path(), 1);
+    let (files, _, bid) = open_store(dir.path(), 1);
     let first = files.acquire(bid.clone()).await.unwrap().token_of(bid.session).unwrap();
     let session = SessionId { number: bid.session.number + 1, ..bid.session };
     let next = Bid { session, ..bid };
-    let (record, aside) = (dir.path().join("demo.json"), dir.path().join("aside"));
-    std::fs::rename(&record, &aside).unwrap();
+    let record = dir.path().join("demo.json");
+    let backup = dir.path().join("aside");
+    std::fs::rename(&record, &backup).unwrap();
     std::fs::create_dir(&record).unwrap();
     files.acquire(next.clone()).await.unwrap_err();
     std::fs::remove_dir(&record).unwrap();
-    std::fs::rename(&aside, &record).unwrap();
+    std::fs::rename(&backup, &record).unwrap();
     let won = files.acquire(next).await.unwrap();
     assert_eq!(won.revision.get(), first.get() + 1, "{won:?}");
     assert!(won.token_of(session).is_some(), "{won:?}");
 }
 
-/// A bid that waited behind others took an election after its session had ended. It kept everybody
-/// from it until its process ended, or took it from that process's next session.
+/// Regression: a queued acquisition succeeded after its session had ended. It blocked all
+/// candidates until its process exited, or took the election from that process's next session.
 #[tokio::test]
-async fn nothing_begins_under_a_session_that_is_over() {
+async fn closed_session_cannot_acquire() {
     let dir = tempfile::tempdir().unwrap();
-    let (files, locks, bid) = files(dir.path(), 1);
-    let (former, election, ttl) = (bid.session, bid.election.clone(), bid.ttl);
-    let over = StoreError::NoSession { session: former };
+    let (files, locks, bid) = open_store(dir.path(), 1);
+    let former = bid.session;
+    let election = bid.election.clone();
+    let ttl = bid.ttl;
+    let no_session = StoreError::NoSession { session: former };
     files.close(former).await.unwrap();
-    assert_eq!(files.acquire(bid.clone()).await.unwrap_err(), over);
+    assert_eq!(files.acquire(bid.clone()).await.unwrap_err(), no_session);
     assert!(locks.copy(&election).unwrap().is_none());
     let session = SessionId { number: former.number + 2, ..former };
     files.open(session, ttl).await.unwrap();
     let won = files.acquire(Bid { session, ..bid.clone() }).await.unwrap();
     let token = won.token_of(session).expect("nobody else contends");
-    assert_eq!(files.acquire(bid).await.unwrap_err(), over);
+    assert_eq!(files.acquire(bid).await.unwrap_err(), no_session);
     let hold = Hold { session, election, token, ttl };
     assert_eq!(files.renew(session, vec![hold]).await.unwrap(), []);
 }
 
-/// Regression: a process that had lost its session, and ended under the next one, kept everybody
-/// from what it had led until it ended itself.
+/// Regression: a process that lost its session and then closed the next one kept its old locks
+/// until it exited.
 #[tokio::test]
-async fn with_a_session_ends_what_was_held_under_those_before_it() {
+async fn closing_a_session_releases_locks_of_earlier_sessions() {
     let dir = tempfile::tempdir().unwrap();
-    let (files, locks, bid) = files(dir.path(), 1);
+    let (files, locks, bid) = open_store(dir.path(), 1);
     files.acquire(bid.clone()).await.unwrap();
     let session = SessionId { number: bid.session.number + 1, ..bid.session };
     files.open(session, bid.ttl).await.unwrap();
@@ -201,48 +210,51 @@ async fn with_a_session_ends_what_was_held_under_those_before_it() {
     assert!(locks.copy(&bid.election).unwrap().is_none());
 }
 
-/// Regression: somebody had moved the files of an election, and both places had a leader.
+/// Regression: after an election's files were moved, both directories had a leader.
 #[tokio::test]
-async fn who_leads_where_it_was_kept_before_keeps_others_from_it_here() {
+async fn holder_in_legacy_directory_blocks_candidates() {
     let dir = tempfile::tempdir().unwrap();
-    let (old, new) = (dir.path().join("a%20b"), dir.path().join("a b"));
+    let old = dir.path().join("a%20b");
+    let new = dir.path().join("a b");
     std::fs::create_dir(&old).unwrap();
-    let (first, _, bid) = files(&old, 1);
+    let (first, _, bid) = open_store(&old, 1);
     let won = first.acquire(bid.clone()).await.unwrap();
     assert!(new.join("demo.json").exists(), "%20 is a space");
-    let (session, election, ttl) = (bid.session, bid.election.clone(), bid.ttl);
+    let session = bid.session;
+    let election = bid.election.clone();
+    let ttl = bid.ttl;
     let token = won.token_of(session).expect("nobody else contends");
     let hold = Hold { session, election: election.clone(), token, ttl };
     assert!(first.release(hold, None).await.unwrap());
-    // The files go where a version left them that took `%20` for three characters.
+    // Move the files to where a version that did not decode `%20` would have put them.
     for file in ["demo.json", "demo.lock"] {
         std::fs::rename(new.join(file), old.join(file)).unwrap();
     }
     let former = std::fs::File::options().write(true).open(old.join("demo.lock")).unwrap();
-    let mut former = Lock::new(former, Vec::new());
+    let mut former = ElectionLock::new(former, Vec::new());
     assert!(former.try_lock().unwrap());
     former.grant(token).unwrap();
-    let (second, _, other) = files(&old, 2);
-    let waits = second.acquire(other.clone()).await.unwrap();
-    assert_eq!(waits.token_of(session), Some(token), "{waits:?}");
-    assert_eq!(second.look(vec![election]).await.unwrap()[0].holder, waits.holder);
-    assert!(waits.again.is_some());
-    former.give_up(&old.join("demo.lock"));
+    let (second, _, other) = open_store(&old, 2);
+    let waiting = second.acquire(other.clone()).await.unwrap();
+    assert_eq!(waiting.token_of(session), Some(token), "{waiting:?}");
+    assert_eq!(second.look(vec![election]).await.unwrap()[0].holder, waiting.holder);
+    assert!(waiting.again.is_some());
+    former.release(&old.join("demo.lock"));
     let won = second.acquire(other.clone()).await.unwrap();
     assert!(won.token_of(other.session).is_some(), "{won:?}");
     assert_eq!(won.revision.get(), token.get() + 1, "tokens go on");
 }
 
-/// Regression: a former place whose lock could not be opened was taken for one where nobody leads.
+/// Regression: a legacy lock file that could not be opened was treated as vacant.
 #[tokio::test]
-async fn nobody_is_elected_while_it_is_unknown_who_leads_where_it_was_kept_before() {
+async fn unreadable_legacy_lock_blocks_election() {
     let dir = tempfile::tempdir().unwrap();
     let old = dir.path().join("a%20b");
     std::fs::create_dir(&old).unwrap();
-    // The link points to itself, so nobody can open it.
+    // A symlink to itself cannot be opened.
     let former = old.join("demo.lock");
     std::os::unix::fs::symlink(&former, &former).unwrap();
-    let (files, _, bid) = files(&old, 1);
+    let (files, _, bid) = open_store(&old, 1);
     let error = files.acquire(bid.clone()).await.unwrap_err();
     assert!(error.to_string().contains("demo.lock"), "{error}");
     std::fs::remove_file(&former).unwrap();
@@ -250,63 +262,67 @@ async fn nobody_is_elected_while_it_is_unknown_who_leads_where_it_was_kept_befor
     assert!(won.token_of(bid.session).is_some(), "{won:?}");
 }
 
-/// Regression: while a slot was written to a disk that stalled, each renewal was good, and the next
-/// one led beside a holder that believed in them.
+/// Regression: renewals kept succeeding while a slot write was stalled on the disk, so the
+/// successor led alongside the holder.
 #[tokio::test]
-async fn a_lock_file_that_is_deleted_is_missed_also_while_the_disk_stalls() {
+async fn deleted_lock_file_is_detected_during_disk_stall() {
     let dir = tempfile::tempdir().unwrap();
-    let (files, locks, bid) = files(dir.path(), 1);
-    let (session, election, ttl) = (bid.session, bid.election.clone(), bid.ttl);
+    let (files, locks, bid) = open_store(dir.path(), 1);
+    let session = bid.session;
+    let election = bid.election.clone();
+    let ttl = bid.ttl;
     let won = files.acquire(bid).await.unwrap();
     let token = won.token_of(session).expect("nobody else contends");
     let holds = vec![Hold { session, election: election.clone(), token, ttl }];
-    let stall = Stall::begin(&locks, &election);
+    let stall = StalledDisk::begin(&locks, &election);
     assert_eq!(files.renew(session, holds.clone()).await.unwrap(), []);
     std::fs::remove_file(dir.path().join("demo.lock")).unwrap();
     assert_eq!(files.renew(session, holds).await.unwrap(), [election]);
     stall.end().await;
 }
 
-/// The next token, and after how long it was granted.
-async fn succeeds(files: &dyn Backend, bid: &Bid) -> (u64, Duration) {
-    let begun = std::time::Instant::now();
+/// Returns the next token, and how long it took to be granted.
+async fn acquire_with_retries(files: &dyn Backend, bid: &Bid) -> (u64, Duration) {
+    let started = std::time::Instant::now();
     loop {
-        let stands = files.acquire(bid.clone()).await.unwrap();
-        if let Some(token) = stands.token_of(bid.session) {
-            return (token.get(), begun.elapsed());
+        let holding = files.acquire(bid.clone()).await.unwrap();
+        if let Some(token) = holding.token_of(bid.session) {
+            return (token.get(), started.elapsed());
         }
-        tokio::time::sleep(stands.again.expect("when to ask again")).await;
+        tokio::time::sleep(holding.again.expect("when to ask again")).await;
     }
 }
 
-/// Regression: the next candidate led at once, beside the holder, and tokens began again. The
-/// holder's own process then took each token for one that it had given up already.
+/// Regression: the next candidate led immediately, alongside the holder, and tokens restarted. The
+/// holder's process then mistook each new token for one that it had already released.
 #[tokio::test]
-async fn who_deletes_the_record_with_the_lock_lets_nobody_in_early_and_ends_no_count() {
+async fn deleting_record_and_lock_preserves_lease_and_token_order() {
     let dir = tempfile::tempdir().unwrap();
     let delete = || {
         for file in ["demo.json", "demo.lock"] {
             std::fs::remove_file(dir.path().join(file)).unwrap();
         }
     };
-    let (first, _, bid) = files(dir.path(), 1);
-    let (second, _, other) = files(dir.path(), 2);
-    let begun = first.acquire(bid.clone()).await.unwrap().revision.get();
+    let (first, _, bid) = open_store(dir.path(), 1);
+    let (second, _, other) = open_store(dir.path(), 2);
+    let first_token = first.acquire(bid.clone()).await.unwrap().revision.get();
     second.acquire(other.clone()).await.unwrap();
     delete();
-    // The second candidate has seen who leads.
-    let (token, waited) = succeeds(&*second, &other).await;
-    assert!(token == begun + 1 && waited >= SECOND, "token {token} after {waited:?}");
+    // The second candidate has cached the leader's record.
+    let (token, waited) = acquire_with_retries(&*second, &other).await;
+    assert!(token == first_token + 1 && waited >= SECOND, "token {token} after {waited:?}");
     delete();
-    // The holder hears of it, and says it to those who have not.
+    // The holder notices the deletion, and restores the record for processes that never saw it.
     let demo = vec![bid.election];
-    let stands = second.look(demo.clone()).await.unwrap().remove(0);
-    assert_eq!((stands.holder, stands.revision.get()), (None, token));
-    let (third, _, new) = files(dir.path(), 3);
-    let (token, waited) = succeeds(&*third, &new).await;
-    assert!(token == begun + 2 && waited >= SECOND, "token {token} after {waited:?}");
-    // Nobody leads any more: what is deleted now stays away, and nobody waits.
-    let (session, election, ttl) = (new.session, new.election.clone(), new.ttl);
+    let holding = second.look(demo.clone()).await.unwrap().remove(0);
+    assert_eq!((holding.holder, holding.revision.get()), (None, token));
+    let (third, _, new) = open_store(dir.path(), 3);
+    let (token, waited) = acquire_with_retries(&*third, &new).await;
+    assert!(token == first_token + 2 && waited >= SECOND, "token {token} after {waited:?}");
+    // With no leader, deleted files are not restored, and there is no wait.
+    let session = new.session;
+    let election = new.election.clone();
+    let ttl = new.ttl;
     let hold = Hold { session, election, token: tenure_core::Token::new(token), ttl };
     assert!(third.release(hold, None).await.unwrap());
     delete();
@@ -315,22 +331,22 @@ async fn who_deletes_the_record_with_the_lock_lets_nobody_in_early_and_ends_no_c
     }
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     let won = third.acquire(new).await.unwrap();
-    assert_eq!(won.revision.get(), begun + 3, "{won:?}");
-    // Nobody is there who has seen them, and a fence has.
+    assert_eq!(won.revision.get(), first_token + 3, "{won:?}");
+    // No remaining process has seen the tokens, but a fence might have.
     drop((first, second, third));
     delete();
-    let (fourth, _, bid) = files(dir.path(), 4);
+    let (fourth, _, bid) = open_store(dir.path(), 4);
     let won = fourth.acquire(bid).await.unwrap();
-    assert!(won.revision.get() > begun + 3, "{won:?}");
+    assert!(won.revision.get() > first_token + 3, "{won:?}");
 }
 
 #[test]
-fn a_url_names_a_directory_and_where_it_was_before() {
-    let (path, former) = directories("file:///a%20b?also=/c%26d&also=/e&also=/a b").unwrap();
+fn url_parses_into_current_and_legacy_directories() {
+    let (path, former) = parse_directories("file:///a%20b?also=/c%26d&also=/e&also=/a b").unwrap();
     assert_eq!(path, PathBuf::from("/a b"));
     assert_eq!(former, [PathBuf::from("/c&d"), PathBuf::from("/e")]);
     for wrong in ["file://locks", "file:///a?mode=7", "file:///a?also=b"] {
-        assert!(directories(wrong).is_err(), "{wrong}");
+        assert!(parse_directories(wrong).is_err(), "{wrong}");
     }
 }
 
@@ -345,8 +361,8 @@ async fn no_directory_is_created_for_a_template_or_a_stray_comma() {
         connect(&Connect { url, process, ttl, timeout: SECOND, only_looks: false }, false).map(drop)
     };
     for name in ["jobs,", "{{ env }}/jobs", "jobs-%i", "${ENV}", "<env>/jobs", "jobs*"] {
-        let why = open(name).unwrap_err().to_string();
-        assert!(why.contains("create the directory first"), "{name}: {why}");
+        let message = open(name).unwrap_err().to_string();
+        assert!(message.contains("create the directory first"), "{name}: {message}");
     }
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     std::fs::create_dir(dir.path().join("old,")).unwrap();

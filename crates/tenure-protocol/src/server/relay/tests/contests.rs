@@ -1,35 +1,44 @@
-//! What those hear that only contend.
+//! Tests of the notifications to clients that only contend.
 
 use super::*;
 
-/// Regression: a thousand processes woke for each new leader, while that needed the processor.
+/// Regression: a thousand processes woke up for each new leader, while that leader needed the CPU.
 #[test]
-fn contenders_hear_at_once_of_what_concerns_them_and_of_other_leaders_before_their_renewal() {
+fn own_leadership_is_notified_immediately_and_others_before_renewal() {
     for is_observed in [true, false] {
-        let mut scene = Scene::new();
+        let mut scene = Fixture::new();
         if is_observed {
-            scene.follows(1, Interest::Observes);
+            scene.subscribe(1, Interest::Observes);
         }
-        scene.follows(2, Interest::Contends);
-        scene.renews(2);
+        scene.subscribe(2, Interest::Contends);
+        scene.renew_once(2);
         scene.keep_alive(Vec::new());
-        let mut hears = |revision, holder: Option<u64>| {
+        let mut is_notified = |revision, holder: Option<u64>| {
             let push = Push { holder: holder.map(session), ..led(revision) };
-            let frame = match is_observed {
-                true => NodeFrame::Push(Box::new(push)),
-                false => NodeFrame::Contests(vec![(demo(), push.seen().unwrap())]),
+            let frame = if is_observed {
+                NodeFrame::Push(Box::new(push))
+            } else {
+                NodeFrame::Contests(vec![(demo(), push.seen().unwrap())])
             };
-            scene.heard(frame).iter().any(|it| matches!(it, Effect::Contests { client: 2, .. }))
+            scene
+                .receive(frame)
+                .iter()
+                .any(|output| matches!(output, Output::Contests { client: 2, .. }))
         };
-        assert!(!hears(2, Some(4)));
-        assert!(hears(3, Some(2)), "it leads");
-        assert!(hears(4, None), "it does not lead any more");
-        assert!(!hears(6, Some(3)));
-        assert!(!hears(5, Some(4)), "the next voter is behind");
-        scene.asked(2, 9, Question::Renew { session: session(2) });
+        assert!(!is_notified(2, Some(4)));
+        assert!(is_notified(3, Some(2)), "it leads");
+        assert!(is_notified(4, None), "it does not lead any more");
+        assert!(!is_notified(6, Some(3)));
+        assert!(!is_notified(5, Some(4)), "the next voter is behind");
+        scene.request(2, 9, ClientRequest::Renew { session: session(2) });
         let effects = scene.keep_alive(Vec::new());
-        let [.., Effect::Contests { client: 2, contests }, Effect::Answer { number: 9, .. }, _, _] =
-            &effects[..]
+        let [
+            ..,
+            Output::Contests { client: 2, contests },
+            Output::Response { number: 9, .. },
+            _,
+            _,
+        ] = &effects[..]
         else {
             panic!("{effects:?}");
         };
@@ -38,40 +47,41 @@ fn contenders_hear_at_once_of_what_concerns_them_and_of_other_leaders_before_the
 }
 
 #[test]
-fn each_contender_hears_how_a_contest_stands_last_and_before_what_is_said_later() {
-    let mut scene = Scene::new();
-    let posted = scene.follows(1, Interest::Contends);
-    scene.follows(2, Interest::Contends);
+fn notifications_coalesce_and_precede_later_responses() {
+    let mut scene = Fixture::new();
+    let sent = scene.subscribe(1, Interest::Contends);
+    scene.subscribe(2, Interest::Contends);
     let seen = |number| Seen {
         revision: Revision::new(number),
         holder: Some((session(1), Token::new(number))),
         handover: false,
         revoked: false,
     };
-    let told = |number| (demo(), seen(number));
-    scene.relay.heard(NodeFrame::Contests(vec![told(7)]), scene.now);
-    scene.relay.heard(NodeFrame::Contests(vec![told(9)]), scene.now);
-    let effects = scene.answered(number_of(&posted), Reply::Subscribed);
-    let contests = || vec![told(9)];
+    let update = |number| (demo(), seen(number));
+    scene.relay.on_frame(NodeFrame::Contests(vec![update(7)]), scene.now);
+    scene.relay.on_frame(NodeFrame::Contests(vec![update(9)]), scene.now);
+    let effects = scene.respond(number_of(&sent), Reply::Subscribed);
+    let contests = || vec![update(9)];
     let expected = [
-        Effect::Contests { client: 1, contests: contests() },
-        Effect::Answer { client: 1, number: 1, reply: Reply::Subscribed },
-        Effect::Contests { client: 2, contests: contests() },
+        Output::Contests { client: 1, contests: contests() },
+        Output::Response { client: 1, number: 1, reply: Reply::Subscribed },
+        Output::Contests { client: 2, contests: contests() },
     ];
     assert_eq!(effects, expected);
 }
 
-/// The relay follows the election by one subscription for both clients.
+/// The relay uses one subscription for both clients.
 #[test]
-fn whoever_contends_hears_of_its_contest_when_the_last_observer_has_gone() {
-    let mut scene = Scene::new();
-    scene.follows(1, Interest::Contends);
-    scene.follows(2, Interest::Observes);
+fn contender_stays_subscribed_after_last_observer_leaves() {
+    let mut scene = Fixture::new();
+    scene.subscribe(1, Interest::Contends);
+    scene.subscribe(2, Interest::Observes);
     scene.relay.client_down(2, scene.now);
-    let posted = scene.effects();
-    let [Effect::Post(first), Effect::Post(second)] = &posted[..] else { panic!("{posted:?}") };
-    let (elections, interest) = (vec![demo()], Interest::Contends);
-    let contends = Question::Subscribe { elections, prefix: None, interest };
+    let sent = scene.effects();
+    let [Output::Send(first), Output::Send(second)] = &sent[..] else { panic!("{sent:?}") };
+    let elections = vec![demo()];
+    let interest = Interest::Contends;
+    let contends = ClientRequest::Subscribe { elections, prefix: None, interest };
     assert_eq!(first.question, contends);
-    assert!(matches!(second.question, Question::Unsubscribe { .. }), "{second:?}");
+    assert!(matches!(second.question, ClientRequest::Unsubscribe { .. }), "{second:?}");
 }

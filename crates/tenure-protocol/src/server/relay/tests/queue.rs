@@ -6,13 +6,13 @@ use crate::server::relay::renewals::MAX_PER_SESSION;
 /// Regression: a relay without a voter kept every renewal, 5 MB a day for each waiting process.
 #[test]
 fn only_the_latest_renewals_of_a_session_wait_for_a_voter() {
-    let mut scene = Scene::new();
-    scene.renews(1);
+    let mut scene = Fixture::new();
+    scene.renew_once(1);
     scene.relay.disconnected("the voter is gone");
     let mut dropped = Vec::new();
     for number in 100..1100 {
-        for effect in scene.asked(1, number, Question::Renew { session: session(1) }) {
-            if let Effect::Answer { number, reply: Reply::Unavailable { .. }, .. } = effect {
+        for effect in scene.request(1, number, ClientRequest::Renew { session: session(1) }) {
+            if let Output::Response { number, reply: Reply::Unavailable { .. }, .. } = effect {
                 dropped.push(number);
             }
         }
@@ -24,7 +24,7 @@ fn only_the_latest_renewals_of_a_session_wait_for_a_voter() {
     // The keepalive from before the outage, then the one with the queue.
     scene.keep_alive(Vec::new());
     let renewed = scene.keep_alive(Vec::new()).into_iter().filter_map(|effect| match effect {
-        Effect::Answer { number, reply: Reply::Renewed, .. } => Some(number),
+        Output::Response { number, reply: Reply::Renewed, .. } => Some(number),
         _ => None,
     });
     assert_eq!(Vec::from_iter(renewed), Vec::from_iter(first_kept..1100));

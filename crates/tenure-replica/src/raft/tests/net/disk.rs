@@ -1,4 +1,4 @@
-//! What a test node keeps: a state machine that only counts and hashes, and a disk.
+//! A test node's storage: a state machine that only counts and hashes, and a disk.
 
 use super::Node;
 use crate::log::{Persist, Restored};
@@ -28,10 +28,10 @@ pub(super) fn decode_state(data: &[u8]) -> State {
     State { count: number(count), hash: number(hash) }
 }
 
-/// What a shell's disk does with a unit, which must leave the log whole.
-pub(super) fn write(disk: &mut Restored, unit: Persist) {
-    let cut = unit.compact_to;
-    disk.apply(unit);
+/// Applies a write batch to the disk and checks that the log has no gaps.
+pub(super) fn write(disk: &mut Restored, batch: Persist) {
+    let cut = batch.compact_to;
+    disk.apply(batch);
     let base = disk.snapshot.as_ref().map_or(0, |s| s.index);
     assert!(cut.is_none_or(|to| to <= base), "cut beyond the snapshot");
     if let (Some(first), Some(last)) = (disk.entries.first(), disk.entries.last()) {
@@ -45,23 +45,23 @@ pub(super) fn write(disk: &mut Restored, unit: Persist) {
 pub(super) fn check_durable(node: &Node, message: &RaftMessage) {
     let disk = &node.disk;
     let hard = disk.hard_state;
-    let what = || format!("{message:?} left before it was durable: {hard:?}");
+    let failure = || format!("{message:?} left before it was durable: {hard:?}");
     let snapshot = disk.snapshot.as_ref().map_or(0, |s| s.index);
     let last = disk.entries.last().map_or(snapshot, |e| e.index);
     match message.kind {
         MessageKind::PreVote | MessageKind::PreVoteResponse => return,
-        // The candidate's own vote may be under way, and with it the term.
+        // The candidate's own vote, and so its term, may not be durable yet.
         MessageKind::Vote => {
-            assert!(last >= message.index, "{}", what());
+            assert!(last >= message.index, "{}", failure());
             return;
         }
         MessageKind::VoteResponse if !message.reject => {
-            assert_eq!(hard.vote, Some(message.to), "{}", what());
+            assert_eq!(hard.vote, Some(message.to), "{}", failure());
         }
         MessageKind::AppendResponse if !message.reject && message.index > 0 => {
-            assert!(last >= message.index, "{}", what());
+            assert!(last >= message.index, "{}", failure());
         }
         _ => {}
     }
-    assert!(hard.term >= message.term, "{}", what());
+    assert!(hard.term >= message.term, "{}", failure());
 }

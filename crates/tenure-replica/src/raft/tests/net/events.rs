@@ -1,4 +1,4 @@
-//! One event at a time: what a shell and a replica would do with it.
+//! Event handling for the simulated cluster, mirroring the shell and the replica.
 
 use super::super::super::{MembershipChange, RaftMessage, Ready, StepError};
 use super::disk::{check_durable, decode_state, encode_state, fnv, write};
@@ -15,32 +15,32 @@ impl Net {
         let line = format!("{at} {event:?}");
         self.trace = fnv(self.trace, line.as_bytes());
         match event {
-            Event::Arrives { link, at, frame } => self.arrives(link, at, frame),
-            Event::Written { node, life } => self.written(node, life),
-            Event::Tick { node, life } => self.tick(node, life),
+            Event::Arrives { link, at, frame } => self.on_frame(link, at, frame),
+            Event::Written { node, incarnation } => self.on_written(node, incarnation),
+            Event::Tick { node, incarnation } => self.tick(node, incarnation),
             Event::Eof { node, peer, proven } => self.on_eof(node, peer, proven),
-            Event::Campaign { node, life, left } => self.campaign(node, life, left),
+            Event::Campaign { node, incarnation, left } => self.campaign(node, incarnation, left),
         }
     }
 
-    fn alive(&mut self, node: NodeId, life: u32) -> Option<&mut Node> {
-        self.nodes.get_mut(&node).filter(|n| n.life == life && n.consensus.is_some())
+    fn alive(&mut self, node: NodeId, incarnation: u32) -> Option<&mut Node> {
+        self.nodes.get_mut(&node).filter(|n| n.incarnation == incarnation && n.consensus.is_some())
     }
 
-    fn tick(&mut self, node: NodeId, life: u32) {
-        let Some(at) = self.alive(node, life) else { return };
-        at.consensus.as_mut().expect("alive").tick();
-        self.at(TICK, Event::Tick { node, life });
+    fn tick(&mut self, node: NodeId, incarnation: u32) {
+        let Some(target) = self.alive(node, incarnation) else { return };
+        target.consensus.as_mut().expect("alive").tick();
+        self.schedule(TICK, Event::Tick { node, incarnation });
         self.drain(node);
     }
 
-    fn arrives(&mut self, link: NodeId, at: NodeId, frame: Frame) {
+    fn on_frame(&mut self, link: NodeId, at: NodeId, frame: Frame) {
         if self.cut.contains(&(link, at)) {
-            return; // What was on its way is lost too.
+            return; // Frames in flight are lost too.
         }
         let now = Moment::from_nanos(self.now);
         let Some(node) = self.nodes.get_mut(&at).filter(|n| n.consensus.is_some()) else { return };
-        node.mesh.heard(link, now);
+        node.mesh.on_received(link, now);
         if frame.to != at {
             if node.mesh.may_relay(frame.from, frame.to, frame.relayed) {
                 self.relayed += 1;
@@ -55,26 +55,31 @@ impl Net {
                 let outcome = node.consensus.as_mut().expect("alive").step(message);
                 if let Err(error) = outcome {
                     let late = matches!(error, StepError::NotMember(_));
-                    assert!(late, "an honest message was refused: {error}");
+                    assert!(late, "a valid message was rejected: {error}");
                 }
             }
         }
         self.drain(at);
     }
 
-    fn written(&mut self, node: NodeId, life: u32) {
-        let Some(at) = self.alive(node, life).filter(|at| !at.frozen_disk) else { return };
-        let Some(unit) = at.writing.pop_front() else { return };
-        let number = unit.number;
-        write(&mut at.disk, unit);
-        at.consensus.as_mut().expect("alive").persisted(number);
+    fn on_written(&mut self, node: NodeId, incarnation: u32) {
+        let Some(target) = self.alive(node, incarnation).filter(|target| !target.frozen_disk)
+        else {
+            return;
+        };
+        let Some(batch) = target.writing.pop_front() else { return };
+        let number = batch.number;
+        write(&mut target.disk, batch);
+        target.consensus.as_mut().expect("alive").persisted(number);
         self.drain(node);
     }
 
     fn on_eof(&mut self, node: NodeId, peer: NodeId, proven: bool) {
-        let Some(at) = self.nodes.get_mut(&node).filter(|n| n.consensus.is_some()) else { return };
-        let life = at.life;
-        let consensus = at.consensus.as_mut().expect("alive");
+        let Some(target) = self.nodes.get_mut(&node).filter(|n| n.consensus.is_some()) else {
+            return;
+        };
+        let incarnation = target.incarnation;
+        let consensus = target.consensus.as_mut().expect("alive");
         if !consensus.forget_leader(peer) {
             return;
         }
@@ -85,27 +90,27 @@ impl Net {
             self.drain(node);
             return;
         }
-        self.at(rank * 5 * MS, Event::Campaign { node, life, left: 4 });
+        self.schedule(rank * 5 * MS, Event::Campaign { node, incarnation, left: 4 });
     }
 
-    fn campaign(&mut self, node: NodeId, life: u32, left: u32) {
-        let Some(at) = self.alive(node, life) else { return };
-        let consensus = at.consensus.as_mut().expect("alive");
-        let standing = consensus.standing();
-        if standing.leader.is_some() || left == 0 {
+    fn campaign(&mut self, node: NodeId, incarnation: u32, left: u32) {
+        let Some(target) = self.alive(node, incarnation) else { return };
+        let consensus = target.consensus.as_mut().expect("alive");
+        let raft_state = consensus.state();
+        if raft_state.leader.is_some() || left == 0 {
             return;
         }
         consensus.campaign();
         let round = 5 * MS * consensus.membership().voters.len() as u64;
-        self.at(round, Event::Campaign { node, life, left: left - 1 });
+        self.schedule(round, Event::Campaign { node, incarnation, left: left - 1 });
         self.drain(node);
     }
 
     fn ping(&mut self, node: NodeId) {
         let now = Moment::from_nanos(self.now);
-        let relay = self.shape.relay;
-        let at = self.nodes.get_mut(&node).filter(|at| relay && at.consensus.is_some());
-        for (to, rows) in at.map(|at| at.mesh.pings_due(true, now)).unwrap_or_default() {
+        let relay = self.config.relay;
+        let target = self.nodes.get_mut(&node).filter(|target| relay && target.consensus.is_some());
+        for (to, rows) in target.map(|at| at.mesh.pings_due(true, now)).unwrap_or_default() {
             let frame = Frame { from: node, to, relayed: false, body: Body::Ping(rows) };
             self.transmit(node, to, frame);
         }
@@ -113,109 +118,110 @@ impl Net {
 
     /// Puts a frame on a direct link.
     fn transmit(&mut self, link: NodeId, at: NodeId, frame: Frame) {
-        let lost = self.random(1000) < self.shape.loss;
+        let lost = self.random(1000) < self.config.loss;
         if lost || self.cut.contains(&(link, at)) {
             return;
         }
-        let delay = self.within(self.shape.link);
-        self.at(delay, Event::Arrives { link, at, frame });
+        let delay = self.within(self.config.link);
+        self.schedule(delay, Event::Arrives { link, at, frame });
     }
 
     fn send(&mut self, message: RaftMessage) {
-        let (from, to) = (message.from, message.to);
+        let from = message.from;
+        let to = message.to;
         let now = Moment::from_nanos(self.now);
         let node = &self.nodes[&from];
         check_durable(node, &message);
-        let route = if self.shape.relay { node.mesh.route(to, now) } else { Route::Direct };
+        let route = if self.config.relay { node.mesh.route(to, now) } else { Route::Direct };
         let hop = match route {
             Route::Via(via) => via,
-            Route::Direct | Route::Dark => to,
+            Route::Direct | Route::Unreachable => to,
         };
         let frame = Frame { from, to, relayed: false, body: Body::Raft(message) };
         self.transmit(from, hop, frame);
     }
 
-    /// Takes everything out of a node, as the replica does.
+    /// Drains a node's output, as the replica does.
     pub(in super::super) fn drain(&mut self, node: NodeId) {
         self.ping(node);
         loop {
-            let at = self.nodes.get_mut(&node).expect("a known node");
-            let Some(consensus) = at.consensus.as_mut() else { return };
+            let target = self.nodes.get_mut(&node).expect("a known node");
+            let Some(consensus) = target.consensus.as_mut() else { return };
             let Some(ready) = consensus.ready() else {
-                let due = at.applied - at.snapshot_at >= self.shape.snapshot_every;
+                let due = target.applied - target.snapshot_at >= self.config.snapshot_every;
                 if (due || consensus.wants_snapshot())
-                    && let Some(blank) = consensus.blank_snapshot()
+                    && let Some(metadata) = consensus.snapshot_metadata()
                 {
-                    at.snapshot_at = blank.index;
-                    let snapshot = Snapshot { data: encode_state(at.state).into(), ..blank };
+                    target.snapshot_at = metadata.index;
+                    let snapshot = Snapshot { data: encode_state(target.state).into(), ..metadata };
                     assert!(consensus.offer_snapshot(snapshot, 256, None), "the newest there is");
                     continue;
                 }
                 return;
             };
             self.trace = fnv(self.trace, format!("{node} {ready:?}").as_bytes());
-            self.carry_out(node, ready);
+            self.handle_ready(node, ready);
         }
     }
 
-    fn carry_out(&mut self, node: NodeId, ready: Ready) {
-        if let Some(unit) = ready.persist {
-            let delay = self.within(self.shape.disk);
-            let at = self.nodes.get_mut(&node).expect("a known node");
-            let life = at.life;
-            at.writing.push_back(unit);
-            self.at(delay, Event::Written { node, life });
+    fn handle_ready(&mut self, node: NodeId, ready: Ready) {
+        if let Some(batch) = ready.persist {
+            let delay = self.within(self.config.disk);
+            let target = self.nodes.get_mut(&node).expect("a known node");
+            let incarnation = target.incarnation;
+            target.writing.push_back(batch);
+            self.schedule(delay, Event::Written { node, incarnation });
         }
         for message in ready.messages {
             self.send(message);
         }
-        let at = self.nodes.get_mut(&node).expect("a known node");
+        let target = self.nodes.get_mut(&node).expect("a known node");
         if let Some(snapshot) = ready.install {
-            at.state = decode_state(&snapshot.data);
-            at.applied = snapshot.index;
-            at.snapshot_at = snapshot.index;
-            at.installed += 1;
-            let members = at.consensus.as_ref().expect("alive").membership();
+            target.state = decode_state(&snapshot.data);
+            target.applied = snapshot.index;
+            target.snapshot_at = snapshot.index;
+            target.installed += 1;
+            let members = target.consensus.as_ref().expect("alive").membership();
             assert_eq!(members, snapshot.membership);
-            at.mesh.set_voters(&members.voters);
+            target.mesh.set_voters(&members.voters);
             self.check_state(node);
         }
         for entry in &ready.committed {
             self.apply(node, entry);
         }
-        let at = self.nodes.get_mut(&node).expect("a known node");
-        at.consensus.as_mut().expect("alive").applied_to(at.applied);
-        at.barriers.extend(ready.barriers);
-        if let Some(standing) = ready.standing {
-            at.standings.push(standing);
-            if standing.role == RaftRole::Leader {
-                let alone = at.consensus.as_ref().expect("alive").membership().voters == [node];
-                let hard = at.disk.hard_state;
-                let voted = (hard.term, hard.vote) == (standing.term, Some(node));
+        let target = self.nodes.get_mut(&node).expect("a known node");
+        target.consensus.as_mut().expect("alive").applied_to(target.applied);
+        target.barriers.extend(ready.barriers);
+        if let Some(raft_state) = ready.state {
+            target.state_changes.push(raft_state);
+            if raft_state.role == RaftRole::Leader {
+                let alone = target.consensus.as_ref().expect("alive").membership().voters == [node];
+                let hard = target.disk.hard_state;
+                let voted = (hard.term, hard.vote) == (raft_state.term, Some(node));
                 assert!(
                     alone || voted,
                     "{node} leads before its own vote is on its disk: {hard:?}"
                 );
-                let elected = *self.leaders.entry(standing.term).or_insert(node);
-                assert_eq!(elected, node, "two leaders in term {}", standing.term);
+                let elected = *self.leaders.entry(raft_state.term).or_insert(node);
+                assert_eq!(elected, node, "two leaders in term {}", raft_state.term);
             }
         }
     }
 
     fn apply(&mut self, node: NodeId, entry: &Entry) {
-        let at = self.nodes.get_mut(&node).expect("a known node");
-        assert_eq!(entry.index, at.applied + 1, "entries are applied without a gap");
-        at.applied = entry.index;
-        let consensus = at.consensus.as_mut().expect("alive");
+        let target = self.nodes.get_mut(&node).expect("a known node");
+        assert_eq!(entry.index, target.applied + 1, "entries are applied without a gap");
+        target.applied = entry.index;
+        let consensus = target.consensus.as_mut().expect("alive");
         match entry.kind {
             EntryKind::Command => {
-                at.state.count += u64::from(!entry.data.is_empty());
-                at.state.hash = fnv(at.state.hash, &entry.data);
+                target.state.count += u64::from(!entry.data.is_empty());
+                target.state.hash = fnv(target.state.hash, &entry.data);
             }
             EntryKind::Membership => {
                 let change: MembershipChange = rmp_serde::from_slice(&entry.data).expect("ours");
                 let members = consensus.apply_membership(Some(change));
-                at.mesh.set_voters(&members.voters);
+                target.mesh.set_voters(&members.voters);
             }
         }
         let now = self.now;
@@ -225,8 +231,8 @@ impl Net {
     }
 
     fn check_state(&mut self, node: NodeId) {
-        let at = &self.nodes[&node];
-        let first = *self.states.entry(at.applied).or_insert(at.state);
-        assert_eq!(first, at.state, "two states at index {}", at.applied);
+        let target = &self.nodes[&node];
+        let first = *self.states.entry(target.applied).or_insert(target.state);
+        assert_eq!(first, target.state, "two states at index {}", target.applied);
     }
 }

@@ -4,12 +4,12 @@
 mod disk;
 mod events;
 
-use super::super::ready::Barrier;
+use super::super::ready::ReadBarrier;
 use super::super::{
-    Consensus, ConsensusConfig, Founding, MembershipChange, RaftMessage, RaftState,
+    Bootstrap, Consensus, ConsensusConfig, MembershipChange, RaftMessage, RaftState,
 };
 use crate::log::{Entry, Membership, Persist, Restored};
-use crate::mesh::{Mesh, Rows};
+use crate::mesh::{Mesh, ReachabilityTable};
 use crate::status::RaftRole;
 use core::time::Duration;
 use disk::{State, decode_state, encode_state};
@@ -23,9 +23,9 @@ pub(super) fn id(number: u64) -> NodeId {
     NodeId::new(number).expect("test ids are not zero")
 }
 
-/// What the scenario is made of; the defaults are those of the measurements in the design.
+/// Scenario parameters. The defaults match the measurements in the design notes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Shape {
+pub(super) struct NetConfig {
     pub(super) relay: bool,
     /// Range of the one-way delay, in nanoseconds.
     pub(super) link: (u64, u64),
@@ -37,9 +37,10 @@ pub(super) struct Shape {
     pub(super) election_ticks: usize,
 }
 
-impl Default for Shape {
+impl Default for NetConfig {
     fn default() -> Self {
-        let (link, disk) = ((MS / 5, MS * 4 / 5), (MS / 10, MS / 2));
+        let link = (MS / 5, MS * 4 / 5);
+        let disk = (MS / 10, MS / 2);
         Self { relay: false, link, disk, snapshot_every: u64::MAX, loss: 0, election_ticks: 15 }
     }
 }
@@ -47,7 +48,7 @@ impl Default for Shape {
 #[derive(Clone, Debug)]
 enum Body {
     Raft(RaftMessage),
-    Ping(Rows),
+    Ping(ReachabilityTable),
 }
 
 #[derive(Clone, Debug)]
@@ -68,11 +69,11 @@ enum Event {
     },
     Written {
         node: NodeId,
-        life: u32,
+        incarnation: u32,
     },
     Tick {
         node: NodeId,
-        life: u32,
+        incarnation: u32,
     },
     /// The connection to `peer` ended.
     Eof {
@@ -82,7 +83,7 @@ enum Event {
     },
     Campaign {
         node: NodeId,
-        life: u32,
+        incarnation: u32,
         left: u32,
     },
 }
@@ -92,11 +93,11 @@ pub(super) struct Node {
     pub(super) mesh: Mesh,
     pub(super) disk: Restored,
     writing: VecDeque<Persist>,
-    life: u32,
+    incarnation: u32,
     pub(super) state: State,
     pub(super) applied: u64,
-    pub(super) barriers: Vec<Barrier>,
-    pub(super) standings: Vec<RaftState>,
+    pub(super) barriers: Vec<ReadBarrier>,
+    pub(super) state_changes: Vec<RaftState>,
     pub(super) installed: u32,
     frozen_disk: bool,
     snapshot_at: u64,
@@ -108,9 +109,9 @@ pub(super) struct Net {
     rng: u64,
     queue: BTreeMap<(u64, u64), Event>,
     pub(super) nodes: BTreeMap<NodeId, Node>,
-    /// Directed links that swallow everything.
+    /// Directed links that drop all frames.
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
-    pub(super) shape: Shape,
+    pub(super) config: NetConfig,
     pub(super) trace: u64,
     /// What was applied at each index, by the first node to do so, and when.
     pub(super) log: BTreeMap<u64, (Entry, u64)>,
@@ -132,8 +133,8 @@ fn mesh(id: NodeId) -> Mesh {
 }
 
 impl Net {
-    /// Founds a cluster of these voters.
-    pub(super) fn new(seed: u64, voters: &[u64], shape: Shape) -> Self {
+    /// Bootstraps a cluster of these voters.
+    pub(super) fn new(seed: u64, voters: &[u64], config: NetConfig) -> Self {
         let mut net = Self {
             now: 0,
             order: 0,
@@ -141,7 +142,7 @@ impl Net {
             queue: BTreeMap::new(),
             nodes: BTreeMap::new(),
             cut: BTreeSet::new(),
-            shape,
+            config,
             trace: 0xcbf2_9ce4_8422_2325,
             log: BTreeMap::new(),
             states: BTreeMap::new(),
@@ -150,8 +151,8 @@ impl Net {
         };
         for voter in voters {
             let data = encode_state(State::default());
-            let founding = Founding { membership: members(voters), data };
-            net.start(id(*voter), Restored::default(), Some(founding));
+            let bootstrap = Bootstrap { membership: members(voters), data };
+            net.start(id(*voter), Restored::default(), Some(bootstrap));
         }
         net
     }
@@ -168,19 +169,19 @@ impl Net {
         low + self.random(high - low + 1)
     }
 
-    fn at(&mut self, delay: u64, event: Event) {
+    fn schedule(&mut self, delay: u64, event: Event) {
         self.order += 1;
         self.queue.insert((self.now + delay, self.order), event);
     }
 
-    /// Starts a node over what its disk has.
-    pub(super) fn start(&mut self, node: NodeId, disk: Restored, founding: Option<Founding>) {
-        let life = self.nodes.get(&node).map_or(0, |old| old.life + 1);
+    /// Starts a node from the given disk state.
+    pub(super) fn start(&mut self, node: NodeId, disk: Restored, bootstrap: Option<Bootstrap>) {
+        let incarnation = self.nodes.get(&node).map_or(0, |old| old.incarnation + 1);
         let seed = self.random(u64::MAX);
-        let election_ticks = self.shape.election_ticks;
+        let election_ticks = self.config.election_ticks;
         let settings = ConsensusConfig { election_ticks, ..settings(node) };
         let consensus =
-            Consensus::new(settings, disk.clone(), founding, seed).expect("the disk is in order");
+            Consensus::new(settings, disk.clone(), bootstrap, seed).expect("the disk is in order");
         let (state, applied) = match &disk.snapshot {
             Some(snapshot) => (decode_state(&snapshot.data), snapshot.index),
             None => (State::default(), consensus.applied()),
@@ -192,22 +193,22 @@ impl Net {
             mesh,
             disk,
             writing: VecDeque::new(),
-            life,
+            incarnation,
             state,
             applied,
             barriers: Vec::new(),
-            standings: Vec::new(),
+            state_changes: Vec::new(),
             installed: 0,
             frozen_disk: false,
             snapshot_at: applied,
         };
         self.nodes.insert(node, fresh);
         let phase = self.random(TICK);
-        self.at(phase, Event::Tick { node, life });
+        self.schedule(phase, Event::Tick { node, incarnation });
         self.drain(node);
     }
 
-    /// A node that joins: an empty disk and nothing known.
+    /// Starts a joining node with an empty disk.
     pub(super) fn join(&mut self, node: u64) {
         self.start(id(node), Restored::default(), None);
     }
@@ -217,8 +218,8 @@ impl Net {
         self.start(id(node), disk, None);
     }
 
-    /// Ends a process. What it was writing is lost. With `eof` the others see their connections
-    /// end one link delay later.
+    /// Kills a node, losing its in-flight writes. With `eof`, the others see their connections
+    /// close one link delay later.
     pub(super) fn kill(&mut self, node: NodeId, eof: Option<bool>) {
         let Some(dead) = self.nodes.get_mut(&node) else { return };
         dead.consensus = None;
@@ -235,23 +236,24 @@ impl Net {
     }
 
     pub(super) fn eof(&mut self, node: NodeId, peer: NodeId, proven: bool) {
-        // Behind every frame that is still on that connection.
-        let delay = self.shape.link.1 + 1;
-        self.at(delay, Event::Eof { node, peer, proven });
+        // After every frame that is still in flight on that connection.
+        let delay = self.config.link.1 + 1;
+        self.schedule(delay, Event::Eof { node, peer, proven });
     }
 
     pub(super) fn freeze_disk(&mut self, node: NodeId, frozen: bool) {
-        let at = self.nodes.get_mut(&node).expect("a known node");
-        at.frozen_disk = frozen;
-        let (life, waiting) = (at.life, at.writing.len());
+        let target = self.nodes.get_mut(&node).expect("a known node");
+        target.frozen_disk = frozen;
+        let incarnation = target.incarnation;
+        let waiting = target.writing.len();
         if !frozen {
             for _ in 0..waiting {
-                self.at(MS, Event::Written { node, life });
+                self.schedule(MS, Event::Written { node, incarnation });
             }
         }
     }
 
-    /// Cuts every link between these nodes and the rest, except between `hub` and anybody.
+    /// Cuts the link between two nodes in both directions.
     pub(super) fn cut_both(&mut self, a: NodeId, b: NodeId) {
         self.cut.insert((a, b));
         self.cut.insert((b, a));
@@ -268,7 +270,7 @@ impl Net {
         self.now = end;
     }
 
-    /// Runs until the condition holds; the time it took, or none after `limit`.
+    /// Runs until the condition holds. Returns the time taken, or `None` after `limit`.
     pub(super) fn until(&mut self, limit: u64, done: impl Fn(&Net) -> bool) -> Option<u64> {
         let start = self.now;
         while self.now <= start + limit {
@@ -286,8 +288,8 @@ impl Net {
 
     /// The live node that leads in the highest term.
     pub(super) fn leader(&self) -> Option<NodeId> {
-        let standing = |n: &Node| n.consensus.as_ref().map(Consensus::standing);
-        let leading = self.nodes.iter().filter_map(|(id, n)| Some((id, standing(n)?)));
+        let state_of = |n: &Node| n.consensus.as_ref().map(Consensus::state);
+        let leading = self.nodes.iter().filter_map(|(id, n)| Some((id, state_of(n)?)));
         let leading = leading.filter(|(_, s)| s.role == RaftRole::Leader);
         leading.max_by_key(|(_, s)| s.term).map(|(id, _)| *id)
     }
@@ -302,7 +304,7 @@ impl Net {
         self.leader().expect("just seen")
     }
 
-    /// Proposes a command at the present leader, if there is one.
+    /// Proposes a command at the current leader, if there is one.
     pub(super) fn propose(&mut self, data: &[u8]) -> Option<(u64, u64)> {
         let leader = self.leader()?;
         let outcome = self.consensus(leader).propose(vec![data.to_vec()]).ok();
@@ -322,7 +324,7 @@ impl Net {
         self.until(5_000 * MS, |net| net.log.contains_key(&index)).expect("committed");
     }
 
-    /// Proposes until a command of this call is committed; the time it took.
+    /// Proposes commands until one of them is committed. Returns the time taken.
     pub(super) fn commit(&mut self, limit: u64) -> Option<u64> {
         let start = self.now;
         while self.now < start + limit {

@@ -1,0 +1,380 @@
+//! Checks that a cluster has really lost its quorum before it is recovered or restored.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    net::SocketAddr,
+    time::Duration,
+};
+
+use tenure_command::error::{Exit, Failure, Outcome};
+use tenure_core::{ClusterId, NodeId, NodeName, ledger::Role};
+use tenure_quorum::{
+    client::{Client, ClientError, ClientOptions, Endpoint},
+    storage::{self, AddressChange},
+    tls::Credentials,
+    wire::{ClusterView, Rejected},
+};
+use tenure_replica::{RaftRole, RecoveredState};
+use tokio::{net::lookup_host, task::JoinSet, time::timeout};
+
+use super::node_data::NodeData;
+
+/// Maximum number of nodes in the first round, voters before relays. There may be a thousand
+/// relays, and each of them knows the voters.
+const MAX_INITIAL_PROBES: usize = 256;
+
+/// A member, as recorded by some node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct NodeInfo {
+    id: NodeId,
+    name: NodeName,
+    address: String,
+    role: Role,
+}
+
+/// The result of probing a node.
+#[derive(Debug, PartialEq, Eq)]
+enum ProbeResult {
+    /// No response, or a different node has the address now.
+    NoResponse,
+    /// The node is alive.
+    Alive(PeerView),
+    /// The node is alive but did not report its state, for this reason.
+    Refused(String),
+    /// The node is in a cluster that this one was meant to replace.
+    Former(ClusterId),
+    /// The cluster has already been recovered.
+    Replaced(ClusterId),
+}
+
+/// The state that a live node reports.
+#[derive(Debug, PartialEq, Eq)]
+struct PeerView {
+    /// The term and last log index; `None` if the node has no log.
+    log: Option<(u64, u64)>,
+    has_quorum: bool,
+    nodes: Vec<NodeInfo>,
+}
+
+struct ProbedPeer {
+    node: NodeInfo,
+    result: ProbeResult,
+}
+
+/// Probes the other nodes. Returns the other voters' names if there is no quorum and no node has a
+/// newer log.
+///
+/// # Errors
+/// Fails if the old cluster is alive or already recovered, or if another node has a newer log.
+pub(super) async fn ensure_quorum_lost(
+    data: &NodeData,
+    recovered: &RecoveredState,
+    credentials: Option<&Credentials>,
+    probe_timeout: Duration,
+) -> Outcome<Vec<String>> {
+    let known = known_nodes(recovered, &storage::moved(&data.path));
+    let options = client_options(data.identity.cluster, credentials, probe_timeout);
+    let former = storage::replaced(&data.path);
+    let peers = probe_all(&known, Some(data.identity.node), &options, &former).await;
+    check_recovery_is_safe(data, recovered, &known, &peers)?;
+    let voters = peers.iter().map(|other| &other.node).filter(|node| node.role == Role::Voter);
+    Ok(voters.map(|node| format!("{} ({})", node.name, node.address)).collect())
+}
+
+/// Returns a node that reports a quorum, if the cluster that this state came from is still alive.
+///
+/// # Errors
+/// Fails if a node is alive but does not report its state.
+pub(super) async fn find_live_quorum(
+    cluster: ClusterId,
+    recovered: &RecoveredState,
+    credentials: Option<&Credentials>,
+    probe_timeout: Duration,
+) -> Outcome<Option<NodeName>> {
+    let options = client_options(cluster, credentials, probe_timeout);
+    let peers = probe_all(&known_nodes(recovered, &BTreeMap::new()), None, &options, &[]).await;
+    if let Some(other) = with_quorum(&peers) {
+        return Ok(Some(other.name.clone()));
+    }
+    for ProbedPeer { node, result } in peers {
+        if let ProbeResult::Refused(reason) = result {
+            return refuse_unknown_state(&node.name, reason);
+        }
+    }
+    Ok(None)
+}
+
+/// A node that reports a quorum, even if most voters are unreachable from here.
+fn with_quorum(peers: &[ProbedPeer]) -> Option<&NodeInfo> {
+    let reports_quorum =
+        |other: &&ProbedPeer| matches!(&other.result, ProbeResult::Alive(view) if view.has_quorum);
+    peers.iter().find(reports_quorum).map(|other| &other.node)
+}
+
+fn client_options(
+    cluster: ClusterId,
+    credentials: Option<&Credentials>,
+    probe_timeout: Duration,
+) -> ClientOptions {
+    ClientOptions {
+        cluster: Some(cluster),
+        timeout: probe_timeout,
+        attempt: probe_timeout,
+        local_proof: false,
+        credentials: credentials.cloned(),
+        ..ClientOptions::default()
+    }
+}
+
+/// All members in the recovered state, including the local node.
+fn known_nodes(
+    recovered: &RecoveredState,
+    moved: &BTreeMap<NodeName, AddressChange>,
+) -> Vec<NodeInfo> {
+    let ledger = recovered.ledger();
+    let nodes = ledger.members().iter().map(|(id, member)| {
+        let moved = moved.get(&member.name);
+        let moved =
+            moved.filter(|relocation| relocation.applies(&member.address, ledger.revision()));
+        let address = moved.map_or(&member.address, |relocation| &relocation.now).clone();
+        NodeInfo { id, name: member.name.clone(), address, role: member.role }
+    });
+    nodes.collect()
+}
+
+/// Probes the known nodes except this one, then the voters that they report: all locally known
+/// voters may have been replaced since.
+async fn probe_all(
+    known: &[NodeInfo],
+    own_id: Option<NodeId>,
+    options: &ClientOptions,
+    former: &[ClusterId],
+) -> Vec<ProbedPeer> {
+    let mut peers = Vec::new();
+    let mut probed = BTreeSet::new();
+    let mut next = known.to_vec();
+    next.sort_by_key(|node| node.role == Role::Relay);
+    next.truncate(MAX_INITIAL_PROBES);
+    while !next.is_empty() {
+        let mut round = JoinSet::new();
+        for node in std::mem::take(&mut next) {
+            let is_new = probed.insert((node.id, node.address.clone()));
+            if own_id == Some(node.id) || !is_new {
+                continue;
+            }
+            let options = options.clone();
+            let former = former.to_vec();
+            round.spawn(async move {
+                let result = probe(&node, options, &former).await;
+                ProbedPeer { node, result }
+            });
+        }
+        for other in round.join_all().await {
+            if let ProbeResult::Alive(view) = &other.result {
+                next.extend(view.nodes.iter().filter(|node| node.role != Role::Relay).cloned());
+            }
+            peers.push(other);
+        }
+    }
+    peers.sort_by(|a, b| a.node.name.cmp(&b.node.name));
+    peers
+}
+
+async fn probe(node: &NodeInfo, options: ClientOptions, former: &[ClusterId]) -> ProbeResult {
+    // Connect by IP address. Given a host name, the client compares the clusters behind it and does
+    // not report that one was replaced.
+    let addrs = timeout(options.attempt, lookup_host(node.address.as_str())).await;
+    let Ok(Ok(addrs)) = addrs else { return ProbeResult::NoResponse };
+    let addrs: Vec<SocketAddr> = addrs.collect();
+    for addr in addrs {
+        let result = probe_address(node, addr, options.clone(), former).await;
+        if result != ProbeResult::NoResponse {
+            return result;
+        }
+    }
+    ProbeResult::NoResponse
+}
+
+async fn probe_address(
+    node: &NodeInfo,
+    addr: SocketAddr,
+    options: ClientOptions,
+    former: &[ClusterId],
+) -> ProbeResult {
+    let client = match Client::connect(vec![Endpoint::Tcp(addr.to_string())], options).await {
+        Ok(client) => client,
+        Err(ClientError::Rejected { why: Rejected::Cluster { ours, replaced, .. }, .. }) => {
+            let was_voter = node.role == Role::Voter;
+            return match replaced {
+                true => ProbeResult::Replaced(ours),
+                false if was_voter && former.contains(&ours) => ProbeResult::Former(ours),
+                false => ProbeResult::NoResponse,
+            };
+        }
+        Err(error @ (ClientError::Rejected { .. } | ClientError::Untrusted { .. })) => {
+            return ProbeResult::Refused(error.to_string());
+        }
+        Err(_) => return ProbeResult::NoResponse,
+    };
+    match client.cluster().await {
+        Ok(view) if view.node == node.name => ProbeResult::Alive(PeerView::from_cluster_view(view)),
+        Ok(_) => ProbeResult::NoResponse,
+        // The relay has no voter to forward to.
+        Err(_) if node.role == Role::Relay => ProbeResult::NoResponse,
+        Err(error) => ProbeResult::Refused(error.to_string()),
+    }
+}
+
+impl PeerView {
+    fn from_cluster_view(view: ClusterView) -> Self {
+        let has_quorum = view.has_quorum();
+        let status = view.status;
+        let log = (status.role != RaftRole::Relay).then_some((status.term, status.last_index));
+        let nodes = view.members.into_iter();
+        let nodes = nodes.map(|node| NodeInfo {
+            id: node.id,
+            name: node.name,
+            address: node.address,
+            role: node.role,
+        });
+        Self { log, has_quorum, nodes: nodes.collect() }
+    }
+}
+
+/// Fails if the old cluster is alive or already recovered, or if another node has a newer log.
+fn check_recovery_is_safe(
+    data: &NodeData,
+    recovered: &RecoveredState,
+    known: &[NodeInfo],
+    peers: &[ProbedPeer],
+) -> Outcome<()> {
+    let name = &data.identity.name;
+    let join = |address: &str| {
+        format!("move the data directory of {name} away, and start it with --join {address}")
+    };
+    for ProbedPeer { node: NodeInfo { name: other, address, .. }, result } in peers {
+        match result {
+            ProbeResult::NoResponse | ProbeResult::Alive(_) => {}
+            ProbeResult::Replaced(cluster) => {
+                return refuse(
+                    "the cluster was recovered already",
+                    format!("{other} goes on as cluster {cluster}"),
+                    join(address),
+                );
+            }
+            ProbeResult::Former(cluster) => {
+                return refuse(
+                    &format!("{other} is there, in cluster {cluster}"),
+                    format!("{name} was to take the place of that cluster"),
+                    format!(
+                        "if it has a quorum (tenure cluster status --url tenure://{address}), {}; \
+                         if not, stop {other} for good",
+                        join(address)
+                    ),
+                );
+            }
+            ProbeResult::Refused(reason) => return refuse_unknown_state(other, reason.clone()),
+        }
+    }
+    let live_peers = || {
+        peers.iter().filter_map(|other| match &other.result {
+            ProbeResult::Alive(view) => Some((&other.node, view)),
+            _ => None,
+        })
+    };
+    // Check every reported membership: the voters may have changed since this node last saw them.
+    for nodes in iter::once(known).chain(live_peers().map(|(_, view)| view.nodes.as_slice())) {
+        let own_id = data.identity.node;
+        let is_live_with_log =
+            |id: NodeId| live_peers().any(|(node, view)| node.id == id && view.log.is_some());
+        let voters: Vec<_> = nodes.iter().filter(|node| node.role == Role::Voter).collect();
+        let live: Vec<_> =
+            voters.iter().filter(|node| node.id == own_id || is_live_with_log(node.id)).collect();
+        if live.len() <= voters.len() / 2 {
+            continue;
+        }
+        let names =
+            live.iter().map(|node| if node.id == own_id { "this one" } else { node.name.as_str() });
+        let names = names.collect::<Vec<_>>().join(", ");
+        let is_member = nodes.iter().any(|node| node.id == own_id);
+        let next = match live.first().filter(|_| !is_member) {
+            Some(voter) => join(&voter.address),
+            None => format!("start {name} as usual, then check: tenure cluster status"),
+        };
+        let reason = format!("{} of {} voters live: {names}", live.len(), voters.len());
+        return refuse("a quorum is there", reason, next);
+    }
+    if let Some(NodeInfo { name: other, address, .. }) = with_quorum(peers) {
+        return refuse(
+            "a quorum is there",
+            format!("{other} says so, although most voters cannot be reached from here"),
+            format!("look there: tenure cluster status --url tenure://{address}"),
+        );
+    }
+    let (index, term) = recovered.last_entry();
+    if let Some((other, _)) = live_peers().find(|(_, view)| view.log > Some((term, index))) {
+        let other = &other.name;
+        return refuse(
+            &format!("{other} still runs and may know more"),
+            format!("its log goes beyond that of {name}"),
+            format!("stop {other}, and do this there; or delete its data if you do not need it"),
+        );
+    }
+    Ok(())
+}
+
+fn refuse_unknown_state<T>(other: &NodeName, reason: String) -> Outcome<T> {
+    refuse(
+        &format!("{other} lives, and does not say what it knows"),
+        reason,
+        format!(
+            "give the certificates of the cluster with --certs DIR, or a longer --timeout; stop \
+             {other} if you do not need it"
+        ),
+    )
+}
+
+fn refuse<T>(what: &str, reason: String, next: String) -> Outcome<T> {
+    Err(Failure::new(Exit::Conflict, format!("nothing was changed: {what}"), reason, next))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use tenure_core::ledger::{Ledger, Members};
+    use tenure_quorum::storage::Identity;
+    use tenure_replica::{HardState, Membership, Snapshot, encode};
+
+    use super::*;
+
+    /// Three of five voters time out when probed from this host.
+    #[test]
+    fn recovery_is_refused_if_any_peer_reports_a_quorum() {
+        let id = |number| NodeId::new(number).unwrap();
+        let name = |number: u64| NodeName::new(format!("n{number}")).unwrap();
+        let founders = (1..=5).map(|number| (name(number), format!("n{number}:1")));
+        let ledger = Ledger::new(Members::founding(founders));
+        let membership = Membership { voters: (1..=5).map(id).collect(), learners: Vec::new() };
+        let data = encode(&ledger).into();
+        let snapshot = Snapshot { index: 1, term: 1, membership, data };
+        let recovered = RecoveredState::from_snapshot(snapshot).unwrap();
+        let cluster = ClusterId::new(1);
+        let identity = Identity { cluster, node: id(5), name: name(5), directory: 1 };
+        let hard_state = HardState::default();
+        let data = NodeData { path: PathBuf::new(), identity, hard_state, recovered: None };
+        let known = known_nodes(&recovered, &BTreeMap::new());
+        for has_quorum in [true, false] {
+            let view = PeerView { log: Some((1, 1)), has_quorum, nodes: known.clone() };
+            let peers = [
+                ProbedPeer { node: known[0].clone(), result: ProbeResult::Alive(view) },
+                ProbedPeer { node: known[1].clone(), result: ProbeResult::NoResponse },
+            ];
+            assert_eq!(
+                check_recovery_is_safe(&data, &recovered, &known, &peers).is_err(),
+                has_quorum
+            );
+        }
+    }
+}

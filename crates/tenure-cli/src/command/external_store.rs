@@ -1,0 +1,152 @@
+//! Output for stores that report only the leader: Redis, etcd, files and others.
+
+use serde_json::json;
+use tenure::Sighting;
+use tenure_command::{
+    error::{Exit, Failure, Outcome},
+    global::Global,
+    output::{
+        human::{self, Paint},
+        json, time,
+    },
+    store,
+    targets::Target,
+};
+use tenure_core::{ElectionName, Revision, View, WallTime, backend::StoreUrl};
+use tenure_quorum::clock;
+use tenure_serve::work::{self as shared, WorkView};
+
+use super::status::job_lines;
+use crate::work::{self, JobRecord};
+
+/// Tells the user what such a store does not report.
+const LEADER_ONLY_NOTE: &str = "this store reports who leads, not who waits or who led before";
+
+/// One election as JSON, with the same keys as for a quorum. Unknown values are null.
+pub(super) fn to_json(
+    election: &ElectionName,
+    sighting: &Sighting,
+    record: Option<&JobRecord>,
+) -> serde_json::Value {
+    let job = record.and_then(|record| record.as_ref().ok()).map(WorkView::Job);
+    let extra = json!({ "candidates": null, "paused": false });
+    let extra = json::with(extra, shared::field(job, clock::wall()));
+    json::with(json::election(election, sighting), extra)
+}
+
+/// One election, as `tenure status` shows it.
+pub(super) async fn status(url: &StoreUrl, election: &ElectionName, global: &Global) -> Outcome {
+    let sighting = store::sighting(url, election, None, global).await?;
+    let record = work::read(url, election, global).await?;
+    // Some stores keep nothing for an election without candidates. They report a store-wide
+    // revision instead.
+    if sighting.view == View::Vacant && sighting.revision == Revision::default() && record.is_none()
+    {
+        return Err(tenure_command::cluster_client::no_election(election));
+    }
+    let output = global.output();
+    if output.json {
+        let mut line = to_json(election, &sighting, record.as_ref());
+        for key in ["handover", "waiting", "banned", "bans", "gap_ms", "idle_ms", "history"] {
+            line[key] = serde_json::Value::Null;
+        }
+        line["revoked"] = json!(false);
+        json::insert_target(&mut line, Target::Store(url.clone()).tag(global).as_deref());
+        output.data(&json::text(&line))?;
+    } else {
+        let text = to_text(election, &sighting, record.as_ref(), clock::wall(), output.paint());
+        output.data(&text)?;
+    }
+    Ok(match sighting.view {
+        View::Led(_) => Exit::Yes,
+        View::Vacant => Exit::No,
+        View::Unknown => Exit::Unavailable,
+    })
+}
+
+fn to_text(
+    election: &ElectionName,
+    sighting: &Sighting,
+    record: Option<&JobRecord>,
+    now: WallTime,
+    paint: Paint,
+) -> String {
+    let lease = sighting.view.leader().map(|leader| time::span(leader.ttl.get()));
+    let mut lines = vec![format!(
+        "{}   {}{}",
+        paint.strong(election),
+        human::sighting(sighting, now, paint),
+        lease.map(|lease| format!("   lease {lease}")).unwrap_or_default(),
+    )];
+    match record {
+        Some(Ok(job)) => lines.extend(job_lines(job, now, paint)),
+        Some(Err(error)) => lines.push(format!("  {}", paint.bad(error))),
+        None => lines.push(format!("  {}", paint.dim(LEADER_ONLY_NOTE))),
+    }
+    lines.join("\n")
+}
+
+/// The leading cells of every election table.
+pub(super) fn row(election: &ElectionName, sighting: &Sighting, now: WallTime) -> Vec<String> {
+    let dash = || String::from("-");
+    let leader = sighting.view.leader();
+    vec![
+        election.to_string(),
+        leader.map_or_else(|| format!("({})", json::view(&sighting.view)), human::name_in_row),
+        leader.map_or_else(dash, |leader| leader.token.to_string()),
+        leader.map_or_else(dash, |leader| time::span(now.since(leader.since))),
+    ]
+}
+
+/// The error for `tenure history` on such a store. It includes the current leader, if known.
+pub(super) async fn no_history(
+    url: &StoreUrl,
+    election: &ElectionName,
+    global: &Global,
+) -> Failure {
+    let current = match store::sighting(url, election, None, global).await {
+        Ok(sighting) => {
+            let sighting = human::sighting(&sighting, clock::wall(), Paint::default());
+            format!("; now {election} is {sighting}")
+        }
+        Err(_) => String::new(),
+    };
+    Failure::usage(
+        "this store keeps no past tenures",
+        format!("it reports only who leads{current}"),
+        format!(
+            "tenure watch {election} --json prints each change from now on; a quorum of Tenure nodes \
+             remembers the last 32"
+        ),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+    use tenure_core::{CandidateId, Leader, Revision, Token, Value, timing::Ttl};
+
+    fn sighting_of(view: View) -> Sighting {
+        Sighting { view, revision: Revision::new(7), age: Duration::ZERO, reason: None }
+    }
+
+    #[test]
+    fn status_notes_that_the_store_reports_only_the_leader() {
+        let leader = Leader {
+            id: CandidateId::new("b").unwrap(),
+            value: Value::default(),
+            token: Token::new(7),
+            ttl: Ttl::new(Duration::from_secs(5)).unwrap(),
+            since: WallTime::from_micros(0),
+        };
+        let now = WallTime::from_micros(3_000_000);
+        let name = ElectionName::new("nightly").unwrap();
+        let led = sighting_of(View::Led(leader));
+        insta::assert_snapshot!(to_text(&name, &led, None, now, Paint::default()), @r"
+        nightly   led by b   token 7   for 3 s   lease 5 s
+          this store reports who leads, not who waits or who led before
+        ");
+        assert_eq!(to_json(&name, &led, None)["candidates"], serde_json::Value::Null);
+    }
+}

@@ -1,0 +1,328 @@
+//! The directory of a local cluster. It is locked by one supervisor, and keeps node addresses
+//! across restarts.
+
+use std::{
+    fs::{self, DirBuilder, File},
+    io::{self, Read, Seek, Write},
+    net::TcpListener,
+    os::{
+        fd::AsRawFd,
+        unix::fs::{DirBuilderExt, MetadataExt},
+    },
+    path::{Path, PathBuf},
+};
+
+use rustix::fs::FlockOperation;
+use tenure_command::{
+    cluster::LocalNode,
+    error::{Exit, Failure, Outcome},
+    output::time,
+    targets::dev::{ClusterFile, Founder},
+};
+use tenure_core::{ElectionName, NodeName};
+
+use super::{DEFAULT_ELECTION, DEFAULT_NODES, DevConfig, LARGE_CLUSTER_NODES};
+
+const LOCK_FILE: &str = "dev.lock";
+const SOCKET_FILE: &str = "dev.sock";
+/// Ports below the kernel's ephemeral range.
+const PORT_RANGE: std::ops::Range<u16> = 20_000..32_000;
+/// Maximum length of a unix socket path, with a safety margin.
+const MAX_SOCKET_PATH_LEN: usize = 100;
+
+/// The cluster directory, locked by this process.
+#[derive(Debug)]
+pub(super) struct ClusterDir {
+    pub(super) dir: PathBuf,
+    pub(super) file: ClusterFile,
+    /// Held as long as this process lives.
+    _lock: File,
+    /// Used to build a short socket path when the directory's path is long.
+    dir_fd: File,
+}
+
+impl ClusterDir {
+    /// Locks the directory, and loads or creates the cluster description in it.
+    pub(super) fn open(config: &DevConfig) -> Outcome<Self> {
+        let dir = &config.dir;
+        let dir_error = |error: &io::Error| {
+            let summary = format!("cannot use the directory {}", dir.display());
+            let failure = Failure::io(summary, error, "give another one: tenure dev --dir DIR");
+            match error.kind() {
+                io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => Failure {
+                    exit: Exit::Usage,
+                    why: String::from("that path is not a directory"),
+                    ..failure
+                },
+                _ => failure,
+            }
+        };
+        create_dirs(dir).map_err(|error| dir_error(&error))?;
+        let dir = fs::canonicalize(dir).map_err(|error| dir_error(&error))?;
+        let dir_fd = File::open(&dir).map_err(|error| dir_error(&error))?;
+        check_owner(&dir, &dir_fd)?;
+        let lock = lock_dir(&dir)?;
+        let file = match ClusterFile::read(&dir)? {
+            Some(file) => update_cluster(file, config)?,
+            None => new_cluster(config).map_err(|error| dir_error(&error))?,
+        };
+        Ok(Self { dir, file, _lock: lock, dir_fd })
+    }
+
+    /// The path of the control socket.
+    pub(super) fn control_socket(&self) -> PathBuf {
+        socket_path(&self.dir, &self.dir_fd)
+    }
+
+    /// A node's data directory.
+    pub(super) fn data_dir(&self, name: &NodeName) -> PathBuf {
+        self.dir.join(name.as_str())
+    }
+
+    /// A node's log file.
+    pub(super) fn log_file(&self, name: &NodeName) -> PathBuf {
+        self.dir.join("logs").join(format!("{name}.log"))
+    }
+
+    /// Writes `cluster.json`.
+    pub(super) fn save(&self) -> Outcome<()> {
+        self.file.write(&self.dir).map_err(|error| {
+            let summary = format!("cannot write to {}", self.dir.display());
+            Failure::io(summary, &error, "free space, or give another directory with --dir")
+        })
+    }
+
+    /// Adds a node with a new name and a free port.
+    pub(super) fn add_node(&mut self) -> Outcome<LocalNode> {
+        let listener = free_port().map_err(|error| no_port_error(&error))?;
+        let addr = listener.local_addr().map_err(|error| no_port_error(&error))?.to_string();
+        let node = LocalNode { node: node_name(self.file.next), pid: None, addr, socket: None };
+        self.file.next += 1;
+        self.file.nodes.push(node.clone());
+        Ok(node)
+    }
+}
+
+/// Returns the control socket path for a client. The path is valid only while the returned file is
+/// open.
+pub(super) fn control_socket_of(dir: &Path) -> io::Result<(PathBuf, File)> {
+    let dir_fd = File::open(dir)?;
+    Ok((socket_path(dir, &dir_fd), dir_fd))
+}
+
+/// Returns the socket path, going through /proc/PID/fd if the plain path is too long.
+fn socket_path(dir: &Path, dir_fd: &File) -> PathBuf {
+    let plain = dir.join(SOCKET_FILE);
+    if plain.as_os_str().len() <= MAX_SOCKET_PATH_LEN {
+        return plain;
+    }
+    PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), dir_fd.as_raw_fd()))
+        .join(SOCKET_FILE)
+}
+
+fn create_dirs(dir: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(dir.join("logs"))
+}
+
+/// In a shared location such as /tmp, another user may have created the directory.
+fn check_owner(dir: &Path, dir_fd: &File) -> Outcome<()> {
+    let owner = dir_fd.metadata().map(|metadata| metadata.uid()).unwrap_or(u32::MAX);
+    let euid = rustix::process::geteuid().as_raw();
+    if owner == euid || euid == 0 {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Exit::Denied,
+        format!("{} belongs to another user", dir.display()),
+        format!("its owner is user {owner}, this is user {euid}"),
+        "give a directory of your own: tenure dev --dir DIR",
+    ))
+}
+
+fn lock_dir(dir: &Path) -> Outcome<File> {
+    let path = dir.join(LOCK_FILE);
+    let lock_error = |error: &io::Error| {
+        let summary = format!("cannot lock {}", path.display());
+        Failure::io(summary, error, "give another directory: tenure dev --dir DIR")
+    };
+    let mut lock = File::options()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(&path)
+        .map_err(|error| lock_error(&error))?;
+    if rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
+        let mut pid = String::new();
+        let _ = lock.read_to_string(&mut pid);
+        return Err(Failure::new(
+            Exit::Conflict,
+            format!("a local cluster is already running in {}", dir.display()),
+            format!("it is managed by tenure dev with pid {}", pid.trim()),
+            "look at it: tenure dev status; stop it: tenure dev down; or use another --dir",
+        ));
+    }
+    lock.set_len(0)
+        .and_then(|()| lock.rewind())
+        .and_then(|()| writeln!(lock, "{}", std::process::id()))
+        .map_err(|error| lock_error(&error))?;
+    Ok(lock)
+}
+
+/// Applies the options to an existing cluster, which keeps its nodes and addresses.
+fn update_cluster(mut file: ClusterFile, config: &DevConfig) -> Outcome<ClusterFile> {
+    for node in &mut file.nodes {
+        node.pid = None;
+        node.socket = None;
+    }
+    if let Some(ttl) = config.ttl {
+        file.ttl_ms = time::millis(ttl.get());
+    }
+    if let Some(election) = &config.election {
+        file.election = election.to_string();
+    }
+    file.zones = config.zones.unwrap_or(file.zones);
+    let wanted = config.nodes.map_or(file.nodes.len(), usize::from);
+    if wanted < file.nodes.len() {
+        return Err(Failure::usage(
+            format!("{} holds a cluster of {} nodes", config.dir.display(), file.nodes.len()),
+            format!("--nodes {wanted} would leave some of them out without asking the others"),
+            "start it without --nodes and use tenure dev remove, or give another --dir",
+        ));
+    }
+    while file.nodes.len() < wanted {
+        let addr = free_port().and_then(|listener| listener.local_addr());
+        let addr = addr.map_err(|error| no_port_error(&error))?.to_string();
+        let node = node_name(file.next);
+        file.next += 1;
+        file.nodes.push(LocalNode { node, pid: None, addr, socket: None });
+    }
+    Ok(file)
+}
+
+/// Creates a new cluster description with free ports.
+fn new_cluster(config: &DevConfig) -> io::Result<ClusterFile> {
+    let count = config.nodes.unwrap_or(DEFAULT_NODES);
+    // Keep all listeners open until every port is chosen, so that no two nodes get the same one.
+    let listeners: Vec<_> = (0..count).map(|_| free_port()).collect::<io::Result<_>>()?;
+    let addresses = listeners.iter().map(|listener| Ok(listener.local_addr()?.to_string()));
+    let addresses: Vec<String> = addresses.collect::<io::Result<_>>()?;
+    let nodes: Vec<_> = (1..)
+        .zip(addresses)
+        .map(|(number, addr)| LocalNode { node: node_name(number), pid: None, addr, socket: None })
+        .collect();
+    let founders = nodes.iter().take(usize::from(count.min(config.voters.into())));
+    let founders =
+        founders.map(|node| Founder { node: node.node.clone(), addr: node.addr.clone() });
+    Ok(ClusterFile {
+        v: 1,
+        cluster: format!("dev-{:08x}", random_u64() & 0xffff_ffff),
+        pid: None,
+        election: config
+            .election
+            .as_ref()
+            .map_or(DEFAULT_ELECTION, ElectionName::as_str)
+            .to_owned(),
+        ttl_ms: config.ttl.map_or(default_ttl_ms(count), |ttl| time::millis(ttl.get())),
+        zones: config.zones.unwrap_or(0),
+        founders: founders.collect(),
+        next: u32::from(count) + 1,
+        nodes,
+    })
+}
+
+fn default_ttl_ms(nodes: u16) -> u64 {
+    if nodes < LARGE_CLUSTER_NODES { 1_000 } else { 3_000 }
+}
+
+#[allow(clippy::expect_used)]
+fn node_name(number: u32) -> NodeName {
+    NodeName::new(format!("n{number}")).expect("a letter and a number form a valid name")
+}
+
+/// Binds a free port. Prefers one outside the ephemeral range, so that it is likely to be free
+/// after a restart too.
+fn free_port() -> io::Result<TcpListener> {
+    let count = u64::from(PORT_RANGE.end - PORT_RANGE.start);
+    for _ in 0..256 {
+        let offset = u16::try_from(random_u64() % count).unwrap_or(0);
+        if let Ok(listener) = TcpListener::bind(("127.0.0.1", PORT_RANGE.start + offset)) {
+            return Ok(listener);
+        }
+    }
+    TcpListener::bind(("127.0.0.1", 0))
+}
+
+fn no_port_error(error: &io::Error) -> Failure {
+    Failure::io("no free port on 127.0.0.1", error, "stop some programs that listen on ports")
+}
+
+/// Returns a random number, using the random seed of the standard library's hasher.
+fn random_u64() -> u64 {
+    use std::hash::{BuildHasher, Hasher};
+    std::hash::RandomState::new().build_hasher().finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(dir: &Path, nodes: Option<u16>) -> DevConfig {
+        let dir = dir.to_owned();
+        let web = tenure_command::web::HttpArgs::default();
+        DevConfig { dir, nodes, voters: 5, zones: None, ttl: None, election: None, web, etcd: None }
+    }
+
+    #[test]
+    fn addresses_survive_restart_and_names_are_not_reused() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster_dir = ClusterDir::open(&config(dir.path(), None)).unwrap();
+        assert_eq!((cluster_dir.file.nodes.len(), cluster_dir.file.founders.len()), (5, 5));
+        assert_eq!(cluster_dir.add_node().unwrap().node.as_str(), "n6");
+        cluster_dir.file.nodes.pop();
+        assert_eq!(cluster_dir.add_node().unwrap().node.as_str(), "n7");
+        cluster_dir.save().unwrap();
+        let before = cluster_dir.file.clone();
+        drop(cluster_dir);
+        assert_eq!(ClusterDir::open(&config(dir.path(), None)).unwrap().file, before);
+    }
+
+    #[test]
+    fn founders_are_limited_to_the_voter_count() {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster_dir = ClusterDir::open(&config(dir.path(), Some(7))).unwrap();
+        assert_eq!((cluster_dir.file.nodes.len(), cluster_dir.file.founders.len()), (7, 5));
+    }
+
+    #[test]
+    fn second_supervisor_fails_and_reports_the_first_pid() {
+        let dir = tempfile::tempdir().unwrap();
+        let _first = ClusterDir::open(&config(dir.path(), None)).unwrap();
+        let second = ClusterDir::open(&config(dir.path(), None)).unwrap_err();
+        assert_eq!(second.exit, Exit::Conflict);
+        assert!(second.why.contains(&std::process::id().to_string()), "{second:?}");
+    }
+
+    #[test]
+    fn shrinking_the_cluster_with_nodes_flag_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        ClusterDir::open(&config(dir.path(), Some(3))).unwrap().save().unwrap();
+        let error = ClusterDir::open(&config(dir.path(), Some(2))).unwrap_err();
+        assert_eq!(error.exit, Exit::Usage);
+        assert_eq!(ClusterDir::open(&config(dir.path(), Some(4))).unwrap().file.nodes.len(), 4);
+    }
+
+    #[test]
+    fn socket_works_in_a_directory_with_a_long_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let deep = dir.path().join("d".repeat(90)).join("e".repeat(60));
+        let cluster_dir = ClusterDir::open(&config(&deep, Some(1))).unwrap();
+        let path = cluster_dir.control_socket();
+        let listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
+        let (client_path, _handle) = control_socket_of(&deep).unwrap();
+        std::os::unix::net::UnixStream::connect(client_path).unwrap();
+        drop(listener);
+        assert!(deep.join(SOCKET_FILE).exists());
+    }
+}

@@ -1,0 +1,103 @@
+//! `tenure run` without a URL uses one store per user and host, regardless of the environment.
+
+use std::{path::PathBuf, sync::Arc};
+
+use rustix::process::Signal;
+use tenure_testkit::assert_safe;
+
+use crate::support::{
+    journal::Journal,
+    process::{Process, program},
+    wrapper::{FAST_TIMINGS, SLEEPER},
+};
+
+/// An election in the real default store of the current user. Its files are removed on drop.
+struct TempElection(String);
+
+impl TempElection {
+    fn store_dir(&self) -> PathBuf {
+        let output = self.tenure("/", &["--dry-run", "--json"]).output().unwrap();
+        let plan: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        let store = plan["store"].as_str().unwrap().strip_prefix("file://").unwrap().to_owned();
+        store.split(" (").next().unwrap().into()
+    }
+
+    /// Builds a wrapper command with `HOME` set to `home`.
+    fn tenure(&self, home: &str, args: &[&str]) -> std::process::Command {
+        let mut command = program();
+        command.args(["run", &self.0, "--events-fd", "1"]).args(FAST_TIMINGS.split_whitespace());
+        command.args(args).env("HOME", home).env_remove("XDG_STATE_HOME");
+        command
+    }
+}
+
+impl Drop for TempElection {
+    fn drop(&mut self) {
+        for kind in ["lock", "json", "slot"] {
+            let _ = std::fs::remove_file(self.store_dir().join(format!("{}.{kind}", self.0)));
+        }
+    }
+}
+
+/// Regression: a crontab's `HOME=`, `sudo` and a login shell each used a separate store.
+#[test]
+fn home_variable_does_not_change_default_store() {
+    let election = TempElection(format!("tenure-test-{}", std::process::id()));
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let home = |name: &str| dir.path().join(name).display().to_string();
+    let refused = |name: &str| {
+        let output = election.tenure(&home(name), &["-n", "--", "echo", "ran"]).output().unwrap();
+        (output.status.code(), String::from_utf8_lossy(&output.stdout).contains("ran\n"))
+    };
+    let log = dir.path().join("log");
+    let mut first = Process::start(
+        "w1",
+        election.tenure(&home("a"), &["--", "sh", "-c", SLEEPER]),
+        &log,
+        &journal,
+    );
+    journal.wait(0, "the command", |line| line.text("text") == "runs");
+    assert_eq!(refused("b"), (Some(124), false));
+    first.request_stop(Signal::TERM);
+    first.exit_code();
+    assert_eq!(refused("b"), (Some(0), true));
+    // Simulate an older version that still uses the directory under `HOME`, with a higher token.
+    let former = dir.path().join("b/.local/state/tenure/elections");
+    let url = format!("file://{}", former.display());
+    for _ in 0..3 {
+        let args = ["--url", &url, "--", "true"];
+        assert!(election.tenure("/", &args).output().unwrap().status.success());
+    }
+    let from = journal.position();
+    let old = election.tenure("/", &["--url", &url, "--id", "old", "--", "sh", "-c", SLEEPER]);
+    let mut old = Process::start("old", old, &log, &journal);
+    let token = journal.wait(from, "its grant", |line| line.event == "elected").number("token");
+    assert_eq!(refused("b"), (Some(124), false));
+    let standby = election.tenure(&home("b"), &["--", "true"]);
+    let mut standby = Process::start("w2", standby, &log, &journal);
+    let from = journal.position();
+    old.request_stop(Signal::TERM);
+    old.exit_code();
+    let next = journal.wait(from, "the next grant", |line| line.event == "elected");
+    assert_safe!(next.number("token") > token, "tokens only rise");
+    assert_eq!(standby.exit_code(), 0);
+}
+
+/// Regression: a service with `ProtectHome=` used a separate store and ran concurrently with cron.
+#[test]
+fn hidden_home_directory_fails_instead_of_using_another_store() {
+    let user = nix::unistd::User::from_uid(nix::unistd::Uid::from_raw(0)).unwrap().unwrap();
+    // The binary may be inside the home directory that gets hidden.
+    let hide_home = "exec 3<$0; mount -t tmpfs -o ro,mode=000 none \"$1\" && exec /proc/self/fd/3 run job -- echo ran";
+    let mut command = std::process::Command::new("unshare");
+    command.args(["-Urm", "sh", "-c", hide_home, env!("CARGO_BIN_EXE_tenure")]).arg(user.dir);
+    let output = command.env_remove("TENURE_URL").output().unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    if stderr.contains("unshare") || stderr.contains("mount:") {
+        println!("skipped: no namespaces here: {stderr}");
+        return;
+    }
+    assert_eq!((output.status.code(), &*output.stdout), (Some(125), &b""[..]), "{stderr}");
+    assert!(stderr.contains("would lead") && stderr.contains("--url file:///"), "{stderr}");
+}

@@ -1,0 +1,276 @@
+//! `tenure run --partitions`: many elections, distributed across the running instances.
+
+use std::{fs, path::Path, sync::Arc, time::Duration};
+
+use rustix::process::Signal;
+
+use crate::support::{
+    DEMO,
+    gate::Permit,
+    journal::{Entry, Journal},
+    process::{PidFd, children, program},
+    wrapper::{FAST_TIMINGS, IGNORES_TERM, OverlapDetector, SLEEPER, Wrapper, make_executable},
+};
+
+const PARTITIONS: usize = 4;
+
+/// One witness for each partition, and the script for all of them.
+struct PartitionWitnesses(Vec<OverlapDetector>, std::path::PathBuf);
+
+impl PartitionWitnesses {
+    fn new(dir: &Path) -> Self {
+        let partition_dir = |partition: usize| dir.join(format!("p{partition}"));
+        let witness = |partition: usize| {
+            fs::create_dir(partition_dir(partition)).unwrap();
+            OverlapDetector::new(&partition_dir(partition))
+        };
+        Self((0..PARTITIONS).map(witness).collect(), dir.to_owned())
+    }
+
+    fn script(&self, rest: &str) -> String {
+        OverlapDetector::new(&self.1.join("p$TENURE_PARTITION")).script(rest)
+    }
+
+    /// Asserts that no partition ran two commands at once, and that the total number of starts is
+    /// `starts`.
+    #[track_caller]
+    fn saw_one_at_a_time(&self, starts: usize) {
+        let mut all = 0;
+        for (partition, witness) in self.0.iter().enumerate() {
+            let tokens = self.1.join(format!("p{partition}/tokens"));
+            let own = fs::read_to_string(tokens).unwrap_or_default().lines().count();
+            witness.assert_sequential(own);
+            all += own;
+        }
+        assert_eq!(all, starts);
+    }
+}
+
+#[track_caller]
+fn wait_for_starts(journal: &Journal, wrapper: &Wrapper, commands: usize) {
+    let run = wrapper.process.pid();
+    let description = format!("{commands} commands of {}", wrapper.process.name);
+    journal.wait_until(&description, |lines| {
+        let own = lines.iter().filter(|line| line.pid == run && line.text("text") == "runs");
+        (own.count() == commands).then_some(())
+    });
+}
+
+#[test]
+fn partitions_rebalance_as_instances_join_and_leave() {
+    let _permit = Permit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let witnesses = PartitionWitnesses::new(dir.path());
+    let start = |id: &str, script: &str| {
+        let args = format!("{FAST_TIMINGS} --partitions {PARTITIONS} --settle 200ms");
+        Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, &witnesses.script(script))
+    };
+    let mut first = start("w1", IGNORES_TERM);
+    wait_for_starts(&journal, &first, 4);
+    let mut second = start("w2", SLEEPER);
+    wait_for_starts(&journal, &second, 2);
+    second.process.request_stop(Signal::TERM);
+    assert_eq!(second.process.exit_code(), 0, "{}", second.process.stderr());
+    wait_for_starts(&journal, &first, 6);
+    // No descendant survives, not even one that ignores signals.
+    first.process.kill();
+    witnesses.0.iter().for_each(OverlapDetector::wait_all_exited);
+    let third = start("w3", SLEEPER);
+    wait_for_starts(&journal, &third, 4);
+    witnesses.saw_one_at_a_time(12);
+    third.process.request_stop(Signal::TERM);
+}
+
+#[test]
+fn max_partitions_is_respected() {
+    let _permit = Permit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let start = |id: &str, extra_args: &str| {
+        let args = format!("{FAST_TIMINGS} --partitions {PARTITIONS} --settle 100ms {extra_args}");
+        Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, SLEEPER)
+    };
+    let first = start("w1", "--max-partitions 1");
+    wait_for_starts(&journal, &first, 1);
+    let second = start("w2", "");
+    wait_for_starts(&journal, &second, PARTITIONS - 1);
+    let own = first.events().iter().filter(|line| line.text("text") == "runs").count();
+    assert_eq!(own, 1, "it may have one");
+    for wrapper in [&first, &second] {
+        wrapper.process.request_stop(Signal::TERM);
+    }
+}
+
+/// Regression: the others reserved a share for the unready instance, and those partitions had no
+/// leader.
+#[test]
+fn an_instance_that_is_not_ready_takes_no_share() {
+    let _permit = Permit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let [check, ready] = ["check", "ready"].map(|name| dir.path().join(name));
+    // The ready check still receives a partition, as it did before this wait was added.
+    let text = format!("#!/bin/sh\ntest $TENURE_PARTITION -lt 4 && test -e {}\n", ready.display());
+    fs::write(&check, text).unwrap();
+    make_executable(&check);
+    let start = |id: &str, extra_args: &str| {
+        let args = format!("{FAST_TIMINGS} --partitions {PARTITIONS} --settle 200ms {extra_args}");
+        Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, SLEEPER)
+    };
+    let first = start("w1", "");
+    wait_for_starts(&journal, &first, PARTITIONS);
+    let late = start("w2", &format!("--ready-check {}", check.display()));
+    assert!(late.wait_for("refused").text("reason").contains("--ready-check"));
+    let third = start("w3", "");
+    // The third instance would get one of four if the second had a share, too.
+    wait_for_starts(&journal, &third, PARTITIONS / 2);
+    fs::write(&ready, "").unwrap();
+    wait_for_starts(&journal, &late, 1);
+    for wrapper in [&first, &late, &third] {
+        wrapper.process.request_stop(Signal::TERM);
+    }
+}
+
+/// Regression: the instance kept its share forever, so those partitions did no work.
+#[test]
+fn failing_instance_loses_its_share_until_needed() {
+    let _permit = Permit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let start = |id: &str, script: &str| {
+        let args = format!("{FAST_TIMINGS} --partitions {PARTITIONS}");
+        Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, script)
+    };
+    let fixed = dir.path().join("mended");
+    let script = format!("echo tries; test -e {} || exit 1; {SLEEPER}", fixed.display());
+    let broken = start("w1", &script);
+    broken.wait_for_output("tries");
+    let mut healthy = start("w2", SLEEPER);
+    wait_for_starts(&journal, &healthy, PARTITIONS / 2);
+    // Losing the share takes longer than one journal timeout, so wait for progress line by line.
+    let mut seen = 0;
+    while healthy.events().iter().filter(|line| line.text("text") == "runs").count() < PARTITIONS {
+        let has_new_lines = |lines: &[Entry]| (lines.len() > seen).then_some(lines.len());
+        seen = journal.wait_until("another try", has_new_lines);
+    }
+    fs::write(&fixed, "").unwrap();
+    healthy.process.kill();
+    wait_for_starts(&journal, &broken, PARTITIONS);
+    broken.process.request_stop(Signal::TERM);
+}
+
+/// The same work item may belong to partition 1 of 2 and to partition 2 of 3.
+#[test]
+fn instance_with_different_partition_count_waits_and_reports_why() {
+    let _permit = Permit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let start = |id: &str, partitions: usize| {
+        let args = format!("{FAST_TIMINGS} --partitions {partitions} --settle 200ms");
+        Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, SLEEPER)
+    };
+    let mut old = start("old", 2);
+    wait_for_starts(&journal, &old, 2);
+    let mut new = start("new", 3);
+    let reason = new.wait_for("refused").text("reason").to_owned();
+    assert!(reason.contains("old divides it into 2") && reason.contains("with 3"), "{reason}");
+    // Instances with the old count may still join while others with that count are running.
+    let second = start("second", 2);
+    wait_for_starts(&journal, &second, 1);
+    old.process.request_stop(Signal::TERM);
+    assert_eq!(old.process.exit_code(), 0);
+    wait_for_starts(&journal, &second, 2);
+    assert!(new.events().iter().all(|line| line.text("text") != "runs"));
+    second.process.request_stop(Signal::TERM);
+    wait_for_starts(&journal, &new, 3);
+    new.process.request_stop(Signal::TERM);
+    assert_eq!(new.process.exit_code(), 0);
+    assert!(new.process.stderr().contains(&reason), "{}", new.process.stderr());
+}
+
+/// Regression: the commands stopped immediately, but the partitions had no leader until the dead
+/// instance's lease expired.
+#[test]
+fn partitions_of_killed_instance_move_immediately() {
+    let cluster = crate::support::cluster::ClusterSpec::new(1).without_candidates().start();
+    let start = |id: &str| {
+        let args = "--ttl 30s --settle 100ms --partitions 4";
+        let args = format!("--url {} {args}", cluster.url());
+        Wrapper::spawn(cluster.path(), &cluster.journal, id, "shared", &args, SLEEPER)
+    };
+    let mut first = start("w1");
+    wait_for_starts(&cluster.journal, &first, 4);
+    let second = start("w2");
+    wait_for_starts(&cluster.journal, &second, 2);
+    first.process.kill();
+    // This times out if the successor has to wait for lease expiry.
+    wait_for_starts(&cluster.journal, &second, 4);
+    second.process.request_stop(Signal::TERM);
+}
+
+/// A service manager signals all processes of a group at once. So does `timeout`, twice.
+#[test]
+fn partition_commands_stop_gracefully_when_whole_group_is_signalled() {
+    let _permit = Permit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let script = "trap 'sleep 0.5; echo graceful; exit 0' TERM; echo runs\n\
+                  while :; do sleep 0.02; done";
+    let args = format!("--ttl 20s --stop-timeout 10s --partitions {PARTITIONS} --settle 200ms");
+    let mut first = Wrapper::spawn(dir.path(), &journal, "w1", DEMO, &args, script);
+    wait_for_starts(&journal, &first, PARTITIONS);
+    let holders: Vec<_> = children(first.process.pid()).into_iter().map(PidFd::new).collect();
+    assert_eq!(holders.len(), PARTITIONS);
+    first.process.request_stop(Signal::TERM);
+    first.process.signal(Signal::INT);
+    holders.iter().for_each(|holder| holder.signal(Signal::TERM));
+    first.process.exit_code();
+    let graceful_exits =
+        journal.lines().iter().filter(|line| line.text("text") == "graceful").count();
+    assert_eq!(graceful_exits, PARTITIONS, "{}", first.process.stderr());
+}
+
+/// Regression: the instance exited with 0 while commands were still being killed.
+#[test]
+fn second_signal_exits_only_after_all_commands_are_dead() {
+    let _permit = Permit::acquire();
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let witnesses = PartitionWitnesses::new(dir.path());
+    let args = format!("--ttl 60s --stop-timeout 30s --partitions {PARTITIONS} --settle 200ms");
+    let script = witnesses.script(IGNORES_TERM);
+    let mut first = Wrapper::spawn(dir.path(), &journal, "w1", DEMO, &args, &script);
+    wait_for_starts(&journal, &first, PARTITIONS);
+    let started = journal.wait(0, "a command", |line| line.event == "child_started");
+    let supervisor = PidFd::new(u32::try_from(started.number("warden")).unwrap());
+    let holder = PidFd::new(started.pid);
+    // The supervisor kills nothing until it is resumed.
+    supervisor.signal(Signal::STOP);
+    while holder.is_running() {
+        first.process.request_stop(Signal::INT);
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let resumer = std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_millis(300));
+        supervisor.signal(Signal::CONT);
+    });
+    first.process.exit_code();
+    witnesses.0.iter().for_each(OverlapDetector::assert_all_exited);
+    resumer.join().unwrap();
+}
+
+#[test]
+fn invalid_partition_flags_are_rejected() {
+    let refused = |args: &str, expected: &str| {
+        let mut command = program();
+        command.args(["run", DEMO]).args(args.split_whitespace()).args(["--", "true"]);
+        let output = command.output().unwrap();
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(!output.status.success() && text.contains(expected), "{args}: {text}");
+    };
+    refused("--partitions 0", "1..=4096");
+    refused("--partitions 3 --slots 2", "--slots");
+    refused("--weight 2", "--partitions");
+    refused("--partitions 2 --peers a=127.0.0.1:1,b=127.0.0.1:2 --node-id a", "--peers");
+}

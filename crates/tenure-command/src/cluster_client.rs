@@ -1,0 +1,472 @@
+//! A cluster client for commands. It converts every error into a [`Failure`].
+
+use std::{
+    future::Future,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use tenure_core::{
+    ElectionName, NodeName, Sighting, View,
+    ledger::{Command, Outcome as Done, Refusal},
+};
+use tenure_quorum::{
+    client::{Client, ClientError, ClientOptions, Endpoint, Watch, WatchEvent},
+    tls::Credentials,
+    wire::{ClientRequest, ClusterView, ElectionDetail, ElectionSummary, Push, Reply},
+};
+pub use tenure_replica::{MemberRequest, RaftRole, WriteRequest};
+
+use crate::{
+    cluster::Cluster,
+    error::{Exit, Failure, Outcome},
+    output::time,
+};
+
+/// Default timeout for operations that wait for a leader to act.
+pub const LEADER_ACTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Fail early if the node has had no quorum for this long.
+const QUORUM_LOST_AFTER: Duration = Duration::from_secs(3);
+/// How long to try other nodes before reporting a lost quorum.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
+const FAILOVER_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A cluster connection with a request timeout.
+#[derive(Debug)]
+pub struct ClusterClient {
+    client: Client,
+    /// Timeout for each request.
+    pub timeout: Duration,
+    /// Several addresses were given, so any node may respond.
+    can_fail_over: bool,
+}
+
+impl ClusterClient {
+    /// Connects to one node of a cluster.
+    pub async fn connect(cluster: &Cluster, timeout: Duration) -> Outcome<Self> {
+        let credentials = cluster.certificates.clone().map(Credentials::load).transpose();
+        let credentials = credentials.map_err(|error| client_failure(&error.into()))?;
+        let options =
+            ClientOptions { cluster: cluster.id, credentials, timeout, ..ClientOptions::default() };
+        let client = connect(cluster.endpoints.clone(), options).await?;
+        Ok(Self { client, timeout, can_fail_over: cluster.endpoints.len() > 1 })
+    }
+
+    /// The underlying client.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// The connected node.
+    pub fn node(&self) -> Option<NodeName> {
+        self.client.connected().map(|node| node.name)
+    }
+
+    /// Sends a request. `Unavailable` and `Denied` responses become failures.
+    pub async fn request(&self, request: ClientRequest) -> Outcome<Reply> {
+        match with_timeout(self.timeout, self.client.ask(request)).await? {
+            Ok(Reply::Unavailable { why: reason }) => Err(no_quorum(&reason)),
+            Ok(Reply::Denied { why: reason }) => Err(denied(&reason)),
+            Ok(reply) => Ok(reply),
+            Err(error) => Err(client_failure(&error)),
+        }
+    }
+
+    /// Waits until a quorum confirms that the connected node's state is current. The client may
+    /// switch to another node to get that confirmation.
+    pub async fn confirm(&self) -> Outcome<()> {
+        tokio::select! {
+            biased;
+            confirmed = self.request(ClientRequest::Confirm) => match confirmed {
+                Ok(Reply::Confirmed) => {
+                    self.client.set_late(false);
+                    Ok(())
+                }
+                Ok(other) => Err(unexpected(&other)),
+                Err(failure) => Err(self.quorum_failure().await.unwrap_or(failure)),
+            },
+            failure = self.wait_for_lost_quorum() => Err(failure),
+        }
+    }
+
+    /// Resolves only if the node lost its quorum a while ago, since it is then unlikely to regain
+    /// it before the timeout. Tries other nodes first.
+    async fn wait_for_lost_quorum(&self) -> Failure {
+        if let Ok(sighting) = self.probe_quorum().await
+            && sighting.view == View::Unknown
+        {
+            let is_lost = sighting.age > QUORUM_LOST_AFTER && sighting.age != Duration::MAX;
+            let started = Instant::now();
+            while self.can_fail_over && !(is_lost && started.elapsed() > FAILOVER_TIMEOUT) {
+                self.client.set_late(true);
+                tokio::time::sleep(FAILOVER_INTERVAL).await;
+            }
+            if is_lost {
+                let reason =
+                    sighting.reason.as_deref().unwrap_or("this node has not heard a quorum lately");
+                return no_quorum(reason);
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// The node's own explanation of why it has no quorum.
+    async fn quorum_failure(&self) -> Option<Failure> {
+        let sighting = self.probe_quorum().await.ok()?;
+        sighting.reason.map(|reason| no_quorum(&reason))
+    }
+
+    /// A node's view of any election shows whether it has a quorum.
+    async fn probe_quorum(&self) -> Outcome<Sighting> {
+        let name = ElectionName::new("any");
+        let election =
+            name.map_err(|error| Failure::new(Exit::Tool, "a bug", error, "report it"))?;
+        self.view(&election).await
+    }
+
+    /// Returns the current leader according to the connected node.
+    pub async fn view(&self, election: &ElectionName) -> Outcome<Sighting> {
+        match self.request(ClientRequest::View { election: election.clone() }).await? {
+            Reply::View(sighting) => Ok(sighting),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns the current leader, confirmed by a quorum.
+    pub async fn confirmed_view(&self, election: &ElectionName) -> Outcome<Sighting> {
+        self.confirm().await?;
+        let sighting = self.view(election).await?;
+        match sighting.view {
+            View::Unknown => Err(no_quorum(sighting.reason.as_deref().unwrap_or("no quorum"))),
+            View::Led(_) | View::Vacant => Ok(sighting),
+        }
+    }
+
+    /// Lists elections by name prefix.
+    pub async fn list(&self, prefix: &str) -> Outcome<Vec<ElectionSummary>> {
+        self.client.list(prefix).await.map_err(|error| client_failure(&error))
+    }
+
+    /// Returns one page of elections, starting after `after`, and whether more follow.
+    pub async fn page(
+        &self,
+        prefix: &str,
+        after: Option<ElectionName>,
+    ) -> Outcome<(Vec<ElectionSummary>, bool)> {
+        self.client.page(prefix, after).await.map_err(|error| client_failure(&error))
+    }
+
+    /// Returns an election with its first waiting candidates.
+    pub async fn summary(&self, election: &ElectionName) -> Outcome<ElectionDetail> {
+        let detail = self.client.brief(election).await.map_err(|error| client_failure(&error))?;
+        detail.ok_or_else(|| no_election(election))
+    }
+
+    /// Returns an election with all its waiting candidates.
+    pub async fn detail(&self, election: &ElectionName) -> Outcome<ElectionDetail> {
+        let detail = self.client.detail(election).await.map_err(|error| client_failure(&error))?;
+        detail.ok_or_else(|| no_election(election))
+    }
+
+    /// Returns the connected node's view of the cluster.
+    pub async fn cluster(&self) -> Outcome<ClusterView> {
+        self.client.cluster().await.map_err(|error| client_failure(&error))
+    }
+
+    /// Submits a write request and waits for its outcome.
+    pub async fn write(&self, write: WriteRequest) -> Outcome<Done> {
+        let removed = match &write {
+            WriteRequest::Member(MemberRequest::Remove { name }) => Some(name.clone()),
+            _ => None,
+        };
+        let response = async {
+            match write {
+                WriteRequest::Command(command) => self.client.command(command).await,
+                write => self.client.wish(write).await,
+            }
+        };
+        match with_timeout(self.timeout, response).await? {
+            Ok(Done::Refused(refusal)) => match removed {
+                Some(name) if self.is_removed(&name).await => Ok(Done::Done),
+                _ => Err(refused(&refusal)),
+            },
+            Ok(outcome) => Ok(outcome),
+            Err(error) => Err(self.with_reason(client_failure(&error)).await),
+        }
+    }
+
+    /// Whether `name` is no longer a member. If the connected node removes itself, its response may
+    /// be lost, and the retry is refused because the node is already gone.
+    async fn is_removed(&self, name: &NodeName) -> bool {
+        if self.confirm().await.is_err() {
+            return false;
+        }
+        let view = self.cluster().await;
+        view.is_ok_and(|view| view.members.iter().all(|member| member.name != *name))
+    }
+
+    /// Adds the node's explanation, if it has one, to the failure of a write that timed out.
+    async fn with_reason(&self, failure: Failure) -> Failure {
+        if failure.exit != Exit::Unavailable {
+            return failure;
+        }
+        match tokio::time::timeout(TIMEOUT_SLACK, self.probe_quorum()).await {
+            Ok(Ok(Sighting { reason: Some(reason), .. })) => {
+                Failure { why: format!("{}; {reason}", failure.why), ..failure }
+            }
+            _ => failure,
+        }
+    }
+
+    /// Executes a ledger command.
+    pub async fn command(&self, command: Command) -> Outcome<Done> {
+        self.write(WriteRequest::Command(command)).await
+    }
+
+    /// Watches elections for leader changes.
+    pub async fn watch(
+        &self,
+        elections: Vec<ElectionName>,
+        prefix: Option<String>,
+    ) -> Outcome<Watch> {
+        let watch = with_timeout(self.timeout, self.client.watch(elections, prefix)).await?;
+        watch.map_err(|error| client_failure(&error))
+    }
+
+    /// Watches elections for all events.
+    pub async fn watch_events(
+        &self,
+        elections: Vec<ElectionName>,
+        prefix: Option<String>,
+    ) -> Outcome<Watch> {
+        let watch = with_timeout(self.timeout, self.client.record(elections, prefix)).await?;
+        watch.map_err(|error| client_failure(&error))
+    }
+}
+
+/// Returns the next push, or the reason why the watch ended. `Lost` is only logged, because a lost
+/// connection also shows in the pushes.
+pub async fn next_push(watch: &mut Watch) -> Outcome<Push> {
+    let mut last_reason = None;
+    loop {
+        match watch.next().await {
+            Some(WatchEvent::Push(push)) => return Ok(Arc::unwrap_or_clone(push)),
+            Some(WatchEvent::Lost { why: reason }) => {
+                tracing::info!(why = %reason, "no node is responding");
+                last_reason = Some(reason);
+            }
+            // A `Lost` event just before the end carries the reason for a refusal.
+            None => {
+                return Err(last_reason
+                    .map_or_else(|| no_quorum("the connection ended"), |reason| denied(&reason)));
+            }
+        }
+    }
+}
+
+/// Connects to the first endpoint that responds.
+async fn connect(endpoints: Vec<Endpoint>, options: ClientOptions) -> Outcome<Client> {
+    with_timeout(options.timeout, Client::connect(endpoints, options))
+        .await?
+        .map_err(|error| client_failure(&error))
+}
+
+/// Slack for the outer timeout, in case the client's own, more informative one never fires.
+const TIMEOUT_SLACK: Duration = Duration::from_millis(500);
+
+async fn with_timeout<T>(timeout: Duration, future: impl Future<Output = T>) -> Outcome<T> {
+    tokio::time::timeout(timeout + TIMEOUT_SLACK, future).await.map_err(|_| timed_out(timeout))
+}
+
+fn timed_out(timeout: Duration) -> Failure {
+    Failure::new(
+        Exit::Unavailable,
+        format!("no answer within {}", time::span(timeout)),
+        "the node is stopped, overloaded or cut off",
+        "try again, or wait longer with --timeout",
+    )
+}
+
+/// An HTTP response starts with "HTTP", which the client parses as a frame length.
+fn is_http_response(error: &ClientError) -> bool {
+    error.to_string().contains(&format!(" {} bytes", u32::from_be_bytes(*b"HTTP")))
+}
+
+/// Converts a client error into a failure.
+pub fn client_failure(error: &ClientError) -> Failure {
+    match error {
+        ClientError::Url { .. } | ClientError::NoEndpoint => Failure::usage(
+            "invalid cluster address",
+            error,
+            "give --url tenure://HOST:PORT[,HOST:PORT...] with the addresses of some nodes",
+        ),
+        ClientError::Unreachable { .. } if is_http_response(error) => Failure::new(
+            Exit::Unavailable,
+            "no node of the cluster answers",
+            error,
+            "this is an HTTP port; give the node's own, which is 7400 by default",
+        ),
+        ClientError::Unreachable { .. } => Failure::new(
+            Exit::Unavailable,
+            "no node of the cluster answers",
+            error,
+            "check that its nodes run (tenure dev status shows those of tenure dev), or check the \
+             addresses in --url",
+        ),
+        ClientError::Rejected { .. } => Failure::new(
+            Exit::Denied,
+            "the node does not serve this client",
+            error,
+            "check --url, and that versions match: tenure version",
+        ),
+        ClientError::Certificates(reason) => Failure::new(
+            Exit::Denied,
+            "this client cannot use its certificates",
+            reason,
+            if reason.to_string().contains("os error 13") {
+                "this user cannot read the file; change its owner or group"
+            } else {
+                "inspect them with tenure certs show DIR; tenure certs issue makes new ones"
+            },
+        ),
+        ClientError::Untrusted { endpoint, why: reason }
+            if reason.contains(&tenure_quorum::tls::TlsError::Plain.to_string()) =>
+        {
+            Failure::new(
+                Exit::Denied,
+                format!("{endpoint} does not speak TLS, but this client has a certificate"),
+                reason,
+                "check the port: this may be an HTTP port, and nodes use 7400 by default",
+            )
+        }
+        ClientError::Untrusted { endpoint, why: reason } => Failure::new(
+            Exit::Denied,
+            format!("{endpoint} and this client do not trust each other"),
+            reason,
+            "give a certificate of the cluster's CA: --certs DIR (tenure certs --help)",
+        ),
+        ClientError::Refused { why: reason } => denied(reason),
+        ClientError::Unavailable { why: reason } => no_quorum(reason),
+        ClientError::Unknown { .. } | ClientError::Busy => Failure::new(
+            Exit::Unavailable,
+            "the cluster did not respond in time",
+            error,
+            "your change may have happened: check with tenure cluster status, tenure status \
+             ELECTION or tenure config get NAME, then try again",
+        ),
+        _ => Failure::new(
+            Exit::Tool,
+            "tenure does not understand the cluster's answer",
+            error,
+            "use the same version of tenure everywhere: tenure version, tenure cluster status",
+        ),
+    }
+}
+
+/// The failure for a cluster without a quorum.
+pub fn no_quorum(reason: &str) -> Failure {
+    Failure::new(
+        Exit::Unavailable,
+        "no quorum is reachable",
+        reason,
+        "start more of its nodes; tenure leader ELECTION --all shows what each one believes. When \
+         most are gone for good: tenure cluster recover --help",
+    )
+}
+
+fn denied(reason: &str) -> Failure {
+    Failure::new(Exit::Denied, "the node refused the request", reason, "ask for something else")
+}
+
+/// The failure for a response of the wrong type.
+pub fn unexpected(reply: &Reply) -> Failure {
+    Failure::new(
+        Exit::Tool,
+        "the node sent an unexpected response",
+        format!("{reply:?}"),
+        "use the same version of tenure everywhere: tenure version, tenure cluster status",
+    )
+}
+
+/// The failure for an unknown election.
+pub fn no_election(election: &ElectionName) -> Failure {
+    Failure::new(
+        Exit::NotFound,
+        format!("there is no election {election}"),
+        "it never had a candidate, or the cluster has forgotten it",
+        "tenure ls lists the elections there are",
+    )
+}
+
+/// Converts a ledger refusal into a failure.
+pub fn refused(refusal: &Refusal) -> Failure {
+    let (exit, next) = match refusal {
+        Refusal::NoElection { .. } => (Exit::NotFound, "tenure ls lists the elections there are"),
+        Refusal::NoSuchCandidate { .. } => {
+            (Exit::NotFound, "tenure status ELECTION lists the candidates in their order")
+        }
+        Refusal::Vacant { .. } => (Exit::No, "tenure status ELECTION says who waits"),
+        Refusal::NoSuccessor { .. } | Refusal::NothingReserved { .. } => {
+            (Exit::No, "start another candidate first: tenure campaign ELECTION")
+        }
+        Refusal::TokenChanged { .. } | Refusal::NotLeader { .. } | Refusal::Leads { .. } => {
+            (Exit::Conflict, "check the current leader with tenure leader ELECTION, then retry")
+        }
+        Refusal::DuplicateCandidate { .. } => {
+            (Exit::Conflict, "give every process an id of its own with --id")
+        }
+        Refusal::InUse { .. } => (
+            Exit::Conflict,
+            "tenure status ELECTION shows what holds it; tenure resume, tenure unban",
+        ),
+        Refusal::Banned { .. } => (Exit::Denied, "wait for the ban to end"),
+        Refusal::Limit { .. } => (Exit::Denied, "close what you no longer need"),
+        Refusal::NoSession { .. }
+        | Refusal::SessionUsed { .. }
+        | Refusal::Overtaken { .. }
+        | Refusal::NotCandidate { .. } => (Exit::Conflict, "start the process again"),
+        Refusal::Unsupported { .. } => {
+            (Exit::Usage, "use a quorum of Tenure nodes: tenure dev shows one")
+        }
+        Refusal::Member { .. } => (Exit::Conflict, "tenure cluster status shows the nodes"),
+        Refusal::Later { .. } => (Exit::Unavailable, "ask again in a moment"),
+    };
+    Failure::new(exit, "nothing was changed", refusal, next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tenure_core::{CandidateId, Token};
+
+    #[test]
+    fn refusals_map_to_exit_codes() {
+        let election = ElectionName::new("e").unwrap();
+        let candidate = CandidateId::new("c").unwrap();
+        let exit_of = |refusal: Refusal| refused(&refusal).exit;
+        assert_eq!(exit_of(Refusal::Vacant { election: election.clone() }), Exit::No);
+        assert_eq!(
+            exit_of(Refusal::TokenChanged { expected: Token::new(1), current: None }),
+            Exit::Conflict
+        );
+        assert_eq!(exit_of(Refusal::NoElection { election: election.clone() }), Exit::NotFound);
+        assert_eq!(exit_of(Refusal::Banned { election, candidate }), Exit::Denied);
+    }
+
+    #[test]
+    fn timeout_message_rounds_duration() {
+        assert_eq!(timed_out(Duration::from_nanos(5_000_000_100)).message, "no answer within 5 s");
+    }
+
+    #[test]
+    fn refusal_message_includes_reason_and_hint() {
+        let refusal =
+            Refusal::TokenChanged { expected: Token::new(7), current: Some(Token::new(9)) };
+        insta::assert_snapshot!(refused(&refusal).human(false), @r"
+        error: nothing was changed
+          why: expected token 7, but the current token is 9
+          next: check the current leader with tenure leader ELECTION, then retry
+        ");
+    }
+}

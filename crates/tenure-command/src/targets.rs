@@ -1,0 +1,463 @@
+//! Resolves the target, the store or cluster that holds an election, by the same rules for all
+//! commands.
+//!
+//! `--url` and `--dir` (or `TENURE_URL`, `TENURE_DIR`) select it. Without them, the election is
+//! local to this host and user:
+//!
+//! - `tenure run` and `tenure lock` always use [`files`], even while `tenure dev` is running:
+//!   jobs started before it use them too, and two targets would mean two leaders;
+//! - `tenure campaign` and operator commands use the running `tenure dev` cluster;
+//! - read-only commands use the files if the election has a leader there, else the `tenure dev`
+//!   cluster if it has the election. The output names the target.
+//!
+//! If `tenure dev` is not running, the user's only running `tenure node` is used instead.
+
+pub mod dev;
+pub mod files;
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    os::unix::net::UnixStream,
+    path::PathBuf,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use tenure::{Elector, ElectorBuilder, Sighting};
+use tenure_core::{ElectionName, backend::StoreUrl};
+use tenure_quorum::client::Endpoint;
+
+use crate::{
+    cluster::Cluster,
+    cluster_client::ClusterClient,
+    dirs,
+    error::{Exit, Failure, Outcome},
+    global::Global,
+    store,
+};
+
+/// Timeout for checking whether the `tenure dev` cluster has an election.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Prefixes of store URL schemes. `http` is excluded: a web address is a valid lock name.
+const STORE_SCHEMES: [&str; 10] = [
+    "tenure",
+    "file",
+    "redis",
+    "valkey",
+    "postgres",
+    "etcd",
+    "zk",
+    "zookeeper",
+    "k8s",
+    "kubernetes",
+];
+
+/// The store or cluster that holds an election.
+#[derive(Debug, Clone)]
+pub enum Target {
+    /// The store at this URL.
+    Store(StoreUrl),
+    /// A quorum of Tenure nodes.
+    Cluster(Cluster),
+}
+
+/// What the local targets know about an election.
+#[derive(Debug, Clone, Copy, Default)]
+struct Presence {
+    /// `Some(has_leader)` if the election exists in the files.
+    files: Option<bool>,
+    /// `Some` if a local cluster is running. The inner value says whether it has the election, if
+    /// it can tell.
+    dev: Option<Option<bool>>,
+    /// This is the election that the nodes of `tenure dev` campaign for.
+    is_dev_election: bool,
+}
+
+/// The targets on this host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LocalTarget {
+    Files,
+    Dev,
+}
+
+/// Picks the local target that holds the election. An unknown result does not count as absent.
+fn choose(presence: Presence) -> Option<LocalTarget> {
+    match presence {
+        Presence { files: Some(true), .. } => Some(LocalTarget::Files),
+        Presence { dev: Some(Some(true)), .. } => Some(LocalTarget::Dev),
+        Presence { dev: Some(None), files, is_dev_election }
+            if is_dev_election || files.is_none() =>
+        {
+            Some(LocalTarget::Dev)
+        }
+        Presence { files: Some(false), .. } => Some(LocalTarget::Files),
+        Presence { files: None, .. } => None,
+    }
+}
+
+/// Whether the command line selects a target.
+pub fn is_explicit(global: &Global) -> bool {
+    global.url.is_some() || global.dir.is_some()
+}
+
+/// The `--url` value, unless it names a quorum of Tenure nodes.
+pub fn store_url(global: &Global) -> Option<&StoreUrl> {
+    global.url.as_ref().filter(|url| store::is_store(url.expose()))
+}
+
+/// The URL of this user's file store, if it exists and no target was given.
+pub fn own_files(global: &Global) -> Option<StoreUrl> {
+    files::existing().filter(|_| !is_explicit(global))
+}
+
+/// The cluster of `--url`, else that of `tenure dev`.
+fn find_cluster(global: &Global) -> Outcome<Cluster> {
+    match &global.url {
+        Some(url) if store::is_store(url.expose()) => Err(Failure::usage(
+            "this command needs a quorum of Tenure nodes",
+            "other stores report only who leads: they keep no history and take no operator's commands",
+            "run, lock, campaign, leader, ls, status, watch and top work on every store",
+        )),
+        Some(url) => Cluster::parse(url, global.certificates()),
+        None => match single_node(global) {
+            Some(socket) => Ok(Cluster::new(vec![Endpoint::Unix(socket)], None)),
+            None => dev::cluster(global)?.ok_or_else(|| no_cluster(global)),
+        },
+    }
+}
+
+/// The socket of the only node that runs in a default data directory, unless `tenure dev` runs too.
+fn single_node(global: &Global) -> Option<PathBuf> {
+    if is_explicit(global) || matches!(dev::cluster(global), Ok(Some(_))) {
+        return None;
+    }
+    let nodes = fs::read_dir(dirs::nodes_dir()).ok()?.flatten();
+    let sockets = nodes.map(|node| node.path().join("node.sock"));
+    let mut running = sockets.filter(|socket| UnixStream::connect(socket).is_ok());
+    running.next().filter(|_| running.next().is_none())
+}
+
+fn no_cluster(global: &Global) -> Failure {
+    let own = files::existing().map(|url| {
+        format!("\n--url {url}   (with leader, watch) what tenure run elects on this machine")
+    });
+    let next = "tenure dev                 start a cluster of processes on this machine, for trying it out\n\
+         --url tenure://HOST:PORT   (or TENURE_URL) ask a running cluster\n\
+         --dir DIR                  (or TENURE_DIR) use the local cluster in that directory";
+    let dir = dev::dev_dir(global);
+    Failure::new(
+        Exit::Unavailable,
+        "no cluster found",
+        format!("you gave no --url, and there is no local cluster in {}", dir.display()),
+        next.to_owned() + &own.unwrap_or_default(),
+    )
+}
+
+/// The target of `tenure run` and `tenure lock`. Even a quorum URL is left for the library to
+/// parse.
+pub fn for_job(global: &Global) -> Outcome<Target> {
+    let url = match (&global.url, &global.dir) {
+        (Some(url), _) => url.clone(),
+        (None, Some(_)) => return find_cluster(global).map(Target::Cluster),
+        (None, None) => files::elections()?.url(),
+    };
+    // `TENURE_ELECTIONS` may name any directory, too.
+    files::refuse_remote(url.expose())?;
+    Ok(Target::Store(url))
+}
+
+/// The target of `tenure campaign`.
+pub fn for_campaign(global: &Global) -> Outcome<Target> {
+    explicit_target(global)?.map_or_else(|| cluster(global).map(Target::Cluster), Ok)
+}
+
+/// The target given on the command line, if any.
+fn explicit_target(global: &Global) -> Outcome<Option<Target>> {
+    if let Some(url) = store_url(global) {
+        return Ok(Some(Target::Store(url.clone())));
+    }
+    is_explicit(global).then(|| find_cluster(global).map(Target::Cluster)).transpose()
+}
+
+/// Resolves the target for a read-only command, and prints it if it was detected automatically.
+pub async fn resolve(election: &ElectionName, global: &Global) -> Outcome<Target> {
+    let target = match find(election, global).await? {
+        Some(target) => target,
+        // The election is unknown everywhere: use the first available target.
+        None => match (find_cluster(global), files::existing()) {
+            (Ok(cluster), _) => Target::Cluster(cluster),
+            // A stopped local cluster is an error only for its own election.
+            (Err(_), Some(url)) if !dev::is_dev_election(election, global) => Target::Store(url),
+            (Err(failure), _) => return Err(failure),
+        },
+    };
+    target.announce(global);
+    if let Target::Store(_) = target {
+        ambiguity_note(election, global).inspect(|note| print_once(global, note));
+    }
+    Ok(target)
+}
+
+/// Improves the failure of an operator command if the election has a leader in the file store,
+/// which supports no such commands.
+pub async fn explain_if_in_files(
+    failure: Failure,
+    election: &ElectionName,
+    global: &Global,
+) -> Failure {
+    let is_missing = matches!(failure.exit, Exit::NotFound | Exit::Unavailable);
+    if !is_missing || is_explicit(global) {
+        return failure;
+    }
+    if let Ok(cluster) = find_cluster(global)
+        && cluster_has_election(&cluster, election, global).await != Some(false)
+    {
+        return failure;
+    }
+    let sighting = match files::existing() {
+        Some(url) => store_sighting(&url, election, global).await.ok().flatten(),
+        None => None,
+    };
+    let Some(leader) = sighting.as_ref().and_then(|sighting| sighting.view.leader()) else {
+        return failure;
+    };
+    Failure::new(
+        failure.exit,
+        format!("{election} is led in files of this machine, by {}", leader.id),
+        "files record only who leads: operators' commands need a quorum of Tenure nodes",
+        "end its `tenure run` with SIGTERM: then a waiting instance takes over",
+    )
+}
+
+/// Finds the target that holds an election. `None` if it never had a candidate on this host.
+pub async fn find(election: &ElectionName, global: &Global) -> Outcome<Option<Target>> {
+    if let Some(target) = explicit_target(global)? {
+        return Ok(Some(target));
+    }
+    let url = files::existing();
+    let lookup = match &url {
+        Some(url) => store_sighting(url, election, global).await,
+        None => Ok(None),
+    };
+    let sighting = lookup.as_ref().ok().and_then(Option::as_ref);
+    let has_leader = sighting.map(|sighting| sighting.view.leader().is_some());
+    let cluster = find_cluster(global).ok();
+    let in_cluster = match &cluster {
+        Some(cluster) if has_leader != Some(true) => {
+            Some(cluster_has_election(cluster, election, global).await)
+        }
+        _ => None,
+    };
+    let presence = Presence {
+        files: has_leader,
+        dev: in_cluster,
+        is_dev_election: dev_elects(election, global),
+    };
+    match choose(presence) {
+        Some(LocalTarget::Files) => Ok(url.map(Target::Store)),
+        Some(LocalTarget::Dev) => Ok(cluster.map(Target::Cluster)),
+        // Report a file store error: it may be why the election was not found.
+        None => lookup.map(|_| None),
+    }
+}
+
+/// The explicit target, or else all local ones, with the file store first.
+pub fn all(global: &Global) -> Outcome<Vec<Target>> {
+    if let Some(target) = explicit_target(global)? {
+        return Ok(vec![target]);
+    }
+    let files = files::existing().map(Target::Store);
+    match (files, find_cluster(global)) {
+        (Some(files), Ok(cluster)) => Ok(vec![files, Target::Cluster(cluster)]),
+        (Some(files), Err(_)) => Ok(vec![files]),
+        (None, cluster) => Ok(vec![Target::Cluster(cluster?)]),
+    }
+}
+
+/// Like [`all`], but creates the file store's directory, since a leader may appear there later.
+pub fn all_creating_dir(global: &Global) -> Outcome<Vec<Target>> {
+    if let Some(target) = explicit_target(global)? {
+        return Ok(vec![target]);
+    }
+    let url = files::create()?;
+    let dev = find_cluster(global).ok().map(Target::Cluster);
+    Ok([Some(Target::Store(url)), dev].into_iter().flatten().collect())
+}
+
+/// The selected cluster, for commands that need a quorum.
+pub fn cluster(global: &Global) -> Outcome<Cluster> {
+    let cluster = find_cluster(global)?;
+    if !is_explicit(global) {
+        print_once(global, &describe_dev(global));
+    }
+    Ok(cluster)
+}
+
+/// Connects to the selected cluster.
+pub async fn connect(global: &Global) -> Outcome<ClusterClient> {
+    ClusterClient::connect(&cluster(global)?, global.request_timeout()).await
+}
+
+impl Target {
+    /// Connects an elector to the target.
+    pub async fn connect(self, builder: ElectorBuilder) -> Outcome<Elector> {
+        let elector = match self {
+            Self::Store(url) => builder.connect(url.expose()).await,
+            Self::Cluster(cluster) => cluster.connect(builder).await,
+        };
+        elector.map_err(|error| store::failed(&error))
+    }
+
+    /// Prints the target, unless the user selected it explicitly.
+    pub fn announce(&self, global: &Global) {
+        if let Some(target) = self.describe(global) {
+            print_once(global, &target);
+        }
+    }
+
+    /// Describes the target without secrets. `None` if the user selected it explicitly.
+    pub fn describe(&self, global: &Global) -> Option<String> {
+        match self {
+            _ if is_explicit(global) => None,
+            Self::Store(url) => Some(describe_files(url)),
+            Self::Cluster(_) => Some(describe_dev(global)),
+        }
+    }
+
+    /// Like [`Self::describe`], for JSON output.
+    pub fn tag(&self, global: &Global) -> Option<String> {
+        match self {
+            _ if is_explicit(global) => None,
+            // The URL of the local file store contains no secret.
+            Self::Store(url) => Some(url.expose().to_owned()),
+            Self::Cluster(_) => {
+                let path = single_node(global).unwrap_or_else(|| dev::dev_dir(global));
+                Some(path.display().to_string())
+            }
+        }
+    }
+}
+
+/// Prints each distinct note once per process.
+fn print_once(global: &Global, note: &str) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
+    if printed.insert(note.to_owned()) {
+        global.output().info(&format!("({note})"));
+    }
+}
+
+fn describe_files(url: &StoreUrl) -> String {
+    format!("among this user's processes on this machine, {url}")
+}
+
+fn describe_dev(global: &Global) -> String {
+    if let Some(socket) = single_node(global) {
+        return format!("at the node on this machine, tenure+unix://{}", socket.display());
+    }
+    format!("in the local cluster of tenure dev, {}", dev::dev_dir(global).display())
+}
+
+fn dev_duplicate_note(global: &Global) -> String {
+    let dir = dev::dev_dir(global);
+    let dir = dir.display();
+    format!("the running tenure dev has an election of that name, too: --dir {dir} means that one")
+}
+
+/// A note for when the user may have meant another target: a running `tenure dev` has an election
+/// of the same name, or the name is a URL.
+pub fn ambiguity_note(election: &ElectionName, global: &Global) -> Option<String> {
+    if is_explicit(global) {
+        return None;
+    }
+    let url = url_as_name_note(election.as_str());
+    url.or_else(|| dev_elects(election, global).then(|| dev_duplicate_note(global)))
+}
+
+/// Warns if an election prefix looks like a store URL.
+pub fn warn_if_url(prefix: &str, global: &Global) {
+    if let Some(note) = url_as_name_note(prefix).filter(|_| !is_explicit(global)) {
+        print_once(global, &note);
+    }
+}
+
+/// If `--url` is forgotten, each host elects its own leader, using the store URL as the name.
+fn url_as_name_note(name: &str) -> Option<String> {
+    let (scheme, _) = name.split_once("://")?;
+    let is_store = STORE_SCHEMES.iter().any(|prefix| scheme.starts_with(prefix));
+    is_store.then(|| {
+        String::from(
+            "this looks like a store's URL, but tenure takes it for a name: put --url before it",
+        )
+    })
+}
+
+/// Whether a running local cluster campaigns for this election.
+fn dev_elects(election: &ElectionName, global: &Global) -> bool {
+    dev::is_dev_election(election, global) && find_cluster(global).is_ok()
+}
+
+/// Looks up an election in the store's listing. `None` if it never existed there.
+async fn store_sighting(
+    url: &StoreUrl,
+    election: &ElectionName,
+    global: &Global,
+) -> Outcome<Option<Sighting>> {
+    let all = store::list(url, election.as_str(), global).await?;
+    Ok(all.into_iter().find(|(name, _)| name == election).map(|(_, sighting)| sighting))
+}
+
+/// Whether a cluster has an election. `None` if it cannot tell.
+async fn cluster_has_election(
+    cluster: &Cluster,
+    election: &ElectionName,
+    global: &Global,
+) -> Option<bool> {
+    let timeout = global.timeout.unwrap_or(PROBE_TIMEOUT).min(PROBE_TIMEOUT);
+    let client = ClusterClient::connect(cluster, timeout).await.ok()?;
+    match client.summary(election).await {
+        Ok(_) => Some(true),
+        Err(Failure { exit: Exit::NotFound, .. }) => Some(false),
+        Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn store_url_used_as_name_is_detected() {
+        for url in ["redis://h", "rediss+sentinel://h/m", "postgresql:///app", "etcds://h:1"] {
+            assert!(url_as_name_note(url).is_some(), "{url}");
+        }
+        for name in ["nightly", "https://example.com/feed", "eu/redis", "s3://bucket", ""] {
+            assert_eq!(url_as_name_note(name), None);
+        }
+    }
+
+    #[test]
+    fn local_target_with_leader_is_preferred() {
+        let target_for =
+            |files, dev, is_dev_election| choose(Presence { files, dev, is_dev_election });
+        let files = Some(LocalTarget::Files);
+        let dev = Some(LocalTarget::Dev);
+        // A leader in the files always wins.
+        for other in [None, Some(None), Some(Some(true)), Some(Some(false))] {
+            assert_eq!(target_for(Some(true), other, true), files, "{other:?}");
+        }
+        // Vacant in the files, so the cluster may have a leader.
+        assert_eq!(target_for(Some(false), Some(Some(true)), true), dev);
+        assert_eq!(target_for(Some(false), Some(Some(false)), false), files);
+        assert_eq!(target_for(Some(false), None, false), files);
+        // A cluster without a quorum cannot tell, but still gets its own election.
+        assert_eq!(target_for(Some(false), Some(None), true), dev);
+        assert_eq!(target_for(Some(false), Some(None), false), files);
+        assert_eq!(target_for(None, Some(None), false), dev);
+        // Unknown everywhere.
+        assert_eq!(target_for(None, Some(Some(false)), false), None);
+        assert_eq!(target_for(None, None, false), None);
+    }
+}

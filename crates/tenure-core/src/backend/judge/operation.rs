@@ -1,0 +1,202 @@
+//! One backend operation, executed as reads and conditional writes.
+
+use super::{
+    super::{Bid, Hold, Holding, Slot, StoreError},
+    CarriedOver, ExpiryTracker, Lease, LeaseEdit,
+};
+use crate::{CandidateId, Moment, SessionId, Token};
+
+/// Maximum requests per operation. Each lost race takes two. After that the store adapter retries.
+const MAX_REQUESTS: u32 = 12;
+
+/// What a process wants to do with one lease.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LeaseRequest {
+    /// Read its state.
+    Look,
+    /// Acquire it.
+    Acquire(Bid),
+    /// Extend it to one ttl from this moment, when the contender requested the renewal.
+    Renew(Hold, Moment),
+    /// Release this session's tenure with this token (or any token), optionally to a successor.
+    Release(SessionId, Option<Token>, Option<CandidateId>),
+    /// Record a slot.
+    Take(Slot),
+}
+
+/// A lease request in progress, executed with compare-and-swap.
+#[derive(Debug, Clone)]
+pub struct CasOperation {
+    request: LeaseRequest,
+    progress: Progress,
+    requests: u32,
+    /// When the latest request was sent, and the version it is based on.
+    sent: (Moment, Option<u64>),
+    /// The latest write repairs the lease; the requested write is still to come.
+    is_repairing: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// The cached version may be used for a conditional write, but not as a result.
+    Started,
+    /// The lease is no longer at the version that the latest write was based on.
+    Stale,
+    /// The cached version is no older than this operation.
+    Fresh,
+    Written,
+}
+
+/// The next action that the caller performs for an operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CasAction<T> {
+    /// Read the lease, bypassing caches.
+    Read,
+    /// Create the lease, unless it exists.
+    Create(CarriedOver),
+    /// Write this document back with an edit, unless the lease has changed since.
+    Write(T, LeaseEdit),
+    /// The operation is finished.
+    End(Result<CasOutcome, StoreError>),
+}
+
+/// The store's response to a [`CasAction`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CasResponse<T> {
+    /// The current lease, if it exists.
+    Read(Option<Lease<T>>),
+    /// The lease as created or written.
+    Written(Lease<T>),
+    /// Another write came first; nothing was changed.
+    Conflict,
+}
+
+/// The result of an operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CasOutcome {
+    /// Whether the requested write was made.
+    pub written: bool,
+    /// The election's state.
+    pub holding: Holding,
+    /// The recorded slot.
+    pub slot: Option<Slot>,
+}
+
+impl From<LeaseRequest> for CasOperation {
+    fn from(request: LeaseRequest) -> Self {
+        let sent = (Moment::default(), None);
+        Self { request, progress: Progress::Started, requests: 0, sent, is_repairing: false }
+    }
+}
+
+impl CasOperation {
+    /// Returns the next action. Unless it is the end, pass the store's response to
+    /// [`CasOperation::on_response`]. If there is no response, drop the operation; its outcome is
+    /// then unknown.
+    pub fn next<T: Clone>(&mut self, judge: &ExpiryTracker<T>, now: Moment) -> CasAction<T> {
+        // One write satisfies all renewals requested before it was sent, so a slow store gets fewer
+        // writes instead of more.
+        if let (LeaseRequest::Renew(hold, requested_at), Some((token, sent))) =
+            (&self.request, judge.renewed)
+            && token == hold.token
+            && *requested_at < sent
+        {
+            self.progress = Progress::Written;
+        }
+        let version = judge.lease().map(|lease| lease.version);
+        let may_write = match self.progress {
+            Progress::Started => judge.is_recent(now),
+            Progress::Stale => judge.is_recent(now) && version > self.sent.1,
+            Progress::Fresh => true,
+            Progress::Written => return CasAction::End(Ok(judge.outcome(true, now))),
+        };
+        if self.requests >= MAX_REQUESTS {
+            let reason = "too many conflicting writes to the lease".into();
+            return CasAction::End(Err(StoreError::Unavailable { why: reason }));
+        }
+        self.requests += 1;
+        self.sent = (now, version);
+        // Observers never write, and a renewal must not wait for another write.
+        let repair = judge
+            .repair(now)
+            .filter(|_| !matches!(self.request, LeaseRequest::Look | LeaseRequest::Renew(..)));
+        self.is_repairing = repair.is_some();
+        let write = match judge.lease().zip(repair) {
+            Some((lease, edit)) => Ok(Some(CasAction::Write(lease.document.clone(), edit))),
+            None => self.next_write(judge, now),
+        };
+        match write {
+            Ok(Some(write)) if may_write => write,
+            _ if self.progress != Progress::Fresh => CasAction::Read,
+            Err(refusal) => CasAction::End(Err(refusal)),
+            Ok(_) => CasAction::End(Ok(judge.outcome(false, now))),
+        }
+    }
+
+    /// Handles the response to the latest action.
+    pub fn on_response<T>(
+        &mut self,
+        judge: &mut ExpiryTracker<T>,
+        response: CasResponse<T>,
+        now: Moment,
+    ) {
+        let (sent, base) = self.sent;
+        self.progress = match response {
+            CasResponse::Read(lease) => {
+                if judge.on_response(lease, sent, now) {
+                    Progress::Fresh
+                } else {
+                    Progress::Stale
+                }
+            }
+            CasResponse::Written(lease) => {
+                if let LeaseRequest::Renew(hold, _) = &self.request {
+                    judge.renewed = judge.renewed.max(Some((hold.token, sent)));
+                }
+                judge.on_response(Some(lease), sent, now);
+                // Creating or repairing the lease only prepares the requested write.
+                if base.is_some() && !self.is_repairing {
+                    Progress::Written
+                } else {
+                    Progress::Fresh
+                }
+            }
+            CasResponse::Conflict => Progress::Stale,
+        };
+    }
+
+    /// The write that fulfils the request, if there is one.
+    fn next_write<T: Clone>(
+        &self,
+        judge: &ExpiryTracker<T>,
+        now: Moment,
+    ) -> Result<Option<CasAction<T>>, StoreError> {
+        let Some(lease) = judge.lease() else {
+            let needs_lease =
+                matches!(self.request, LeaseRequest::Acquire(_) | LeaseRequest::Take(_));
+            return Ok(needs_lease.then(|| CasAction::Create(judge.carried_over(now))));
+        };
+        let valid = |session| lease.holder.token_of(session).filter(|_| now < judge.held_until);
+        let edit = match &self.request {
+            LeaseRequest::Look => None,
+            // The write also invalidates an in-flight release from an earlier candidacy.
+            LeaseRequest::Acquire(bid) if valid(bid.session).is_some() => Some(LeaseEdit::Renew),
+            LeaseRequest::Acquire(bid) => {
+                judge.grant(bid, now)?.map(|token| LeaseEdit::Grant(bid.clone(), token))
+            }
+            LeaseRequest::Renew(hold, _) => {
+                (valid(hold.session) == Some(hold.token)).then_some(LeaseEdit::Renew)
+            }
+            LeaseRequest::Release(session, token, successor) => {
+                let held = lease.holder.token_of(*session);
+                let is_match = held.is_some() && (token.is_none() || *token == held);
+                is_match.then(|| LeaseEdit::Release(successor.clone()))
+            }
+            LeaseRequest::Take(slot) => {
+                let is_later = lease.slot.as_ref().is_none_or(|before| before.name < slot.name);
+                is_later.then(|| LeaseEdit::Slot(slot.clone()))
+            }
+        };
+        Ok(edit.map(|edit| CasAction::Write(lease.document.clone(), edit)))
+    }
+}

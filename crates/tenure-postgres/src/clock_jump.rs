@@ -1,0 +1,140 @@
+//! Detects jumps of the server's wall clock, which decides when leases expire.
+//!
+//! After a forward jump, leases look expired although they are still valid for their holders. Every
+//! response carries the server's time, which, with the local send and receive times, bounds the
+//! offset between the two clocks. If the offset changes faster than drift can explain, the server's
+//! clock was stepped. After a forward step no grant is accepted for the longest TTL that any
+//! candidate uses.
+
+use core::time::Duration;
+
+use tenure_core::Moment;
+
+/// An offset change of up to 1/`DRIFT_DIVISOR` of the elapsed time, plus `SLACK_MICROS`, counts as
+/// drift.
+const DRIFT_DIVISOR: i64 = 100;
+const SLACK_MICROS: i64 = 2_000;
+
+/// Bounds on how far the server's clock is ahead of ours, in microseconds.
+#[derive(Debug, Clone, Copy)]
+struct ClockOffset {
+    min: i64,
+    max: i64,
+    measured_at: Moment,
+}
+
+/// Watches the server's clock.
+#[derive(Debug, Default)]
+pub(crate) struct ClockJumpDetector {
+    offset: Option<ClockOffset>,
+    grace_until: Moment,
+}
+
+fn micros(moment: Moment) -> i64 {
+    i64::try_from(moment.as_nanos() / 1000).unwrap_or(i64::MAX)
+}
+
+impl ClockJumpDetector {
+    /// Records the server time from a response. Returns the size of the jump in microseconds, if
+    /// there was one.
+    pub(crate) fn observe(
+        &mut self,
+        server_micros: i64,
+        sent: Moment,
+        received: Moment,
+        max_ttl: Duration,
+    ) -> Option<i64> {
+        let sample = ClockOffset {
+            min: server_micros.saturating_sub(micros(received)),
+            max: server_micros.saturating_sub(micros(sent)),
+            measured_at: received,
+        };
+        let Some(previous) = self.offset else {
+            self.offset = Some(sample);
+            return None;
+        };
+        let elapsed =
+            i64::try_from(received.since(previous.measured_at).as_micros()).unwrap_or(i64::MAX);
+        let drift = elapsed / DRIFT_DIVISOR + SLACK_MICROS;
+        let forward = sample.min.saturating_sub(previous.max.saturating_add(drift));
+        let backward = previous.min.saturating_sub(sample.max.saturating_add(drift));
+        if forward > 0 || backward > 0 {
+            self.offset = Some(sample);
+            if forward > 0 {
+                self.grace_until = self.grace_until.max(received + max_ttl);
+                return Some(forward);
+            }
+            return Some(-backward);
+        }
+        // Intersect with the previous bounds, widened by the drift since then.
+        let min = sample.min.max(previous.min.saturating_sub(drift));
+        let max = sample.max.min(previous.max.saturating_add(drift));
+        let measured_at = received.max(previous.measured_at);
+        self.offset = Some(ClockOffset { min: min.min(max), max, measured_at });
+        None
+    }
+
+    /// How much longer grants must be refused after a forward jump.
+    pub(crate) fn grace_remaining(&self, now: Moment) -> Option<Duration> {
+        let remaining = self.grace_until.since(now);
+        (!remaining.is_zero()).then_some(remaining)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEASE: Duration = Duration::from_secs(5);
+
+    fn at(millis: u64) -> Moment {
+        Moment::from_nanos(millis * 1_000_000)
+    }
+
+    /// Simulates a response with a round trip of `rtt` ms from a server whose clock is `ahead` ms
+    /// ahead.
+    fn observe_response(
+        detector: &mut ClockJumpDetector,
+        sent: u64,
+        rtt: u64,
+        ahead: i64,
+    ) -> Option<i64> {
+        let server_micros = (i64::try_from(sent + rtt / 2).unwrap() + ahead) * 1000;
+        detector.observe(server_micros, at(sent), at(sent + rtt), LEASE)
+    }
+
+    #[test]
+    fn slow_responses_and_drift_are_not_jumps() {
+        let mut detector = ClockJumpDetector::default();
+        assert_eq!(observe_response(&mut detector, 0, 10, 7_000_000), None);
+        assert_eq!(observe_response(&mut detector, 100, 2_000, 7_000_000), None);
+        assert_eq!(observe_response(&mut detector, 3_000, 2, 7_000_002), None);
+        // Half a percent in a hundred seconds.
+        assert_eq!(observe_response(&mut detector, 103_000, 2, 7_000_502), None);
+        assert_eq!(detector.grace_remaining(at(103_002)), None);
+    }
+
+    #[test]
+    fn forward_jump_starts_a_grace_period() {
+        let mut detector = ClockJumpDetector::default();
+        observe_response(&mut detector, 0, 2, 0);
+        observe_response(&mut detector, 1_000, 2, 0);
+        let jump = observe_response(&mut detector, 2_000, 2, 1_000).unwrap();
+        assert!((970_000..=1_000_000).contains(&jump), "{jump}");
+        assert_eq!(detector.grace_remaining(at(2_002)), Some(LEASE));
+        assert_eq!(observe_response(&mut detector, 3_000, 2, 1_000), None, "reported once");
+        assert_eq!(detector.grace_remaining(at(7_001)), Some(Duration::from_millis(1)));
+        assert_eq!(detector.grace_remaining(at(7_002)), None);
+    }
+
+    #[test]
+    fn backward_jump_is_detected_without_a_grace_period() {
+        let mut detector = ClockJumpDetector::default();
+        observe_response(&mut detector, 0, 2, 60_000);
+        assert!(
+            observe_response(&mut detector, 1_000, 2, 0).is_some_and(|jump| jump < -59_000_000)
+        );
+        assert_eq!(detector.grace_remaining(at(1_002)), None);
+        assert_eq!(observe_response(&mut detector, 2_000, 2, 0), None);
+    }
+}

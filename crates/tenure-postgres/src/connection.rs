@@ -1,0 +1,436 @@
+//! Establishes, validates and drives one connection.
+
+use std::{
+    future::poll_fn,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use tenure_core::{
+    ElectionName, Span,
+    backend::{ConnectError, Hints, StoreError},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::lookup_host,
+    sync::Notify,
+    task::AbortHandle,
+};
+use tokio_postgres::{
+    AsyncMessage, Client, Config, Connection, NoTls, Row,
+    config::SslMode,
+    types::{ToSql, Type},
+};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::{
+    address::{ConnectionSettings, Endpoint, is_balanced},
+    error,
+    sql::Statements,
+};
+
+/// The oldest `server_version_num` that supports our statements.
+const MIN_SERVER_VERSION: i32 = 120_000;
+
+/// Maximum additional parallel attempts to connect to an unresponsive server.
+const MAX_EXTRA_ATTEMPTS: usize = 3;
+
+/// A parameter of a statement.
+pub(crate) type Param<'a> = (&'a (dyn ToSql + Sync), Type);
+
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Opens connections.
+#[derive(Debug)]
+pub(crate) struct Dialer {
+    pub(crate) settings: ConnectionSettings,
+    /// Index of the endpoint that last accepted a connection.
+    pub(crate) last_endpoint: AtomicUsize,
+    pub(crate) tls: TlsConnector,
+    pub(crate) sql: Arc<Statements>,
+    pub(crate) hints: Arc<Mutex<Hints>>,
+    pub(crate) probe: Arc<NotifyProbe>,
+    pub(crate) label: String,
+    /// Connect timeout.
+    pub(crate) timeout: Duration,
+    /// The store is only observed, and never used to campaign.
+    pub(crate) read_only: bool,
+    /// How long to wait for one server before also trying the next.
+    pub(crate) attempt_delay: Duration,
+}
+
+/// Tests whether notifications on the channel are delivered.
+#[derive(Debug)]
+pub(crate) struct NotifyProbe {
+    /// Not a valid election name.
+    pub(crate) payload: String,
+    pub(crate) received: Notify,
+}
+
+/// The TLS connector, or `None` for plaintext.
+#[derive(Clone)]
+pub(crate) struct TlsConnector(pub(crate) Option<MakeRustlsConnect>);
+
+impl core::fmt::Debug for TlsConnector {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str(if self.0.is_some() { "rustls" } else { "plain" })
+    }
+}
+
+/// The server's durability settings.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ServerInfo {
+    pub(crate) fsync: bool,
+    pub(crate) full_page_writes: bool,
+    pub(crate) synchronous: bool,
+}
+
+/// The task that drives a connection. Dropping it closes the connection.
+#[derive(Debug)]
+struct Driver(AbortHandle);
+
+/// An established connection.
+#[derive(Debug)]
+pub(crate) struct PgConnection {
+    client: Client,
+    driver: Driver,
+    hints: Arc<Mutex<Hints>>,
+    closed: AtomicBool,
+    last_response: Mutex<Instant>,
+    pub(crate) server: ServerInfo,
+}
+
+impl Dialer {
+    /// Connects within the timeout to a server that can hold elections.
+    pub(crate) async fn dial(&self, listen: bool) -> Result<PgConnection, ConnectError> {
+        match tokio::time::timeout(self.timeout, self.connect(listen)).await {
+            Ok(connection) => connection,
+            Err(_) => Err(ConnectError::Unavailable {
+                store: self.label.clone(),
+                why: format!(
+                    "no connection within {}; check the host and port",
+                    Span(self.timeout)
+                ),
+            }),
+        }
+    }
+
+    /// Connects to the first server that can grant leases. If none responds, the first is retried
+    /// in parallel, because the kernel retransmits a lost packet only after a second.
+    async fn connect(&self, listen: bool) -> Result<PgConnection, ConnectError> {
+        let endpoints = &self.settings.endpoints;
+        let first = if is_balanced(&self.settings.config) {
+            std::process::id().try_into().unwrap_or(0)
+        } else {
+            self.last_endpoint.load(Ordering::Relaxed)
+        };
+        let attempt = |offset: usize| async move {
+            let index = (first + offset) % endpoints.len();
+            let connection = self.connect_to_host(&endpoints[index], listen).await?;
+            self.last_endpoint.store(index, Ordering::Relaxed);
+            Ok(connection)
+        };
+        self.race(endpoints.len(), MAX_EXTRA_ATTEMPTS, attempt).await
+    }
+
+    /// Connects to one host, at whichever of its addresses can grant leases.
+    async fn connect_to_host(
+        &self,
+        endpoint: &Endpoint,
+        listen: bool,
+    ) -> Result<PgConnection, ConnectError> {
+        let mut resolved = Vec::new();
+        if let (Some(name), None, false) = (&endpoint.host, endpoint.address, endpoint.is_socket())
+        {
+            let addresses = lookup_host((name.as_str(), endpoint.port)).await.map_err(|error| {
+                ConnectError::Unavailable {
+                    store: self.label.clone(),
+                    why: format!("{name}: {error}"),
+                }
+            })?;
+            resolved.extend(
+                addresses
+                    .map(|address| Endpoint { address: Some(address.ip()), ..endpoint.clone() }),
+            );
+        }
+        if resolved.is_empty() {
+            return self.connect_to(endpoint, listen).await;
+        }
+        self.race(resolved.len(), 0, |index| self.connect_to(&resolved[index], listen)).await
+    }
+
+    /// Starts attempts `0..count` in order, each when an earlier one fails or after `share`, then
+    /// repeats attempt 0 up to `repeats` times. The first success wins.
+    async fn race<F>(
+        &self,
+        count: usize,
+        repeats: usize,
+        attempt: impl Fn(usize) -> F,
+    ) -> Result<PgConnection, ConnectError>
+    where
+        F: Future<Output = Result<PgConnection, ConnectError>>,
+    {
+        let mut order = 0..count;
+        let mut running: FuturesUnordered<_> = order.next().map(&attempt).into_iter().collect();
+        let mut failures = Vec::new();
+        while !running.is_empty() {
+            tokio::select! {
+                Some(result) = running.next() => match result {
+                    Ok(connection) => return Ok(connection),
+                    Err(error) => {
+                        failures.push(error);
+                        running.extend(order.next().map(&attempt));
+                    }
+                },
+                () = tokio::time::sleep(self.attempt_delay), if !order.is_empty() || (repeats > 0 && running.len() < count + repeats) => {
+                    running.push(attempt(order.next().unwrap_or(0)));
+                }
+            }
+        }
+        Err(error::most_relevant(&failures)
+            .unwrap_or_else(|| self.unusable(String::from("no host"))))
+    }
+
+    /// Connects to one server with TLS, without it, or first one way and then the other.
+    async fn connect_to(
+        &self,
+        endpoint: &Endpoint,
+        listen: bool,
+    ) -> Result<PgConnection, ConnectError> {
+        let mut configs = self.settings.configs(endpoint).into_iter().peekable();
+        let backend_pid = Arc::new(Mutex::new(0));
+        loop {
+            let Some(config) = configs.next() else {
+                return Err(self.unusable(String::from("no sslmode is left to try")));
+            };
+            match self.open(&config, &backend_pid).await {
+                Ok((client, driver)) => {
+                    return self.initialize(client, driver, &backend_pid, listen).await;
+                }
+                Err(error) if configs.peek().is_some() && error::is_encryption_mismatch(&error) => {
+                }
+                Err(error) if error::chain(&error).contains("password missing") => {
+                    let file = self.settings.stored_password(endpoint).err().unwrap_or_default();
+                    return Err(self.unusable(format!(
+                        "it wants a password, but neither the URL nor PGPASSWORD has one, and {file}"
+                    )));
+                }
+                Err(error) => return Err(error::connect_error(&error, self.label.clone())),
+            }
+        }
+    }
+
+    async fn open(
+        &self,
+        config: &Config,
+        backend_pid: &Arc<Mutex<i32>>,
+    ) -> Result<(Client, Driver), tokio_postgres::Error> {
+        match &self.tls.0 {
+            Some(tls) if config.get_ssl_mode() != SslMode::Disable => {
+                let (client, connection) = config.connect(tls.clone()).await?;
+                Ok((client, self.drive(connection, backend_pid)))
+            }
+            _ => {
+                let (client, connection) = config.connect(NoTls).await?;
+                Ok((client, self.drive(connection, backend_pid)))
+            }
+        }
+    }
+
+    /// Verifies that the server can grant leases, and subscribes to notifications if `listen` is
+    /// set.
+    async fn initialize(
+        &self,
+        client: Client,
+        driver: Driver,
+        backend_pid: &Mutex<i32>,
+        listen: bool,
+    ) -> Result<PgConnection, ConnectError> {
+        let failed = |error| error::connect_error(&error, self.label.clone());
+        let row = client.query_typed_one(&self.sql.server, &[]).await.map_err(failed)?;
+        let server = self.check_server(&row)?;
+        *locked(backend_pid) = row.get("pid");
+        if listen {
+            let listen = format!("LISTEN \"{}\"", self.sql.channel);
+            client.batch_execute(&listen).await.map_err(failed)?;
+            // Notifications sent before `LISTEN` were missed.
+            locked(&self.hints).everything();
+        }
+        Ok(PgConnection {
+            client,
+            driver,
+            hints: Arc::clone(&self.hints),
+            closed: AtomicBool::new(false),
+            last_response: Mutex::new(Instant::now()),
+            server,
+        })
+    }
+
+    pub(crate) fn unusable(&self, why: String) -> ConnectError {
+        ConnectError::Unusable { store: self.label.clone(), why }
+    }
+
+    fn check_server(&self, row: &Row) -> Result<ServerInfo, ConnectError> {
+        let version: i32 = row.get("version");
+        if version < MIN_SERVER_VERSION {
+            return Err(self.unusable(format!(
+                "it is version {}, and at least {} is needed",
+                version / 10_000,
+                MIN_SERVER_VERSION / 10_000
+            )));
+        }
+        let is_read_only: bool = row.get("read_only");
+        let is_user_setting: bool = row.get("user_reads");
+        // During a switchover every server is a standby or read-only for a while.
+        if row.get("recovering") || (is_read_only && !is_user_setting) {
+            let why = String::from(error::STANDBY_HINT);
+            return Err(ConnectError::Unavailable { store: self.label.clone(), why });
+        }
+        if is_read_only && !self.read_only {
+            return Err(self.unusable(String::from(
+                "this user is read-only (default_transaction_read_only), so it cannot hold leases",
+            )));
+        }
+        Ok(ServerInfo {
+            fsync: row.get("fsync"),
+            full_page_writes: row.get("full_pages"),
+            synchronous: row.get("synchronous"),
+        })
+    }
+
+    /// Spawns a task that handles server messages until the connection ends.
+    fn drive<S, T>(&self, mut connection: Connection<S, T>, backend_pid: &Arc<Mutex<i32>>) -> Driver
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let hints = Arc::clone(&self.hints);
+        let backend_pid = Arc::clone(backend_pid);
+        let probe = Arc::clone(&self.probe);
+        let channel = self.sql.channel.clone();
+        let drive = async move {
+            loop {
+                match poll_fn(|cx| connection.poll_message(cx)).await {
+                    Some(Ok(AsyncMessage::Notification(notification))) => {
+                        let backend_pid = *locked(&backend_pid);
+                        if notification.channel() != channel
+                            || notification.process_id() == backend_pid
+                        {
+                            continue;
+                        }
+                        match ElectionName::new(notification.payload()) {
+                            Ok(election) => locked(&hints).changed(election),
+                            Err(_) if notification.payload() == probe.payload => {
+                                probe.received.notify_one();
+                            }
+                            // Another process's probe, or a notification that is not Tenure's.
+                            Err(_) => {}
+                        }
+                    }
+                    Some(Ok(message)) => tracing::debug!(?message, "message from the server"),
+                    Some(Err(error)) => {
+                        tracing::debug!(error = error::chain(&error), "connection lost");
+                        break;
+                    }
+                    None => break,
+                }
+            }
+            // Notifications may have been lost with the connection.
+            locked(&hints).everything();
+        };
+        Driver(tokio::spawn(drive).abort_handle())
+    }
+}
+
+impl PgConnection {
+    pub(crate) fn is_open(&self) -> bool {
+        !self.closed.load(Ordering::Relaxed) && !self.client.is_closed()
+    }
+
+    /// Closes the connection, abandoning all in-flight statements.
+    fn close(&self) {
+        self.closed.store(true, Ordering::Relaxed);
+        self.driver.0.abort();
+        locked(&self.hints).everything();
+    }
+
+    /// Runs one statement; several may be in flight. Closes the connection if no statement gets a
+    /// response for `idle_timeout`.
+    ///
+    /// If transactions are serializable by default, concurrent ones can conflict. The one that is
+    /// aborted has changed nothing and is retried.
+    pub(crate) async fn query(
+        &self,
+        statement: &str,
+        params: &[Param<'_>],
+        idle_timeout: Duration,
+    ) -> Result<Vec<Row>, StoreError> {
+        let started = Instant::now();
+        loop {
+            match self.query_once(statement, params, idle_timeout).await {
+                Err((_, true)) if started.elapsed() < idle_timeout => {
+                    // Add jitter so that conflicting statements do not retry in lockstep.
+                    let jitter = started.elapsed().subsec_nanos() % 8_000;
+                    tokio::time::sleep(Duration::from_micros(jitter.into())).await;
+                }
+                result => return result.map_err(|(error, _)| error),
+            }
+        }
+    }
+
+    /// The flag in the error says whether an immediate retry may succeed.
+    async fn query_once(
+        &self,
+        statement: &str,
+        params: &[Param<'_>],
+        idle_timeout: Duration,
+    ) -> Result<Vec<Row>, (StoreError, bool)> {
+        let sent_at = Instant::now();
+        let query = self.client.query_typed(statement, params);
+        tokio::pin!(query);
+        loop {
+            // Statements queue behind each other, so any response resets the timeout.
+            let idle_since = self.last_response().max(sent_at);
+            let wait = (idle_since + idle_timeout).saturating_duration_since(Instant::now());
+            match tokio::time::timeout(wait, &mut query).await {
+                Ok(result) => {
+                    *locked(&self.last_response) = Instant::now();
+                    return result.map_err(|error| {
+                        if error::is_fatal(&error) {
+                            self.close();
+                        }
+                        (error::statement_error(&error), error::is_conflict(&error))
+                    });
+                }
+                Err(_) if self.last_response() > idle_since => {}
+                Err(_) => {
+                    self.close();
+                    let idle_timeout = Span(idle_timeout);
+                    let why = format!("no response for {idle_timeout}; closed the connection");
+                    return Err((StoreError::Unavailable { why }, false));
+                }
+            }
+        }
+    }
+
+    /// Runs several statements and discards their results.
+    pub(crate) async fn batch(&self, statements: &str) -> Result<(), tokio_postgres::Error> {
+        self.client.batch_execute(statements).await
+    }
+
+    fn last_response(&self) -> Instant {
+        *locked(&self.last_response)
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

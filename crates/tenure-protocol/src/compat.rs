@@ -1,0 +1,170 @@
+//! Deprecated aliases for public names of release 0.1.2 that were renamed.
+#![allow(deprecated, missing_docs)]
+
+pub(crate) mod line {
+    #[doc(hidden)]
+    #[deprecated = "renamed to `ClientConnection`"]
+    pub use crate::line::ClientConnection as Line;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `ContenderUpdate`"]
+    pub use crate::line::ContenderUpdate as Verdict;
+}
+
+pub(crate) mod requests {
+    #[doc(hidden)]
+    #[deprecated = "renamed to `PendingRequest`"]
+    pub use crate::requests::PendingRequest as Request;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `PendingRequests`"]
+    pub use crate::requests::PendingRequests as Requests;
+}
+
+#[cfg(feature = "server")]
+pub(crate) mod server {
+    #[doc(hidden)]
+    #[deprecated = "renamed to `ClientRegistry`"]
+    pub use crate::server::ClientRegistry as Audience;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `FrameSink`"]
+    pub use crate::server::FrameSink as Outlet;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `RelayEffect`"]
+    pub use crate::server::RelayEffect as Effect;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `RelayTimeouts`"]
+    pub use crate::server::RelayTimeouts as Pace;
+}
+
+pub(crate) mod wire {
+    #[doc(hidden)]
+    #[deprecated = "renamed to `ClientRequest`"]
+    pub use crate::wire::ClientRequest as Question;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `ElectionSummary`"]
+    pub use crate::wire::ElectionSummary as ElectionLine;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `FailoverTiming`"]
+    pub use crate::wire::FailoverTiming as Timing;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `FailoverTrace`"]
+    pub use crate::wire::FailoverTrace as Trace;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `LatencyHistogram`"]
+    pub use crate::wire::LatencyHistogram as Times;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `MAX_RESPONSE_BYTES`"]
+    pub use crate::wire::MAX_RESPONSE_BYTES as MAX_ANSWER;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `RecordsRequest`"]
+    pub use crate::wire::RecordsRequest as AboutRecords;
+    #[doc(hidden)]
+    #[deprecated = "renamed to `RecordsResult`"]
+    pub use crate::wire::RecordsResult as RecordsAnswer;
+}
+
+#[doc(hidden)]
+impl crate::line::ClientConnection {
+    #[deprecated = "renamed to `on_response`"]
+    pub fn answered(
+        &mut self,
+        number: u64,
+        reply: crate::wire::Reply,
+        now: tenure_core::Moment,
+    ) -> Option<crate::line::ContenderUpdate> {
+        self.on_response(number, reply, now)
+    }
+
+    #[deprecated = "renamed to `submit`"]
+    pub fn ask(
+        &mut self,
+        id: tenure_core::RequestId,
+        write: tenure_replica::WriteRequest,
+        start: tenure_core::Moment,
+    ) {
+        self.submit(id, write, start);
+    }
+
+    #[deprecated = "renamed to `flush_transfers`"]
+    pub fn let_transfers_leave(&mut self, now: tenure_core::Moment) {
+        self.flush_transfers(now);
+    }
+}
+
+#[doc(hidden)]
+impl<T> crate::requests::PendingRequests<T> {
+    #[deprecated = "renamed to `complete`"]
+    pub fn answered(
+        &mut self,
+        number: u64,
+        now: tenure_core::Moment,
+    ) -> Option<crate::requests::PendingRequest<T>> {
+        self.complete(number, now)
+    }
+}
+
+#[cfg(feature = "server")]
+#[doc(hidden)]
+impl<O: crate::server::FrameSink> crate::server::Relay<O> {
+    #[deprecated = "renamed to `on_request`"]
+    pub fn asked(
+        &mut self,
+        client: u64,
+        frame: crate::wire::ClientFrame,
+        now: tenure_core::Moment,
+    ) {
+        self.on_request(client, frame, now);
+    }
+
+    #[deprecated = "renamed to `into_parts`"]
+    pub fn hand_over(
+        self,
+    ) -> (crate::server::ClientRegistry<O>, Vec<(u64, crate::wire::ClientFrame)>) {
+        self.into_parts()
+    }
+
+    #[deprecated = "renamed to `on_frame`"]
+    pub fn heard(&mut self, frame: crate::wire::NodeFrame, now: tenure_core::Moment) {
+        self.on_frame(frame, now);
+    }
+
+    #[deprecated = "renamed to `sink`"]
+    pub fn outlet(&mut self) -> &mut O {
+        self.sink()
+    }
+}
+
+#[cfg(feature = "server")]
+#[doc(hidden)]
+impl<O: crate::server::FrameSink> crate::server::Voter<O> {
+    #[deprecated = "renamed to `on_replica_response`"]
+    pub fn answered(
+        &mut self,
+        replica: &tenure_replica::Replica,
+        target: (u64, u64),
+        response: tenure_replica::ReplicaResponse,
+        now: tenure_core::Moment,
+    ) {
+        self.on_replica_response(replica, target, response, now);
+    }
+
+    #[deprecated = "renamed to `on_request`"]
+    pub fn asked(
+        &mut self,
+        replica: &mut tenure_replica::Replica,
+        client: u64,
+        frame: crate::wire::ClientFrame,
+        now: tenure_replica::Now,
+    ) -> bool {
+        self.on_request(replica, client, frame, now)
+    }
+
+    #[deprecated = "renamed to `is_fresh`"]
+    pub fn knows(&self) -> bool {
+        self.is_fresh()
+    }
+
+    #[deprecated = "renamed to `sink`"]
+    pub fn outlet(&mut self) -> &mut O {
+        self.sink()
+    }
+}

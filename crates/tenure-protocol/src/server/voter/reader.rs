@@ -1,0 +1,244 @@
+//! Read-only queries of a node's ledger.
+
+use core::time::Duration;
+use tenure_core::{
+    ElectionName, Moment, Sighting, View,
+    candidate::Seen,
+    ledger::{Election, Ledger},
+    work::Work,
+};
+use tenure_replica::Replica;
+
+use crate::{
+    server::client_registry::{ElectionViews, Urgency},
+    wire::{ElectionDetail, ElectionSummary, JobQuery, Push, Reply, WaitingCandidate},
+};
+
+/// Limits on one response, so that it fits in a frame: the number of entries, and the total size of
+/// their values and reasons.
+const MAX_LIST_LEN: usize = 4096;
+const MAX_PAYLOAD_BYTES: usize = 1 << 20;
+/// Maximum encoded size of a candidate, excluding its name and value.
+const CANDIDATE_OVERHEAD_BYTES: usize = 100;
+/// Maximum encoded size of a run, and of the rest of a work record, in bytes.
+const RUN_BYTES: usize = 256;
+
+/// The ledger of a replica at one moment, as clients may see it.
+#[derive(Clone, Copy)]
+pub(super) struct LedgerReader<'a> {
+    replica: &'a Replica,
+    now: Moment,
+    /// Time since the last quorum contact.
+    age: Option<Duration>,
+    is_fresh: bool,
+}
+
+impl ElectionViews for LedgerReader<'_> {
+    fn push(&self, election: &ElectionName) -> Option<Push> {
+        let state = self.ledger().election(election);
+        let tenure = state.and_then(Election::tenure);
+        Some(Push {
+            holder: tenure.map(|tenure| tenure.session),
+            next: state.and_then(Election::next_in_line),
+            handover: tenure.is_some_and(|tenure| tenure.handover.is_some()),
+            revoked: tenure.is_some_and(|tenure| tenure.revoked.is_some()),
+            candidates: state.map_or(0, |state| count(state.candidates())),
+            ..Push::of(election.clone(), self.sighting(election))
+        })
+    }
+
+    fn count(&self) -> usize {
+        self.ledger().all_elections().len()
+    }
+
+    fn nth(&self, nth: usize) -> Option<&ElectionName> {
+        self.ledger().all_elections().iter().nth(nth).map(|(name, _)| name)
+    }
+}
+
+impl<'a> LedgerReader<'a> {
+    /// The view is stale when the last quorum contact is older than `max_staleness`.
+    pub(super) fn new(replica: &'a Replica, max_staleness: Duration, now: Moment) -> Self {
+        let age = replica.contact_age(now);
+        Self { replica, now, age, is_fresh: age.is_some_and(|age| age <= max_staleness) }
+    }
+
+    pub(super) fn ledger(self) -> &'a Ledger {
+        self.replica.ledger()
+    }
+
+    pub(super) fn is_fresh(self) -> bool {
+        self.is_fresh
+    }
+
+    /// When to notify contenders. A node that is catching up defers, or it would replay old states
+    /// to them.
+    pub(super) fn urgency(self) -> Urgency {
+        if self.is_fresh { Urgency::Now } else { Urgency::Later }
+    }
+
+    /// The leader of an election and the age of that information. Unknown, with a reason, if the
+    /// view is stale.
+    pub(super) fn sighting(self, election: &ElectionName) -> Sighting {
+        let (view, revision) = self.ledger().view(election);
+        let age = self.age.unwrap_or(Duration::MAX);
+        if self.is_fresh {
+            return Sighting { view, revision, age, reason: None };
+        }
+        let reason = Some(self.replica.unavailable_reason(self.now));
+        Sighting { view: View::Unknown, revision, age, reason }
+    }
+
+    pub(super) fn list(self, prefix: &str, after: Option<&ElectionName>) -> Reply {
+        let all = self.ledger().all_elections().iter();
+        let is_match = |name: &ElectionName| {
+            name.as_str().starts_with(prefix) && after.is_none_or(|after| name > after)
+        };
+        let mut found: Vec<_> = all.filter(|(name, _)| is_match(name)).collect();
+        let more = found.len() > MAX_LIST_LEN;
+        if more {
+            // There may be very many, so sort only those that are returned.
+            found.select_nth_unstable_by_key(MAX_LIST_LEN, |(name, _)| *name);
+            found.truncate(MAX_LIST_LEN);
+        }
+        self.list_response(found, more, Work::summary)
+    }
+
+    /// Lists up to `max` elections, preferring those where a leader matters most. `more` is set if
+    /// an election with candidates was omitted.
+    pub(super) fn list_most_important(self, prefix: &str, max: u32) -> Reply {
+        let max = usize::try_from(max).unwrap_or(MAX_LIST_LEN).min(MAX_LIST_LEN);
+        let all = self.ledger().all_elections().iter();
+        let all = all.filter(|(name, _)| name.as_str().starts_with(prefix));
+        let mut found: Vec<_> = all
+            .filter_map(|(name, election)| Some((election.importance()?, name, election)))
+            .collect();
+        let mut more = false;
+        if found.len() > max {
+            found.select_nth_unstable_by(max, |a, b| b.0.cmp(&a.0).then_with(|| a.1.cmp(b.1)));
+            more = found[max].0 == Duration::MAX;
+            found.truncate(max);
+        }
+        let found = found.into_iter().map(|(_, name, election)| (name, election)).collect();
+        self.list_response(found, more, Work::summary)
+    }
+
+    pub(super) fn jobs(self, query: &JobQuery) -> Reply {
+        let all = self.ledger().all_elections().iter().filter(|(name, _)| {
+            name.as_str().starts_with(&query.prefix)
+                && query.after.as_ref().is_none_or(|after| *name > after)
+        });
+        let mut found: Vec<_> = all
+            .filter_map(|(name, election)| {
+                let job = election.work()?.job.as_ref()?;
+                let is_optional = query.limit.is_some() && !job.health(query.now).is_problem();
+                Some((is_optional, name, election))
+            })
+            .collect();
+        let limit = query.limit.and_then(|limit| usize::try_from(limit).ok());
+        let limit = limit.map_or(MAX_LIST_LEN, |limit| limit.min(MAX_LIST_LEN));
+        let more = found.len() > limit;
+        if more {
+            found.select_nth_unstable_by_key(limit, |(is_optional, name, _)| (*is_optional, *name));
+            found.truncate(limit);
+        }
+        let found = found.into_iter().map(|(_, name, election)| (name, election)).collect();
+        self.list_response(found, more, if query.with_runs { Work::clone } else { Work::summary })
+    }
+
+    /// A response with these elections in the order of their names, as many as fit.
+    fn list_response(
+        self,
+        mut found: Vec<(&ElectionName, &Election)>,
+        mut more: bool,
+        work: fn(&Work) -> Work,
+    ) -> Reply {
+        found.sort_unstable_by_key(|(name, _)| *name);
+        let mut summaries = Vec::new();
+        let mut bytes = 0;
+        for (name, election) in found {
+            let summary = self.summary(name, election, work);
+            let job = summary.work.as_ref().map(|work| work.job.as_ref());
+            bytes += RUN_BYTES * job.map_or(0, |job| 1 + job.map_or(0, |job| 1 + job.runs().len()));
+            bytes += summary.sighting.view.leader().map_or(0, |leader| leader.value.as_str().len());
+            bytes += summary.sighting.reason.as_ref().map_or(0, String::len);
+            if bytes > MAX_PAYLOAD_BYTES {
+                more = true;
+                break;
+            }
+            summaries.push(summary);
+        }
+        Reply::List { lines: summaries, more }
+    }
+
+    fn summary(
+        self,
+        name: &ElectionName,
+        election: &Election,
+        work: fn(&Work) -> Work,
+    ) -> ElectionSummary {
+        ElectionSummary {
+            election: name.clone(),
+            sighting: self.sighting(name),
+            candidates: count(election.candidates()),
+            paused: election.is_paused(),
+            left: election
+                .tenure()
+                .and_then(|tenure| self.replica.session_left(tenure.session, self.now)),
+            work: election.work().map(work).map(Box::new),
+        }
+    }
+
+    /// One election, with as many waiting candidates as fit in a response, skipping the first
+    /// `after`.
+    pub(super) fn detail(self, name: &ElectionName, after: u32) -> Option<ElectionDetail> {
+        let election = self.ledger().election(name)?;
+        let tenure = election.tenure();
+        let waiting = election.waiting().into_iter().map(|candidate| WaitingCandidate {
+            id: candidate.id.clone(),
+            value: candidate.value.clone(),
+            eligible: candidate.standing.eligible,
+            priority: candidate.standing.priority,
+            rank: candidate.standing.rank,
+        });
+        let mut waiting = waiting.skip(usize::try_from(after).unwrap_or(usize::MAX)).peekable();
+        let mut bytes = 0;
+        let fitting = core::iter::from_fn(|| {
+            let next = waiting.next_if(|_| bytes < MAX_PAYLOAD_BYTES)?;
+            bytes += next.id.as_str().len() + next.value.as_str().len() + CANDIDATE_OVERHEAD_BYTES;
+            Some(next)
+        });
+        let fitting = fitting.collect();
+        let handover = tenure.and_then(|tenure| tenure.handover.as_ref());
+        Some(ElectionDetail {
+            line: self.summary(name, election, Work::clone),
+            handover: handover.map(|handover| handover.to.clone()),
+            revoked: tenure.is_some_and(|tenure| tenure.revoked.is_some()),
+            waiting: fitting,
+            more: waiting.peek().is_some(),
+            banned: election.bans().iter().map(|ban| ban.candidate.clone()).collect(),
+            bans: election.bans().to_vec(),
+            gap: tenure.and_then(|tenure| tenure.gap),
+            slot: election.slot().map(|(slot, token)| (slot.clone(), token)),
+            history: election.history().cloned().collect(),
+            traces: Vec::new(),
+            outages: self.ledger().outages().to_vec(),
+        })
+    }
+}
+
+/// The state of an election, as sent to its contenders.
+pub(super) fn seen(ledger: &Ledger, name: &ElectionName) -> Seen {
+    let election = ledger.election(name);
+    let tenure = election.and_then(Election::tenure);
+    Seen {
+        revision: election.map_or_else(|| ledger.view(name).1, Election::revision),
+        holder: tenure.map(|tenure| (tenure.session, tenure.token)),
+        handover: tenure.is_some_and(|tenure| tenure.handover.is_some()),
+        revoked: tenure.is_some_and(|tenure| tenure.revoked.is_some()),
+    }
+}
+
+fn count(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}

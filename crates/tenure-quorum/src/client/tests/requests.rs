@@ -1,0 +1,540 @@
+//! Reads and writes under connection failures.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use tenure_core::{
+    ClusterId, Incarnation, RequestId, Revision, SessionId, View,
+    ledger::{
+        Command, Location, Outcome, Refusal,
+        records::{Change, ChangeBatch, KeyRange, Since},
+    },
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+    time::{sleep, timeout},
+};
+
+use super::{MockNode, connect, election, fast_options, pause_request, push, replying, responsive};
+use crate::{
+    client::{Client, ClientError, ClientEvent, ClientOptions, Connected, Endpoint, Fate, Renewal},
+    transport::{
+        Identity, TransportEvent, local_pair,
+        tests::{CLUSTER, TEST_TIMEOUT, TestNode, eventually, identity},
+    },
+    wire::{
+        ClientFrame, ClientRequest, Dialler, NodeFrame, RecordsRequest, RecordsResult, Rejected,
+        Reply,
+    },
+};
+
+#[tokio::test]
+async fn local_client_upgrades_to_unix_socket() {
+    let node = MockNode::start(1, responsive());
+    let client = connect(&[&node], fast_options()).await;
+    let connected = client.connected().unwrap();
+    assert!(connected.local && connected.cluster == CLUSTER);
+    assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
+    assert_eq!(client.wish(pause_request()).await.unwrap(), Outcome::Done);
+    let session = SessionId { process: client.process(), number: 1 };
+    assert_eq!(client.renew(session).await.unwrap(), Renewal::Renewed);
+}
+
+#[tokio::test]
+async fn requests_work_over_unix_socket_and_tcp() {
+    let node = MockNode::start(1, responsive());
+    let by_file = vec![Endpoint::Unix(node.socket.clone().into())];
+    let client = Client::connect(by_file, fast_options()).await.unwrap();
+    assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
+    let client = connect(&[&node], ClientOptions { local_proof: false, ..fast_options() }).await;
+    assert!(!client.connected().unwrap().local);
+    assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
+}
+
+#[tokio::test]
+async fn in_flight_request_fails_over_when_node_stops() {
+    let unresponsive = MockNode::start(1, replying([]));
+    let node = MockNode::start(2, responsive());
+    let client = connect(&[&unresponsive, &node], fast_options()).await;
+    let call = tokio::spawn({
+        let client = client.clone();
+        async move { client.wish(pause_request()).await }
+    });
+    eventually("the wish", || unresponsive.requests().len() == 1).await;
+    let sent = unresponsive.requests();
+    let started = Instant::now();
+    unresponsive.stop().await;
+    assert_eq!(call.await.unwrap().unwrap(), Outcome::Done);
+    assert!(started.elapsed() < Duration::from_millis(500), "{:?}", started.elapsed());
+    assert_eq!(sent, node.requests(), "the same request was repeated");
+}
+
+/// Regression: a client learned the nodes only when it connected, and weeks later all of them could
+/// have been replaced. A node without a log listed none, and was not asked again for a minute.
+#[tokio::test]
+async fn client_learns_nodes_added_while_connected() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let gone = vec![silent.local_addr().unwrap().to_string()];
+    // With the second idle timeout, the regular refresh would come after this test times out.
+    for (initial_voters, silence) in
+        [(gone, Duration::from_millis(50)), (Vec::new(), TEST_TIMEOUT / 40)]
+    {
+        let second = MockNode::start(2, responsive());
+        let queries = Arc::new(AtomicUsize::new(0));
+        let mut respond = responsive();
+        let address = second.address.clone();
+        let count = queries.clone();
+        let first = MockNode::start(
+            1,
+            Box::new(move |frame, to| match frame.question {
+                ClientRequest::Voters if count.fetch_add(1, Ordering::Relaxed) == 0 => {
+                    Some(Reply::Voters(initial_voters.clone()))
+                }
+                ClientRequest::Voters => Some(Reply::Voters(vec![address.clone()])),
+                _ => respond(frame, to),
+            }),
+        );
+        let options = ClientOptions { silence, timeout: TEST_TIMEOUT, ..fast_options() };
+        let client = connect(&[&first], options).await;
+        eventually("another question", || queries.load(Ordering::Relaxed) > 1).await;
+        first.stop().await;
+        assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
+        assert_eq!(client.connected().unwrap().id.get(), 2);
+    }
+}
+
+/// The next leader, or a process whose lease would not survive the stagger delay, may lose its
+/// voter together with hundreds of other clients.
+#[tokio::test]
+async fn urgent_reconnect_skips_stagger_delay() {
+    let busy_reply = Reply::Alive { gone: Vec::new(), role: None, version: 1, clients: 1_000_000 };
+    let mut respond = responsive();
+    let node = MockNode::start(
+        1,
+        Box::new(move |frame, to| match frame.question {
+            ClientRequest::KeepAlive { .. } => Some(busy_reply.clone()),
+            _ => respond(frame, to),
+        }),
+    );
+    // The stagger delay would be minutes.
+    let options =
+        ClientOptions { attempt: TEST_TIMEOUT * 100, timeout: TEST_TIMEOUT, ..fast_options() };
+    let client = connect(&[&node], options).await;
+    let triggers: [fn(&Client); 2] = [Client::reconnect_now, |client| client.set_late(true)];
+    for trigger in triggers {
+        client.ask(ClientRequest::KeepAlive { sessions: Vec::new() }).await.unwrap();
+        let mut events = client.subscribe_raw();
+        node.disconnect_all();
+        while !matches!(events.recv().await.unwrap(), ClientEvent::Disconnected { .. }) {}
+        trigger(&client);
+        assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
+    }
+}
+
+/// Regression: a leader's node, with a thousand other clients, is partitioned. If the client became
+/// leader after a response was already late, it still waited out the stagger delay.
+#[tokio::test]
+async fn leader_failover_skips_stagger_delay() {
+    let busy_reply = Reply::Alive { gone: Vec::new(), role: None, version: 1, clients: 1_000_000 };
+    // The stagger delay would be an hour.
+    let options =
+        ClientOptions { attempt: TEST_TIMEOUT * 100, timeout: TEST_TIMEOUT, ..fast_options() };
+    for was_answered in [false, true] {
+        let busy_reply = busy_reply.clone();
+        let node = MockNode::start(1, Box::new(move |_, _| Some(busy_reply.clone())));
+        let other = MockNode::start(2, responsive());
+        let client = connect(&[&node, &other], options.clone()).await;
+        client.ask(ClientRequest::KeepAlive { sessions: Vec::new() }).await.unwrap();
+        client.set_late_in_calm();
+        if was_answered {
+            client.set_late(false);
+        }
+        client.set_late(true);
+        let has_failed_over = || client.connected().is_some_and(|item| item.id.get() == 2);
+        eventually("the other node", has_failed_over).await;
+    }
+}
+
+#[tokio::test]
+async fn client_leaves_unresponsive_node() {
+    let unresponsive = MockNode::start(1, Box::new(|_, _| None));
+    let node = MockNode::start(2, responsive());
+    let client = connect(&[&unresponsive, &node], fast_options()).await;
+    assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
+    assert_eq!(client.connected().unwrap().id.get(), 2);
+}
+
+/// A proxy that forwards requests immediately and throttles responses.
+async fn throttled_proxy(node: &MockNode) -> Endpoint {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let node = node.address.clone();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let (mut from_client, mut to_client) = client.into_split();
+            let (mut from_node, mut to_node) =
+                TcpStream::connect(&node).await.unwrap().into_split();
+            tokio::spawn(async move { tokio::io::copy(&mut from_client, &mut to_node).await });
+            tokio::spawn(async move {
+                let mut chunk = vec![0; 8 << 10];
+                while let Ok(count @ 1..) = from_node.read(&mut chunk).await {
+                    if to_client.write_all(&chunk[..count]).await.is_err() {
+                        return;
+                    }
+                    sleep(Duration::from_millis(5)).await;
+                }
+            });
+        }
+    });
+    Endpoint::Tcp(address)
+}
+
+/// Regression: the client disconnected in the middle of a response and retried.
+#[tokio::test]
+async fn slow_large_response_does_not_trigger_idle_timeout() {
+    let mut sighting = push("e", 1, View::Vacant).sighting;
+    sighting.reason = Some("x".repeat(1 << 20));
+    let long = Reply::View(sighting);
+    let response = long.clone();
+    let node = MockNode::start(
+        1,
+        Box::new(move |frame, _| match frame.question {
+            ClientRequest::View { .. } => Some(response.clone()),
+            _ => None,
+        }),
+    );
+    let options = ClientOptions { timeout: TEST_TIMEOUT, local_proof: false, ..fast_options() };
+    let client = Client::connect(vec![throttled_proxy(&node).await], options).await.unwrap();
+    let received = client.ask(ClientRequest::View { election: election("e") }).await.unwrap();
+    assert!(received == long, "another answer");
+    assert_eq!(node.requests().len(), 1);
+}
+
+#[tokio::test]
+async fn client_reconnects_to_restarted_node() {
+    let node = MockNode::start(1, responsive());
+    let address = node.address.clone();
+    let client = connect(&[&node], fast_options()).await;
+    node.stop().await;
+    let _node = MockNode::start_at(1, &address, responsive());
+    assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
+}
+
+#[tokio::test]
+async fn timed_out_write_is_unknown_and_read_is_unavailable() {
+    let node = MockNode::start(1, replying([]));
+    let client = connect(&[&node], fast_options()).await.with_timeout(Duration::from_millis(100));
+    let error = client.wish(pause_request()).await.unwrap_err();
+    assert!(matches!(error, ClientError::Unknown { .. }), "{error}");
+    assert_eq!(error.fate(), Fate::Unknown);
+    let error = client.ask(ClientRequest::Confirm).await.unwrap_err();
+    assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn unsent_write_reports_not_sent() {
+    let node = MockNode::start(1, responsive());
+    let client = connect(&[&node], fast_options()).await.with_timeout(Duration::from_millis(100));
+    node.stop().await;
+    eventually("the end", || client.connected().is_none()).await;
+    let error = client.wish(pause_request()).await.unwrap_err();
+    assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
+    assert_eq!(error.fate(), Fate::NotSent);
+}
+
+#[tokio::test]
+async fn write_is_retried_without_quorum() {
+    let none = || Reply::Unavailable { why: String::from("no quorum: 1 of 3") };
+    let node = MockNode::start(1, replying([none(), none(), Reply::Outcome(Outcome::Done)]));
+    let client = connect(&[&node], fast_options()).await;
+    assert_eq!(client.wish(pause_request()).await.unwrap(), Outcome::Done);
+    let requests = node.requests();
+    assert_eq!(requests.len(), 3);
+    assert!(requests.iter().all(|request| *request == requests[0]), "under one request id");
+    let node = MockNode::start(1, replying(std::iter::repeat_n(none(), 100)));
+    let client = connect(&[&node], fast_options()).await.with_timeout(Duration::from_millis(300));
+    let error = client.wish(pause_request()).await.unwrap_err();
+    assert!(error.to_string().contains("no quorum: 1 of 3"), "{error}");
+    assert_eq!(error.fate(), Fate::Unknown);
+}
+
+#[tokio::test]
+async fn quorum_handover_is_never_resent() {
+    let one = MockNode::start(1, replying([]));
+    let two = MockNode::start(2, responsive());
+    let client = connect(&[&one, &two], fast_options()).await;
+    let call = tokio::spawn({
+        let client = client.clone();
+        async move { client.ask(ClientRequest::TransferQuorum { to: None }).await }
+    });
+    eventually("the question", || one.requests().len() == 1).await;
+    one.stop().await;
+    let error = call.await.unwrap().unwrap_err();
+    assert!(matches!(error, ClientError::Unknown { .. }), "{error}");
+    eventually("the other node", || client.connected().is_some()).await;
+    assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
+    assert_eq!(two.requests(), [ClientRequest::Confirm]);
+}
+
+#[tokio::test]
+async fn denied_request_reports_reason() {
+    let denied = Reply::Denied { why: String::from("not yours") };
+    let node = MockNode::start(1, replying([denied]));
+    let client = connect(&[&node], fast_options()).await;
+    let request = RequestId { process: Incarnation::from_random(1), number: 1 };
+    let error = client.wish_as(request, pause_request()).await.unwrap_err();
+    assert_eq!(error, ClientError::Refused { why: String::from("not yours") });
+    assert_eq!(error.fate(), Fate::Refused);
+}
+
+/// For example, the second node belongs to another user, or the client exceeds its watch limit
+/// there.
+#[tokio::test]
+async fn write_denied_after_failover_is_unknown() {
+    let denied = Reply::Denied { why: String::from("not yours") };
+    let one = MockNode::start(1, replying([]));
+    let two = MockNode::start(2, replying([denied]));
+    let client = connect(&[&one, &two], fast_options()).await;
+    let call = tokio::spawn({
+        let client = client.clone();
+        async move { client.wish(pause_request()).await }
+    });
+    eventually("the wish", || one.requests().len() == 1).await;
+    one.stop().await;
+    let error = call.await.unwrap().unwrap_err();
+    assert_eq!(error.fate(), Fate::Unknown, "{error}");
+    assert!(error.to_string().contains("not yours"), "{error}");
+}
+
+/// Regression: each retry had a new request id. A command that one node applied before the next one
+/// deferred it ran twice, so an eviction also hit the next leader.
+#[tokio::test]
+async fn deferred_command_is_retried_with_same_request_id() {
+    let later = Refusal::Later { why: String::from("not yet") };
+    let replies = [Outcome::Refused(later), Outcome::Done].map(Reply::Outcome);
+    let node = MockNode::start(1, replying(replies));
+    let client = connect(&[&node], fast_options()).await;
+    let command = Command::Pause { election: election("e") };
+    assert_eq!(client.command(command).await, Ok(Outcome::Done));
+    let requests = node.requests();
+    assert_eq!(requests.len(), 2);
+    assert_eq!(requests[0], requests[1]);
+}
+
+#[tokio::test]
+async fn wrong_cluster_fails_fast_and_unreachable_node_times_out() {
+    let node = MockNode::start(1, responsive());
+    let theirs = ClusterId::new(5);
+    let options = ClientOptions { cluster: Some(theirs), ..fast_options() };
+    let started = Instant::now();
+    let error = Client::connect(vec![node.endpoint()], options).await.unwrap_err();
+    let why = Rejected::Cluster { ours: CLUSTER, theirs, replaced: false };
+    assert!(
+        matches!(&error, ClientError::Rejected { why: actual, .. } if *actual == why),
+        "{error}"
+    );
+    assert!(started.elapsed() < Duration::from_millis(700));
+
+    let options = ClientOptions { timeout: Duration::from_millis(300), ..fast_options() };
+    let unreachable = vec![Endpoint::Tcp(String::from("127.0.0.1:1"))];
+    let error = Client::connect(unreachable, options).await.unwrap_err();
+    assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
+    assert!(error.to_string().contains("refused"), "{error}");
+    assert_eq!(
+        Client::connect(Vec::new(), fast_options()).await.unwrap_err(),
+        ClientError::NoEndpoint
+    );
+}
+
+#[tokio::test]
+async fn a_blackholed_endpoint_costs_one_attempt() {
+    // Never accepts: the kernel completes the TCP handshake, but nothing responds.
+    let blackhole = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let node = MockNode::start(1, responsive());
+    let endpoints =
+        vec![Endpoint::Tcp(blackhole.local_addr().unwrap().to_string()), node.endpoint()];
+    let options = ClientOptions {
+        attempt: Duration::from_millis(200),
+        timeout: Duration::from_secs(10),
+        ..fast_options()
+    };
+    let client = Client::connect(endpoints, options).await.unwrap();
+    assert_eq!(client.connected().unwrap().id.get(), 1);
+}
+
+/// A relay persists the voter addresses, to reconnect after a restart.
+#[tokio::test]
+async fn relay_receives_voter_addresses_automatically() {
+    let voters = Reply::Voters(vec![String::from("127.0.0.1:1")]);
+    let scripted = voters.clone();
+    let node = MockNode::start(
+        1,
+        Box::new(move |frame, _| {
+            matches!(frame.question, ClientRequest::Voters).then(|| scripted.clone())
+        }),
+    );
+    let Identity { id, name, directory, .. } = identity(9, 9);
+    let dialler = Dialler::Member { id, name, directory, at: Location::default() };
+    let contacts = vec![node.address.clone()];
+    let options = fast_options();
+    let client = Client::for_relay(contacts, Vec::new(), dialler, &options).unwrap();
+    let mut events = client.subscribe_raw();
+    let first_reply = async {
+        while let Some(event) = events.recv().await {
+            if let ClientEvent::Frame(NodeFrame::Answer { reply, .. }) = event {
+                return Some(reply);
+            }
+        }
+        None
+    };
+    assert_eq!(timeout(TEST_TIMEOUT, first_reply).await.unwrap(), Some(voters));
+}
+
+#[tokio::test]
+async fn posted_frames_are_separate_from_client_requests() {
+    let node = MockNode::start(1, responsive());
+    let client = connect(&[&node], fast_options()).await;
+    let mut events = client.subscribe_raw();
+    let mut next = async || timeout(TEST_TIMEOUT, events.recv()).await.unwrap().unwrap();
+    assert!(matches!(next().await, ClientEvent::Connected(_)));
+    let session = SessionId { process: client.process(), number: 1 };
+    client.post(ClientFrame { number: 7, question: ClientRequest::Renew { session } }).unwrap();
+    client.ask(ClientRequest::Confirm).await.unwrap();
+    let response = NodeFrame::Answer { number: 7, reply: Reply::Renewed };
+    assert_eq!(next().await, ClientEvent::Frame(response));
+    node.disconnect_all();
+    assert!(matches!(next().await, ClientEvent::Disconnected { .. }));
+    assert!(matches!(next().await, ClientEvent::Connected(_)));
+    let reserved = ClientFrame { number: u64::MAX, question: ClientRequest::Ping };
+    assert!(matches!(client.post(reserved), Err(ClientError::Refused { .. })));
+    node.stop().await;
+    assert!(matches!(next().await, ClientEvent::Disconnected { .. }));
+    let error = client.post(ClientFrame { number: 8, question: ClientRequest::Ping }).unwrap_err();
+    assert_eq!(error.fate(), Fate::NotSent);
+}
+
+#[tokio::test]
+async fn in_process_client_needs_no_socket() {
+    let mut rig = TestNode::start(1);
+    let (end, ends) = local_pair(rig.transport.identity().incarnation);
+    let client = Client::local(end);
+    rig.transport.attach(ends);
+    let node = tokio::spawn(async move {
+        let mut to = None;
+        for _ in 0..3 {
+            match rig.next().await {
+                TransportEvent::ClientUp { to: sender, .. } => to = Some(sender),
+                TransportEvent::ClientFrame { frame, .. } => {
+                    let number = frame.number;
+                    let sender: &crate::transport::ClientSender = to.as_ref().unwrap();
+                    sender.send(NodeFrame::Answer { number, reply: Reply::Confirmed });
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        rig
+    });
+    assert_eq!(client.ask(ClientRequest::Confirm).await.unwrap(), Reply::Confirmed);
+    let mut raw = client.subscribe_raw();
+    client.post(ClientFrame { number: 1, question: ClientRequest::Confirm }).unwrap();
+    let response = NodeFrame::Answer { number: 1, reply: Reply::Confirmed };
+    assert_eq!(raw.recv().await, Some(ClientEvent::Frame(response)));
+    drop(node.await.unwrap());
+    assert!(matches!(raw.recv().await, Some(ClientEvent::Disconnected { .. })));
+    let late = client.with_timeout(Duration::from_millis(50));
+    assert_eq!(late.wish(pause_request()).await.unwrap_err().fate(), Fate::NotSent);
+}
+
+/// Regression: the request failed immediately, so its caller retried in a busy loop forever.
+#[tokio::test]
+async fn request_waits_for_in_process_node_restart() {
+    let mut rig = TestNode::start(1);
+    let identity = rig.transport.identity().clone();
+    let (end, gone) = local_pair(identity.incarnation);
+    let client = Client::local(end);
+    let mut raw = client.subscribe_raw();
+    drop(gone);
+    assert!(matches!(raw.recv().await, Some(ClientEvent::Disconnected { .. })));
+    let (end, ends) = local_pair(identity.incarnation);
+    rig.transport.attach(ends);
+    let node = tokio::spawn(async move {
+        let TransportEvent::ClientUp { to, .. } = rig.next().await else { panic!("a client") };
+        loop {
+            if let TransportEvent::ClientFrame { frame, .. } = rig.next().await
+                && frame.question == ClientRequest::Confirm
+            {
+                to.send(NodeFrame::Answer { number: frame.number, reply: Reply::Confirmed });
+                return rig;
+            }
+        }
+    });
+    let cluster = identity.cluster;
+    let id = identity.id;
+    let name = identity.name;
+    let incarnation = identity.incarnation;
+    let node_info = Connected { cluster, id, name, incarnation, local: true };
+    let (response, ()) = tokio::join!(client.ask(ClientRequest::Confirm), async {
+        client.come_home(end, node_info);
+    });
+    assert_eq!(response.unwrap(), Reply::Confirmed);
+    drop(node.await.unwrap());
+}
+
+#[tokio::test]
+async fn multipart_revision_is_reassembled() {
+    let part = |keys: &[&str], next| {
+        let revision = Revision::new(7);
+        let change =
+            |key: &&str| Change { revision, key: (*key).into(), record: None, before: None };
+        let changes = keys.iter().map(change).collect();
+        Box::new(crate::wire::bare_reply(RecordsResult::Changed(ChangeBatch { changes, next })))
+    };
+    let replies = [
+        Reply::Part(part(&["a", "b"], 2)),
+        Reply::Part(part(&["c"], 3)),
+        Reply::Records(part(&["d"], 4)),
+    ];
+    let node = MockNode::start(1, replying(replies));
+    let client = connect(&[&node], fast_options()).await;
+    let follow = |next| {
+        let since = Since::Number(next);
+        let keys = Some(KeyRange::one("a"));
+        ClientRequest::Records(RecordsRequest::Follow { since, keys })
+    };
+    let whole = client.ask(follow(0)).await.unwrap();
+    assert_eq!(whole, Reply::Records(part(&["a", "b", "c", "d"], 4)));
+    assert_eq!(node.requests(), [follow(0), follow(2), follow(3)]);
+}
+
+/// Regression: the request was retried until it timed out, and the error blamed a missing node.
+#[tokio::test]
+async fn oversized_request_is_refused_with_limit() {
+    let node = MockNode::start(1, responsive());
+    let client = connect(&[&node], fast_options()).await;
+    let prefix = "x".repeat(5 << 20);
+    let error =
+        client.ask(ClientRequest::List { prefix, after: None, most: None }).await.unwrap_err();
+    assert!(matches!(&error, ClientError::Refused { why } if why.contains("4194304")), "{error}");
+}
+
+#[tokio::test]
+async fn cancelled_request_is_not_resent() {
+    let node = MockNode::start(1, replying([]));
+    let client = connect(&[&node], fast_options()).await;
+    let cancelled = timeout(Duration::from_millis(50), client.wish(pause_request())).await;
+    assert!(cancelled.is_err());
+    node.disconnect_all();
+    let mut raw = client.subscribe_raw();
+    while !matches!(raw.recv().await, Some(ClientEvent::Connected(_))) {}
+    let kept = timeout(Duration::from_millis(100), client.ask(ClientRequest::Confirm)).await;
+    assert!(kept.is_err());
+    let writes =
+        node.requests().iter().filter(|item| matches!(item, ClientRequest::Wish { .. })).count();
+    assert_eq!(writes, 1, "it is not sent again");
+}

@@ -1,0 +1,154 @@
+//! Peer discovery for a replica with an empty log: it stopped before receiving the log, or has just
+//! been promoted.
+//!
+//! A voter that lost its disk may look the same, and a lagging peer could count its vote. So such a
+//! node serves only clients until a quorum confirms that it is not a voter.
+
+use core::time::Duration;
+use tenure_core::{ClusterId, NodeId, NodeName, ledger::Role};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    client::{Client, ClientError, ClientOptions, Endpoint},
+    storage::Identity,
+    tls::Credentials,
+    transport::handshake::resolve,
+    wire::{ClientRequest, ClusterView, Rejected},
+};
+
+/// The id, name and address of a node that keeps the log.
+pub(super) type KnownPeer = (NodeId, NodeName, String);
+
+/// The other nodes that keep the log, or the reason why this one must stop.
+pub(super) type DiscoveryResult = Result<Vec<KnownPeer>, String>;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Minimum interval between warnings that the node is still waiting.
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The other nodes that keep the log.
+pub(super) fn other_replicas(view: ClusterView, me: &NodeName) -> Vec<KnownPeer> {
+    let members = view.members.into_iter();
+    let members = members.filter(|member| member.name != *me && member.role != Role::Relay);
+    members.map(|member| (member.id, member.name, member.address)).collect()
+}
+
+/// The stop reason for a node whose cluster lost its quorum and was replaced.
+pub(super) fn replaced_message(name: &NodeName, by: ClusterId) -> String {
+    format!(
+        "the cluster of {name} lost its quorum and goes on as cluster {by}. To bring this host back: \
+         `tenure node --join` with an empty data directory"
+    )
+}
+
+/// Queries the contacts until one gives a definite result.
+pub(super) async fn discover(
+    me: Identity,
+    contacts: Vec<String>,
+    credentials: Option<Credentials>,
+) -> DiscoveryResult {
+    let name = &me.name;
+    if contacts.is_empty() {
+        return Err(format!(
+            "{name} has no log yet, and knows no node to ask for the others. Start it with --join \
+             HOST:PORT, or with --peers if the cluster was never founded"
+        ));
+    }
+    let options = ClientOptions {
+        cluster: Some(me.cluster),
+        timeout: REQUEST_TIMEOUT,
+        local_proof: false,
+        credentials,
+        ..ClientOptions::default()
+    };
+    let mut last_warned: Option<Instant> = None;
+    loop {
+        let last_error = match query_all(&me, &contacts, &options).await {
+            Ok(result) => return result,
+            Err(last_error) => last_error,
+        };
+        if last_warned.is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL) {
+            last_warned = Some(Instant::now());
+            tracing::warn!(
+                "{name} has no log yet, and waits for one of {} to say where the other nodes are; it \
+                 goes on asking ({last_error}). If the cluster was never founded, all founders need --peers",
+                contacts.join(", ")
+            );
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Queries each contact separately, since one may be this node itself or have no log either. An
+/// error means that there is no result yet.
+async fn query_all(
+    me: &Identity,
+    contacts: &[String],
+    options: &ClientOptions,
+) -> Result<DiscoveryResult, String> {
+    let mut queries = JoinSet::new();
+    for contact in contacts {
+        queries.spawn(query_contact(me.clone(), contact.clone(), options.clone()));
+    }
+    let mut last_error = String::new();
+    while let Some(joined) = queries.join_next().await {
+        match joined {
+            Ok(Ok(result)) => return Ok(result),
+            Ok(Err(error)) => last_error = error,
+            Err(error) => last_error = error.to_string(),
+        }
+    }
+    Err(last_error)
+}
+
+/// Queries every address of a contact, which may include this node. Given a host name, the client
+/// would compare the clusters behind it and never see that one was replaced.
+async fn query_contact(
+    me: Identity,
+    contact: String,
+    options: ClientOptions,
+) -> Result<DiscoveryResult, String> {
+    let resolved = timeout(REQUEST_TIMEOUT, resolve(&contact)).await;
+    let resolved = resolved.map_err(|_| format!("{contact} did not resolve in time"))?;
+    let mut last_error = String::new();
+    for address in resolved.map_err(|error| error.to_string())? {
+        match query(&me, Endpoint::Tcp(address.to_string()), options.clone()).await {
+            Ok(result) => return Ok(result),
+            Err(error) => last_error = error.to_string(),
+        }
+    }
+    Err(last_error)
+}
+
+async fn query(
+    me: &Identity,
+    node: Endpoint,
+    options: ClientOptions,
+) -> Result<DiscoveryResult, ClientError> {
+    let client = match Client::connect(vec![node], options).await {
+        Err(ClientError::Rejected {
+            why: Rejected::Cluster { ours, replaced: true, .. }, ..
+        }) => return Ok(Err(replaced_message(&me.name, ours))),
+        connected => connected?,
+    };
+    // A lagging node may not know yet that this one was added or removed.
+    client.ask(ClientRequest::Confirm).await?;
+    Ok(check_membership(me, client.cluster().await?))
+}
+
+fn check_membership(me: &Identity, view: ClusterView) -> DiscoveryResult {
+    let name = &me.name;
+    let own = view.members.iter().find(|member| member.id == me.node);
+    match own.map(|member| member.role) {
+        Some(Role::Voter) => Err(format!(
+            "{name} is a voter and has no log. What it has promised is lost, so it must not vote under \
+             its old id: start it with an empty data directory and `tenure node --join`"
+        )),
+        Some(_) => Ok(other_replicas(view, name)),
+        None => Err(tenure_replica::removal_message(name)),
+    }
+}

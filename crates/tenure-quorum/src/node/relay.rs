@@ -1,0 +1,350 @@
+//! The event loop of a relay, a node without a log. It serves nearby processes, including its own
+//! candidates, over one connection to a voter, and becomes a replica when promoted.
+
+use core::time::Duration;
+use tenure_core::{
+    Incarnation, Moment,
+    ledger::{Location, Role},
+};
+use tenure_protocol::server::{ClientRegistry, Relay, RelayEffect, RelayTimeouts};
+use tokio::sync::mpsc::{Receiver, UnboundedReceiver};
+
+use super::{
+    NodeError, Notifier,
+    client_sockets::ClientSockets,
+    connections::{Connections, NodeInfo},
+    driver::Control,
+    identity::NodeContext,
+    timer::Timer,
+};
+use crate::{
+    client::{Client, ClientError, ClientEvent, ClientOptions},
+    clock,
+    transport::TransportEvent,
+    wire::{ClientFrame, ClientRequest, Dialler, LatencyHistogram, NodeFrame, Reply},
+};
+
+/// Events handled before effects are processed.
+const MAX_BATCH: usize = 64;
+const MAX_FRAMES_PER_WRITE: usize = 64;
+/// Warn after this long without a voter.
+const NO_VOTER_WARN_DELAY: Duration = Duration::from_secs(5);
+
+/// Why a relay stopped running.
+pub(super) enum RelayExit {
+    /// It was asked to stop (`None`), or failed for this reason.
+    Stopped(Option<String>),
+    /// It was promoted to a replica.
+    Promoted(Box<RelayHandoff>),
+}
+
+/// The state that a promoted relay passes to its replica.
+pub(super) struct RelayHandoff {
+    pub(super) membership: NodeContext,
+    pub(super) connections: Connections,
+    pub(super) clients: ClientRegistry<ClientSockets>,
+    /// Requests that have no response yet.
+    pub(super) pending: Vec<(u64, ClientFrame)>,
+}
+
+enum RelayEvent {
+    Transport(TransportEvent),
+    Upstream(Option<ClientEvent>),
+    Control(Control),
+    Timer,
+}
+
+/// The state of the event loop.
+pub(super) struct RelayDriver {
+    membership: NodeContext,
+    connections: Connections,
+    relay: Relay<ClientSockets>,
+    timer: Timer,
+    upstream: Client,
+    /// The process of the connected voter.
+    voter: Option<Incarnation>,
+    /// When to warn that no voter is reachable. The warning is logged once per outage.
+    warn_at: Option<Moment>,
+    upstream_events: Receiver<ClientEvent>,
+    notifier: Notifier,
+    exit: Option<Exit>,
+}
+
+/// Why the loop exits.
+enum Exit {
+    Stopped(Option<String>),
+    Promoted,
+}
+
+impl RelayDriver {
+    /// Starts serving, and connects to a voter in the background.
+    pub(super) fn start(
+        membership: NodeContext,
+        connections: Connections,
+        notifier: Notifier,
+    ) -> Result<Self, NodeError> {
+        connections.transport.set_accepts_nodes(false);
+        let config = &membership.config;
+        let pace = RelayTimeouts::of(config.election_timeout);
+        let identity = &membership.identity;
+        let options = ClientOptions {
+            cluster: Some(identity.cluster),
+            // Expires once a keepalive has been late twice.
+            silence: pace.every.max(Duration::from_millis(500)) * 7 / 8,
+            local_proof: config.local_proof,
+            process: Some(connections.transport.identity().incarnation),
+            preference: Some(identity.directory),
+            credentials: membership.credentials.clone(),
+            ..ClientOptions::default()
+        };
+        let dialler = Dialler::Member {
+            id: identity.node,
+            name: identity.name.clone(),
+            directory: identity.directory,
+            at: Location { zone: config.zone.clone(), address: Some(membership.address.clone()) },
+        };
+        let timer = Timer::new().map_err(|source| NodeError::Thread { source })?;
+        let failed =
+            |source| NodeError::Join { contacts: membership.addresses().join(", "), source };
+        let upstream =
+            Client::for_relay(membership.addresses(), membership.voters.clone(), dialler, &options)
+                .map_err(failed)?;
+        let upstream_events = upstream.subscribe_raw();
+        let relay = Relay::new(ClientSockets::default(), pace);
+        Ok(Self {
+            membership,
+            connections,
+            relay,
+            timer,
+            upstream,
+            voter: None,
+            warn_at: Some(clock::moment() + NO_VOTER_WARN_DELAY),
+            upstream_events,
+            notifier,
+            exit: None,
+        })
+    }
+
+    pub(super) fn info(&self) -> NodeInfo {
+        self.connections.info(&self.membership.address)
+    }
+
+    pub(super) async fn run(mut self, control: &mut UnboundedReceiver<Control>) -> RelayExit {
+        while self.exit.is_none() {
+            let next = self.relay.next_deadline();
+            let next = next.unwrap_or_else(|| clock::moment() + Duration::from_secs(60));
+            let next = self.warn_at.map_or(next, |deadline| next.min(deadline));
+            if let Err(reason) = self.timer.set(next) {
+                self.exit = Some(Exit::Stopped(Some(reason)));
+                break;
+            }
+            let input = tokio::select! {
+                biased;
+                command = control.recv() => RelayEvent::Control(command.unwrap_or(Control::Stop)),
+                event = self.upstream_events.recv() => RelayEvent::Upstream(event),
+                Some(event) = self.connections.events.recv() => RelayEvent::Transport(event),
+                () = self.timer.expired() => RelayEvent::Timer,
+            };
+            self.handle_event(input);
+            for _ in 0..MAX_BATCH {
+                let next =
+                    self.upstream_events.try_recv().map(|event| RelayEvent::Upstream(Some(event)));
+                let next =
+                    next.or_else(|_| self.connections.events.try_recv().map(RelayEvent::Transport));
+                match next {
+                    Ok(input) => self.handle_event(input),
+                    Err(_) => break,
+                }
+            }
+            self.relay.flush(clock::moment());
+            self.warn_if_no_voter(clock::moment());
+            self.process_effects();
+        }
+        match self.exit {
+            Some(Exit::Promoted) => {
+                let Self { membership, connections, relay, .. } = self;
+                let (clients, pending) = relay.into_parts();
+                RelayExit::Promoted(Box::new(RelayHandoff {
+                    membership,
+                    connections,
+                    clients,
+                    pending,
+                }))
+            }
+            Some(Exit::Stopped(reason)) => RelayExit::Stopped(reason),
+            None => RelayExit::Stopped(None),
+        }
+    }
+
+    fn handle_event(&mut self, input: RelayEvent) {
+        match input {
+            RelayEvent::Timer => {}
+            RelayEvent::Upstream(Some(event)) => self.on_upstream(event),
+            RelayEvent::Upstream(None) => self.upstream_events = self.upstream.subscribe_raw(),
+            RelayEvent::Control(Control::Attach(ends)) => self.connections.transport.attach(ends),
+            RelayEvent::Control(Control::Stop) => self.exit = Some(Exit::Stopped(None)),
+            RelayEvent::Transport(event) => self.on_transport(event),
+        }
+    }
+
+    fn on_upstream(&mut self, event: ClientEvent) {
+        let now = clock::moment();
+        match event {
+            ClientEvent::Connected(voter) => {
+                tracing::info!(voter = %voter.name, "connected to a voter");
+                (self.voter, self.warn_at) = (Some(voter.incarnation), None);
+                self.relay.connected(now);
+            }
+            ClientEvent::Disconnected { why: reason } => {
+                self.relay.disconnected(&reason);
+                self.warn_at = Some(now + NO_VOTER_WARN_DELAY);
+                // If the voter's process was the leader, a local candidate takes over as soon as
+                // another voter confirms it. The relay knows this only for elections that its
+                // clients observe.
+                let is_next =
+                    self.voter.take().is_some_and(|voter| self.relay.is_next_after(voter));
+                if is_next || self.relay.reports_a_death() {
+                    self.upstream.reconnect_now();
+                }
+            }
+            ClientEvent::Refused { why: reason, outside } => {
+                tracing::error!(target: "tenure_quorum::stops", %reason, "all voters reject this node");
+                self.notifier.set_excluded(outside);
+                self.exit = Some(Exit::Stopped(Some(reason)));
+            }
+            ClientEvent::Frame(NodeFrame::Answer { number, reply }) => {
+                let reply = self.localize_reply(reply);
+                self.relay.on_frame(NodeFrame::Answer { number, reply }, now);
+            }
+            ClientEvent::Frame(frame) => self.relay.on_frame(frame, now),
+        }
+    }
+
+    fn warn_if_no_voter(&mut self, now: Moment) {
+        if self.warn_at.take_if(|deadline| *deadline <= now).is_some() {
+            let reason = self.upstream.why_lost();
+            tracing::warn!("no voter is responding; still retrying ({reason})");
+        }
+    }
+
+    fn on_transport(&mut self, event: TransportEvent) {
+        let now = clock::moment();
+        match event {
+            TransportEvent::ClientUp { client, process, member, to } => {
+                self.relay.client_up(client, process);
+                self.relay.sink().add(client, member, to);
+            }
+            TransportEvent::ClientFrame { client, frame, hold: _hold } => {
+                self.relay.on_request(client, frame, now);
+            }
+            TransportEvent::ClientDown { client } => {
+                self.relay.client_down(client, now);
+                self.relay.sink().remove(client);
+            }
+            TransportEvent::Died { process, observed } => self.on_death(process, observed),
+            // Voters dial a node once they know that it keeps the log, and they retry.
+            TransportEvent::PeerUp { .. }
+            | TransportEvent::Stranger { .. }
+            | TransportEvent::PeerAt { .. }
+            | TransportEvent::PeerFrame { .. }
+            | TransportEvent::PeerDown { .. }
+            | TransportEvent::Rejected { .. } => {}
+        }
+    }
+
+    fn on_death(&mut self, process: Incarnation, observed: tenure_core::WallTime) {
+        if process != self.connections.transport.identity().incarnation {
+            self.relay.died(process, observed, clock::moment());
+            if self.voter.is_none() {
+                // A successor may be waiting for a voter to learn of this death.
+                self.upstream.reconnect_now();
+            }
+        }
+    }
+
+    fn process_effects(&mut self) {
+        let transport = &self.connections.transport;
+        if transport.founding().is_none()
+            && let Some(founding) = self.upstream.founding()
+        {
+            transport.set_founding(founding);
+        }
+        let mut posted = 0;
+        while let Some(effect) = self.relay.poll() {
+            if posted == MAX_FRAMES_PER_WRITE {
+                self.upstream.flush();
+                posted = 0;
+            }
+            match effect {
+                RelayEffect::Post(frame) => {
+                    self.post(frame);
+                    posted += 1;
+                }
+                RelayEffect::Voters(addresses) => self.persist_voters(addresses),
+                RelayEffect::Late(true) if !self.relay.may_lead() => {
+                    self.upstream.set_late_in_calm();
+                }
+                RelayEffect::Late(is_late) => self.upstream.set_late(is_late),
+                RelayEffect::Role(Some(Role::Relay)) => {}
+                RelayEffect::Role(Some(Role::Learner | Role::Voter)) => {
+                    self.exit = Some(Exit::Promoted);
+                    break;
+                }
+                RelayEffect::Role(None) => {
+                    let reason = tenure_replica::removal_message(&self.membership.identity.name);
+                    self.notifier.set_excluded(true);
+                    self.exit = Some(Exit::Stopped(Some(reason)));
+                }
+            }
+        }
+        // Flush upstream first, so that renewals do not wait for writes to ten thousand clients.
+        if posted > 0 {
+            self.upstream.flush();
+        }
+        self.relay.sink().flush();
+        self.relay.flushed(clock::moment());
+    }
+
+    /// Queues a request for the next flush. If the connection is lost, it is resent on the next
+    /// one.
+    fn post(&mut self, frame: ClientFrame) {
+        let number = frame.number;
+        let is_awaited = matches!(frame.question, ClientRequest::Unsubscribe { .. });
+        let reason = match self.upstream.queue(frame) {
+            Err(ClientError::Refused { why: reason }) => reason,
+            // Report the failure, because clients wait for the unsubscribe before they can watch
+            // the same elections again.
+            Err(error @ ClientError::Busy) if is_awaited => error.to_string(),
+            _ => return,
+        };
+        let response = NodeFrame::Answer { number, reply: Reply::Denied { why: reason } };
+        self.relay.on_frame(response, clock::moment());
+    }
+
+    /// Persists the voter addresses for the next start.
+    fn persist_voters(&mut self, addresses: Vec<String>) {
+        if addresses.is_empty() || addresses == self.membership.voters {
+            return;
+        }
+        if let Err(error) = self.membership.directory.save_voters(&addresses) {
+            tracing::warn!(%error, "failed to persist the voter addresses");
+        }
+        self.membership.voters = addresses;
+    }
+
+    /// Replaces the voter's own details in a cluster view with this node's.
+    fn localize_reply(&self, reply: Reply) -> Reply {
+        let Reply::Cluster(mut view) = reply else { return reply };
+        view.node = self.membership.identity.name.clone();
+        view.pid = std::process::id();
+        crate::SOFTWARE.clone_into(&mut view.software);
+        view.status.id = self.membership.identity.node;
+        view.status.role = tenure_replica::RaftRole::Relay;
+        view.refused = self.connections.transport.refusals().counts();
+        view.certificate = self.connections.transport.certificate();
+        view.ending_clients = self.connections.transport.expiring_clients();
+        // A relay has no log, and renewal latency is measured at the voter.
+        (view.flushes, view.renewals) = (LatencyHistogram::default(), LatencyHistogram::default());
+        Reply::Cluster(view)
+    }
+}

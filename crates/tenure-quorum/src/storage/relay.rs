@@ -1,0 +1,115 @@
+//! The data directory of a relay: its identity and the voters' addresses.
+
+use std::io;
+
+use super::{
+    SEGMENT_BYTES,
+    data_dir::{DataDir, has_history, write_json},
+    error::StorageError,
+    node_dir::{Identity, NodeDir},
+    wal::Wal,
+};
+
+/// Exists only on a relay. Holds the addresses of the nodes that keep the log.
+pub(super) const VOTERS_FILE: &str = "voters.json";
+
+impl DataDir {
+    /// Initialises the directory for a relay, which keeps no log. Safe to retry after a crash.
+    ///
+    /// # Errors
+    /// [`StorageError`] if the directory already has an identity or cannot be written.
+    pub fn create_member(
+        &mut self,
+        identity: Identity,
+        voters: &[String],
+    ) -> Result<&Identity, StorageError> {
+        self.join(identity, &[], Some(voters))
+    }
+
+    /// The voter addresses saved by a relay; `None` if this node keeps a log.
+    ///
+    /// # Errors
+    /// [`StorageError`] when the file cannot be read.
+    pub fn voters(&self) -> Result<Option<Vec<String>>, StorageError> {
+        if self.identity().is_none() {
+            return Ok(None);
+        }
+        let home = self.node_dir()?;
+        let bytes = match home.disk.read(VOTERS_FILE) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(home.io_error("read", VOTERS_FILE)(error)),
+        };
+        // An unreadable file is harmless: the addresses from the command line still apply.
+        Ok(Some(serde_json::from_slice(&bytes).unwrap_or_default()))
+    }
+
+    /// Saves the addresses of the nodes that keep the log.
+    ///
+    /// # Errors
+    /// [`StorageError`] when the file cannot be written.
+    pub fn save_voters(&self, voters: &[String]) -> Result<(), StorageError> {
+        write_json(&self.node_dir()?, VOTERS_FILE, &voters)
+    }
+
+    /// Creates the log when a relay is promoted. Safe to retry after a crash.
+    ///
+    /// # Errors
+    /// [`StorageError`] when it cannot be written.
+    pub fn begin_log(&self) -> Result<(), StorageError> {
+        begin_log(&self.node_dir()?)
+    }
+}
+
+pub(super) fn begin_log(home: &NodeDir) -> Result<(), StorageError> {
+    // An existing log may lack its initial batch.
+    if !has_history(home)? {
+        Wal::create(home, SEGMENT_BYTES)?;
+    }
+    remove_voters_file(home)
+}
+
+/// Removes the file that marks the node as a relay.
+pub(super) fn remove_voters_file(home: &NodeDir) -> Result<(), StorageError> {
+    match home.disk.remove(VOTERS_FILE) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(home.io_error("remove", VOTERS_FILE)(error))
+        }
+        _ => home.disk.sync().map_err(home.io_error("flush", "")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::{ClusterId, NodeId, NodeName};
+
+    use super::*;
+    use crate::storage::Storage;
+
+    fn identity() -> Identity {
+        Identity {
+            cluster: ClusterId::new(1),
+            node: NodeId::new(9).unwrap(),
+            name: NodeName::new("n9").unwrap(),
+            directory: 7,
+        }
+    }
+
+    #[test]
+    fn promoted_relay_keeps_its_identity_and_creates_a_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let voters = [String::from("127.0.0.1:1")];
+        DataDir::open(dir.path(), None).unwrap().create_member(identity(), &voters).unwrap();
+        let relay = DataDir::open(dir.path(), None).unwrap();
+        assert_eq!(relay.voters().unwrap().unwrap(), voters);
+        relay.save_voters(&[]).unwrap();
+        assert_eq!(relay.voters().unwrap(), Some(Vec::new()));
+        // Simulate a crash after creating the log but before removing the voter list, then retry.
+        Wal::create(&relay.node_dir().unwrap(), SEGMENT_BYTES).unwrap();
+        assert_eq!(relay.voters().unwrap(), Some(Vec::new()));
+        relay.begin_log().unwrap();
+        assert_eq!(relay.voters().unwrap(), None);
+        assert_eq!(relay.identity(), Some(&identity()));
+        Storage::open(&relay).unwrap();
+    }
+}

@@ -1,0 +1,164 @@
+//! Cluster bootstrap, which only succeeds if all founding nodes are new.
+//!
+//! A node that lost its disk looks new. If a majority of the founders did, they would bootstrap the
+//! cluster again under the same ID and reissue the same tokens. So a founder takes no part in Raft
+//! until all others report that they are new too, or one reports that the cluster was bootstrapped
+//! with this node's data directory. It first persists the set of founders, so that it need not wait
+//! again after a restart.
+//!
+//! A sole founder has no peers to wait for. If it was a member of a cluster and lost its disk, the
+//! other nodes keep dialing it, so it listens for a while first.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use tenure_core::{Moment, NodeId};
+
+use super::{Now, Output, Replica};
+
+/// The bootstrap state that a founding node reports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FounderStatus {
+    /// The founder is new.
+    New {
+        /// The ID of the founder's data directory.
+        directory: u64,
+    },
+    /// Sent to a node that reports itself as new: the cluster is already bootstrapped.
+    Founded {
+        /// The founders' data directory IDs at that time.
+        directories: BTreeMap<NodeId, u64>,
+    },
+}
+
+/// A founder's view of the other founders.
+#[derive(Debug, Default)]
+pub(super) struct Founders {
+    /// Set until bootstrap completes: the other founders, with the directory IDs of those known to
+    /// be new.
+    awaited: Option<BTreeMap<NodeId, Option<u64>>>,
+    /// When a sole founder may bootstrap.
+    solo_start_at: Option<Moment>,
+    /// The founders' directory IDs at bootstrap.
+    directories: BTreeMap<NodeId, u64>,
+    /// Nodes that report themselves as new although the cluster is bootstrapped.
+    late_founders: BTreeMap<NodeId, u64>,
+}
+
+impl Founders {
+    /// For a node that has already bootstrapped, or is configured not to wait.
+    pub(super) fn known(directories: BTreeMap<NodeId, u64>) -> Self {
+        Self { directories, ..Self::default() }
+    }
+
+    /// Waits for `others`. If there are none, waits until `solo_start_at`, if given.
+    pub(super) fn awaiting(
+        others: impl Iterator<Item = NodeId>,
+        solo_start_at: Option<Moment>,
+    ) -> Self {
+        let awaited: BTreeMap<_, _> = others.map(|id| (id, None)).collect();
+        let solo_start_at = solo_start_at.filter(|_| awaited.is_empty());
+        let awaited = Some(awaited).filter(|others| !others.is_empty() || solo_start_at.is_some());
+        Self { awaited, solo_start_at, ..Self::default() }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Moment> {
+        self.solo_start_at
+    }
+
+    /// Whether bootstrap is incomplete, so that Raft must not run yet.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.awaited.is_some()
+    }
+
+    /// The founders that have not yet reported that they are new.
+    pub(super) fn missing(&self) -> impl Iterator<Item = NodeId> {
+        let awaited = self.awaited.iter().flatten();
+        awaited.filter(|(_, directory)| directory.is_none()).map(|(id, _)| *id)
+    }
+}
+
+impl Replica {
+    /// The bootstrap state to attach to a frame for this node.
+    pub(super) fn founder_status(&self, to: NodeId) -> Option<FounderStatus> {
+        let directory = self.config.directory;
+        if self.founders.is_waiting() {
+            return Some(FounderStatus::New { directory });
+        }
+        let offered = *self.founders.late_founders.get(&to)?;
+        let mut directories = self.founders.directories.clone();
+        if directories.is_empty() {
+            // An older version bootstrapped the cluster. The ledger has the directories registered
+            // since.
+            let members = self.ledger.members().iter();
+            directories =
+                members.filter_map(|(id, member)| Some((id, member.directory?))).collect();
+        }
+        directories.entry(to).or_insert(offered);
+        Some(FounderStatus::Founded { directories })
+    }
+
+    pub(super) fn on_founder_status(
+        &mut self,
+        from: NodeId,
+        status: Option<FounderStatus>,
+        now: Now,
+    ) {
+        let own = (self.config.id, self.config.directory);
+        let Some(awaited) = &mut self.founders.awaited else {
+            if let Some(FounderStatus::New { directory }) = status {
+                self.founders.late_founders.insert(from, directory);
+                self.ledger.members().keep_known(&mut self.founders.late_founders);
+            } else {
+                self.founders.late_founders.remove(&from);
+            }
+            return;
+        };
+        let directories = match status {
+            Some(FounderStatus::New { directory }) => {
+                if let Some(known) = awaited.get_mut(&from) {
+                    *known = Some(directory);
+                }
+                let others = awaited.iter().map(|(id, directory)| Some((*id, (*directory)?)));
+                others.chain([Some(own)]).collect()
+            }
+            Some(FounderStatus::Founded { directories }) => {
+                if directories.get(&own.0) != Some(&own.1) {
+                    return self.stop_after_data_loss();
+                }
+                Some(directories)
+            }
+            None => None,
+        };
+        if let Some(directories) = directories {
+            self.finish_bootstrap(directories, now);
+        }
+    }
+
+    fn finish_bootstrap(&mut self, directories: BTreeMap<NodeId, u64>, now: Now) {
+        self.founders = Founders::known(directories.clone());
+        self.outputs.push_back(Output::Founded(directories));
+        // Raft ticks start now.
+        self.next_tick = now.moment + self.tick_interval();
+    }
+
+    /// Bootstraps a single-node cluster once the wait is over.
+    pub(super) fn bootstrap_alone_if_due(&mut self, now: Now) {
+        if self.founders.solo_start_at.is_some_and(|at| at <= now.moment) {
+            self.finish_bootstrap(BTreeMap::from([(self.config.id, self.config.directory)]), now);
+            self.consensus.campaign();
+        }
+    }
+
+    fn stop_after_data_loss(&mut self) {
+        let id = self.config.id;
+        let member = self.ledger.members().get(id);
+        let name = member.map_or_else(|| id.to_string(), |member| member.name.to_string());
+        let reason = format!(
+            "{name} had another data directory when this cluster was founded. Its votes and \
+             log are lost, so it must not vote under its old id: start it with an empty data \
+             directory and `tenure node --join`. If most nodes have lost theirs, begin with `tenure cluster recover` on one that has not"
+        );
+        self.outputs.push_back(Output::Stop { why: reason, outside: true });
+    }
+}

@@ -1,0 +1,105 @@
+//! The node embedded in `tenure run --peers`. While it is down, the quorum lacks a vote, so it is
+//! restarted as soon as possible and each new error is reported.
+
+use std::time::{Duration, Instant};
+
+use tenure_quorum::{
+    client::Client,
+    node::{Node, NodeConfig, Notice},
+};
+use tokio::time::sleep;
+
+/// Bounds of the restart backoff.
+const MIN_RESTART_DELAY: Duration = Duration::from_millis(500);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(15);
+
+/// Keeps the node running until this future is dropped. After a restart, `client` switches back to
+/// it from whichever node it used meanwhile. Reports why the node is not voting, and when it votes
+/// again.
+pub(super) async fn supervise(
+    mut node: Node,
+    config: NodeConfig,
+    client: Client,
+    on_vote: impl Fn(Result<(), String>),
+) {
+    // Reuse the process identity: the client's leases belong to this process, across node restarts.
+    let config = NodeConfig { process: Some(client.process()), ..config };
+    let mut reported_error = None;
+    let mut delay = MIN_RESTART_DELAY;
+    loop {
+        let started = Instant::now();
+        let Some(error) = run_until_stopped(&mut node, &mut reported_error, &on_vote).await else {
+            return;
+        };
+        delay = restart_delay(started.elapsed(), delay);
+        let mut reason = Some(error);
+        drop(node);
+        node = loop {
+            if let Some(error) = reason.take()
+                && reported_error.as_ref() != Some(&error)
+            {
+                reported_error = Some(error.clone());
+                on_vote(Err(error));
+            }
+            sleep(delay).await;
+            delay = (delay * 2).min(MAX_RESTART_DELAY);
+            match Node::start(config.clone()).await {
+                Ok(node) => break node,
+                Err(error) => reason = Some(error.to_string()),
+            }
+        };
+        client.come_home(node.local_end(), node.connected(&config.name));
+    }
+}
+
+/// Rewrites a node's advice, which assumes `tenure node`, for `tenure run`.
+pub(super) fn adapt_advice(error: &str) -> String {
+    error.replace("`tenure node --join`", "the same `tenure run` line and `--join`, once,")
+}
+
+/// The restart delay after this uptime. The backoff grows only if the node stops again soon.
+fn restart_delay(uptime: Duration, delay: Duration) -> Duration {
+    if uptime < MAX_RESTART_DELAY { delay } else { MIN_RESTART_DELAY }
+}
+
+/// Waits until the node stops, and returns the error.
+async fn run_until_stopped(
+    node: &mut Node,
+    reported_error: &mut Option<String>,
+    on_vote: &impl Fn(Result<(), String>),
+) -> Option<String> {
+    let mut notices = node.notices()?;
+    while let Some(notice) = notices.recv().await {
+        match notice {
+            Notice::Role { leader: Some(_), .. } if reported_error.take().is_some() => {
+                on_vote(Ok(()));
+            }
+            Notice::Role { .. } => {}
+            Notice::Stopped { why: error } => return error,
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::NodeName;
+
+    use super::*;
+
+    /// Regression: a removed host was advised to run `tenure node`.
+    #[test]
+    fn removed_member_is_advised_to_rejoin_with_tenure_run() {
+        let removed = tenure_replica::removal_message(&NodeName::new("a").unwrap());
+        let message = adapt_advice(&removed);
+        assert!(message.contains("the same `tenure run` line and `--join`"), "{message}");
+        assert!(!message.contains("tenure node"), "{message}");
+    }
+
+    /// Regression: after five restarts in a year, each further restart took 15 s.
+    #[test]
+    fn restart_backoff_resets_after_a_long_run() {
+        assert_eq!(restart_delay(Duration::from_secs(3600), MAX_RESTART_DELAY), MIN_RESTART_DELAY);
+        assert_eq!(restart_delay(Duration::from_secs(1), MAX_RESTART_DELAY), MAX_RESTART_DELAY);
+    }
+}

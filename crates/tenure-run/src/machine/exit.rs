@@ -1,0 +1,182 @@
+//! Stop causes and exit codes.
+
+pub(crate) use tenure_core::work::ExitStatus as End;
+
+use super::StateMachine;
+
+/// The command was stopped at `--time-limit`.
+pub(crate) const TIME_LIMIT: u8 = 118;
+/// A later `--once-per` slot was already taken, so this one may never have run.
+pub(crate) const SLOT_PASSED: u8 = 119;
+/// Leadership was lost, and the command had stopped in time.
+pub(crate) const LOST: u8 = 120;
+/// Leadership was lost, and the command had to be killed.
+pub(crate) const LOST_KILLED: u8 = 121;
+/// The command could not be confirmed dead before the lease expired.
+pub(crate) const ALARM: u8 = 122;
+/// Not elected, and no other leader is known.
+pub(crate) const UNKNOWN: u8 = 123;
+/// Tenure itself failed.
+pub(crate) const FAILED: u8 = 125;
+
+/// Why a tenure, or the wait for it, ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopCause {
+    /// The command has exited.
+    Exited,
+    /// The command keeps exiting soon after its start.
+    CrashLoop,
+    /// The command has run for longer than `--time-limit`.
+    TimeLimit,
+    /// The command could not be started. The code is [`LOST`] if too little of the lease remained.
+    StartFailed(u8),
+    /// A stop signal arrived.
+    Signal(i32),
+    /// The front process has died.
+    FrontGone,
+    /// The store ended the tenure, or the lease expired.
+    Lost,
+    /// Renewals are not acknowledged, and the lease is about to expire.
+    AtRisk,
+    /// The leader was asked to hand over.
+    Handover,
+    /// The health check failed.
+    CheckFailed,
+    /// This host cannot keep the address of the leader.
+    AddressLost,
+    /// The promote hook failed.
+    PromoteFailed,
+    /// The campaign failed permanently.
+    Failed,
+    /// Not elected in time, and another candidate leads.
+    TimedOut,
+    /// Not elected, and no other leader is known.
+    Unknown,
+    /// The slot's work is already done.
+    NothingToDo,
+    /// This instance took the slot in a tenure that it lost.
+    SlotLost,
+    /// A later slot was already taken.
+    SlotPassed,
+}
+
+impl StopCause {
+    /// Whether the lease was lost, or is about to be: `--on-loss`.
+    pub(crate) fn is_loss(self) -> bool {
+        matches!(self, Self::Lost | Self::AtRisk | Self::StartFailed(LOST))
+    }
+
+    /// Whether the command gets `--drain-timeout` to stop: nothing is wrong with it or the lease.
+    pub(crate) fn is_orderly(self) -> bool {
+        matches!(self, Self::Signal(_) | Self::Handover | Self::TimeLimit)
+    }
+
+    /// The message for an exit that neither the command nor a signal caused.
+    pub(crate) fn early_exit_message(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Lost | Self::AtRisk | Self::StartFailed(LOST) => "leadership was lost",
+            Self::Handover => "leadership was handed over",
+            Self::CheckFailed => "the health check failed",
+            Self::TimeLimit => "the command ran for longer than --time-limit",
+            Self::AddressLost => "this host lost the leader's address",
+            _ => return None,
+        })
+    }
+
+    /// The name used in events and hook environments.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Exited => "exited",
+            Self::CrashLoop => "crash_loop",
+            Self::TimeLimit => "time_limit",
+            Self::StartFailed(_) => "start_failed",
+            Self::Signal(_) => "signal",
+            Self::FrontGone => "front_gone",
+            Self::Lost | Self::SlotLost => "lost",
+            Self::AtRisk => "at_risk",
+            Self::Handover => "handover",
+            Self::CheckFailed => "check_failed",
+            Self::AddressLost => "address_lost",
+            Self::PromoteFailed => "promote_failed",
+            Self::Failed => "failed",
+            Self::TimedOut => "timed_out",
+            Self::Unknown => "unknown",
+            Self::NothingToDo => "slot_taken",
+            Self::SlotPassed => "slot_passed",
+        }
+    }
+}
+
+/// What follows a tenure, or the wait for one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NextStep {
+    Exit(u8),
+    CampaignAgain,
+}
+
+impl StateMachine {
+    /// The cause that determines the exit code. A user's request takes precedence.
+    pub(crate) fn effective_cause(&self) -> Option<StopCause> {
+        self.exit_request.or(self.cause)
+    }
+
+    pub(super) fn next_step(&self) -> NextStep {
+        if self.steps_aside() { NextStep::CampaignAgain } else { self.next_step_without_retry() }
+    }
+
+    /// The next step if the work is not retried.
+    pub(super) fn next_step_without_retry(&self) -> NextStep {
+        if self.alarmed {
+            return NextStep::Exit(ALARM);
+        }
+        let command_code = self.exit_status.map(End::code);
+        // An instance whose own attempt failed does not claim that nothing ran.
+        let not_run = |code| NextStep::Exit(self.failed_attempt.unwrap_or(code));
+        match self.effective_cause() {
+            Some(StopCause::Signal(signal)) => {
+                // No signal has a number above 64.
+                let number = u8::try_from(signal).unwrap_or(0);
+                NextStep::Exit(command_code.unwrap_or(128 | number))
+            }
+            // Nothing was started, so keep waiting.
+            Some(StopCause::Lost) if !self.work_started => NextStep::CampaignAgain,
+            Some(StopCause::NothingToDo) => NextStep::Exit(0),
+            Some(StopCause::SlotLost) => not_run(self.loss_code()),
+            Some(StopCause::SlotPassed) => not_run(SLOT_PASSED),
+            Some(StopCause::Exited) => NextStep::Exit(command_code.unwrap_or(0)),
+            Some(StopCause::StartFailed(LOST)) => self.after_loss(),
+            Some(StopCause::StartFailed(code)) => NextStep::Exit(code),
+            Some(StopCause::TimedOut) => not_run(self.config.timeout_code),
+            Some(StopCause::Unknown) => not_run(UNKNOWN),
+            Some(StopCause::TimeLimit) => NextStep::Exit(TIME_LIMIT),
+            Some(StopCause::CrashLoop) => {
+                NextStep::Exit(command_code.filter(|code| *code != 0).unwrap_or(FAILED))
+            }
+            Some(StopCause::PromoteFailed | StopCause::Failed | StopCause::FrontGone) | None => {
+                NextStep::Exit(FAILED)
+            }
+            Some(
+                StopCause::Lost
+                | StopCause::AtRisk
+                | StopCause::Handover
+                | StopCause::CheckFailed
+                | StopCause::AddressLost,
+            ) => self.after_loss(),
+        }
+    }
+
+    fn after_loss(&self) -> NextStep {
+        if self.config.standby_after_loss {
+            NextStep::CampaignAgain
+        } else {
+            NextStep::Exit(self.loss_code())
+        }
+    }
+
+    fn loss_code(&self) -> u8 {
+        // A safeguard may have killed the command while this process could not run.
+        let killed = self.killed || self.exit_status == Some(End::Signal(9));
+        let code = if killed { LOST_KILLED } else { LOST };
+        self.config.lost_code.unwrap_or(code)
+    }
+}

@@ -1,0 +1,110 @@
+//! The state machine's timers.
+
+use std::time::Duration;
+
+use tenure_core::Moment;
+
+use super::{Effect, Phase, StateMachine, StopCause};
+
+/// A hard kill is repeated, because a fork may have escaped it. Later survivors belong to another
+/// user or are blocked on disk I/O, so the interval backs off.
+const MIN_KILL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_KILL_INTERVAL: Duration = Duration::from_secs(1);
+
+impl StateMachine {
+    /// The latest time for the next [`Input::Tick`].
+    pub(crate) fn next_deadline(&self) -> Option<Moment> {
+        let soft_stop =
+            self.deadline.filter(|_| self.is_leading() && self.phase != Phase::Renewing);
+        let soft_stop = soft_stop.map(|at| self.config.budget.soft_stop_at(at));
+        let phase_deadline = match self.phase {
+            Phase::Promoting { until }
+            | Phase::Delaying { until }
+            | Phase::RestartPending { until }
+            | Phase::BackingOff { until } => Some(until),
+            Phase::Running => self.time_limit(),
+            Phase::Preparing | Phase::Campaigning => {
+                self.config.wait.map(|wait| self.wait_started + wait)
+            }
+            Phase::Stopping { .. } | Phase::Demoting { .. } => Some(self.next_kill_at()),
+            _ => None,
+        };
+        let is_stopping = matches!(self.phase, Phase::Stopping { .. } | Phase::Demoting { .. });
+        let alarm =
+            self.work_deadline().filter(|_| is_stopping && self.has_processes && !self.alarmed);
+        soft_stop.into_iter().chain(phase_deadline).chain(alarm).min()
+    }
+
+    /// The lease deadline, while a process or an address depends on it.
+    pub(crate) fn armed_deadline(&self) -> Option<Moment> {
+        self.work_deadline().filter(|_| self.has_processes || self.config.holds_address)
+    }
+
+    /// The lease deadline, once work has started under it. An earlier hook may outlive a lease that
+    /// expired unused.
+    fn work_deadline(&self) -> Option<Moment> {
+        self.deadline.filter(|_| self.work_started)
+    }
+
+    fn time_limit(&self) -> Option<Moment> {
+        self.config.time_limit.map(|limit| self.started + limit)
+    }
+
+    pub(super) fn next_kill_at(&self) -> Moment {
+        let interval = MIN_KILL_INTERVAL * 2u32.pow(self.kill_count.saturating_sub(1).min(7));
+        self.last_kill.map_or_else(|| self.kill_at(), |at| at + interval.min(MAX_KILL_INTERVAL))
+    }
+
+    pub(super) fn kill_at(&self) -> Moment {
+        let stop_deadline = match self.phase {
+            Phase::Stopping { until } | Phase::Demoting { until } => Some(until),
+            _ => None,
+        };
+        let lease = self.work_deadline().map(|at| self.config.budget.kill_at(at));
+        stop_deadline.into_iter().chain(lease).min().unwrap_or_default()
+    }
+
+    /// Whether the soft stop is due: any later, and the work could not be stopped within the lease.
+    pub(super) fn is_at_risk(&self, now: Moment) -> bool {
+        self.deadline.is_some_and(|at| now >= self.config.budget.soft_stop_at(at))
+    }
+
+    /// Fires the timers that are due.
+    ///
+    /// Only a tick raises the alarm, because an exit may still be pending behind another input.
+    pub(super) fn advance(&mut self, now: Moment, is_tick: bool) {
+        let at_risk = self.is_at_risk(now);
+        if self.phase != Phase::Renewing && self.is_leading() && at_risk {
+            return self.stop(StopCause::AtRisk, now);
+        }
+        match self.phase {
+            Phase::Renewing if !at_risk => self.start_work(now),
+            Phase::Preparing | Phase::Campaigning
+                if self.config.wait.is_some_and(|wait| now >= self.wait_started + wait) =>
+            {
+                self.give_up(now);
+            }
+            Phase::Promoting { until } if now >= until => self.stop(StopCause::PromoteFailed, now),
+            Phase::Delaying { until } | Phase::RestartPending { until } if now >= until => {
+                self.start(now);
+            }
+            Phase::Running if self.time_limit().is_some_and(|limit| now >= limit) => {
+                self.stop(StopCause::TimeLimit, now);
+            }
+            Phase::BackingOff { until } if now >= until => {
+                self.wait_started = now;
+                self.prepare();
+            }
+            Phase::Stopping { .. } | Phase::Demoting { .. } if self.has_processes => {
+                if now >= self.next_kill_at() {
+                    self.kill(now);
+                }
+                if is_tick && !self.alarmed && self.work_deadline().is_some_and(|at| now >= at) {
+                    self.alarmed = true;
+                    self.emit(Effect::Alarm);
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,379 @@
+//! `tenure run --partitions`: this instance's share of many elections, each with a command of its
+//! own.
+//!
+//! This process only decides which partitions to campaign for ([`tenure::Shares`]). Each one is
+//! held by a separate `tenure run`: the same program and arguments, with the partition in
+//! [`PARTITION_VAR`]. So every guarantee of `tenure run` holds for each command. If this process is
+//! killed, the kernel sends the holders SIGTERM.
+
+mod ready;
+
+use std::{
+    collections::BTreeMap, io, os::unix::process::CommandExt, process::Stdio, time::Instant,
+};
+
+use rustix::process::{Signal, getpid, kill_process, set_child_subreaper};
+use tenure::{Elector, Error, ShareAction, Shares};
+use tenure_command::{
+    args,
+    error::{Exit, Failure, Outcome},
+    output::Output,
+    process::{self, to_pid},
+    realtime,
+};
+use tenure_core::{CandidateId, ElectionName, View, partitions::partition_name};
+use tokio::{
+    process::{Child, Command},
+    signal::unix::{SignalKind, signal},
+    task::{AbortHandle, JoinSet},
+};
+use tracing::{info, warn};
+
+use crate::{
+    connection,
+    environment::candidate_id,
+    machine::SIGNAL_DEBOUNCE,
+    notify::{self, Notify, ServiceManager},
+    process_tree::{self, WaitResult},
+    report::{Event, EventLog},
+    settings::Settings,
+};
+
+/// A holder's partition and parent PID, as in `7:4711`. Not passed on to the command.
+const PARTITION_VAR: &str = "TENURE_RUN_PARTITION";
+
+/// The partition of this process, if it is a holder.
+///
+/// # Errors
+/// If the parent has died.
+pub(super) fn own_partition() -> Outcome<Option<u32>> {
+    let Some(value) = std::env::var(PARTITION_VAR).ok() else { return Ok(None) };
+    let numbers = value.split_once(':');
+    let numbers = numbers
+        .and_then(|(partition, parent)| Some((partition.parse().ok()?, parent.parse().ok()?)));
+    let Some((partition, parent)) = numbers else {
+        let detail = format!("{PARTITION_VAR} is {value:?}");
+        return Err(Failure::usage(
+            "this is an internal command",
+            detail,
+            "remove it from the environment",
+        ));
+    };
+    if std::env::var_os(super::front::SUPERVISOR_VAR).is_none() {
+        process::die_with_parent(parent, Signal::TERM).map_err(|error| {
+            Failure::io("a partition cannot be tied to its parent", &error, "start it again")
+        })?;
+    }
+    Ok(Some(partition))
+}
+
+/// An event of a holder process.
+enum HolderEvent {
+    /// The store shows it as the leader.
+    Elected,
+    Exited(io::Result<std::process::ExitStatus>),
+}
+
+/// A process that holds, or contends for, a partition.
+struct Holder {
+    process: u32,
+    /// The process was sent SIGTERM.
+    is_stopping: bool,
+    /// The task that waits for it to lead, which may never happen.
+    observer: AbortHandle,
+}
+
+struct Coordinator {
+    elector: Elector,
+    id: CandidateId,
+    family: ElectionName,
+    partitions: u32,
+    report: EventLog,
+    shares: Shares,
+    holders: BTreeMap<u32, Holder>,
+    events: JoinSet<(u32, u32, HolderEvent)>,
+}
+
+/// Runs this instance's share until a stop signal arrives. Returns the exit code.
+pub(super) fn run(settings: Settings, partitions: u32, output: Output) -> Outcome<u8> {
+    tenure_command::runtime::block_on(share(settings, partitions, output))
+}
+
+async fn share(settings: Settings, partitions: u32, output: Output) -> Outcome<u8> {
+    let io =
+        |summary: &str, error: &io::Error| Failure::io(summary, error, "see tenure run --help");
+    let mut signals =
+        StopSignals::register().map_err(|error| io("cannot handle signals", &error))?;
+    // Do not wait for inherited children (`helper & exec tenure run ...`).
+    let has_no_children = process_tree::try_wait() == WaitResult::NoChildren;
+    let id = candidate_id(&settings, std::process::id())?;
+    let args = &settings.options.who;
+    let budget = settings.budget;
+    let builder =
+        tenure_command::store::candidate_builder().adaptive_ttl(args::bounds(settings.lease));
+    let builder = realtime::with_hook(builder, settings.realtime).drift(budget.drift);
+    let store = &settings.store;
+    // This process holds only a seat. The holders keep their partitions until their commands are
+    // dead, so this process's death may be reported at once.
+    let builder = builder.timeout(settings.request_timeout).local_proof(true);
+    let on_error = |failure: Failure| {
+        warn!("{}: {}; tries again", failure.message, failure.why);
+    };
+    // There is no embedded node: `Settings` rejects `--partitions` with `--peers`.
+    let (elector, _) = tokio::select! {
+        connected = connection::open(&settings, &builder, on_error) => connected?,
+        () = signals.next() => return Ok(Exit::Interrupted.code()),
+    };
+    let failed = |error: Error| store.to_failure(&error);
+    let family = elector.partitions(settings.election.as_str(), partitions).map_err(failed)?;
+    let mut participant = family.participant(id.as_str()).map_err(failed)?.weight(args.weight);
+    if let Some(max) = args.max_partitions {
+        participant = participant.max(max);
+    }
+    let name = settings.election.clone();
+    let monitoring = &settings.options.outside;
+    let mut report = EventLog::start(name, id.clone(), std::process::id(), monitoring, output)?;
+    tokio::select! {
+        ready = ready::wait(&settings, &id, &mut report) => ready?,
+        () = signals.next() => {
+            report.finish();
+            return Ok(Exit::Yes.code());
+        }
+    }
+    let mut coordinator = Coordinator {
+        report,
+        partitions,
+        shares: participant.settle(args.settle).shares(),
+        elector,
+        id,
+        family: settings.election.clone(),
+        holders: BTreeMap::new(),
+        events: JoinSet::new(),
+    };
+    // The commands come and go, so only this process notifies the service manager.
+    let mode =
+        if settings.options.outside.notify == Notify::Off { Notify::Off } else { Notify::Auto };
+    let mut manager = ServiceManager::find(mode)?;
+    manager.notify("READY=1\nSTATUS=takes its share of the partitions");
+    let mut stop_requested_at = None::<Instant>;
+    let mut is_forced = false;
+    // After a stop signal, exit once all holders have exited.
+    while !(stop_requested_at.is_some() && coordinator.holders.is_empty()) {
+        if manager.should_ping() {
+            manager.on_alive();
+        }
+        let watchdog = manager.time_to_ping();
+        tokio::select! {
+            () = tokio::time::sleep(watchdog.unwrap_or_default()), if watchdog.is_some() => {}
+            () = signals.next() => match stop_requested_at {
+                // The same request, sent to both this process and its group.
+                Some(first) if first.elapsed() < SIGNAL_DEBOUNCE => {}
+                Some(_) => {
+                    is_forced = true;
+                    coordinator.force_stop();
+                }
+                None => {
+                    info!("asked to stop: waiting for successors, then handing over every partition");
+                    coordinator.shares.leave();
+                    stop_requested_at = Some(Instant::now());
+                }
+            },
+            actions = coordinator.shares.next() => {
+                for action in actions.map_err(failed)? {
+                    coordinator.apply(&action);
+                }
+            }
+            Some(event) = coordinator.events.join_next() => {
+                // An aborted observer task has no result.
+                if let Ok((partition, process, event)) = event {
+                    coordinator.on_holder_event(partition, process, event);
+                }
+            }
+        }
+    }
+    if is_forced && has_no_children {
+        reap_all_children().await.map_err(|error| io("cannot handle signals", &error))?;
+    }
+    coordinator.shares.close().await;
+    coordinator.report.finish();
+    Ok(Exit::Yes.code())
+}
+
+impl Coordinator {
+    fn apply(&mut self, action: &ShareAction) {
+        match action {
+            ShareAction::Contend(partition) => self.contend(*partition),
+            ShareAction::Leave(partition) => self.stop_holder(*partition),
+            ShareAction::HandOver(partition, to) => {
+                match to {
+                    Some(to) => info!("partition {partition} goes to {to}"),
+                    None => info!("partition {partition} is given up"),
+                }
+                self.stop_holder(*partition);
+            }
+            ShareAction::Wait(args, count) => {
+                let reason = format!(
+                    "{args} divides it into {count} partitions, and this was started with {}; it begins \
+                     when the last of the others has gone",
+                    self.partitions
+                );
+                self.report.emit(&Event::Refused { reason });
+            }
+        }
+    }
+
+    fn contend(&mut self, partition: u32) {
+        if self.holders.contains_key(&partition) {
+            // The previous holder is still exiting, and two processes with one id would conflict.
+            return self.shares.ended(partition, true);
+        }
+        match self.start(partition) {
+            Ok(child) => {
+                let process = child.id().unwrap_or_default();
+                self.events.spawn(wait_for_exit(child, partition, process));
+                let observer = self.events.spawn(wait_for_leadership(
+                    self.elector.clone(),
+                    self.family.clone(),
+                    self.id.clone(),
+                    partition,
+                    process,
+                ));
+                self.holders.insert(partition, Holder { process, is_stopping: false, observer });
+            }
+            Err(error) => {
+                warn!("partition {partition} cannot be contended for: {error}");
+                self.shares.failed(partition);
+            }
+        }
+    }
+
+    fn start(&self, partition: u32) -> io::Result<Child> {
+        let mut command = std::process::Command::new("/proc/self/exe");
+        // Make the holders distinguishable in `ps`.
+        command.arg0(format!("tenure[{}/{partition}]", self.family));
+        command.args(std::env::args_os().skip(1));
+        command.env("TENURE_ID", self.id.as_str());
+        // The id comes from this process, so the holder must not consider itself nested.
+        command.env_remove(super::environment::EVENT_VAR);
+        notify::NOTIFY_VARS.iter().for_each(|variable| _ = command.env_remove(variable));
+        command.env(PARTITION_VAR, format!("{partition}:{}", std::process::id()));
+        // Terminal signals and stdin stay with this process.
+        command.process_group(0).stdin(Stdio::null());
+        Command::from(command).spawn()
+    }
+
+    fn stop_holder(&mut self, partition: u32) {
+        if let Some(holder) = self.holders.get_mut(&partition).filter(|holder| !holder.is_stopping)
+        {
+            holder.is_stopping = true;
+            send_signal(holder.process, Signal::TERM);
+        }
+    }
+
+    /// Kills the holders after a second stop signal. Their supervisors kill the commands and are
+    /// reparented to this process, which waits for them.
+    fn force_stop(&mut self) {
+        if let Err(error) = set_child_subreaper(Some(getpid())) {
+            warn!(%error, "commands may still be ending when this process has ended");
+        }
+        for holder in self.holders.values() {
+            send_signal(holder.process, Signal::KILL);
+        }
+    }
+
+    fn on_holder_event(&mut self, partition: u32, process: u32, event: HolderEvent) {
+        let known = self.holders.get(&partition).filter(|holder| holder.process == process);
+        let Some(holder) = known else { return };
+        match event {
+            HolderEvent::Elected => {
+                // A holder that is already stopping exits by itself.
+                if !self.shares.granted(partition) {
+                    self.stop_holder(partition);
+                }
+            }
+            HolderEvent::Exited(status) => {
+                let is_stopping = holder.is_stopping;
+                holder.observer.abort();
+                self.holders.remove(&partition);
+                match &status {
+                    Ok(status) if !is_stopping => {
+                        info!("partition {partition}: ended with {status}");
+                    }
+                    Err(error) => warn!("partition {partition}: {error}"),
+                    Ok(_) => {}
+                }
+                if is_stopping || status.is_ok_and(|status| status.success()) {
+                    self.shares.ended(partition, !is_stopping);
+                } else {
+                    self.shares.failed(partition);
+                }
+            }
+        }
+    }
+}
+
+fn send_signal(process: u32, signal: Signal) {
+    let pid = to_pid(process);
+    if let Some(pid) = pid {
+        // The holder is not reaped yet, so its PID is still valid. An error means that it is dead.
+        let _ = kill_process(pid, signal);
+    }
+}
+
+/// Waits for the supervisors of killed holders. Each exits once its descendants are dead.
+async fn reap_all_children() -> io::Result<()> {
+    let mut signals = signal(SignalKind::child())?;
+    loop {
+        match process_tree::try_wait() {
+            WaitResult::NoChildren => return Ok(()),
+            WaitResult::NoChange => _ = signals.recv().await,
+            WaitResult::Exited(..) | WaitResult::Stopped(..) => {}
+        }
+    }
+}
+
+async fn wait_for_exit(mut child: Child, partition: u32, process: u32) -> (u32, u32, HolderEvent) {
+    (partition, process, HolderEvent::Exited(child.wait().await))
+}
+
+/// Waits until the store shows this instance as the leader of a partition.
+async fn wait_for_leadership(
+    elector: Elector,
+    family: ElectionName,
+    id: CandidateId,
+    partition: u32,
+    process: u32,
+) -> (u32, u32, HolderEvent) {
+    if let Ok(election) = partition_name(family.as_str(), partition)
+        && let Ok(mut observer) = elector.observe(election.as_str()).await
+    {
+        while let Some(sighting) = observer.changed().await {
+            if matches!(&sighting.view, View::Led(leader) if leader.id == id) {
+                return (partition, process, HolderEvent::Elected);
+            }
+        }
+    }
+    core::future::pending().await
+}
+
+/// The signals that stop this process.
+struct StopSignals([tokio::signal::unix::Signal; 3]);
+
+impl StopSignals {
+    fn register() -> io::Result<Self> {
+        Ok(Self([
+            signal(SignalKind::interrupt())?,
+            signal(SignalKind::terminate())?,
+            signal(SignalKind::hangup())?,
+        ]))
+    }
+
+    async fn next(&mut self) {
+        let [interrupt, terminate, hangup] = &mut self.0;
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hangup.recv() => {}
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! An instance that is not ready takes no share.
+
+use rustix::process::Signal;
+use tenure_command::error::Outcome;
+use tenure_core::CandidateId;
+use tokio::{
+    process::Command,
+    time::{Instant, sleep_until, timeout_at},
+};
+
+use crate::{
+    children,
+    environment::HookContext,
+    health::NOT_READY,
+    hooks::Hook,
+    report::{Event, EventLog},
+    settings::Settings,
+    signals,
+};
+
+/// Waits until `--ready-check` succeeds. Each holder runs the check too, but that is too late: once
+/// this instance has a seat, others hand over partitions that would then have no leader.
+///
+/// Cancel safety: a running check is killed.
+pub(super) async fn wait(
+    settings: &Settings,
+    id: &CandidateId,
+    report: &mut EventLog,
+) -> Outcome<()> {
+    // The check may expect `$TENURE_PARTITION` to be set.
+    let settings = settings.clone().for_partition(0)?;
+    let Some(check) = &settings.hooks.ready_check else { return Ok(()) };
+    let mut reported = false;
+    loop {
+        let next = Instant::now() + settings.options.health.check_interval;
+        if run_check(&settings, id, check, next).await {
+            return Ok(());
+        }
+        if !std::mem::replace(&mut reported, true) {
+            report.emit(&Event::Refused { reason: String::from(NOT_READY) });
+        }
+        sleep_until(next).await;
+    }
+}
+
+async fn run_check(settings: &Settings, id: &CandidateId, check: &Hook, deadline: Instant) -> bool {
+    let context = HookContext {
+        event: "check",
+        is_leader: false,
+        election: settings.election.clone(),
+        token: None,
+        leader: None,
+        previous: None,
+        reason: None,
+        attempt: None,
+        exit_code: None,
+    };
+    let setup = (None, signals::current_mask());
+    let command = children::hook_command(settings, id, check, &context, setup);
+    let child = command.and_then(|command| Command::from(command).kill_on_drop(true).spawn());
+    // A check that cannot start has failed.
+    let Ok(mut child) = child else { return false };
+    let result = timeout_at(deadline, child.wait()).await;
+    if let (Err(_), Some(process)) = (&result, child.id()) {
+        children::signal_group(process, Signal::KILL);
+    }
+    matches!(result, Ok(Ok(status)) if status.success())
+}

@@ -1,0 +1,234 @@
+//! Finds, signals and reaps the descendants of a process.
+//!
+//! A supervisor is a *subreaper*: orphans below it become its children, even after `setsid` and a
+//! double fork. So every process that it started stays a descendant until it dies, and `ECHILD`
+//! proves that none is left.
+
+use std::{fs, io};
+
+use rustix::{
+    io::Errno,
+    process::{
+        Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, kill_process, pidfd_open,
+        pidfd_send_signal, test_kill_process, test_kill_process_group, wait,
+    },
+};
+use tenure_command::process::{from_pid, to_pid};
+
+use crate::machine::End;
+
+/// Maximum number of leftover processes to name in a message.
+const MAX_NAMES: usize = 8;
+
+/// The relevant fields of `/proc/PID/stat`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ProcStat {
+    pid: u32,
+    parent: u32,
+    /// Exited, but not yet reaped.
+    is_zombie: bool,
+    /// In ticks since boot. Distinguishes processes that reuse a PID.
+    start_time: u64,
+}
+
+impl ProcStat {
+    fn read(pid: u32) -> Option<Self> {
+        Self::parse(pid, &fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+    }
+
+    fn parse(pid: u32, stat: &str) -> Option<Self> {
+        // The name is in parentheses, and may itself contain parentheses.
+        let (_, rest) = stat.rsplit_once(')')?;
+        let mut fields = rest.split_ascii_whitespace();
+        let is_zombie = matches!(fields.next()?, "Z" | "X");
+        let parent = fields.next()?.parse().ok()?;
+        // The 22nd field of the line, the 20th after the name.
+        let start_time = fields.nth(17)?.parse().ok()?;
+        Some(Self { pid, parent, is_zombie, start_time })
+    }
+}
+
+/// The live descendants of a process, except those in `excluded`.
+fn live_descendants(root: u32, excluded: &[u32]) -> io::Result<Vec<ProcStat>> {
+    let mut all = Vec::new();
+    for entry in fs::read_dir("/proc")? {
+        let name = entry?.file_name();
+        if let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) {
+            // The process may have exited since the directory was read.
+            all.extend(ProcStat::read(pid));
+        }
+    }
+    let mut found = descendants(root, &all);
+    found.retain(|entry| !entry.is_zombie && !excluded.contains(&entry.pid));
+    Ok(found)
+}
+
+fn descendants(root: u32, all: &[ProcStat]) -> Vec<ProcStat> {
+    let mut parents = vec![root];
+    let mut found = Vec::new();
+    while let Some(parent) = parents.pop() {
+        for entry in all.iter().filter(|entry| entry.parent == parent && entry.pid != root) {
+            parents.push(entry.pid);
+            found.push(*entry);
+        }
+    }
+    found
+}
+
+/// The names and PIDs of the first few live descendants.
+pub(crate) fn names(root: u32) -> Vec<String> {
+    describe(&live_descendants(root, &[]).unwrap_or_default())
+}
+
+/// Like [`names`], for the descendants that this process is not permitted to signal.
+pub(crate) fn unkillable(root: u32) -> Vec<String> {
+    let mut processes = live_descendants(root, &[]).unwrap_or_default();
+    processes.retain(|entry| to_pid(entry.pid).map(test_kill_process) == Some(Err(Errno::PERM)));
+    describe(&processes)
+}
+
+fn describe(processes: &[ProcStat]) -> Vec<String> {
+    let name = |entry: &ProcStat| {
+        let name = fs::read_to_string(format!("/proc/{}/comm", entry.pid)).ok()?;
+        Some(format!("{} ({})", name.trim_end(), entry.pid))
+    };
+    processes.iter().filter_map(name).take(MAX_NAMES).collect()
+}
+
+/// Whether `pid` is `root` or its descendant. `None` if it has exited.
+pub(crate) fn is_descendant(pid: u32, root: u32) -> Option<bool> {
+    let mut current = pid;
+    // If an ancestor exits meanwhile, its children are reparented to a subreaper further up.
+    while current != root {
+        match ProcStat::read(current) {
+            Some(entry) if entry.parent > 0 => current = entry.parent,
+            Some(_) => return Some(false),
+            None => return None,
+        }
+    }
+    Some(true)
+}
+
+/// The process group of a process. `None` if it has no id in this namespace, as when a container's
+/// first process belongs to a group outside.
+pub(crate) fn group_of(pid: u32) -> Option<u32> {
+    let pid = i32::try_from(pid).ok().map(nix::unistd::Pid::from_raw)?;
+    let group = nix::unistd::getpgid(Some(pid)).ok()?;
+    u32::try_from(group.as_raw()).ok().filter(|group| *group > 0)
+}
+
+/// Whether a process group is empty.
+pub(crate) fn is_group_empty(group: Pid) -> bool {
+    test_kill_process_group(group) == Err(Errno::SRCH)
+}
+
+/// Whether `/proc` belongs to this process's PID namespace.
+pub(crate) fn proc_matches_namespace() -> bool {
+    let link = fs::read_link("/proc/self");
+    link.is_ok_and(|link| link.as_os_str() == std::process::id().to_string().as_str())
+}
+
+/// Sends a signal to each live descendant, and returns their number.
+pub(crate) fn signal_all(root: u32, excluded: &[u32], signal: Signal) -> io::Result<usize> {
+    let processes = live_descendants(root, excluded)?;
+    for entry in &processes {
+        send(entry, signal);
+    }
+    Ok(processes.len())
+}
+
+/// Kills descendants until a scan finds none, and returns false if the rounds run out first. A
+/// process forked during a scan is found by the next one.
+pub(crate) fn kill_all(root: u32, excluded: &[u32]) -> io::Result<bool> {
+    for _ in 0..8 {
+        if signal_all(root, excluded, Signal::KILL)? == 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Sends a signal to a process, unless its PID has been reused.
+fn send(entry: &ProcStat, signal: Signal) {
+    let Some(pid) = to_pid(entry.pid) else { return };
+    let pidfd = match pidfd_open(pid, PidfdFlags::empty()) {
+        Ok(pidfd) => Some(pidfd),
+        // Some container engines forbid pidfds, and older kernels do not have them.
+        Err(Errno::PERM | Errno::NOSYS) => None,
+        Err(_) => return,
+    };
+    if ProcStat::read(entry.pid).is_some_and(|now| now.start_time == entry.start_time) {
+        // The process may have exited, or belong to another user; the next scan shows that.
+        let _ = match pidfd {
+            Some(pidfd) => pidfd_send_signal(&pidfd, signal),
+            None => kill_process(pid, signal),
+        };
+    }
+}
+
+/// The result of a non-blocking `wait`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WaitResult {
+    /// The child exited.
+    Exited(u32, End),
+    /// A signal stopped the child.
+    Stopped(u32, i32),
+    /// There are children, but none has changed state.
+    NoChange,
+    /// There is no child, so there is no descendant.
+    NoChildren,
+}
+
+/// Reaps the next child that changed state, without blocking.
+pub(crate) fn try_wait() -> WaitResult {
+    match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+        Ok(Some((pid, status))) => {
+            let pid = from_pid(pid);
+            decode_status(pid, status)
+        }
+        Ok(None) => WaitResult::NoChange,
+        Err(_) => WaitResult::NoChildren,
+    }
+}
+
+fn decode_status(pid: u32, status: WaitStatus) -> WaitResult {
+    let byte = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
+    if let Some(signal) = status.stopping_signal() {
+        return WaitResult::Stopped(pid, signal);
+    }
+    match (status.exit_status(), status.terminating_signal()) {
+        (Some(code), _) => WaitResult::Exited(pid, End::Code(byte(code))),
+        (None, Some(signal)) => WaitResult::Exited(pid, End::Signal(byte(signal))),
+        (None, None) => WaitResult::NoChange,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_stat_with_parentheses_in_the_name() {
+        let stat = "7 (a) Z 1 (b) S 3 7 7 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 991 1 1";
+        let entry = ProcStat::parse(7, stat).unwrap();
+        assert_eq!(entry, ProcStat { pid: 7, parent: 3, is_zombie: false, start_time: 991 });
+        assert_eq!(ProcStat::parse(7, "7 (x"), None);
+        assert!(ProcStat::read(std::process::id()).is_some() && proc_matches_namespace());
+    }
+
+    #[test]
+    fn finds_descendants_of_zombies() {
+        let entry = |pid, parent, is_zombie| ProcStat { pid, parent, is_zombie, start_time: 0 };
+        let all = [
+            entry(1, 0, false),
+            entry(5, 1, false),
+            entry(6, 5, true),
+            entry(7, 6, false),
+            entry(8, 1, false),
+        ];
+        let mut pids: Vec<_> = descendants(5, &all).iter().map(|entry| entry.pid).collect();
+        pids.sort_unstable();
+        assert_eq!(pids, [6, 7]);
+        assert_eq!(descendants(8, &all), []);
+    }
+}

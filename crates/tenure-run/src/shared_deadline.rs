@@ -1,0 +1,121 @@
+//! Shared memory that holds the command's kill deadline, and the tenure that took its slot.
+//!
+//! The socket between the front process and the supervisor has a bounded buffer. A front process
+//! that was stopped for minutes (Ctrl-Z) would read a stale deadline from it and kill a healthy
+//! command. This memory is always current, and survives the supervisor's death.
+
+use std::{
+    fs::File,
+    io,
+    os::{fd::OwnedFd, unix::fs::FileExt},
+};
+
+use rustix::fs::{MemfdFlags, memfd_create};
+use tenure_core::{Moment, Token};
+
+/// Offset of the token that took a slot. The deadline is at offset 0.
+const SLOT_OFFSET: u64 = 8;
+/// Offset of the last token that finished its slot's work.
+const DONE_OFFSET: u64 = 16;
+
+/// A handle to the shared memory.
+#[derive(Debug)]
+pub(crate) struct SharedDeadline(File);
+
+impl SharedDeadline {
+    pub(crate) fn new() -> io::Result<Self> {
+        // Some hosts refuse an executable memfd, but older kernels reject `MFD_NOEXEC_SEAL`.
+        let fd = memfd_create("tenure", MemfdFlags::CLOEXEC | MemfdFlags::NOEXEC_SEAL)
+            .or_else(|_| memfd_create("tenure", MemfdFlags::CLOEXEC))?;
+        let shm = Self(File::from(fd));
+        shm.write(None)?;
+        Ok(shm)
+    }
+
+    pub(crate) fn from_file(file: OwnedFd) -> Self {
+        Self(File::from(file))
+    }
+
+    pub(crate) fn file(&self) -> &File {
+        &self.0
+    }
+
+    /// Duplicates the handle for another thread.
+    pub(crate) fn try_clone(&self) -> io::Result<Self> {
+        self.0.try_clone().map(Self)
+    }
+
+    /// Sets the time by which all descendants must be dead. `None` means that nothing runs.
+    pub(crate) fn write(&self, deadline: Option<Moment>) -> io::Result<()> {
+        self.0.write_all_at(&deadline.map_or(0, Moment::as_nanos).to_ne_bytes(), 0)
+    }
+
+    pub(crate) fn read(&self) -> io::Result<Option<Moment>> {
+        let nanos = self.read_u64(0)?;
+        Ok((nanos > 0).then(|| Moment::from_nanos(nanos)))
+    }
+
+    /// Records that this tenure is about to take a slot, so that a restarted supervisor can tell
+    /// its own slot from one that another instance took.
+    pub(crate) fn take_slot(&self, token: Token) {
+        self.write_at(SLOT_OFFSET, token.get());
+    }
+
+    /// Records that the slot's work is done.
+    pub(crate) fn finish_slot(&self) {
+        if let Some(token) = self.slot_taken_by() {
+            self.write_at(DONE_OFFSET, token.get());
+            self.write_at(SLOT_OFFSET, 0);
+        }
+    }
+
+    fn write_at(&self, offset: u64, token: u64) {
+        if let Err(error) = self.0.write_all_at(&token.to_ne_bytes(), offset) {
+            tracing::error!(%error, "cannot write to shared memory");
+        }
+    }
+
+    /// The last tenure in which this instance took a slot, unless its work is done.
+    pub(crate) fn slot_taken_by(&self) -> Option<Token> {
+        self.token_at(SLOT_OFFSET)
+    }
+
+    /// The last tenure in which this instance finished a slot's work.
+    pub(crate) fn slot_done_by(&self) -> Option<Token> {
+        self.token_at(DONE_OFFSET)
+    }
+
+    fn token_at(&self, offset: u64) -> Option<Token> {
+        // Reading an offset that was never written fails with EOF.
+        self.read_u64(offset).ok().filter(|token| *token > 0).map(Token::new)
+    }
+
+    fn read_u64(&self, offset: u64) -> io::Result<u64> {
+        let mut bytes = [0; 8];
+        self.0.read_exact_at(&mut bytes, offset)?;
+        Ok(u64::from_ne_bytes(bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_return_the_last_write() {
+        let front = SharedDeadline::new().unwrap();
+        let supervisor = SharedDeadline::from_file(front.file().try_clone().unwrap().into());
+        assert_eq!(front.read().unwrap(), None);
+        for nanos in [7, u64::MAX, 9] {
+            supervisor.write(Some(Moment::from_nanos(nanos))).unwrap();
+            assert_eq!(front.read().unwrap(), Some(Moment::from_nanos(nanos)));
+        }
+        assert_eq!(front.slot_taken_by(), None);
+        supervisor.try_clone().unwrap().take_slot(Token::new(5));
+        supervisor.write(None).unwrap();
+        assert_eq!((front.read().unwrap(), front.slot_taken_by()), (None, Some(Token::new(5))));
+        assert_eq!(front.slot_done_by(), None);
+        supervisor.finish_slot();
+        assert_eq!((front.slot_taken_by(), front.slot_done_by()), (None, Some(Token::new(5))));
+    }
+}

@@ -1,0 +1,49 @@
+//! Describes an earlier run to the user.
+
+use std::time::Duration;
+
+use jiff::SignedDuration;
+
+use super::{Cadence, SlotHolder, SlotRequest, calendar};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+impl SlotRequest {
+    /// Who did it, when, and for which slot, as in `ran at 09:44 for the hour of 09:00`.
+    pub(crate) fn describe(&self, holder: &SlotHolder) -> String {
+        let SlotHolder { slot, owner } = holder;
+        let owner = match owner.as_str() {
+            "" => format!("token {}", slot.token),
+            owner => format!("{owner}, token {}", slot.token),
+        };
+        let at = calendar::parse(slot.name.as_str());
+        match (&self.cadence, at) {
+            (Cadence::Period { start: begun, length, zone, .. }, Some(at)) => {
+                let day = zone.format(*begun, "%F");
+                let time = if *length > DAY { "%F %H:%M" } else { "%H:%M" };
+                let time = if *length < HOUR { "%H:%M:%S" } else { time };
+                let start_text = zone.format(*begun, time);
+                let slot = match *length {
+                    HOUR => format!("the hour of {start_text}"),
+                    DAY => format!("the day of {day}"),
+                    length => format!("the {} from {start_text}", format_duration(length)),
+                };
+                format!("ran at {} for {slot} ({owner})", zone.format(at, time))
+            }
+            (Cadence::MinInterval(length), Some(_)) => {
+                format!(
+                    "ran at {}, and not again within {} ({owner})",
+                    slot.name,
+                    format_duration(*length)
+                )
+            }
+            _ => format!("slot {} was taken before ({owner})", slot.name),
+        }
+    }
+}
+
+/// Formats a duration like `10m` or `36h`.
+fn format_duration(length: Duration) -> String {
+    SignedDuration::try_from(length).map_or_else(|_| String::new(), |length| format!("{length:#}"))
+}

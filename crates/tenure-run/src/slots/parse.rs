@@ -1,0 +1,254 @@
+//! Parses the value of `--once-per`.
+
+use std::time::Duration;
+
+use tenure_command::args;
+use tenure_core::Value;
+
+use super::{Zone, name};
+
+/// Names of periods in English, cron and systemd.
+const PERIOD_ALIASES: [(&str, &str); 11] = [
+    ("minutely", "1m"),
+    ("minute", "1m"),
+    ("hourly", "1h"),
+    ("hour", "1h"),
+    ("daily", "1d"),
+    ("day", "1d"),
+    ("nightly", "1d"),
+    ("night", "1d"),
+    ("midnight", "1d"),
+    ("weekly", "1w"),
+    ("week", "1w"),
+];
+/// Words for a recurring or relative time, which are not valid as names.
+const RECURRING_WORDS: [&str; 18] = [
+    "month",
+    "monthly",
+    "quarterly",
+    "year",
+    "yearly",
+    "annually",
+    "reboot",
+    "now",
+    "today",
+    "tonight",
+    "weekdays",
+    "monday",
+    "tuesday",
+    "wednesday",
+    "thursday",
+    "friday",
+    "saturday",
+    "sunday",
+];
+/// Words that start a frequency.
+const FREQUENCY_PREFIXES: [&str; 5] = ["every", "each", "per", "once", "twice"];
+/// Words that are ignored before a duration.
+const FILLERS: [&str; 6] = ["every", "each", "per", "once", "a", "an"];
+
+/// The value of `--once-per`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum OncePer {
+    /// Once per period, in this time zone.
+    Period(Duration, Zone),
+    /// Once for this name.
+    Name(Value),
+}
+
+/// Parses a duration with an optional time zone, or a name. A schedule that is not a duration is
+/// rejected, because as a name it would run once and never again.
+pub(crate) fn once_per(text: &str) -> Result<OncePer, String> {
+    let text = args::trimmed(text);
+    // Cron aliases start with `@`; a second `@` introduces the zone.
+    let spec = text.strip_prefix('@').unwrap_or(text);
+    let (length, zone) =
+        spec.split_once('@').map_or((spec, None), |(length, zone)| (length, Some(zone)));
+    if !is_time_of_day(length)
+        && let Some(length) = parse_period(length.trim())
+    {
+        let zone = zone.map_or_else(|| Ok(Zone::system()), |zone| Zone::named(zone.trim()))?;
+        return if length < Duration::from_secs(1) {
+            Err(format!("{text:?} is too short: a slot lasts at least a second"))
+        } else {
+            Ok(OncePer::Period(length, zone))
+        };
+    }
+    if text.parse::<u32>().is_ok() && lacks_unit(text) {
+        return Err(format!("{text:?} needs a unit, such as {text}h; as a name, write v{text}"));
+    }
+    if text.starts_with('@') || is_schedule(length) || lacks_unit(text) {
+        return Err(format!(
+            "{text:?} is not a duration, and as a name it would run once and never again: give a \
+             duration such as 30m, 1h, 1d or 1w (cron decides when the job starts), or a name that \
+             changes, such as the output of `date +%Y-%m`"
+        ));
+    }
+    name::check(text, |prefix| !is_time_of_day(prefix) && parse_period(prefix).is_some())?;
+    match Value::new(text) {
+        Ok(name) if !text.is_empty() => Ok(OncePer::Name(name)),
+        Ok(_) => Err(String::from("a slot needs a name, like 2026-11-21, or a length, like 1h")),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// As in `1d12h`, `1 day`, `P1D`, `every hour`.
+fn parse_period(text: &str) -> Option<Duration> {
+    if let Ok(length) = args::duration(text) {
+        return Some(length);
+    }
+    // Some programs read `M` as months.
+    if text.ends_with('M') {
+        return None;
+    }
+    let lower = text.to_ascii_lowercase();
+    let words = lower.split_whitespace().skip_while(|word| FILLERS.contains(word));
+    let length = words.collect::<Vec<_>>().join(" ");
+    let known = PERIOD_ALIASES.iter().find(|(word, _)| *word == length);
+    args::duration(known.map_or(&length, |(_, length)| length)).ok()
+}
+
+/// Whether the text describes a time or frequency, rather than naming a slot.
+fn is_schedule(text: &str) -> bool {
+    let lower = text.to_ascii_lowercase();
+    let first = lower.split_whitespace().next().unwrap_or_default();
+    // Also match three-letter weekdays.
+    let is_recurring =
+        |word: &&str| lower == **word || (word.ends_with("day") && lower == word[..3]);
+    let is_field = |field: &str| {
+        field.chars().all(|character| character.is_ascii_digit() || "/,-".contains(character))
+    };
+    let is_cron = lower.split_whitespace().count() >= 5 && lower.split_whitespace().all(is_field);
+    FREQUENCY_PREFIXES.contains(&first)
+        || RECURRING_WORDS.iter().any(is_recurring)
+        || is_time_of_day(text)
+        || is_cron
+        // `*` appears in crontabs and systemd calendars, never in names.
+        || text.contains('*')
+        // Months, years and negative durations.
+        || text.parse::<jiff::Span>().is_ok()
+}
+
+/// As in `03:00`, which would otherwise parse as three hours.
+fn is_time_of_day(text: &str) -> bool {
+    text.contains(':')
+        && text.chars().all(|character| character.is_ascii_digit() || character == ':')
+}
+
+/// A number with a missing or invalid unit: `60`, `1.5x`, `1h30`. Eight digits are a date, and
+/// dotted numbers a version.
+fn lacks_unit(text: &str) -> bool {
+    let letters =
+        text.trim_start_matches(|character: char| character.is_ascii_digit() || character == '.');
+    let digits = text.len() - letters.len();
+    let is_name = digits == 0 || (letters.is_empty() && (digits >= 8 || text.contains('.')));
+    let prefix = text.trim_end_matches(|character: char| character.is_ascii_digit());
+    (!is_name && letters.chars().all(|character| character.is_ascii_alphabetic()))
+        || (prefix != text && args::duration(prefix).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn assert_period(text: &str, hours: u64) {
+        let expected = Duration::from_secs(hours * 3600);
+        let parsed = once_per(text);
+        assert!(
+            matches!(&parsed, Ok(OncePer::Period(length, _)) if *length == expected),
+            "{text}: {parsed:?}"
+        );
+    }
+
+    /// Regression: these were parsed as names, so the command ran only once.
+    #[test]
+    fn parses_common_period_spellings() {
+        for day in [
+            "1d",
+            "1D",
+            "1 day",
+            "24 hours",
+            "24hrs",
+            "P1D",
+            "PT24H",
+            "daily",
+            "@daily",
+            "Nightly",
+            "every 1d",
+            "every day",
+            "once a day",
+            "@every 24h",
+            "1d@UTC",
+            "1D@UTC",
+            "1 day @ UTC",
+            "daily@UTC",
+            " 1d\r\n",
+            "\"1d\"",
+        ] {
+            assert_period(day, 24);
+        }
+        for (text, hours) in [("2w@UTC", 336), ("6h@UTC", 6), ("1d12h", 36), ("1w 1d", 192)] {
+            assert_period(text, hours);
+        }
+    }
+
+    #[test]
+    fn rejects_schedules_that_are_not_durations() {
+        for invalid in [
+            "",
+            "a\nb",
+            "60",
+            "3600",
+            "0s",
+            "1ms",
+            "1.5x",
+            "1h30",
+            "1d12",
+            "-1d",
+            "1M",
+            "P1M",
+            "1 month",
+            "2 years",
+            "99999999999999999999d",
+            "1d@Nowhere",
+            "monthly",
+            "@reboot",
+            "0 3 * * *",
+            "0 3 1 1 0",
+            "*/5 * * * *",
+            "*-*-* 03:00:00",
+            "03:00",
+            "03:00:00",
+            "twice a day",
+            "every other day",
+            "Tue",
+            "sunday",
+            "today",
+        ] {
+            assert!(once_per(invalid).is_err(), "{invalid}: {:?}", once_per(invalid));
+        }
+        let error = once_per("0 3 * * *").unwrap_err();
+        assert!(error.contains("1d") && error.contains("cron"), "{error}");
+    }
+
+    #[test]
+    fn other_text_is_a_name() {
+        for name in [
+            "v2",
+            "20261121",
+            "2026-11",
+            "v1.10.0",
+            "31.12.2026",
+            "2026.9",
+            "1.10",
+            "job@host",
+            "release 7",
+            "day-7",
+            "2026-12-22 03:00",
+            "4711-f3a9c1",
+        ] {
+            assert!(matches!(once_per(name), Ok(OncePer::Name(_))), "{name}: {:?}", once_per(name));
+        }
+    }
+}

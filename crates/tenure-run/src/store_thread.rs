@@ -1,0 +1,198 @@
+//! The supervisor's store thread. It has its own async runtime, so that store I/O cannot block the
+//! supervision of the command.
+
+mod campaigner;
+mod channel;
+mod lease;
+mod pause;
+mod reports;
+
+use tenure::Elector;
+use tenure_command::{
+    args,
+    error::{Failure, Outcome},
+    realtime,
+};
+use tenure_core::{CandidateId, ElectionName, View};
+use tenure_quorum::node::Node;
+use tenure_serve::http::{BoundServer, Leads};
+use tokio::{
+    sync::{
+        mpsc::UnboundedReceiver,
+        watch::{self, Sender},
+    },
+    task::JoinSet,
+};
+
+use crate::{
+    connection, preempt::AbortOnDrop, settings::Settings, shared_deadline::SharedDeadline, slots,
+};
+use campaigner::Campaigner;
+
+pub(crate) use channel::{CommandSender, EventSender, StoreCommand, StoreEvent, Waker};
+pub(crate) use lease::SharedLease;
+pub(crate) use reports::ServiceUpdates;
+
+/// State shared by the supervisor and the store thread.
+pub(crate) struct Shared {
+    pub(crate) lease: SharedLease,
+    pub(crate) leads: Leads,
+    pub(crate) updates: ServiceUpdates,
+}
+
+/// Connects, then executes commands until their channel closes. `shm` records in which tenure, if
+/// any, this instance took its slot.
+pub(crate) async fn serve(
+    settings: Settings,
+    candidate: CandidateId,
+    Shared { lease, leads, updates }: Shared,
+    web: BoundServer,
+    events: EventSender,
+    shm: SharedDeadline,
+    mut commands: UnboundedReceiver<StoreCommand>,
+) {
+    let budget = settings.budget;
+    let builder =
+        tenure_command::store::candidate_builder().adaptive_ttl(args::bounds(settings.lease));
+    let builder =
+        realtime::with_hook(builder, settings.realtime).time_to_stop(budget.time_to_stop());
+    // The command and its children may outlive the process that holds the lease by a moment.
+    let builder = builder.drift(budget.drift).timeout(settings.request_timeout).local_proof(false);
+    let mut web = Some(web);
+    // Serve HTTP while connecting, too; the leader is unknown until then.
+    if let Err(failure) = serve_http(&settings, &candidate, &mut web, &leads, None) {
+        return report_fatal(failure, &events, &mut commands).await;
+    }
+    let sender = events.clone();
+    let (elector, node) = match connection::open(&settings, &builder, |error| {
+        sender.send(StoreEvent::Unreachable(error));
+    })
+    .await
+    {
+        Ok(connected) => connected,
+        Err(failure) => return report_fatal(failure, &events, &mut commands).await,
+    };
+    leads.count_renewals(&elector);
+    if settings.options.who.preempt && elector.client().is_none() {
+        let failure = Failure::usage(
+            "--preempt does not work here",
+            format!("{} does not support priorities", elector.capabilities().store),
+            "a quorum of Tenure nodes (--peers, tenure://...) does; or leave --preempt out",
+        );
+        return report_fatal(failure, &events, &mut commands).await;
+    }
+    if let Err(failure) = serve_http(&settings, &candidate, &mut web, &leads, node.as_ref()) {
+        return report_fatal(failure, &events, &mut commands).await;
+    }
+    events.send(StoreEvent::Connected);
+    let sender = events.clone();
+    let node = connection::spawn_node_supervisor(&settings, node, &elector, move |vote| {
+        sender.send(StoreEvent::Vote(vote));
+    });
+    let (vacant_tx, vacant) = watch::channel(false);
+    let observer_task =
+        forward_sightings(elector.clone(), settings.election.clone(), events.clone(), vacant_tx);
+    let observer_task = tokio::spawn(observer_task);
+    let refusal_task = tokio::spawn(forward_refusals(elector.clone(), events.clone()));
+    let program = settings.program.as_ref().map(|program| program.name.as_os_str());
+    let owner = settings.work.is_some().then(|| slots::owner_label(&candidate, program));
+    let mut campaigner = Campaigner {
+        settings,
+        candidate,
+        elector,
+        lease,
+        leads,
+        events,
+        vacant,
+        campaigns: Vec::new(),
+        declining: JoinSet::new(),
+        claim: None,
+        claim_conflict_reported: false,
+        owner: owner.unwrap_or_default(),
+        own_slot: None,
+        yielded: None,
+        shm,
+        updates,
+    };
+    while let Some(command) = commands.recv().await {
+        match command {
+            StoreCommand::Campaign => campaigner.contend(&mut commands).await,
+            StoreCommand::Release { .. } => campaigner.leave().await,
+            StoreCommand::Finished(_) => {}
+        }
+    }
+    observer_task.abort();
+    refusal_task.abort();
+    campaigner.elector.close();
+    if let Some(node) = node {
+        node.abort();
+        // Dropping the task stops the node, which hands over its quorum leadership.
+        let _ = node.await;
+    }
+}
+
+/// Reports a fatal error. Nothing is held, so every later command is answered with `Released`.
+async fn report_fatal(
+    failure: Failure,
+    events: &EventSender,
+    commands: &mut UnboundedReceiver<StoreCommand>,
+) {
+    events.send(StoreEvent::Failed(failure));
+    while commands.recv().await.is_some() {
+        events.send(StoreEvent::Released);
+    }
+}
+
+/// Starts the HTTP server, if configured and not yet started.
+fn serve_http(
+    settings: &Settings,
+    candidate: &CandidateId,
+    web: &mut Option<BoundServer>,
+    leads: &Leads,
+    node: Option<&Node>,
+) -> Outcome<()> {
+    let Some(reach) = settings.store.reach(node) else {
+        // The embedded node has to start first.
+        return web.as_mut().map_or(Ok(()), tenure_command::web::serve_probes);
+    };
+    let Some(web) = web.take().filter(BoundServer::is_open) else { return Ok(()) };
+    let drift = settings.budget.drift;
+    let leads = leads.clone();
+    let candidacies = settings.elections().into_iter().map(|slot| (slot, candidate.to_string()));
+    let candidacies = candidacies.collect();
+    tenure_command::web::serve(
+        web,
+        tenure_command::web::ServerSetup { reach, drift, leads, contends: candidacies },
+    )
+}
+
+/// Forwards the store's refusals, so that the instance does not wait silently with no leader.
+async fn forward_refusals(elector: Elector, events: EventSender) {
+    let mut refusals = elector.refusals();
+    while let Some(error) = refusals.next().await {
+        events.send(StoreEvent::Denied(error));
+    }
+}
+
+/// Forwards each change of the election, and reports when the leader stays unknown.
+async fn forward_sightings(
+    elector: Elector,
+    election: ElectionName,
+    events: EventSender,
+    vacant: Sender<bool>,
+) {
+    let Ok(mut observer) = elector.observe(election.as_str()).await else { return };
+    let mut timeout_task = None;
+    while let Some(sighting) = observer.changed().await {
+        if sighting.view != View::Unknown {
+            timeout_task = None;
+        } else if timeout_task.is_none() {
+            // A new reason for the same outage does not restart the timer.
+            timeout_task = Some(AbortOnDrop(
+                events.send_after_timeout(StoreEvent::Unresponsive { is_campaigning: false }),
+            ));
+        }
+        vacant.send_replace(sighting.view == View::Vacant);
+        events.send(StoreEvent::Seen(Box::new(sighting)));
+    }
+}

@@ -1,0 +1,130 @@
+//! The commands and events between the supervisor and the store thread.
+
+use std::{
+    io,
+    os::fd::{AsFd, BorrowedFd, OwnedFd},
+    sync::{Arc, mpsc},
+    time::Duration,
+};
+
+use rustix::event::{EventfdFlags, eventfd};
+use tenure_command::error::Failure;
+use tenure_core::{ElectionName, Sighting, Token, work::RunResult};
+use tokio::{sync::mpsc::UnboundedSender, task::JoinHandle};
+
+use crate::slots::{SlotHolder, SlotState};
+
+/// After this long without a response from the store, the user is told what is being awaited.
+pub(super) const SLOW_STORE_THRESHOLD: Duration = Duration::from_secs(1);
+
+/// An event from the store thread.
+#[derive(Debug)]
+pub(crate) enum StoreEvent {
+    /// This process is connected to the store.
+    Connected,
+    /// The store is slow to respond to a campaign, or to the first connection.
+    Unresponsive { is_campaigning: bool },
+    /// The store is slow to acknowledge a release or withdrawal.
+    ReleaseUnacknowledged,
+    /// The store is unreachable; connecting is retried.
+    Unreachable(Failure),
+    /// Another candidate leads. Holds the queue position, and whether the store has a queue.
+    Waiting(u32, bool),
+    /// This process leads. Includes the file lock, if any, which can outlive this process.
+    Elected(ElectionName, Token, Option<OwnedFd>),
+    /// The attempt number of the upcoming run.
+    Attempt(u16),
+    /// The start or the result of a run could not be recorded, for this reason.
+    NotRecorded(String),
+    /// Nothing to run: this slot or a later one was already taken. The flag says whether this
+    /// instance took it, in a tenure that it lost.
+    Slot(SlotState, bool),
+    /// The slot was already taken, but `--again` reruns it.
+    TakenBefore(SlotHolder),
+    /// The result of giving back a slot for which nothing was started.
+    GivenBack(Result<(), String>),
+    /// The embedded node is voting again, or the reason why it is not.
+    Vote(Result<(), String>),
+    /// Leadership was lost.
+    Lost(&'static str),
+    /// A handover was requested.
+    HandoverRequested,
+    /// The campaign is refused for now: the reason, and whether the id is a duplicate.
+    Refused(String, bool),
+    /// This process waits, and nobody leads, because the election is paused.
+    Paused,
+    /// The store denies this process the campaign; it keeps retrying.
+    Denied(String),
+    /// The campaign failed permanently.
+    Failed(Failure),
+    /// The release is complete.
+    Released,
+    /// The observed state of the election has changed.
+    Seen(Box<Sighting>),
+}
+
+/// A command from the supervisor.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum StoreCommand {
+    Campaign,
+    /// The command of a job has exited by itself.
+    Finished(RunResult),
+    /// The work has stopped. If `stay`, keep the queue position. If `idle`, nothing was started, so
+    /// give the slot back.
+    Release {
+        stay: bool,
+        idle: bool,
+        result: RunResult,
+    },
+}
+
+/// Sends commands to the store thread.
+pub(crate) type CommandSender = UnboundedSender<StoreCommand>;
+
+/// An eventfd that wakes a `poll` loop.
+#[derive(Debug, Clone)]
+pub(crate) struct Waker(Arc<OwnedFd>);
+
+impl Waker {
+    pub(crate) fn new() -> io::Result<Self> {
+        Ok(Self(Arc::new(eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?)))
+    }
+
+    pub(crate) fn wake(&self) {
+        // The write fails only if a wakeup is already pending.
+        let _ = rustix::io::write(&*self.0, &1u64.to_ne_bytes());
+    }
+
+    pub(crate) fn reset(&self) {
+        let _ = rustix::io::read(&*self.0, &mut [0u8; 8]);
+    }
+}
+
+impl AsFd for Waker {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+/// Sends events to the supervisor and wakes it.
+#[derive(Debug, Clone)]
+pub(crate) struct EventSender {
+    pub(crate) sender: mpsc::Sender<StoreEvent>,
+    pub(crate) waker: Waker,
+}
+
+impl EventSender {
+    pub(crate) fn send(&self, event: StoreEvent) {
+        let _ = self.sender.send(event);
+        self.waker.wake();
+    }
+
+    /// Sends the event after [`SLOW_STORE_THRESHOLD`], unless the returned task is aborted.
+    pub(crate) fn send_after_timeout(&self, event: StoreEvent) -> JoinHandle<()> {
+        let sender = self.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(SLOW_STORE_THRESHOLD).await;
+            sender.send(event);
+        })
+    }
+}

@@ -1,0 +1,44 @@
+//! Detects that a waiting candidate is not elected because the election is paused.
+
+use tenure::Elector;
+use tenure_core::{ElectionName, View};
+use tenure_quorum::wire::{ClientRequest, Reply};
+use tokio::sync::watch::Receiver;
+
+use super::channel::{EventSender, SLOW_STORE_THRESHOLD, StoreEvent};
+
+/// Reports a paused election, which an operator may have forgotten. Queries the quorum only after
+/// the election has been vacant for a while, because normally it elects at once.
+pub(super) async fn report_pauses(
+    elector: Elector,
+    election: ElectionName,
+    events: EventSender,
+    mut vacant: Receiver<bool>,
+) {
+    if elector.client().is_none() {
+        return;
+    }
+    while wait_for_vacancy(&mut vacant, true).await {
+        tokio::select! {
+            () = tokio::time::sleep(SLOW_STORE_THRESHOLD) => {}
+            _ = wait_for_vacancy(&mut vacant, false) => continue,
+        }
+        if is_paused(&elector, &election).await {
+            events.send(StoreEvent::Paused);
+        }
+        wait_for_vacancy(&mut vacant, false).await;
+    }
+}
+
+/// Waits until the vacancy equals `wanted`. Returns false if the sender is gone.
+async fn wait_for_vacancy(vacant: &mut Receiver<bool>, wanted: bool) -> bool {
+    vacant.wait_for(|is_vacant| *is_vacant == wanted).await.is_ok()
+}
+
+async fn is_paused(elector: &Elector, election: &ElectionName) -> bool {
+    let Some(client) = elector.client() else { return false };
+    // Omit the list of waiting candidates.
+    let request = ClientRequest::Detail { election: election.clone(), after: u32::MAX };
+    let Ok(Reply::Detail(Some(detail))) = client.ask(request).await else { return false };
+    detail.line.paused && detail.line.sighting.view == View::Vacant
+}

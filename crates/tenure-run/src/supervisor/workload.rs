@@ -1,0 +1,143 @@
+//! A leader's resources on this host: processes, addresses, and the safeguards that remove both in
+//! time.
+//!
+//! **Invariant:** the safeguards are armed first, then the addresses are assigned, then a process
+//! starts.
+
+use std::io;
+
+use tenure_command::error::Failure;
+use tenure_core::{Moment, Token};
+use tenure_quorum::clock;
+
+use super::{front::FrontHandle, safeguards::Safeguards};
+use crate::{
+    address::Addresses,
+    children::{ChildKind, Children},
+    environment::HookContext,
+    ipc::Message,
+    machine::{FAILED, Input, LOST, StateMachine},
+    report::{Event, EventLog},
+    store_thread::SharedLease,
+};
+
+/// A method that fails returns the input to pass to the state machine.
+pub(super) struct Workload {
+    pub(super) lease: SharedLease,
+    pub(super) children: Children,
+    pub(super) addresses: Addresses,
+    pub(super) front: FrontHandle,
+    pub(super) safeguards: Safeguards,
+    /// The error that prevented a start.
+    pub(super) failure: Option<Failure>,
+}
+
+impl Workload {
+    pub(super) fn arm(&mut self, machine: &StateMachine, token: Option<Token>) {
+        self.safeguards.arm(machine, &self.front, token, self.children.lock.as_ref());
+    }
+
+    pub(super) fn start_command(
+        &mut self,
+        machine: &StateMachine,
+        context: &HookContext,
+        report: &mut EventLog,
+    ) -> Result<(), Input> {
+        // The lease may have just been lost; that event follows.
+        let deadline = self.lease.deadline().ok_or(Input::StartFailed(LOST))?;
+        let token = context.token;
+        self.arm(machine, token);
+        self.assign_addresses(deadline, token, report)?;
+        report.emit_all(token.map(|token| Event::Promoted { token }));
+        let child = self.children.start(context, deadline).map_err(|error| {
+            self.failure = Some(Failure::io("cannot start the command", &error, "try again"));
+            Input::StartFailed(FAILED)
+        })?;
+        self.safeguards.backstop.set_group(Some(child).filter(|_| self.children.has_own_group()));
+        if self.children.has_terminal() {
+            self.front.send(&Message::Foreground { command: child });
+        }
+        report.emit_all(token.map(|token| Event::ChildStarted { token, child }));
+        self.front.send(&Message::Running(true));
+        self.front.notify(&format!("STATUS=leads {}", context.election));
+        Ok(())
+    }
+
+    /// Starts one of the two hooks around the command.
+    pub(super) fn start_hook(
+        &mut self,
+        kind: ChildKind,
+        machine: &StateMachine,
+        context: &HookContext,
+        report: &mut EventLog,
+    ) -> Result<(), Input> {
+        self.arm(machine, context.token);
+        if let Some(deadline) = self.lease.deadline().filter(|_| kind == ChildKind::Promote) {
+            self.assign_addresses(deadline, context.token, report)?;
+        }
+        let Some(Err(error)) = self.children.start_hook(kind, context, None) else {
+            return Ok(());
+        };
+        if kind == ChildKind::Promote {
+            self.failure = Some(Failure::io("cannot start a hook", &error, "try again"));
+        }
+        report.emit(&Event::HookSkipped { hook: kind.event(), reason: "cannot be started" });
+        Err(Input::HookDone { ok: false })
+    }
+
+    /// Cleans up after all processes have exited, before leadership is released.
+    pub(super) fn clear(&mut self, machine: &StateMachine, token: Option<Token>) {
+        // Do this while the kill timer is still armed.
+        self.addresses.release();
+        self.arm(machine, token);
+        self.children.reclaim_terminal();
+        // Later children must not inherit this tenure's lock.
+        self.children.lock = None;
+    }
+
+    fn assign_addresses(
+        &mut self,
+        deadline: Moment,
+        token: Option<Token>,
+        report: &mut EventLog,
+    ) -> Result<(), Input> {
+        let now = clock::moment();
+        let late = self.addresses.is_too_late(deadline, now);
+        match self.addresses.assign(deadline, now) {
+            Ok(taken) => {
+                if let Some(token) = token.filter(|_| taken) {
+                    report.emit(&Event::AddressTaken {
+                        token,
+                        addresses: self.addresses.to_strings(),
+                    });
+                }
+                Ok(())
+            }
+            Err(_) if late => Err(Input::StartFailed(LOST)),
+            Err(error) if error.kind() == io::ErrorKind::NetworkDown => {
+                Err(self.lose_addresses(&error))
+            }
+            Err(error) => {
+                let next = "look at the device (ip link), then start it again";
+                let summary = "this host cannot have the address of the leader";
+                self.failure = Some(Failure::io(summary, &error, next));
+                Err(Input::StartFailed(FAILED))
+            }
+        }
+    }
+
+    /// Extends the addresses with the lease, except during a hard kill, when the kill timer is
+    /// disarmed.
+    pub(super) fn renew_addresses(&mut self, machine: &StateMachine) -> Result<(), Input> {
+        let is_guarded = !machine.is_killing() && self.safeguards.is_armed();
+        let Some(deadline) = self.lease.deadline().filter(|_| is_guarded) else { return Ok(()) };
+        let renewed = self.addresses.renew(deadline, clock::moment());
+        renewed.map(drop).map_err(|error| self.lose_addresses(&error))
+    }
+
+    fn lose_addresses(&mut self, error: &io::Error) -> Input {
+        tracing::error!(%error, "this host cannot keep the address of the leader");
+        self.addresses.release();
+        Input::AddressLost
+    }
+}

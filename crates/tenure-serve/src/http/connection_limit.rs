@@ -1,0 +1,197 @@
+//! Limits the number of connections. At the limit, a new connection evicts an idle one, so idle
+//! connections can never lock out a probe.
+
+use std::{
+    collections::BTreeMap,
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Context, Poll},
+};
+
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use rustix::process::{Resource, getrlimit};
+use tokio::sync::Notify;
+
+use super::body::Body;
+
+/// Maximum number of connections, unless the file limit is lower.
+const MAX_CONNECTIONS: usize = 6144;
+
+/// The connection limit of a port. It leaves file descriptors for this process's nodes and clients.
+pub(super) fn max_connections() -> usize {
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    usize::try_from(files / 4).unwrap_or(MAX_CONNECTIONS).clamp(64, MAX_CONNECTIONS)
+}
+
+/// Hands out the connection permits of a port.
+#[derive(Debug)]
+pub(super) struct ConnectionLimiter {
+    capacity: usize,
+    table: Mutex<ConnectionTable>,
+}
+
+#[derive(Debug, Default)]
+struct ConnectionTable {
+    by_id: BTreeMap<u64, ConnectionEntry>,
+    /// A logical clock, also the source of connection ids.
+    tick: u64,
+}
+
+/// A connection.
+#[derive(Debug)]
+struct ConnectionEntry {
+    /// The number of requests in progress.
+    active_requests: usize,
+    /// The tick at which the connection became idle.
+    idle_since: u64,
+    has_requested: bool,
+    evict: Arc<Notify>,
+}
+
+impl ConnectionTable {
+    fn next_tick(&mut self) -> u64 {
+        self.tick += 1;
+        self.tick
+    }
+}
+
+impl ConnectionLimiter {
+    pub(super) fn new(capacity: usize) -> Arc<Self> {
+        Arc::new(Self { capacity, table: Mutex::default() })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ConnectionTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes a free permit, or evicts the connection that has been idle longest. `None` if all
+    /// connections are active.
+    pub(super) fn acquire(self: &Arc<Self>) -> Option<ConnectionPermit> {
+        let mut table = self.lock();
+        if table.by_id.len() >= self.capacity {
+            let idle = table.by_id.iter().filter(|(_, entry)| entry.active_requests == 0);
+            let oldest = idle.min_by_key(|(_, entry)| entry.idle_since);
+            let oldest = oldest.map(|(id, _)| *id)?;
+            table.by_id.remove(&oldest)?.evict.notify_one();
+        }
+        let id = table.next_tick();
+        let evict = Arc::new(Notify::new());
+        let entry = ConnectionEntry {
+            active_requests: 0,
+            idle_since: id,
+            has_requested: false,
+            evict: Arc::clone(&evict),
+        };
+        table.by_id.insert(id, entry);
+        Some(ConnectionPermit { limiter: Arc::clone(self), id, evict })
+    }
+}
+
+/// The permit of one connection, released on drop.
+#[derive(Debug)]
+pub(super) struct ConnectionPermit {
+    limiter: Arc<ConnectionLimiter>,
+    id: u64,
+    evict: Arc<Notify>,
+}
+
+impl ConnectionPermit {
+    /// Marks the connection as active until the returned guard is dropped.
+    pub(super) fn begin_request(&self) -> ActiveRequest {
+        if let Some(entry) = self.limiter.lock().by_id.get_mut(&self.id) {
+            entry.active_requests += 1;
+            entry.has_requested = true;
+        }
+        ActiveRequest { limiter: Arc::clone(&self.limiter), id: self.id }
+    }
+
+    /// Whether the connection has sent any request.
+    pub(super) fn has_requested(&self) -> bool {
+        self.limiter.lock().by_id.get(&self.id).is_some_and(|entry| entry.has_requested)
+    }
+
+    /// Waits until the connection is evicted.
+    pub(super) async fn evicted(&self) {
+        self.evict.notified().await;
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        self.limiter.lock().by_id.remove(&self.id);
+    }
+}
+
+/// A guard for a request in progress.
+#[derive(Debug)]
+pub(super) struct ActiveRequest {
+    limiter: Arc<ConnectionLimiter>,
+    id: u64,
+}
+
+impl Drop for ActiveRequest {
+    fn drop(&mut self) {
+        let mut table = self.limiter.lock();
+        let tick = table.next_tick();
+        if let Some(entry) = table.by_id.get_mut(&self.id) {
+            (entry.active_requests, entry.idle_since) = (entry.active_requests - 1, tick);
+        }
+    }
+}
+
+/// A response body that keeps its request active for as long as it streams, which may be days.
+#[derive(Debug)]
+pub(super) struct TrackedBody {
+    body: Body,
+    _active: ActiveRequest,
+}
+
+impl TrackedBody {
+    pub(super) fn new(body: Body, active: ActiveRequest) -> Self {
+        Self { body, _active: active }
+    }
+}
+
+impl HttpBody for TrackedBody {
+    type Data = <Body as HttpBody>::Data;
+    type Error = <Body as HttpBody>::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn longest_idle_connection_is_evicted_and_active_ones_never() {
+        let limiter = ConnectionLimiter::new(3);
+        let mut permits: Vec<_> = (0..3).map(|_| limiter.acquire().unwrap()).collect();
+        let first = permits[0].begin_request();
+        drop(permits[1].begin_request());
+        // The second connection was active after the third was opened.
+        let fourth = limiter.acquire().unwrap();
+        let is_evicted = |permit: &ConnectionPermit| !limiter.lock().by_id.contains_key(&permit.id);
+        assert_eq!(permits.iter().map(is_evicted).collect::<Vec<_>>(), [false, false, true]);
+        let active = [permits[1].begin_request(), fourth.begin_request()];
+        assert!(limiter.acquire().is_none());
+        // Dropping an evicted permit does not free a second slot.
+        permits.pop();
+        assert!(limiter.acquire().is_none());
+        drop((first, active));
+        assert!(limiter.acquire().is_some());
+    }
+}

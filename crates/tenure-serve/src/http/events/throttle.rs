@@ -1,0 +1,71 @@
+//! Throttles the requests with which readers list all elections.
+//!
+//! When very many elections change at once, all readers miss events and list everything, page by
+//! page. For each page the node scans all its elections, on the thread that renews leases.
+//!
+//! **Invariant:** long listings take at most a quarter of the node's time, however many readers
+//! there are.
+
+use std::sync::Arc;
+
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
+
+/// After a long page, the next request waits this many times as long as that page took.
+const COOLDOWN_FACTOR: u32 = 3;
+
+/// Runs one request at a time, in arrival order.
+#[derive(Debug, Default)]
+pub(super) struct ListThrottle(Arc<Mutex<()>>);
+
+impl ListThrottle {
+    /// Waits for the lock, then runs the request.
+    pub(super) async fn run<T>(
+        &self,
+        request: impl Future<Output = T>,
+        is_long: impl FnOnce(&T) -> bool,
+    ) -> T {
+        let guard = Arc::clone(&self.0).lock_owned().await;
+        let started = Instant::now();
+        let response = request.await;
+        if is_long(&response) {
+            let cooldown = sleep(started.elapsed() * COOLDOWN_FACTOR);
+            tokio::spawn(async move {
+                cooldown.await;
+                drop(guard);
+            });
+        }
+        response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::task::JoinSet;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn long_requests_are_serialized_with_a_cooldown() {
+        let throttle = Arc::new(ListThrottle::default());
+        let mut readers = JoinSet::new();
+        for _ in 0..5 {
+            let throttle = Arc::clone(&throttle);
+            let request = async {
+                let started = Instant::now();
+                sleep(Duration::from_millis(2)).await;
+                (started, Instant::now())
+            };
+            readers.spawn(async move { throttle.run(request, |_| true).await });
+        }
+        let mut intervals = readers.join_all().await;
+        intervals.sort();
+        for ((started, ended), (next, _)) in intervals.iter().zip(&intervals[1..]) {
+            assert!(*next >= *ended + (*ended - *started) * 3, "{intervals:?}");
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! The JSON of HTTP responses: the fields from [`json`](mod@json), plus some more.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tenure_core::{NodeId, NodeName, WallTime, ledger::EventKind};
+use tenure_quorum::wire::{ClusterView, ElectionDetail, ElectionSummary, FailoverTiming, Push};
+use tenure_replica::RaftRole;
+
+use super::OwnTenure;
+use crate::{
+    json::{self, age, leader, millis, rfc3339, with},
+    work::{self, WorkView},
+};
+
+/// Sentinel for the candidate count of a store that does not report one.
+pub(crate) const UNKNOWN_CANDIDATES: u32 = u32::MAX;
+
+/// A leader in this process, described only from its local lease.
+pub(super) fn held(held: &OwnTenure) -> Value {
+    json!({
+        "id": held.candidate,
+        "value": null,
+        "token": held.token,
+        "ttl_ms": millis(held.ttl),
+        "since": null,
+    })
+}
+
+pub(super) fn summary(summary: &ElectionSummary) -> Value {
+    let extra = json!({
+        "age_ms": age(&summary.sighting),
+        "candidates": known_count(summary.candidates),
+        "paused": known_count(summary.candidates).map(|_| summary.paused),
+        "lease_ms": summary.left.map(millis),
+    });
+    let now = tenure_quorum::clock::wall();
+    let extra = with(extra, work::field(WorkView::of(summary, now), now));
+    with(json::election(&summary.election, &summary.sighting), extra)
+}
+
+/// The candidate count, if known.
+pub(super) fn known_count(candidates: u32) -> Option<u32> {
+    (candidates != UNKNOWN_CANDIDATES).then_some(candidates)
+}
+
+pub(super) fn detail(detail: &ElectionDetail) -> Value {
+    let extra = json!({
+        "history": json::history(detail).collect::<Vec<_>>(),
+        "timings": detail.timings().iter().map(timing).collect::<Vec<_>>(),
+    });
+    with(with(summary(&detail.line), json::succession(detail)), extra)
+}
+
+/// The phases of a leader change, as this node measured them.
+fn timing(timing: &FailoverTiming) -> Value {
+    let precise = |length: Duration| length.as_secs_f64() * 1e3;
+    json!({
+        "token": timing.token,
+        "gap_ms": precise(timing.gap),
+        "noticed_ms": timing.noticed.map(precise),
+        "quorum_led_ms": timing.quorum_led.map(precise),
+        "granted_ms": precise(timing.granted),
+        "told_ms": timing.told.map(precise),
+    })
+}
+
+pub(super) fn cluster(view: &ClusterView) -> Value {
+    let extra = json!({
+        "voters": voters(view),
+        "voters_heard": voters_heard(view),
+        "may_fail": may_fail(view),
+    });
+    with(json::cluster(view, |member| json!({ "hears": heard_by(view, member.id) })), extra)
+}
+
+/// The names of the voters that a node can reach. `None` if it has not reported recently.
+fn heard_by(view: &ClusterView, id: NodeId) -> Option<Vec<&NodeName>> {
+    let peers = &view.status.peers;
+    let hears = |other: NodeId| {
+        if view.status.id == id {
+            Some(peers.iter().any(|peer| peer.id == other && peer.reachable))
+        } else {
+            Some(peers.iter().find(|peer| peer.id == id)?.hears.as_ref()?.contains(&other))
+        }
+    };
+    let others = voting_members(view).filter(|member| member.id != id);
+    let heard = others.map(|member| Some((&member.name, hears(member.id)?)));
+    let heard: Vec<_> = heard.collect::<Option<_>>()?;
+    Some(
+        heard.into_iter().filter(|(_, is_reachable)| *is_reachable).map(|(name, _)| name).collect(),
+    )
+}
+
+fn voting_members(view: &ClusterView) -> impl Iterator<Item = &tenure_quorum::wire::MemberView> {
+    view.members.iter().filter(|member| member.role == tenure_core::ledger::Role::Voter)
+}
+
+pub(super) fn voters(view: &ClusterView) -> usize {
+    voting_members(view).count()
+}
+
+/// How many voters the responding node can reach, including itself. `None` for a non-voter, which
+/// is in contact with only one voter regardless of the others.
+fn voters_heard(view: &ClusterView) -> Option<usize> {
+    let heard = |id| view.status.peers.iter().any(|peer| peer.id == id && peer.reachable);
+    let heard =
+        voting_members(view).filter(|member| member.id == view.status.id || heard(member.id));
+    let has_vote = !matches!(view.status.role, RaftRole::Learner | RaftRole::Relay);
+    has_vote.then(|| heard.count())
+}
+
+/// How many more voters can fail before the quorum is lost, from this node's point of view.
+pub(super) fn may_fail(view: &ClusterView) -> Option<i64> {
+    let signed = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+    let quorum = voters(view) / 2 + 1;
+    Some(signed(voters_heard(view)?) - signed(quorum))
+}
+
+/// An election's state, formatted as an event.
+pub(super) fn snapshot(push: &Push, event: &str, at: WallTime) -> Value {
+    let extra = json!({
+        "v": 1,
+        "event": event,
+        "at": rfc3339(at),
+        "previous": null,
+        "gap_ms": null,
+        "candidates": known_count(push.candidates),
+    });
+    with(json::election(&push.election, &push.sighting), extra)
+}
+
+/// The `nth` event of a push.
+pub(super) fn event_json(push: &Push, nth: usize) -> Value {
+    let event = &push.events[nth];
+    let view = json::view_after(push, nth, None);
+    let kind = serde_json::to_value(&event.kind).unwrap_or_default();
+    let name = kind.get("event").and_then(Value::as_str).unwrap_or_default();
+    let base = with(
+        snapshot(push, name, event.at),
+        json!({
+            "revision": event.revision.get(),
+            "reason": null,
+            "view": json::view(&view),
+            "leader": view.leader().map(leader),
+        }),
+    );
+    let extra = match &event.kind {
+        EventKind::Elected { leader: elected, previous, reason, gap, candidates, .. } => json!({
+            "view": "led",
+            "leader": leader(elected),
+            "previous": previous.as_ref().map(|id| json!({ "id": id })),
+            "reason": reason.map(|reason| reason.as_str()),
+            "gap_ms": gap.map(millis),
+            "candidates": candidates,
+        }),
+        EventKind::Ended { candidate, token, reason, .. } => json!({
+            "previous": { "id": candidate, "token": token },
+            "reason": reason.as_str(),
+        }),
+        EventKind::Revoked { candidate, token, .. } => {
+            json!({ "candidate": candidate, "token": token })
+        }
+        EventKind::CandidateJoined { candidate, .. }
+        | EventKind::CandidateLeft { candidate, .. }
+        | EventKind::Stood { candidate, .. }
+        | EventKind::BanLifted { candidate, .. } => json!({ "candidate": candidate }),
+        EventKind::HandoverAsked { token, to, .. } => json!({ "token": token, "to": to }),
+        EventKind::HandoverCancelled { token, .. } => json!({ "token": token }),
+        EventKind::Proclaimed { token, value, .. } => json!({ "token": token, "value": value }),
+        _ => json!({}),
+    };
+    with(base, extra)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_voters_report_reachable_voters() {
+        let counts = |role: &str, own: u64, hears: &[u64]| {
+            let voter = |id: u64| json!({ "id": id, "name": "n", "address": "", "role": "voter" });
+            let peer = |id: u64| json!({ "id": id, "reachable": hears.contains(&id) });
+            let view = json!({
+                "cluster": 1, "node": "n", "pid": 1, "software": "", "revision": 0, "sessions": 0,
+                "elections": 0, "at": 0, "refused": [], "members": [voter(1), voter(2), voter(3)],
+                "status": {
+                    "id": own, "role": role, "term": 1, "leader": 1, "committed": 0, "applied": 0,
+                    "last_index": 0, "contact_age": null, "peers": [peer(1), peer(2), peer(3)],
+                },
+            });
+            let rendered = cluster(&serde_json::from_value(view).unwrap());
+            (rendered["voters_heard"].clone(), rendered["may_fail"].clone())
+        };
+        assert_eq!(counts("follower", 2, &[1, 3]), (json!(3), json!(1)));
+        assert_eq!(counts("candidate", 2, &[]), (json!(1), json!(-1)));
+        assert_eq!(counts("learner", 4, &[1]), (Value::Null, Value::Null));
+        assert_eq!(counts("member", 4, &[2, 3]), (Value::Null, Value::Null));
+    }
+}

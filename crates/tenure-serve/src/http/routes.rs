@@ -1,0 +1,476 @@
+//! Routes HTTP requests to their handlers.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use hyper::{
+    Method, Request, Response, StatusCode,
+    body::Incoming,
+    header::{ALLOW, HeaderValue},
+};
+use serde_json::{Value, json};
+use tenure_core::{CandidateId, ElectionName, Token, View};
+use tenure_quorum::{
+    client::Client,
+    wire::{ClientRequest, ElectionDetail, Reply},
+};
+use tokio::{sync::Semaphore, time::timeout};
+
+use super::{
+    auth::{self, Caller},
+    body::{Body, full, streamed},
+    candidate,
+    candidate_request::{self, CandidateRequest},
+    candidates, dashboard,
+    events::EventFilter,
+    jobs, operate,
+    problem::Problem,
+    render, runs, scrape,
+    source::{self, ElectionSource},
+    state::ServerState,
+    target::{RequestTarget, parse},
+};
+use crate::{
+    etcd::Certificates,
+    json,
+    local_node::{self, PROBE_TIMEOUT},
+};
+
+const JSON: &str = "application/json";
+/// Server-sent events.
+const EVENT_STREAM: &str = "text/event-stream";
+/// Maximum number of elections in one response.
+const MAX_PAGE_SIZE: usize = 1000;
+/// How long a leader waits for the store's view of its tenure. Load balancers that probe five times
+/// a second treat a slower response as a failure.
+const LEADER_VIEW_TIMEOUT: Duration = Duration::from_millis(50);
+/// The reason reported until the server has its setup.
+const STARTING: &str = "this process is still starting";
+
+type HttpResult = Result<Response<Body>, Problem>;
+
+fn json_response(value: &Value) -> Response<Body> {
+    full(StatusCode::OK, JSON, format!("{value}\n"))
+}
+
+/// State shared by all connections of a listener.
+#[derive(Debug)]
+pub(super) struct ListenerState {
+    pub(super) token: Option<auth::AuthToken>,
+    pub(super) certificates: Option<Arc<Certificates>>,
+    pub(super) only_probes: bool,
+    /// Set once the server has received its setup.
+    pub(super) state: Arc<OnceLock<Arc<ServerState>>>,
+}
+
+/// Handles a request.
+pub(super) async fn handle(
+    listener: &ListenerState,
+    caller: Caller,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let state = listener.state.get().map(Arc::clone);
+    let result = if listener.only_probes {
+        probe(state.as_deref(), &request).await
+    } else {
+        respond(listener, state, caller, request).await
+    };
+    result.unwrap_or_else(|problem| problem.response())
+}
+
+/// Handles a request on the probe port, which has no access control.
+async fn probe(state: Option<&ServerState>, request: &Request<Incoming>) -> HttpResult {
+    let target = RequestTarget::from_uri(request.uri())?;
+    let segments: Vec<_> = target.path.iter().map(String::as_str).collect();
+    match (request.method(), &segments[..]) {
+        (&Method::GET | &Method::HEAD | &Method::OPTIONS, [segment]) => {
+            route_probe(state, segment, &target).await.unwrap_or_else(|| Err(Problem::not_found()))
+        }
+        _ => Err(Problem::not_found()),
+    }
+}
+
+/// Handles the probe paths for load balancers, kubelets and monitoring. `None` for any other path.
+async fn route_probe(
+    state: Option<&ServerState>,
+    segment: &str,
+    target: &RequestTarget,
+) -> Option<HttpResult> {
+    Some(match (segment, state) {
+        ("livez" | "healthz", Some(state)) => Ok(alive(state).await),
+        ("livez" | "healthz", None) => Ok(probe_response(true, &json!({ "alive": true }))),
+        ("readyz", Some(state)) => Ok(ready(state).await),
+        ("leader", Some(state)) => leader(state, target).await,
+        ("readyz", None) => {
+            Ok(probe_response(false, &json!({ "ready": false, "reason": STARTING })))
+        }
+        ("leader", None) => {
+            let election = target.text("election");
+            Ok(probe_response(
+                false,
+                &json!({ "election": election, "leads": false, "leader": null }),
+            ))
+        }
+        _ => return None,
+    })
+}
+
+fn probe_response(is_ok: bool, value: &Value) -> Response<Body> {
+    let status = if is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    full(status, JSON, format!("{value}\n"))
+}
+
+/// Liveness: fails only if a restart would help. That excludes unreachable peers, and a node that
+/// this process restarts by itself.
+async fn alive(state: &ServerState) -> Response<Body> {
+    let alive = match state.source.quorum() {
+        Ok(client) if state.is_node => local_node::is_alive(client).await,
+        _ => true,
+    };
+    probe_response(alive, &json!({ "alive": alive }))
+}
+
+/// Readiness: whether this process has a current view from its quorum or store.
+async fn ready(state: &ServerState) -> Response<Body> {
+    // The view of any election shows whether the node has a quorum.
+    let first_election = state.contends.first().map(|(election, _)| election.clone());
+    let view = async {
+        let any = first_election.map_or_else(|| parse("election", "any"), Ok)?;
+        state.source.view(&any).await
+    };
+    let (ready, reason) = match timeout(PROBE_TIMEOUT, view).await {
+        Ok(Ok(sighting)) => (sighting.view != View::Unknown, sighting.reason),
+        Ok(Err(problem)) => (false, Some(problem.detail)),
+        Err(_) => (false, Some(String::from("the request timed out"))),
+    };
+    probe_response(ready, &json!({ "ready": ready, "reason": reason }))
+}
+
+/// Responds with 200 if a candidate of this process, or the named one, leads, and otherwise
+/// with 503. For a local candidate its lease alone decides, even if the store is unresponsive.
+async fn leader(state: &ServerState, target: &RequestTarget) -> HttpResult {
+    target.allow_only(&["election", "id"])?;
+    let wanted: Vec<ElectionName> = match target.value("election")? {
+        Some(election) => vec![election],
+        None => state.contends.iter().map(|(election, _)| election.clone()).collect(),
+    };
+    let id: Option<CandidateId> = target.value("id")?;
+    let own_tenure = || {
+        let held = state.leads.held().into_iter().chain(state.candidates.held());
+        held.filter(|held| wanted.contains(&held.election))
+            .find(|held| id.as_ref().is_none_or(|id| *id.as_str() == held.candidate))
+    };
+    let held = own_tenure();
+    let view_timeout = if held.is_some() { LEADER_VIEW_TIMEOUT } else { PROBE_TIMEOUT };
+    let Some(election) = held.map(|held| held.election).or_else(|| wanted.first().cloned()) else {
+        let reason = "this process contends for no election itself";
+        return Err(Problem::bad("the request names no election", reason, "/leader?election=NAME"));
+    };
+    let sighting = timeout(view_timeout, state.source.view(&election)).await;
+    let seen = sighting.ok().and_then(Result::ok);
+    let seen = seen.as_ref().and_then(|sighting| sighting.view.leader());
+    // Check again: the lease may have expired during the request.
+    let held = own_tenure();
+    let leads =
+        held.is_some() || id.as_ref().is_some_and(|id| seen.is_some_and(|leader| leader.id == *id));
+    let leader = match (&held, seen) {
+        (Some(held), Some(seen)) if seen.token == held.token => Some(json::leader(seen)),
+        (Some(held), _) => Some(render::held(held)),
+        (None, seen) => seen.map(json::leader),
+    };
+    let is_serving = leads && !held.is_some_and(|held| state.leads.is_down(held.token));
+    Ok(probe_response(
+        is_serving,
+        &json!({ "election": election, "leads": leads, "leader": leader }),
+    ))
+}
+
+/// Handles a request on the main port.
+async fn respond(
+    listener: &ListenerState,
+    state: Option<Arc<ServerState>>,
+    caller: Caller,
+    request: Request<Incoming>,
+) -> HttpResult {
+    let (head, body) = request.into_parts();
+    auth::check(&head, &caller, listener.token.as_ref())?;
+    let body = operate::body(body).await?;
+    let target = RequestTarget::from_uri(&head.uri)?;
+    let segments: Vec<_> = target.path.iter().map(String::as_str).collect();
+    let last_event_id =
+        head.headers.get("last-event-id").and_then(|last_event_id| last_event_id.to_str().ok());
+    let last_event_id = last_event_id.map(str::to_owned);
+    let Some(state) = state else {
+        let early = match &segments[..] {
+            [segment] => route_probe(None, segment, &target).await,
+            _ => None,
+        };
+        return early.unwrap_or_else(|| Err(Problem::no_quorum(STARTING)));
+    };
+    match (&head.method, &segments[..]) {
+        (&Method::GET | &Method::HEAD | &Method::OPTIONS, [segment]) => {
+            match (route_probe(Some(&state), segment, &target).await, *segment) {
+                (Some(result), _) => result,
+                (None, "v1") => Ok(json_response(&candidate_request::capabilities(&state))),
+                (None, "metrics") => scrape::handle(&state, &target, &head.headers).await,
+                (None, file) => dashboard::file(file).ok_or_else(Problem::not_found),
+            }
+        }
+        (&Method::GET | &Method::HEAD | &Method::OPTIONS, []) => {
+            dashboard::file("index.html").ok_or_else(Problem::not_found)
+        }
+        (&Method::GET | &Method::HEAD, ["v1", rest @ ..]) => match rest {
+            ["elections"] => elections(&state, &target).await,
+            ["jobs"] => Ok(json_response(&jobs::list(state.source.source()?, &target).await?)),
+            ["jobs", name] => {
+                target.allow_only(&[])?;
+                Ok(json_response(&jobs::get(state.source.source()?, &parse("job", name)?).await?))
+            }
+            ["services"] => {
+                target.allow_only(&[])?;
+                Ok(json_response(&jobs::services(state.source.source()?).await?))
+            }
+            ["cluster"] => {
+                target.allow_only(&[])?;
+                Ok(json_response(&render::cluster(&state.source.quorum()?.cluster().await?)))
+            }
+            ["operators"] => {
+                target.allow_only(&[])?;
+                state.source.quorum()?;
+                Ok(json_response(&state.hub.operators()))
+            }
+            ["events"] => {
+                target.allow_only(&["past"])?;
+                stream_events(
+                    &state,
+                    EventFilter {
+                        only: None,
+                        last_event_id,
+                        replay: target.text("past").is_some(),
+                    },
+                )
+            }
+            ["elections", name] => get_election(&state, &target, parse("election", name)?).await,
+            ["elections", name, "history"] => {
+                target.allow_only(&[])?;
+                let detail = detail(state.source.quorum()?, &parse("election", name)?).await?;
+                let history: Vec<_> = json::history(&detail).collect();
+                Ok(json_response(&json!({ "election": detail.line.election, "history": history })))
+            }
+            ["elections", name, "events"] => {
+                target.allow_only(&["past"])?;
+                let only = Some(parse("election", name)?);
+                let past = target.text("past").is_some();
+                stream_events(&state, EventFilter { only, last_event_id, replay: past })
+            }
+            _ => unmatched(&head.method, &segments),
+        },
+        (&Method::POST, ["v1", "elections", name, "candidates", id, "check"]) => {
+            if let Some(response) = candidates::misdirected(&target) {
+                return Ok(response);
+            }
+            let election = parse("election", name)?;
+            let id = parse("id", id)?;
+            Ok(json_response(&state.candidates.check(&election, &id, state.drift)?))
+        }
+        (&Method::POST, ["v1", "elections", name, "candidates", id, "result"]) => {
+            let election = parse("election", name)?;
+            Ok(json_response(
+                &runs::report_late(&state, election, &parse("id", id)?, &target).await?,
+            ))
+        }
+        (&Method::POST, ["v1", "elections", name, action]) => {
+            let election = parse("election", name)?;
+            let args = operate::parse_body(&body)?;
+            Ok(json_response(&operate::apply_action(&state, election, action, args).await?))
+        }
+        (&Method::POST, ["v1", "cluster", "transfer"]) => {
+            let node = operate::parse_body(&body)?;
+            Ok(json_response(&operate::transfer_quorum(&state, node).await?))
+        }
+        (&Method::PUT, ["v1", "elections", name, "candidates", id]) => {
+            state.takes_candidates()?;
+            let permit = acquire_permit(&state.candidate_permits, "candidates")?;
+            let names = (parse("election", name)?, parse("id", id)?);
+            let application = CandidateRequest::read(&state, names, &target, caller).await?;
+            candidate::contend(state, application, permit).await
+        }
+        (&Method::DELETE, ["v1", "elections", name, "candidates", id]) => {
+            target.allow_only(&["token", "port", "result", "error"])?;
+            if let Some(response) = candidates::misdirected(&target) {
+                return Ok(response);
+            }
+            let election = parse("election", name)?;
+            let id = parse("id", id)?;
+            let token = target.value("token")?.map(Token::new);
+            let result = runs::read_result(&target, &election)?;
+            Ok(json_response(&state.candidates.stop(&election, &id, token, result)?))
+        }
+        (method, segments) => unmatched(method, segments),
+    }
+}
+
+/// Responds with 404, or with 405 if the path exists for other methods.
+fn unmatched(method: &Method, segments: &[&str]) -> HttpResult {
+    let methods = allowed_methods(segments).ok_or_else(Problem::not_found)?;
+    Ok(not_allowed(method, methods))
+}
+
+/// The methods that a path allows, or `None` if it does not exist.
+fn allowed_methods(segments: &[&str]) -> Option<&'static str> {
+    match segments {
+        [] | [_] | ["v1", "elections" | "cluster" | "events" | "operators"] => Some("GET, HEAD"),
+        ["v1", "elections", _] | ["v1", "elections", _, "history" | "events"] => Some("GET, HEAD"),
+        ["v1", "jobs" | "services"] | ["v1", "jobs", _] => Some("GET, HEAD"),
+        ["v1", "elections", _, "candidates", _] => Some("PUT, DELETE"),
+        ["v1", "elections", _, action] if operate::ACTIONS.contains(action) => Some("POST"),
+        ["v1", "elections", _, "candidates", _, "check" | "result"]
+        | ["v1", "cluster", "transfer"] => Some("POST"),
+        _ => None,
+    }
+}
+
+fn not_allowed(method: &Method, methods: &'static str) -> Response<Body> {
+    let problem = Problem::new(
+        StatusCode::METHOD_NOT_ALLOWED,
+        "method",
+        format!("{method} means nothing here"),
+        format!("this path takes {methods}"),
+        "GET /openapi.json says what each path takes",
+    );
+    let mut response = problem.response();
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
+    response
+}
+
+fn acquire_permit(
+    permits: &Arc<Semaphore>,
+    kind: &str,
+) -> Result<tokio::sync::OwnedSemaphorePermit, Problem> {
+    Arc::clone(permits).try_acquire_owned().map_err(|_| {
+        Problem::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "full",
+            format!("too many {kind} are connected here"),
+            "each of them keeps a connection open, and the server reserves some for other requests",
+            "ask another node",
+        )
+    })
+}
+
+fn stream_events(state: &Arc<ServerState>, filter: EventFilter) -> HttpResult {
+    state.source.source()?;
+    let permit = acquire_permit(&state.stream_permits, "readers of events")?;
+    let (sender, response) = streamed(EVENT_STREAM);
+    tokio::spawn(Arc::clone(&state.hub).follow(filter, sender, permit));
+    Ok(response)
+}
+
+async fn elections(state: &ServerState, target: &RequestTarget) -> HttpResult {
+    target.allow_only(&["prefix", "after", "limit", "from"])?;
+    let prefix = target.text("prefix").unwrap_or_default();
+    let limit =
+        target.non_empty_value::<usize>("limit")?.unwrap_or(MAX_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
+    let after = target.non_empty_value("after")?;
+    let (mut summaries, more) = if reads_from_leader(target)? {
+        state.leader_reader.page(state.source.quorum()?, prefix, after).await?
+    } else {
+        state.source.page(prefix, after).await?
+    };
+    let more = more || summaries.len() > limit;
+    summaries.truncate(limit);
+    // The cursor for the next page.
+    let after = summaries.last().filter(|_| more).map(|summary| &summary.election);
+    let all: Vec<_> = summaries.iter().map(render::summary).collect();
+    Ok(json_response(&json!({ "elections": all, "after": after })))
+}
+
+async fn get_election(
+    state: &ServerState,
+    target: &RequestTarget,
+    election: ElectionName,
+) -> HttpResult {
+    target.allow_only(&["confirm", "from"])?;
+    let client = match state.source.source()? {
+        ElectionSource::Quorum(client) if reads_from_leader(target)? => {
+            state.leader_reader.connect(client).await?
+        }
+        ElectionSource::Quorum(client) => client.clone(),
+        ElectionSource::Leases(..) => {
+            let sighting = state.source.view(&election).await?;
+            return Ok(json_response(&render::summary(&source::lease_only_summary(
+                election, sighting,
+            ))));
+        }
+    };
+    if target.text("confirm").is_some() {
+        match client.ask(ClientRequest::Confirm).await? {
+            Reply::Confirmed => {}
+            other => return Err(Problem::unexpected(&other)),
+        }
+    }
+    Ok(json_response(&render::detail(&detail(&client, &election).await?)))
+}
+
+/// Whether to read from the quorum leader, the only node that knows each lease's remaining time.
+fn reads_from_leader(target: &RequestTarget) -> Result<bool, Problem> {
+    match target.text("from") {
+        None => Ok(false),
+        Some("leader") => Ok(true),
+        Some(other) => {
+            let kind = format!("{other:?} cannot be asked");
+            let reason = "a node answers by itself, or has the quorum leader answer";
+            Err(Problem::bad(kind, reason, "from=leader, or leave it out"))
+        }
+    }
+}
+
+async fn detail(client: &Client, election: &ElectionName) -> Result<ElectionDetail, Problem> {
+    let detail = client.detail(election).await?;
+    detail.ok_or_else(|| Problem::no_election(election))
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure::Elector;
+    use tenure_core::{ClusterId, Incarnation, timing::Drift};
+    use tenure_quorum::{client::Endpoint, transport::local_pair};
+
+    use super::*;
+    use crate::http::{Leads, ServerSetup, StoreAccess};
+
+    /// Regression: HAProxy removed a healthy leader, because the node behind this port was
+    /// unresponsive.
+    #[tokio::test]
+    async fn leader_probe_uses_the_local_lease_when_the_node_is_unresponsive() {
+        let elector = Elector::builder().connect("mem://silent-node").await.unwrap();
+        let mut campaign = elector.campaign("e", "a").start().unwrap();
+        let leadership = campaign.elected().await.unwrap();
+        let leads = Leads::default();
+        leads.add("a", leadership.lead());
+        let (end, _silent) = local_pair(Incarnation::from_random(1));
+        let reach = StoreAccess::Node {
+            end,
+            endpoint: Endpoint::Tcp(String::from("127.0.0.1:1")),
+            certificates: None,
+            cluster: ClusterId::new(1),
+            is_kept: true,
+        };
+        let contends = vec![("e".parse().unwrap(), String::from("a"))];
+        let state =
+            ServerState::start(ServerSetup { reach, drift: Drift::default(), leads, contends });
+        let probe_leader = || async {
+            let target = RequestTarget::from_uri(&"/leader".parse().unwrap()).unwrap();
+            let (head, body) = leader(&state, &target).await.unwrap().into_parts();
+            let Body::Full(Some(text)) = body else { panic!("no text") };
+            (head.status, serde_json::from_slice::<Value>(&text).unwrap())
+        };
+        let (status, body) = probe_leader().await;
+        assert_eq!((status, &body["leads"]), (StatusCode::OK, &json!(true)));
+        assert_eq!(body["leader"]["token"], json!(leadership.token()), "{body}");
+        leadership.resign();
+        assert_eq!(probe_leader().await.0, StatusCode::SERVICE_UNAVAILABLE);
+    }
+}

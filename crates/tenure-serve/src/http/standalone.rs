@@ -1,0 +1,126 @@
+//! Serves a standalone page to this host only, without a node or elections.
+
+use std::{convert::Infallible, io, net::SocketAddr, sync::Arc, time::Duration};
+
+use hyper::{
+    Method, Request, Response, StatusCode,
+    body::Incoming,
+    header::{ALLOW, HeaderValue},
+    server::conn::http1,
+    service::service_fn,
+};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::Semaphore,
+};
+
+use super::{
+    auth::{self, Caller},
+    body::{Body, full},
+    dashboard,
+    problem::Problem,
+};
+
+/// Time limit for request headers, including the idle time between requests.
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of connections; a browser opens six.
+const MAX_CONNECTIONS: usize = 64;
+/// Maximum number of queries handled at once.
+const MAX_WORKERS: usize = 2;
+
+/// The files and the query handler of a standalone page.
+#[derive(Debug, Clone, Copy)]
+pub struct StandalonePage {
+    /// Name, content type and content of each file; the page itself is `index.html`. The
+    /// dashboard's style sheet and icon are served too.
+    pub files: &'static [(&'static str, &'static str, &'static str)],
+    /// Handles a query, and returns JSON or an error message. Returns `None` for an unknown name.
+    /// It may block.
+    pub answer: fn(name: &str, query: &str) -> Option<Result<String, String>>,
+}
+
+impl StandalonePage {
+    /// Serves the page on this listener until the future is dropped.
+    ///
+    /// # Errors
+    /// If the listener cannot be used.
+    pub async fn serve(self, listener: std::net::TcpListener) -> io::Result<()> {
+        listener.set_nonblocking(true)?;
+        let listener = TcpListener::from_std(listener)?;
+        let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let workers = Arc::new(Semaphore::new(MAX_WORKERS));
+        while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
+            match listener.accept().await {
+                Ok((stream, peer)) => {
+                    let workers = Arc::clone(&workers);
+                    tokio::spawn(async move {
+                        self.serve_connection(stream, peer, workers).await;
+                        drop(permit);
+                    });
+                }
+                // Back off, for example when out of file descriptors.
+                Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
+            }
+        }
+        Ok(())
+    }
+
+    async fn serve_connection(self, stream: TcpStream, peer: SocketAddr, workers: Arc<Semaphore>) {
+        let Ok(local) = stream.local_addr() else { return };
+        let caller = Caller { peer, local, has_client_cert: false };
+        let service = service_fn(|request: Request<Incoming>| {
+            let workers = Arc::clone(&workers);
+            async move { Ok::<_, Infallible>(self.respond(caller, request, workers).await) }
+        });
+        let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(HEADER_READ_TIMEOUT)
+            .max_buf_size(64 << 10)
+            .serve_connection(TokioIo::new(stream), service);
+        // An error only means that the client disconnected or timed out.
+        let _ = connection.await;
+    }
+
+    async fn respond(
+        self,
+        caller: Caller,
+        request: Request<Incoming>,
+        workers: Arc<Semaphore>,
+    ) -> Response<Body> {
+        let (request, _) = request.into_parts();
+        if let Err(problem) = auth::check(&request, &caller, None) {
+            return problem.response();
+        }
+        if !matches!(request.method, Method::GET | Method::HEAD) {
+            let mut response = full(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "only GET\n");
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+            return response;
+        }
+        let name = request.uri.path().trim_start_matches('/').to_owned();
+        let name = if name.is_empty() { String::from("index.html") } else { name };
+        if let Some((_, content_type, text)) = self.files.iter().find(|(known, ..)| *known == name)
+        {
+            return dashboard::page(content_type, text);
+        }
+        if ["dashboard.css", "icon.svg"].contains(&name.as_str()) {
+            return dashboard::file(&name).unwrap_or_else(|| Problem::not_found().response());
+        }
+        let query = request.uri.query().unwrap_or_default().to_owned();
+        let Ok(worker) = workers.acquire_owned().await else {
+            return Problem::not_found().response();
+        };
+        let result = tokio::task::spawn_blocking(move || {
+            let result = (self.answer)(&name, &query);
+            drop(worker);
+            result
+        });
+        match result.await {
+            Ok(Some(Ok(text))) => full(StatusCode::OK, "application/json", text),
+            Ok(Some(Err(reason))) => {
+                Problem::bad("this cannot be run", reason, "go back to the page").response()
+            }
+            _ => Problem::not_found().response(),
+        }
+    }
+}

@@ -1,0 +1,349 @@
+//! A store that offers only compare-and-swap, and a shell that runs the real expiry trackers
+//! against it one request at a time, as the Kubernetes adapter does.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_core::{
+    ElectionName, Leader, Moment, Token, WallTime,
+    backend::{
+        Change, StoreOperation, StoreResponse,
+        judge::{
+            CarriedOver, CasAction, CasOperation, CasOutcome, CasResponse, ExpiryTracker, Holder,
+            Lease, LeaseEdit, LeaseRequest,
+        },
+    },
+};
+
+use super::{
+    StoreMutant,
+    world::{Event, ProcessInput, StoreRequest, World},
+};
+
+/// The precondition of a write: the object's number and its version.
+type ObjectVersion = (u32, u64);
+
+#[derive(Debug, Clone)]
+pub(super) struct CasRequest {
+    election: ElectionName,
+    sent_at: Moment,
+    request: CasAction<ObjectVersion>,
+}
+
+#[derive(Debug)]
+pub(super) enum CasMessage {
+    Reply(u64, CasRequest, CasResponse<ObjectVersion>),
+    /// A watch event. The lease is `None` if it was deleted.
+    Event(ElectionName, Option<Lease<ObjectVersion>>),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct CasStore {
+    leases: BTreeMap<ElectionName, Lease<ObjectVersion>>,
+    /// How many objects each election has had, and its latest tenure.
+    history: BTreeMap<ElectionName, (u32, Option<Token>)>,
+    version: u64,
+    deleted_at: u64,
+}
+
+impl CasStore {
+    pub(super) fn held(&self, election: &ElectionName) -> Option<Token> {
+        let lease = self.leases.get(election)?;
+        matches!(lease.holder, Holder::Candidate(..)).then_some(lease.token)
+    }
+}
+
+/// One process's expiry trackers and in-flight operations.
+#[derive(Debug, Default)]
+pub(super) struct CasClient {
+    trackers: BTreeMap<ElectionName, ExpiryTracker<ObjectVersion>>,
+    /// The objects that the trackers have seen.
+    known: BTreeSet<(ElectionName, u32)>,
+    steps: BTreeMap<u64, PendingStep>,
+}
+
+#[derive(Debug)]
+struct PendingStep {
+    step: StoreOperation,
+    operations: BTreeMap<ElectionName, CasOperation>,
+    results: BTreeMap<ElectionName, CasOutcome>,
+}
+
+impl CasClient {
+    pub(super) fn cancel(&mut self, number: u64) {
+        self.steps.remove(&number);
+    }
+}
+
+impl PendingStep {
+    fn report(&self) -> StoreResponse {
+        let holding_of = |election| self.results[election].holding.clone();
+        match &self.step {
+            StoreOperation::Acquire(bid) => StoreResponse::Stood(vec![holding_of(&bid.election)]),
+            StoreOperation::Look(elections) => {
+                StoreResponse::Stood(elections.iter().map(holding_of).collect())
+            }
+            StoreOperation::Renew { holds, .. } => {
+                let elections = holds.iter().map(|hold| hold.election.clone());
+                StoreResponse::Lapsed(
+                    elections.filter(|name| !self.results[name].written).collect(),
+                )
+            }
+            StoreOperation::Release { hold, .. } => {
+                StoreResponse::Released(self.results[&hold.election].written)
+            }
+            StoreOperation::Open { .. }
+            | StoreOperation::Close { .. }
+            | StoreOperation::Withdraw { .. } => StoreResponse::Done,
+        }
+    }
+}
+
+// The shell
+impl World {
+    pub(super) fn start_cas_step(&mut self, index: usize, number: u64, step: StoreOperation) {
+        let backdates = self.has_mutant(StoreMutant::RidesOnOlderWrite);
+        let sent_at =
+            if backdates { self.moment(index) - self.ttl.get() / 2 } else { self.moment(index) };
+        let leave = |session, election: &ElectionName| {
+            (election.clone(), LeaseRequest::Release(session, None, None))
+        };
+        let intents = match step.clone() {
+            StoreOperation::Open { .. } => Vec::new(),
+            StoreOperation::Close { session } => {
+                self.elections.iter().map(|name| leave(session, name)).collect()
+            }
+            StoreOperation::Withdraw { session, election } => vec![leave(session, &election)],
+            StoreOperation::Acquire(bid) => {
+                vec![(bid.election.clone(), LeaseRequest::Acquire(bid))]
+            }
+            StoreOperation::Renew { holds, .. } if holds.is_empty() => {
+                vec![(self.elections[0].clone(), LeaseRequest::Look)]
+            }
+            StoreOperation::Renew { holds, .. } => holds
+                .into_iter()
+                .map(|hold| (hold.election.clone(), LeaseRequest::Renew(hold, sent_at)))
+                .collect(),
+            StoreOperation::Release { hold, successor } => {
+                vec![(
+                    hold.election,
+                    LeaseRequest::Release(hold.session, Some(hold.token), successor),
+                )]
+            }
+            StoreOperation::Look(elections) => {
+                elections.into_iter().map(|name| (name, LeaseRequest::Look)).collect()
+            }
+        };
+        let operations: BTreeMap<_, _> =
+            intents.into_iter().map(|(name, intent)| (name, intent.into())).collect();
+        let elections: Vec<_> = operations.keys().cloned().collect();
+        let pending = PendingStep { step, operations, results: BTreeMap::new() };
+        self.processes[index].cas.steps.insert(number, pending);
+        elections.into_iter().for_each(|election| self.advance_cas(index, number, election));
+        self.finish_step_if_done(index, number);
+    }
+
+    fn advance_cas(&mut self, index: usize, number: u64, election: ElectionName) {
+        let sent_at = self.moment(index);
+        let generation = self.processes[index].generation;
+        let CasClient { trackers, steps, .. } = &mut self.processes[index].cas;
+        let Some(pending) = steps.get_mut(&number) else { return };
+        let Some(operation) = pending.operations.get_mut(&election) else { return };
+        match operation
+            .next(trackers.entry(election.clone()).or_insert(ExpiryTracker::new(self.ttl)), sent_at)
+        {
+            CasAction::End(Ok(result)) => {
+                pending.operations.remove(&election);
+                pending.results.insert(election, result);
+            }
+            CasAction::End(Err(error)) => {
+                steps.remove(&number);
+                self.schedule(
+                    0,
+                    Event::Deliver {
+                        to: index,
+                        generation,
+                        input: ProcessInput::Response(number, Err(error)),
+                    },
+                );
+            }
+            request => self.send(
+                index,
+                number,
+                StoreRequest::Cas(CasRequest { election, sent_at, request }),
+            ),
+        }
+    }
+
+    fn finish_step_if_done(&mut self, index: usize, number: u64) {
+        let process = &mut self.processes[index];
+        if let Some(pending) =
+            process.cas.steps.get(&number).filter(|entry| entry.operations.is_empty())
+        {
+            let input = ProcessInput::Response(number, Ok(pending.report()));
+            let generation = process.generation;
+            process.cas.cancel(number);
+            self.schedule(0, Event::Deliver { to: index, generation, input });
+        }
+    }
+
+    pub(super) fn on_cas_message(&mut self, index: usize, message: CasMessage) {
+        let now = self.moment(index);
+        let mutant = self.mutant;
+        let process = &mut self.processes[index];
+        let CasClient { trackers, steps, known } = &mut process.cas;
+        let (CasMessage::Reply(_, CasRequest { election, .. }, _) | CasMessage::Event(election, _)) =
+            &message;
+        let election = election.clone();
+        let tracker = trackers.entry(election.clone()).or_insert(ExpiryTracker::new(self.ttl));
+        let mut resumed_step = None;
+        match message {
+            CasMessage::Reply(number, cas_request, reply) => {
+                let operation =
+                    steps.get_mut(&number).and_then(|entry| entry.operations.get_mut(&election));
+                let Some(operation) = operation else { return };
+                if mutant == Some(StoreMutant::ForgetsDeleted) && reply == CasResponse::Read(None) {
+                    *tracker = ExpiryTracker::new(self.ttl);
+                }
+                let counts_from_send = mutant == Some(StoreMutant::JudgesFromAsking);
+                operation.on_response(
+                    tracker,
+                    reply,
+                    if counts_from_send { cas_request.sent_at } else { now },
+                );
+                resumed_step = Some(number);
+            }
+            CasMessage::Event(_, lease) => {
+                if lease.is_none_or(|lease| tracker.on_watch_event(lease, now)) {
+                    process.adapter.changed(Change::Elections(vec![election.clone()]), now);
+                }
+            }
+        }
+        known.extend(tracker.lease().map(|lease| (election.clone(), lease.document.0)));
+        if let Some(number) = resumed_step {
+            self.advance_cas(index, number, election);
+            self.finish_step_if_done(index, number);
+        }
+    }
+}
+
+// The store
+impl World {
+    pub(super) fn handle_cas_request(
+        &mut self,
+        from: usize,
+        number: u64,
+        cas_request: CasRequest,
+    ) -> CasMessage {
+        let election = &cas_request.election;
+        let found = self.objects.leases.get(&cas_request.election).cloned();
+        let is_blind = self.has_mutant(StoreMutant::WritesBlindly);
+        let reply = match (&cas_request.request, found) {
+            (CasAction::Read, found) => CasResponse::Read(found),
+            (CasAction::Create(carried_over), None) => {
+                CasResponse::Written(self.create(election, carried_over))
+            }
+            (CasAction::Write(base, edit), Some(lease)) if *base == lease.document || is_blind => {
+                CasResponse::Written(self.edit(from, election, lease, edit))
+            }
+            _ => CasResponse::Conflict,
+        };
+        CasMessage::Reply(number, cas_request, reply)
+    }
+
+    fn create(
+        &mut self,
+        election: &ElectionName,
+        carried_over: &CarriedOver,
+    ) -> Lease<ObjectVersion> {
+        let (count, _) = self.objects.history.entry(election.clone()).or_default();
+        *count += 1;
+        let lease = Lease {
+            object: count.to_string(),
+            version: 0,
+            stamp: String::new(),
+            holder: carried_over.held_for.map_or(Holder::Nobody(None), Holder::Nameless),
+            token: carried_over.token,
+            slot: None,
+            looks_abandoned: false,
+            document: (*count, 0),
+        };
+        if self.has_mutant(StoreMutant::VersionsRestart) {
+            self.objects.version = 0;
+        }
+        self.store_lease(election, lease)
+    }
+
+    fn edit(
+        &mut self,
+        from: usize,
+        election: &ElectionName,
+        mut lease: Lease<ObjectVersion>,
+        edit: &LeaseEdit,
+    ) -> Lease<ObjectVersion> {
+        if *edit != LeaseEdit::Renew || !self.has_mutant(StoreMutant::SameStamp) {
+            lease.stamp = self.objects.version.to_string();
+        }
+        match edit {
+            LeaseEdit::Grant(bid, token) => {
+                // Documented limitation: a process that never saw the deleted lease cannot wait for
+                // its holder.
+                let deleted = (election.clone(), lease.document.0 - 1);
+                if deleted.1 > 0 && !self.processes[from].cas.known.contains(&deleted) {
+                    self.rolled_back_at = Some(self.objects.deleted_at);
+                }
+                self.invariants.on_grant(self.now, election, *token, bid.session);
+                let (_, latest) = self.objects.history.entry(election.clone()).or_default();
+                if let Some(before) = latest.replace(*token) {
+                    self.check_ended(election, before, false);
+                }
+                let id = bid.candidate.clone();
+                let value = bid.value.clone();
+                let since = WallTime::default();
+                let leader = Leader { id, value, token: *token, ttl: bid.ttl, since };
+                (lease.holder, lease.token) = (Holder::Candidate(bid.session, leader), *token);
+            }
+            LeaseEdit::Release(successor) => {
+                self.check_ended(election, lease.token, true);
+                lease.holder = Holder::Nobody(successor.clone());
+            }
+            LeaseEdit::Restore(carried_over) => {
+                lease.holder = carried_over.held_for.map_or(Holder::Blank, Holder::Nameless);
+                lease.token = carried_over.token;
+            }
+            LeaseEdit::Renew | LeaseEdit::Slot(_) => {}
+        }
+        self.store_lease(election, lease)
+    }
+
+    fn store_lease(
+        &mut self,
+        election: &ElectionName,
+        mut lease: Lease<ObjectVersion>,
+    ) -> Lease<ObjectVersion> {
+        self.objects.version += 1;
+        (lease.version, lease.document.1) = (self.objects.version, self.objects.version);
+        self.trace.line(self.now, || format!("the store has for {election}: {lease:?}"));
+        self.objects.leases.insert(election.clone(), lease.clone());
+        self.send_hints(election, || {
+            ProcessInput::Cas(CasMessage::Event(election.clone(), Some(lease.clone())).into())
+        });
+        lease
+    }
+
+    /// A third party annotates or deletes a lease.
+    pub(super) fn tamper_with_lease(&mut self) {
+        let election = self.elections[self.rng.index(self.elections.len())].clone();
+        let Some(lease) = self.objects.leases.get(&election).cloned() else { return };
+        // Space out deletions, so that each exemption from the invariants belongs to one of them.
+        if self.rng.percent(50) || self.now < self.objects.deleted_at + 3 * self.ttl_ns() {
+            self.store_lease(&election, lease);
+            return;
+        }
+        self.trace.line(self.now, || format!("the lease of {election} is deleted"));
+        self.objects.leases.remove(&election);
+        self.objects.deleted_at = self.now;
+        self.send_hints(&election, || {
+            ProcessInput::Cas(CasMessage::Event(election.clone(), None).into())
+        });
+    }
+}

@@ -1,0 +1,215 @@
+//! Delivers events to subscribers and to the log, without blocking on either.
+//!
+//! A `tracing` subscriber blocks when its pipe is full, or while the application holds the stdout
+//! lock. On the lease worker's thread that would lose the lease, so a separate thread writes the
+//! log.
+
+use core::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex},
+};
+
+use tenure_core::{Token, candidate::Loss};
+use tokio::sync::{
+    mpsc::{self, Sender, error::TrySendError},
+    watch,
+};
+use tracing::{Level, subscriber::NoSubscriber};
+
+use super::{Event, EventKind, Events};
+use crate::system::lock;
+
+const TARGET: &str = "tenure::elections";
+/// Maximum number of queued events, per subscriber and for the log.
+const MAX_BACKLOG: usize = 65_536;
+
+/// Distributes one elector's events.
+#[derive(Debug)]
+pub(crate) struct EventDispatcher {
+    /// `None` once the elector has shut down.
+    subscribers: Mutex<Option<Vec<Subscriber>>>,
+    log: Arc<LogWriter>,
+}
+
+#[derive(Debug)]
+struct Subscriber {
+    events: Sender<Event>,
+    missed: Arc<AtomicU64>,
+}
+
+#[derive(Debug, Default)]
+struct LogWriter {
+    queue: Mutex<LogQueue>,
+    /// Whether the writer thread is running. Only changed while `lines` is locked.
+    is_writing: watch::Sender<bool>,
+}
+
+#[derive(Debug, Default)]
+struct LogQueue {
+    pending: VecDeque<Event>,
+    missed: u64,
+}
+
+impl Default for EventDispatcher {
+    fn default() -> Self {
+        Self { subscribers: Mutex::new(Some(Vec::new())), log: Arc::default() }
+    }
+}
+
+impl EventDispatcher {
+    pub(crate) fn subscribe(&self) -> Events {
+        let (sender, events) = mpsc::channel(MAX_BACKLOG);
+        let missed = Arc::default();
+        if let Some(subscribers) = &mut *lock(&self.subscribers) {
+            subscribers.retain(|subscriber| !subscriber.events.is_closed());
+            subscribers.push(Subscriber { events: sender, missed: Arc::clone(&missed) });
+        }
+        Events { events, missed }
+    }
+
+    /// Sends an event to the subscribers and the log.
+    pub(crate) fn emit(&self, event: Event) {
+        self.notify_subscribers(&event);
+        self.log_event(event);
+    }
+
+    pub(crate) fn log_event(&self, event: Event) {
+        if is_logged(&event.kind) {
+            self.log.enqueue(event);
+        }
+    }
+
+    pub(crate) fn notify_subscribers(&self, event: &Event) {
+        for subscriber in lock(&self.subscribers).iter().flatten() {
+            if let Err(TrySendError::Full(_)) = subscriber.events.try_send(event.clone()) {
+                subscriber.missed.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Waits until all queued events have been logged.
+    pub(crate) async fn flushed(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.log.is_writing.subscribe().wait_for(|is_writing| !is_writing).await;
+    }
+
+    /// Ends the subscribers' streams after their last event.
+    pub(crate) fn close(&self) {
+        lock(&self.subscribers).take();
+    }
+}
+
+impl LogWriter {
+    fn enqueue(self: &Arc<Self>, event: Event) {
+        let mut queue = lock(&self.queue);
+        if queue.pending.len() < MAX_BACKLOG {
+            queue.pending.push_back(event);
+        } else {
+            queue.missed += 1;
+        }
+        if self.is_writing.send_replace(true) {
+            return;
+        }
+        let log = Arc::clone(self);
+        let thread = std::thread::Builder::new().name(String::from("tenure-log"));
+        // If spawning fails, the event stays queued until the next attempt.
+        if thread.spawn(move || log.write_all()).is_err() {
+            self.is_writing.send_replace(false);
+        }
+    }
+
+    fn write_all(&self) {
+        loop {
+            let mut queue = lock(&self.queue);
+            if queue.pending.is_empty() {
+                self.is_writing.send_replace(false);
+                return;
+            }
+            let LogQueue { pending, missed } = core::mem::take(&mut *queue);
+            drop(queue);
+            pending.iter().for_each(write_event);
+            if missed > 0 {
+                tracing::warn!(target: TARGET, missed, "the log cannot keep up: events were dropped");
+            }
+        }
+    }
+}
+
+fn level(kind: &EventKind) -> Level {
+    match kind {
+        EventKind::Refused(_) | EventKind::Left => Level::DEBUG,
+        EventKind::Waiting
+        | EventKind::Elected
+        | EventKind::HandoverAsked
+        | EventKind::HandedOver { .. }
+        | EventKind::Resigned
+        | EventKind::Answered => Level::INFO,
+        EventKind::Lost(_)
+        | EventKind::Stalled
+        | EventKind::ErrorDropped { .. }
+        | EventKind::Replaced { .. }
+        | EventKind::Unanswered { .. } => Level::WARN,
+    }
+}
+
+/// The macros of `tracing` take only a constant level.
+macro_rules! at {
+    ($level:expr, $macro:ident!($($rest:tt)*)) => {
+        match $level {
+            Level::WARN => tracing::$macro!(target: TARGET, Level::WARN, $($rest)*),
+            Level::INFO => tracing::$macro!(target: TARGET, Level::INFO, $($rest)*),
+            _ => tracing::$macro!(target: TARGET, Level::DEBUG, $($rest)*),
+        }
+    };
+}
+
+fn is_logged(kind: &EventKind) -> bool {
+    // Without a subscriber, `tracing` may forward the event to the `log` crate.
+    at!(level(kind), enabled!(event))
+        || tracing::dispatcher::get_default(|dispatch| dispatch.is::<NoSubscriber>())
+}
+
+fn write_event(Event { kind, election, candidate, token }: &Event) {
+    let event = kind.as_str();
+    let token = token.map(Token::get);
+    let loss = if let EventKind::Lost(loss) = kind { Some(loss.as_str()) } else { None };
+    at!(level(kind), event!(event, %election, %candidate, token, loss, "{}", message(kind)));
+}
+
+fn message(kind: &EventKind) -> String {
+    match kind {
+        EventKind::Waiting => "waits for its turn".into(),
+        EventKind::Elected => "leads".into(),
+        EventKind::HandoverAsked => "is asked to hand over".into(),
+        EventKind::HandedOver { to: None } => "hands over".into(),
+        EventKind::HandedOver { to: Some(to) } => format!("hands over to {to}"),
+        EventKind::Resigned => "resigns".into(),
+        EventKind::Lost(loss) => format!("leadership is lost: {}", describe_loss(*loss)),
+        EventKind::Stalled => {
+            "leadership is lost: the work did not call Lead::check within its stall_after".into()
+        }
+        EventKind::ErrorDropped { of_type } => format!(
+            "the work ended with an error ({of_type}) after its leadership had ended; the error is \
+             dropped, unless Candidate::on_lost takes it"
+        ),
+        EventKind::Replaced { by } => format!(
+            "is replaced by {by}: one elector has one campaign for an election, so each candidate \
+             needs an elector of its own"
+        ),
+        EventKind::Refused(refusal) => format!("is refused: {refusal}"),
+        EventKind::Unanswered { why: reason } => reason.clone(),
+        EventKind::Answered => "the store is responding again".into(),
+        EventKind::Left => "left the election".into(),
+    }
+}
+
+fn describe_loss(loss: Loss) -> &'static str {
+    match loss {
+        Loss::Expired => "the lease expired before a renewal was acknowledged",
+        Loss::SessionGone => "the store has ended the session",
+        Loss::Evicted => "an operator has evicted the leader",
+        Loss::Ended => "the store says that the tenure is over",
+        Loss::Resigned => "the leader gave it up",
+    }
+}

@@ -1,0 +1,406 @@
+//! The lease worker: the thread that renews an elector's leases. An I/O shell around [`Contender`].
+//!
+//! All input from the store arrives on one ordered stream, so a renewal is never processed before
+//! an update that the node sent ahead of it, such as an eviction.
+
+mod campaigns;
+mod command;
+mod connection;
+#[cfg_attr(not(has = "linux"), path = "lease_worker/no_death_proof.rs")]
+mod death_proof;
+mod input;
+mod observers;
+#[cfg(has = "client")]
+mod quorum;
+mod start;
+mod store;
+mod watchdog;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use core::time::Duration;
+use tenure_core::{
+    CandidateId, ElectionName, Moment, SessionId, Token,
+    backend::{Backend, Capabilities, ElectionUpdate, StoreEvent},
+    candidate::{Action, Contender, Notice, Phase, Ticket},
+};
+#[cfg(has = "client")]
+use tenure_quorum::client::Client;
+use tokio::sync::{mpsc::UnboundedReceiver, oneshot, watch};
+
+use crate::{
+    Event, EventKind,
+    shared::ElectorState,
+    stores, system,
+    tenure::{TenureState, TenureStatus},
+};
+use campaigns::CampaignTable;
+pub(crate) use command::{CampaignRequest, CampaignUpdate, SettingWrite, WorkerCommand};
+use connection::Connection;
+use input::StoreInput;
+use observers::Observers;
+pub(crate) use start::{ConnectTarget, WorkerConfig, WorkerHandle, start};
+use watchdog::ResponseWatchdog;
+
+/// The connected store, for callers that need more than campaigns.
+#[derive(Debug, Clone)]
+pub(crate) enum StoreHandle {
+    #[cfg(has = "client")]
+    Quorum(Client),
+    Store(Arc<dyn Backend>, Option<stores::Locks>, watch::Receiver<Option<String>>),
+}
+
+impl StoreHandle {
+    pub(crate) fn capabilities(&self) -> Capabilities {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(_) => stores::quorum_capabilities(),
+            Self::Store(backend, ..) => backend.capabilities().clone(),
+        }
+    }
+}
+
+struct LeaseWorker {
+    connection: Connection,
+    contender: Contender,
+    store: StoreHandle,
+    /// The quorum is reached through a node in this process.
+    #[cfg(has = "client")]
+    is_on_node: bool,
+    shared: Arc<ElectorState>,
+    /// The latency of the last renewal. Receivers also see when the thread exits.
+    renewal_latency: watch::Sender<Duration>,
+    campaigns: CampaignTable,
+    /// Campaigns that wait for the previous campaign for the same election to end.
+    postponed: BTreeMap<ElectionName, CampaignRequest>,
+    observers: Observers,
+    watchdog: ResponseWatchdog,
+    /// The tenure that the first campaign resumes, and a random seed for its request numbers.
+    resume: Option<(Ticket, u64)>,
+    /// Callers that wait for the worker to become idle.
+    settle_waiters: Vec<oneshot::Sender<()>>,
+    closed: bool,
+}
+
+/// Maximum number of updates to read before processing the resulting actions.
+const MAX_BATCH: usize = 64;
+
+/// How long to wait at shutdown for the store to acknowledge pending requests.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl LeaseWorker {
+    async fn run(mut self, mut commands: UnboundedReceiver<WorkerCommand>) {
+        let mut timer = system::LeaseTimer::new();
+        while !self.closed {
+            let deadlines = [
+                self.contender.next_deadline(),
+                self.connection.next_deadline(),
+                self.campaigns.next_deadline(),
+                self.watchdog.next_deadline(),
+            ];
+            let is_settled = !self.settle_waiters.is_empty() && self.connection.is_idle();
+            tokio::select! {
+                biased;
+                input = self.connection.next() => {
+                    self.on_input(input);
+                    self.drain_election_updates();
+                }
+                // Once all handles are dropped, no work can be running.
+                command = commands.recv() => self.on_command(command.unwrap_or(WorkerCommand::Close)),
+                () = timer.sleep_until(deadlines.into_iter().flatten().min()) => {}
+                // Yield to this thread's other tasks and poll the branches above once more.
+                () = tokio::task::yield_now(), if is_settled => self.settle_waiters.clear(),
+            }
+            self.process_actions();
+        }
+        self.shared.validity.set(None, self.contender.ttl());
+        self.connection.discard_unsent();
+        // Send the last requests before closing the connection. No caller waits for this.
+        let deadline = tokio::time::Instant::now() + SHUTDOWN_TIMEOUT;
+        while self.connection.has_pending_requests() {
+            match tokio::time::timeout_at(deadline, self.connection.next()).await {
+                Ok(_) => {}
+                Err(_) => break,
+            }
+        }
+    }
+
+    /// Batches election updates that have already arrived, such as a thousand simultaneous grants.
+    /// Any other input ends the batch: an acknowledged renewal extends every tenure's local
+    /// deadline, so each earlier loss must be delivered first.
+    fn drain_election_updates(&mut self) {
+        for _ in 0..MAX_BATCH {
+            match self.connection.try_next() {
+                None => return,
+                Some(input) if input.as_ref().is_none_or(StoreInput::is_election_update) => {
+                    self.on_input(input);
+                }
+                Some(input) => {
+                    self.process_actions();
+                    return self.on_input(input);
+                }
+            }
+        }
+    }
+
+    fn process_actions(&mut self) {
+        let now = system::moment();
+        self.contender.tick(now);
+        while let Some((election, token)) = self.campaigns.next_stalled(now) {
+            self.end_tenure(&election, token, None);
+        }
+        while let Some(action) = self.contender.poll() {
+            if !matches!(action, Action::Tell(_)) {
+                self.watchdog.on_request(self.contender.ttl(), now);
+            }
+            match action {
+                Action::Ask { request, command } => self.connection.submit(request, command, now),
+                Action::Renew { session, renewal } => self.connection.renew(session, renewal),
+                Action::Tell(notice) => self.on_notice(notice),
+            }
+        }
+        self.connection.tick(now, || self.campaigns.leads_any());
+        self.publish_validity();
+        if self.watchdog.next_deadline().is_some_and(|deadline| deadline <= now) {
+            let reported = self
+                .campaigns
+                .emit_to_all(&EventKind::Unanswered { why: self.unresponsive_reason() });
+            self.watchdog =
+                if reported { ResponseWatchdog::Reported } else { ResponseWatchdog::Idle };
+        }
+    }
+
+    fn unresponsive_reason(&self) -> String {
+        match &self.store {
+            #[cfg(has = "client")]
+            StoreHandle::Quorum(client) => match client.connected() {
+                Some(node) => format!(
+                    "no quorum: node {} is reached, and no majority of the voters answers through it",
+                    node.name
+                ),
+                None if self.is_on_node => String::from(
+                    "no quorum: no majority of the voters answers through the node of this process",
+                ),
+                None => format!("no quorum: {}", client.why_lost()),
+            },
+            StoreHandle::Store(backend, ..) => {
+                format!("{}: {}", backend.capabilities().store, self.connection.last_error())
+            }
+        }
+    }
+
+    fn publish_validity(&self) {
+        let deadline = self.contender.validity().map(|(_, deadline)| deadline);
+        self.shared.validity.set(deadline, self.contender.ttl());
+    }
+
+    fn on_command(&mut self, command: WorkerCommand) {
+        let now = system::moment();
+        match command {
+            // Another elector may have extended this tenure beyond our deadline, so send nothing to
+            // the store.
+            WorkerCommand::Stopped { .. }
+            | WorkerCommand::Withdraw { .. }
+            | WorkerCommand::Close
+                if self.shared.ticket_issued() =>
+            {
+                self.campaigns.close();
+                self.closed = true;
+            }
+            WorkerCommand::Campaign(request) => self.start_campaign(request),
+            WorkerCommand::Stopped { election, token, to } => {
+                // The work may notice the lease's expiry before this thread does. Treat that as a
+                // loss, after which the campaign continues, and not as a resignation.
+                self.process_actions();
+                self.end_tenure(&election, token, to);
+            }
+            WorkerCommand::Withdraw { id: campaign_id, election } => {
+                self.postponed.retain(|_, request| request.id != campaign_id);
+                if self.campaigns.is_current(&election, campaign_id) {
+                    self.abandon(&election);
+                }
+            }
+            WorkerCommand::Observe { election, reply } => {
+                self.connection.follow(&election, true, now);
+                // If the caller is gone, it has already sent `Unobserve`.
+                let _ = reply.send(self.observers.add(election));
+            }
+            WorkerCommand::Unobserve { election } => self.unfollow(&election),
+            WorkerCommand::SetTtl(ttl) => self.contender.set_ttl(ttl),
+            WorkerCommand::TakeSlot { slot, reply } => self.connection.take_slot(slot, reply),
+            WorkerCommand::Publish { setting, reply } => self.connection.publish(setting, reply),
+            WorkerCommand::Report { election, token, report, reply } => {
+                let sent = crate::work::send_report(self.store.clone(), election, token, report);
+                tokio::spawn(async move { reply.send(sent.await) });
+            }
+            WorkerCommand::Settle(reply) => self.settle_waiters.push(reply),
+            WorkerCommand::LoseLease => self.lose_lease(now),
+            WorkerCommand::Close => {
+                self.campaigns.close();
+                self.connection.flush_transfers(now);
+                self.contender.close();
+                self.closed = true;
+            }
+        }
+    }
+
+    /// Notifies the holder before the store can grant its elections to another candidate.
+    fn lose_lease(&mut self, now: Moment) {
+        let Some((session, _)) = self.contender.validity() else { return };
+        self.contender.session_gone(session, now);
+        self.process_actions();
+        if let Some(memory) = self.shared.mem_store.get() {
+            memory.close_session(session);
+        }
+    }
+
+    /// Starts a campaign once the store has confirmed the end of the previous one for this election
+    /// and the application has been notified. Until then, all updates belong to the previous
+    /// campaign.
+    fn start_campaign(&mut self, request: CampaignRequest) {
+        let election = request.election.clone();
+        let candidate = request.candidate.clone();
+        if self.campaigns.contains(&election) {
+            self.process_actions();
+        }
+        if self.campaigns.contains(&election) {
+            if !self.contender.is_leaving(&election) {
+                self.campaigns.report_replaced(&election, candidate.clone());
+            }
+            if let Some(replaced) = self.postponed.insert(election.clone(), request) {
+                let kind = EventKind::Replaced { by: candidate };
+                let CampaignRequest { election, candidate, .. } = replaced;
+                self.shared.events.emit(Event { kind, election, candidate, token: None });
+            }
+            return self.abandon(&election);
+        }
+        let value = request.value.clone();
+        let standing = request.standing;
+        let now = system::moment();
+        self.connection.follow(&election, false, now);
+        self.campaigns.add(request);
+        let Some((ticket, random)) = self.resume.take() else {
+            return self.contender.campaign(election, candidate, value, standing, now);
+        };
+        self.connection.resubscribe();
+        self.contender.resume(ticket, (election, candidate), (value, standing), random, now);
+    }
+
+    /// Abandons the current campaign for an election. A leader keeps leading until its `Leadership`
+    /// is dropped, and a handover in progress completes before the campaign leaves. Without a
+    /// session there is nothing to withdraw from a quorum, which cleans up the previous session
+    /// itself. The file store keeps that state until the next session, and the campaign leaves
+    /// then.
+    fn abandon(&mut self, election: &ElectionName) {
+        self.campaigns.abandon(election);
+        let should_resign = match self.contender.phase(election) {
+            Phase::Waiting | Phase::Stopping => true,
+            Phase::Observing => self.connection.is_quorum(),
+            Phase::Leading | Phase::Lost => false,
+        };
+        if should_resign {
+            self.contender.resign(election, None);
+        }
+    }
+
+    /// Resigns if an abandoned campaign has gone back to waiting.
+    fn resign_if_abandoned(&mut self, election: &ElectionName) {
+        let is_waiting = self.contender.phase(election) == Phase::Waiting;
+        if is_waiting && self.campaigns.is_abandoned(election) {
+            self.contender.resign(election, None);
+        }
+    }
+
+    fn end_tenure(&mut self, election: &ElectionName, token: Token, to: Option<CandidateId>) {
+        match self.campaigns.on_work_stopped(election, token, to.as_ref()) {
+            // The stalled work may still be hung, and another grant would block all other
+            // candidates again.
+            Some(TenureState { is_stalled: true, .. }) => self.contender.resign(election, None),
+            Some(TenureState { status: TenureStatus::Leading, .. }) => {
+                self.contender.resign(election, to);
+            }
+            Some(TenureState {
+                status: TenureStatus::HandoverRequested | TenureStatus::Lost(..),
+                ..
+            }) => {
+                self.contender.stopped(election, system::moment());
+                self.resign_if_abandoned(election);
+            }
+            None => {}
+        }
+    }
+
+    fn on_input(&mut self, input: Option<StoreInput>) {
+        let now = system::moment();
+        match input {
+            Some(StoreInput::Event(event)) => self.on_event(event, now),
+            #[cfg(has = "client")]
+            Some(StoreInput::ElectionBatch(updates)) => {
+                for (election, seen) in &updates {
+                    self.contender.seen(election, seen, now);
+                }
+            }
+            None => {}
+        }
+    }
+
+    fn on_event(&mut self, event: StoreEvent, now: Moment) {
+        if !matches!(event, StoreEvent::Seen(_)) && self.watchdog.on_response() {
+            self.campaigns.emit_to_all(&EventKind::Answered);
+        }
+        match event {
+            StoreEvent::Outcome(request, outcome) => {
+                self.contender.answered(request, &outcome, now);
+            }
+            StoreEvent::Renewed(session, renewal) => {
+                self.contender.renewed(session, renewal, now);
+                if let Some(latency) = self.contender.renewal_took() {
+                    self.renewal_latency.send_replace(latency);
+                }
+            }
+            StoreEvent::Gone(session) => self.contender.session_gone(session, now),
+            StoreEvent::Seen(update) => self.on_election_update(&update, now),
+        }
+    }
+
+    fn on_election_update(&mut self, update: &ElectionUpdate, now: Moment) {
+        if let Some(seen) = &update.seen {
+            self.contender.seen(&update.election, seen, now);
+        }
+        self.observers.notify(&update.election, &update.sighting);
+    }
+
+    /// Stops following an election unless a campaign or an observer still needs it.
+    fn unfollow(&mut self, election: &ElectionName) {
+        if !self.observers.retain_if_observed(election) && !self.campaigns.contains(election) {
+            self.connection.unfollow(election);
+        }
+    }
+
+    fn grant(&mut self, election: &ElectionName, token: Token) {
+        // Published before the leadership exists, so that its first check succeeds.
+        self.publish_validity();
+        // If the session is already gone, the next notice reports this tenure as lost.
+        let session = self.contender.validity().map_or(SessionId::lease(0), |(session, _)| session);
+        self.campaigns.grant(election, (session, token));
+    }
+
+    fn on_notice(&mut self, notice: Notice) {
+        let (election, has_ended) = match &notice {
+            Notice::Elected { election, token } => return self.grant(election, *token),
+            Notice::Left { election } | Notice::Refused { election, .. } => {
+                (election.clone(), true)
+            }
+            Notice::Waiting { election, .. } => (election.clone(), false),
+            _ => return self.campaigns.notify(notice),
+        };
+        self.campaigns.notify(notice);
+        if !has_ended {
+            return self.resign_if_abandoned(&election);
+        }
+        self.unfollow(&election);
+        if let Some(request) = self.postponed.remove(&election) {
+            self.start_campaign(request);
+        }
+    }
+}

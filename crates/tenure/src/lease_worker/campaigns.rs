@@ -1,0 +1,273 @@
+//! The application-facing state of each campaign.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use core::time::Duration;
+use tenure_core::{
+    CandidateId, ElectionName, Moment, SessionId, Token,
+    candidate::{Loss, Notice},
+};
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::{CampaignRequest, CampaignUpdate};
+use crate::{
+    Event, EventKind, Lead, Leadership,
+    shared::ElectorState,
+    tenure::{Tenure, TenureState, TenureStatus},
+};
+
+#[derive(Debug)]
+struct CampaignState {
+    id: u64,
+    candidate: CandidateId,
+    stall_after: Option<Duration>,
+    updates: UnboundedSender<Box<CampaignUpdate>>,
+    tenure: Option<Arc<Tenure>>,
+    /// The time of this campaign's entry in [`CampaignTable::stall_checks`].
+    next_stall_check: Option<Moment>,
+    /// The application has ended the campaign, but the store has not confirmed that yet.
+    is_abandoned: bool,
+}
+
+impl CampaignState {
+    /// Updates the current tenure if it has this token. Returns whether its status changed.
+    fn set_status(&self, token: Token, status: TenureStatus) -> bool {
+        self.tenure
+            .as_ref()
+            .is_some_and(|tenure| tenure.token == token && tenure.set_status(status))
+    }
+
+    fn event(&self, election: &ElectionName, kind: EventKind) -> Event {
+        let token = self.tenure.as_ref().map(|tenure| tenure.token);
+        Event { kind, election: election.clone(), candidate: self.candidate.clone(), token }
+    }
+}
+
+/// An elector's campaigns, by election.
+#[derive(Debug)]
+pub(super) struct CampaignTable {
+    by_election: BTreeMap<ElectionName, CampaignState>,
+    shared: Arc<ElectorState>,
+    /// When to check whether a tenure's work has stalled, or whether a stalled tenure can be
+    /// released.
+    stall_checks: BTreeSet<(Moment, ElectionName)>,
+    /// Whether the successor waits for the work of a tenure that the store has ended.
+    pub(super) ended_tenure_has_grace: bool,
+}
+
+impl CampaignTable {
+    pub(super) fn new(shared: Arc<ElectorState>) -> Self {
+        Self {
+            by_election: BTreeMap::new(),
+            shared,
+            stall_checks: BTreeSet::new(),
+            ended_tenure_has_grace: false,
+        }
+    }
+
+    pub(super) fn add(&mut self, request: CampaignRequest) {
+        let CampaignRequest { id, election, candidate, stall_after, updates, .. } = request;
+        let tenure = None;
+        let next_stall_check = None;
+        let is_abandoned = false;
+        let campaign = CampaignState {
+            id,
+            candidate,
+            stall_after,
+            updates,
+            tenure,
+            next_stall_check,
+            is_abandoned,
+        };
+        self.by_election.insert(election, campaign);
+    }
+
+    /// Whether this is the election's current campaign.
+    pub(super) fn is_current(&self, election: &ElectionName, id: u64) -> bool {
+        self.by_election.get(election).is_some_and(|campaign| campaign.id == id)
+    }
+
+    pub(super) fn contains(&self, election: &ElectionName) -> bool {
+        self.by_election.contains_key(election)
+    }
+
+    /// Whether this elector leads any election.
+    pub(super) fn leads_any(&self) -> bool {
+        self.by_election.values().any(|campaign| campaign.tenure.is_some())
+    }
+
+    /// Records that the application no longer wants this campaign.
+    pub(super) fn abandon(&mut self, election: &ElectionName) {
+        if let Some(campaign) = self.by_election.get_mut(election) {
+            campaign.is_abandoned = true;
+        }
+    }
+
+    pub(super) fn is_abandoned(&self, election: &ElectionName) -> bool {
+        self.by_election.get(election).is_some_and(|campaign| campaign.is_abandoned)
+    }
+
+    /// Reports that a later campaign replaces the current one, unless that was already abandoned.
+    pub(super) fn report_replaced(&self, election: &ElectionName, by: CandidateId) {
+        if let Some(campaign) =
+            self.by_election.get(election).filter(|campaign| !campaign.is_abandoned)
+        {
+            self.shared.events.emit(campaign.event(election, EventKind::Replaced { by }));
+        }
+    }
+
+    /// Emits an event for every campaign, but logs it once. Returns false if there are no
+    /// campaigns.
+    pub(super) fn emit_to_all(&self, kind: &EventKind) -> bool {
+        let mut events =
+            self.by_election.iter().map(|(name, campaign)| campaign.event(name, kind.clone()));
+        let Some(first) = events.next() else { return false };
+        self.shared.events.emit(first);
+        events.for_each(|event| self.shared.events.notify_subscribers(&event));
+        true
+    }
+
+    /// Records that a tenure's work has stopped, and returns the tenure's final state.
+    pub(super) fn on_work_stopped(
+        &mut self,
+        election: &ElectionName,
+        token: Token,
+        to: Option<&CandidateId>,
+    ) -> Option<TenureState> {
+        let campaign = self.by_election.get_mut(election)?;
+        let state = campaign.tenure.as_ref().filter(|tenure| tenure.token == token)?.state();
+        let kind = match (state.status, to) {
+            (TenureStatus::Leading, None) => Some(EventKind::Resigned),
+            (TenureStatus::Leading, to) => Some(EventKind::HandedOver { to: to.cloned() }),
+            (TenureStatus::HandoverRequested, _) => Some(EventKind::HandedOver { to: None }),
+            (TenureStatus::Lost(..), _) => None,
+        };
+        if let Some(kind) = kind {
+            self.shared.events.emit(campaign.event(election, kind));
+        }
+        campaign.tenure = None;
+        self.schedule_stall_check(election, None);
+        Some(state)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Moment> {
+        self.stall_checks.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// Returns a stalled tenure that can be released although its work has not stopped: its checks
+    /// have failed since it stalled, and the last deadline they reported has passed.
+    pub(super) fn next_stalled(&mut self, now: Moment) -> Option<(ElectionName, Token)> {
+        while self.next_deadline()? <= now {
+            let (_, election) = self.stall_checks.pop_first()?;
+            let Some(campaign) = self.by_election.get(&election) else { continue };
+            let Some(tenure) = &campaign.tenure else { continue };
+            if tenure.state().is_stalled {
+                return Some((election, tenure.token));
+            }
+            let until = self.shared.validity.deadline();
+            let next = match tenure.stalls_at() {
+                Some(deadline) if deadline > now => Some(deadline),
+                _ if tenure.mark_stalled(until) => {
+                    self.shared.events.emit(campaign.event(&election, EventKind::Stalled));
+                    Some(until)
+                }
+                _ => None,
+            };
+            self.schedule_stall_check(&election, next);
+        }
+        None
+    }
+
+    fn schedule_stall_check(&mut self, election: &ElectionName, deadline: Option<Moment>) {
+        let Some(campaign) = self.by_election.get_mut(election) else { return };
+        if let Some(previous) = core::mem::replace(&mut campaign.next_stall_check, deadline) {
+            self.stall_checks.remove(&(previous, election.clone()));
+        }
+        self.stall_checks.extend(deadline.map(|deadline| (deadline, election.clone())));
+    }
+
+    /// Ends all tenures because the elector is closing its session.
+    pub(super) fn close(&self) {
+        for (election, campaign) in &self.by_election {
+            let expired = TenureStatus::Lost(Loss::Expired, Moment::default());
+            let has_ended =
+                campaign.tenure.as_ref().is_some_and(|tenure| tenure.set_status(expired));
+            if has_ended && !self.shared.ticket_issued() {
+                self.shared.events.emit(campaign.event(election, EventKind::Resigned));
+            }
+        }
+    }
+
+    /// Forwards any notice other than a grant.
+    pub(super) fn notify(&mut self, notice: Notice) {
+        let election = match &notice {
+            Notice::Elected { election, .. }
+            | Notice::Waiting { election, .. }
+            | Notice::HandoverAsked { election, .. }
+            | Notice::Lost { election, .. }
+            | Notice::Left { election }
+            | Notice::Refused { election, .. } => election.clone(),
+        };
+        let Some(campaign) = self.by_election.get(&election) else { return };
+        let kind = match &notice {
+            Notice::HandoverAsked { token, .. } => campaign
+                .set_status(*token, TenureStatus::HandoverRequested)
+                .then_some(EventKind::HandoverAsked),
+            Notice::Lost { token, loss, .. } => {
+                let until = match loss {
+                    // An eviction waits out the renewals that preceded it, which are those already
+                    // published.
+                    Loss::Evicted => self.shared.validity.deadline(),
+                    Loss::Ended if self.ended_tenure_has_grace => self.shared.validity.deadline(),
+                    _ => Moment::default(),
+                };
+                campaign
+                    .set_status(*token, TenureStatus::Lost(*loss, until))
+                    .then_some(EventKind::Lost(*loss))
+            }
+            Notice::Waiting { .. } => (!campaign.is_abandoned).then_some(EventKind::Waiting),
+            Notice::Left { .. } => Some(EventKind::Left),
+            Notice::Refused { refusal, .. } => Some(EventKind::Refused(refusal.clone())),
+            Notice::Elected { .. } => None,
+        };
+        if let Some(kind) = kind {
+            self.shared.events.emit(campaign.event(&election, kind));
+        }
+        let has_ended = matches!(notice, Notice::Left { .. } | Notice::Refused { .. });
+        // The campaign may have been dropped.
+        let _ = campaign.updates.send(CampaignUpdate::Notice(notice).into());
+        if has_ended {
+            self.by_election.remove(&election);
+        }
+    }
+
+    /// Delivers a grant as a `Leadership`. If the campaign was dropped, withdrawn or replaced, the
+    /// unclaimed value is dropped and resigns as usual.
+    pub(super) fn grant(&mut self, election: &ElectionName, held: (SessionId, Token)) {
+        let Some(campaign) = self.by_election.get_mut(election) else { return };
+        let Some(commands) = self.shared.command_sender() else { return };
+        let candidate = campaign.candidate.clone();
+        let tenure = Arc::new(Tenure::new(election.clone(), candidate, held, campaign.stall_after));
+        let stalls_at = tenure.stalls_at();
+        campaign.tenure = Some(Arc::clone(&tenure));
+        let event = campaign.event(election, EventKind::Elected);
+        self.shared.events.notify_subscribers(&event);
+        let leadership =
+            Leadership::new(Lead { tenure, shared: Arc::clone(&self.shared) }, commands);
+        if !campaign.is_abandoned {
+            let _ = campaign.updates.send(CampaignUpdate::Elected(leadership).into());
+        }
+        // Log last: it may spawn a thread, which should not delay a failover.
+        self.shared.events.log_event(event);
+        self.schedule_stall_check(election, stalls_at);
+    }
+}
+
+impl Drop for CampaignTable {
+    fn drop(&mut self) {
+        self.shared.events.close();
+    }
+}

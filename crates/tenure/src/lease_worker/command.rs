@@ -1,0 +1,96 @@
+//! Messages between the application and the lease worker.
+
+use core::time::Duration;
+use tenure_core::{
+    CandidateId, ElectionName, Revision, Sighting, Token, Value,
+    backend::{Slot, StoreError},
+    candidate::Notice,
+    ledger::{Standing, records::Blob},
+    timing::adaptive::TtlRange,
+    work::WorkReport,
+};
+use tokio::sync::{mpsc::UnboundedSender, oneshot, watch};
+
+use crate::Leadership;
+
+/// A command from the application to the lease worker.
+#[derive(Debug)]
+pub(crate) enum WorkerCommand {
+    Campaign(CampaignRequest),
+    /// The work of this tenure has stopped.
+    Stopped {
+        election: ElectionName,
+        token: Token,
+        /// The requested successor.
+        to: Option<CandidateId>,
+    },
+    /// Withdraws this campaign, but not a later one for the same election.
+    Withdraw {
+        id: u64,
+        election: ElectionName,
+    },
+    /// Takes a slot of the election's work.
+    TakeSlot {
+        slot: Slot,
+        reply: oneshot::Sender<Result<Slot, StoreError>>,
+    },
+    /// Writes a setting, conditional on leadership.
+    Publish {
+        setting: SettingWrite,
+        reply: oneshot::Sender<Result<Revision, StoreError>>,
+    },
+    /// A report on the work of a tenure.
+    Report {
+        election: ElectionName,
+        token: Token,
+        report: WorkReport,
+        reply: oneshot::Sender<Result<(), StoreError>>,
+    },
+    /// Changes the TTL bounds. Requires a quorum.
+    #[cfg_attr(not(has = "client"), allow(dead_code))]
+    SetTtl(TtlRange),
+    Observe {
+        election: ElectionName,
+        reply: oneshot::Sender<watch::Receiver<Option<Sighting>>>,
+    },
+    /// An observer was dropped.
+    Unobserve {
+        election: ElectionName,
+    },
+    /// The worker drops the sender once it is idle. For `mem://`.
+    Settle(oneshot::Sender<()>),
+    /// Simulates a lost lease in a test. For `mem://`.
+    LoseLease,
+    Close,
+}
+
+/// A request to start a campaign.
+#[derive(Debug)]
+pub(crate) struct CampaignRequest {
+    /// Unique among the campaigns of one elector.
+    pub(crate) id: u64,
+    pub(crate) election: ElectionName,
+    pub(crate) candidate: CandidateId,
+    pub(crate) value: Value,
+    pub(crate) standing: Standing,
+    pub(crate) stall_after: Option<Duration>,
+    pub(crate) updates: UnboundedSender<Box<CampaignUpdate>>,
+}
+
+/// A setting that a leader writes. Requires a quorum.
+#[derive(Debug)]
+#[cfg_attr(not(has = "client"), allow(dead_code))]
+pub(crate) struct SettingWrite {
+    pub(crate) name: Blob,
+    pub(crate) value: Blob,
+    /// The tenure under which it is written.
+    pub(crate) tenure: (ElectionName, Token),
+}
+
+/// An update for the application. Sent boxed, because a channel preallocates 32 slots and there may
+/// be 100,000 campaigns.
+#[derive(Debug)]
+pub(crate) enum CampaignUpdate {
+    Elected(Leadership),
+    Notice(Notice),
+}

@@ -1,0 +1,165 @@
+//! The lease worker's connection to either kind of store.
+
+use tenure_core::{
+    ElectionName, Moment, RequestId, Revision, SessionId,
+    backend::{Slot, StoreError},
+    ledger::Command,
+};
+use tokio::sync::oneshot;
+
+#[cfg(has = "client")]
+use super::quorum::QuorumConnection;
+use super::{SettingWrite, input::StoreInput, store::StoreConnection};
+
+/// An ordered stream of requests to a store, and of events from it.
+#[derive(Debug)]
+pub(super) enum Connection {
+    #[cfg(has = "client")]
+    Quorum(Box<QuorumConnection>),
+    Store(Box<StoreConnection>),
+}
+
+macro_rules! either {
+    ($line:expr, $inner:ident => $call:expr) => {
+        match $line {
+            #[cfg(has = "client")]
+            Connection::Quorum($inner) => $call,
+            Connection::Store($inner) => $call,
+        }
+    };
+}
+
+impl Connection {
+    pub(super) fn is_quorum(&self) -> bool {
+        !matches!(self, Self::Store(_))
+    }
+
+    /// Whether an external store has no operations in flight.
+    pub(super) fn is_idle(&self) -> bool {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(_) => true,
+            Self::Store(connection) => connection.is_idle(),
+        }
+    }
+
+    /// Why an external store is not responding. For a quorum, the client tracks this.
+    pub(super) fn last_error(&self) -> String {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(_) => String::new(),
+            Self::Store(connection) => connection.last_error(),
+        }
+    }
+
+    /// Waits for activity, and returns the resulting input, if any. Cancel safe.
+    pub(super) async fn next(&mut self) -> Option<StoreInput> {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(connection) => connection.next().await,
+            Self::Store(connection) => connection.next().await.map(StoreInput::Event),
+        }
+    }
+
+    /// Non-blocking version of `next`. The outer `None` means that nothing has arrived.
+    pub(super) fn try_next(&mut self) -> Option<Option<StoreInput>> {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(connection) => connection.try_next(),
+            Self::Store(_) => None,
+        }
+    }
+
+    /// Submits a command, which is retried until it has a response.
+    pub(super) fn submit(&mut self, request: RequestId, command: Command, now: Moment) {
+        either!(self, connection => connection.submit(request, command, now));
+    }
+
+    /// Resends the subscriptions. Without a campaign request, the node would not learn them.
+    pub(super) fn resubscribe(&mut self) {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(connection) => connection.resubscribe(),
+            Self::Store(_) => {}
+        }
+    }
+
+    /// Sends a renewal, without retries.
+    pub(super) fn renew(&mut self, session: SessionId, renewal: u64) {
+        either!(self, connection => connection.renew(session, renewal));
+    }
+
+    /// Takes a slot, and replies when the store has responded.
+    pub(super) fn take_slot(&self, slot: Slot, reply: oneshot::Sender<Result<Slot, StoreError>>) {
+        either!(self, connection => connection.take_slot(slot, reply));
+    }
+
+    /// Writes a setting, and replies when the store has responded.
+    pub(super) fn publish(
+        &self,
+        setting: SettingWrite,
+        reply: oneshot::Sender<Result<Revision, StoreError>>,
+    ) {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(connection) => connection.publish(setting, reply),
+            Self::Store(_) => {
+                drop(setting);
+                let reason = "this store does not support settings: use a quorum of Tenure nodes (tenure://...)";
+                // The caller may have gone.
+                let _ = reply.send(Err(StoreError::Refused { why: String::from(reason) }));
+            }
+        }
+    }
+
+    /// Follows an election for a campaign or an observer.
+    #[cfg_attr(not(has = "client"), allow(unused_variables))]
+    pub(super) fn follow(&mut self, election: &ElectionName, observed: bool, now: Moment) {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(connection) => connection.follow(election, observed),
+            Self::Store(connection) => connection.follow(election, now),
+        }
+    }
+
+    pub(super) fn unfollow(&mut self, election: &ElectionName) {
+        either!(self, connection => connection.unfollow(election));
+    }
+
+    /// Processes timers. A late renewal is handled immediately if this elector leads any election.
+    #[cfg_attr(not(has = "client"), allow(unused_variables))]
+    pub(super) fn tick(&mut self, now: Moment, is_leader: impl FnOnce() -> bool) {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(connection) => connection.tick(now, is_leader),
+            Self::Store(connection) => connection.tick(now),
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Moment> {
+        either!(self, connection => connection.next_deadline())
+    }
+
+    /// Sends pending transfers to named successors before the session is closed.
+    #[cfg_attr(not(has = "client"), allow(unused_variables))]
+    pub(super) fn flush_transfers(&mut self, now: Moment) {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(connection) => connection.flush_transfers(now),
+            Self::Store(_) => {}
+        }
+    }
+
+    /// Discards unsent requests, because the session is closing.
+    pub(super) fn discard_unsent(&mut self) {
+        match self {
+            #[cfg(has = "client")]
+            Self::Quorum(connection) => connection.discard_unsent(),
+            Self::Store(_) => {}
+        }
+    }
+
+    pub(super) fn has_pending_requests(&self) -> bool {
+        either!(self, connection => connection.has_pending_requests())
+    }
+}

@@ -1,0 +1,40 @@
+//! The observers of elections at an external store.
+
+use std::collections::BTreeMap;
+
+use tenure_core::{ElectionName, Sighting};
+use tokio::sync::watch;
+
+/// One watch channel for each observed election.
+#[derive(Debug, Default)]
+pub(super) struct Observers(BTreeMap<ElectionName, watch::Sender<Option<Sighting>>>);
+
+impl Observers {
+    pub(super) fn add(&mut self, election: ElectionName) -> watch::Receiver<Option<Sighting>> {
+        let sender = self.0.entry(election).or_insert_with(|| watch::channel(None).0);
+        sender.subscribe()
+    }
+
+    /// Returns whether the election still has observers, and removes it otherwise.
+    pub(super) fn retain_if_observed(&mut self, election: &ElectionName) -> bool {
+        let is_observed = self.0.get(election).is_some_and(|sender| sender.receiver_count() > 0);
+        if !is_observed {
+            self.0.remove(election);
+        }
+        is_observed
+    }
+
+    /// Publishes a sighting, unless it is unchanged or older than the current one.
+    pub(super) fn notify(&self, election: &ElectionName, sighting: &Sighting) {
+        let Some(sender) = self.0.get(election) else { return };
+        sender.send_if_modified(|current| {
+            let older = |current: &Sighting| current.revision > sighting.revision;
+            let changed =
+                current.as_ref() != Some(sighting) && !current.as_ref().is_some_and(older);
+            if changed {
+                *current = Some(sighting.clone());
+            }
+            changed
+        });
+    }
+}

@@ -1,0 +1,220 @@
+//! Starts the lease worker's thread and connects it to the store.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use core::time::Duration;
+use tenure_core::{
+    backend::Connect,
+    candidate::{Contender, Ticket},
+    timing::{Drift, adaptive::TtlRange},
+};
+#[cfg(has = "client")]
+use tenure_quorum::client::{Client, ClientOptions, Endpoint};
+#[cfg(has = "quorum")]
+use tenure_quorum::transport::LocalClient;
+use tokio::{
+    runtime::Handle,
+    sync::{
+        mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
+        oneshot, watch,
+    },
+};
+
+#[cfg(has = "client")]
+use super::quorum::QuorumConnection;
+use super::{
+    CampaignTable, Connection, LeaseWorker, Observers, ResponseWatchdog, StoreHandle,
+    WorkerCommand, store::StoreConnection,
+};
+use crate::{
+    Error,
+    shared::{ElectorState, LeaseValidity},
+    stores::{self, OpenStore, StoreOpener},
+};
+
+/// What the lease worker connects to.
+#[derive(Debug)]
+pub(crate) enum ConnectTarget {
+    #[cfg(has = "client")]
+    Endpoints(Vec<Endpoint>, ClientOptions),
+    #[cfg(has = "quorum")]
+    Node(LocalClient),
+    /// A node in this process, with other nodes as a fallback.
+    #[cfg(has = "quorum")]
+    NodeWithFallback(LocalClient, Vec<Endpoint>, ClientOptions),
+    Store {
+        connect: Connect,
+        /// Opens a custom store. If `Idle`, the URL selects the store.
+        opener: Option<StoreOpener>,
+        /// The death of this process proves that its work has stopped.
+        local_proof: bool,
+    },
+}
+
+/// The lease worker's configuration.
+#[derive(Debug)]
+pub(crate) struct WorkerConfig {
+    pub(crate) target: ConnectTarget,
+    pub(crate) ttl: TtlRange,
+    /// The time needed to stop the work before the lease expires.
+    pub(crate) time_to_stop: Duration,
+    pub(crate) drift: Drift,
+    /// Runs first on the worker's thread.
+    pub(crate) on_thread_start: Option<fn() -> std::io::Result<()>>,
+    /// The tenure that the first campaign resumes, and a random seed.
+    pub(crate) resume: Option<(Ticket, u64)>,
+}
+
+/// A running lease worker.
+#[derive(Debug)]
+pub(crate) struct WorkerHandle {
+    pub(crate) store: StoreHandle,
+    pub(crate) commands: UnboundedSender<WorkerCommand>,
+    pub(crate) shared: Arc<ElectorState>,
+    /// The runtime of the worker's thread.
+    pub(crate) runtime: Handle,
+}
+
+/// Spawns the worker thread, and waits until it has connected to the store. The connection also
+/// lives on that thread, so an application that blocks its own runtime cannot delay a renewal.
+pub(crate) async fn start(config: WorkerConfig) -> Result<WorkerHandle, Error> {
+    let (commands, commands_rx) = unbounded_channel();
+    let (ready, started) = oneshot::channel();
+    let (renewal_latency, renewals) = watch::channel(Duration::ZERO);
+    let validity = LeaseValidity::new(config.ttl.first(), renewals);
+    let shared = Arc::new(ElectorState::new(validity, commands.downgrade()));
+    shared.set_ticket_issued(config.resume.is_some());
+    let worker_shared = Arc::clone(&shared);
+    let thread = std::thread::Builder::new().name(String::from("tenure-keeper"));
+    let thread = thread.spawn(move || {
+        let init = config.on_thread_start.map_or(Ok(()), |init| init());
+        // Build the runtime on this thread: if spawning failed, dropping it in the async caller
+        // would panic.
+        let build = || tokio::runtime::Builder::new_current_thread().enable_all().build();
+        match init.and_then(|()| build()) {
+            // Spawn a task: with `block_on` alone, each wakeup of the future would wake the thread
+            // one extra time.
+            Ok(runtime) => {
+                let task = runtime.spawn(run_worker(
+                    config,
+                    worker_shared,
+                    renewal_latency,
+                    ready,
+                    commands_rx,
+                ));
+                // A panic has already been reported, and simply ends the thread.
+                let _ = runtime.block_on(task);
+            }
+            // The caller may have gone.
+            Err(error) => _ = ready.send(Err(Error::Thread(error))),
+        }
+    });
+    thread.map_err(Error::Thread)?;
+    let (store, runtime) = started.await.unwrap_or(Err(Error::Closed))?;
+    Ok(WorkerHandle { store, commands, shared, runtime })
+}
+
+async fn run_worker(
+    config: WorkerConfig,
+    shared: Arc<ElectorState>,
+    renewal_latency: watch::Sender<Duration>,
+    ready: oneshot::Sender<Result<(StoreHandle, Handle), Error>>,
+    commands_rx: UnboundedReceiver<WorkerCommand>,
+) {
+    let WorkerConfig { target, ttl, time_to_stop, drift, on_thread_start: _, resume } = config;
+    #[cfg(has = "client")]
+    let is_on_node = !matches!(target, ConnectTarget::Endpoints(..) | ConnectTarget::Store { .. });
+    let (store, connection, mut contender) = match connect_store(target, ttl, drift, &shared).await
+    {
+        Ok(connected) => connected,
+        Err(error) => {
+            // The caller may have gone. Either way there is nothing to clean up.
+            let _ = ready.send(Err(error));
+            return;
+        }
+    };
+    contender.set_reserve(time_to_stop);
+    let mut campaigns = CampaignTable::new(Arc::clone(&shared));
+    // With the file store, a successor that finds the leader's lock file replaced waits out its
+    // lease.
+    campaigns.ended_tenure_has_grace = matches!(store, StoreHandle::Store(_, Some(_), _));
+    let worker = LeaseWorker {
+        contender,
+        connection,
+        campaigns,
+        postponed: BTreeMap::new(),
+        observers: Observers::default(),
+        watchdog: ResponseWatchdog::Idle,
+        resume,
+        settle_waiters: Vec::new(),
+        store: store.clone(),
+        #[cfg(has = "client")]
+        is_on_node,
+        shared,
+        renewal_latency,
+        closed: false,
+    };
+    if ready.send(Ok((store, Handle::current()))).is_ok() {
+        worker.run(commands_rx).await;
+    }
+}
+
+async fn connect_store(
+    target: ConnectTarget,
+    ttl: TtlRange,
+    drift: Drift,
+    shared: &ElectorState,
+) -> Result<(StoreHandle, Connection, Contender), Error> {
+    match target {
+        #[cfg(has = "client")]
+        ConnectTarget::Endpoints(endpoints, options) => {
+            Ok(connect_quorum(Client::connect(endpoints, options).await?, ttl, drift))
+        }
+        #[cfg(has = "quorum")]
+        ConnectTarget::Node(local_client) => {
+            Ok(connect_quorum(Client::local(local_client), ttl, drift))
+        }
+        #[cfg(has = "quorum")]
+        ConnectTarget::NodeWithFallback(local_client, others, options) => {
+            Ok(connect_quorum(Client::local_or(local_client, others, &options)?, ttl, drift))
+        }
+        ConnectTarget::Store { connect, opener, local_proof } => {
+            let OpenStore { backend, locks, memory } = stores::connect(&connect, opener).await?;
+            let capabilities = backend.capabilities();
+            if !ttl.is_fixed() {
+                return Err(Error::FixedTtl { store: capabilities.store.clone() });
+            }
+            let ttl = ttl.longest();
+            let ttl = capabilities.lease(ttl).map_err(|shortest| Error::TtlTooShort {
+                store: capabilities.store.clone(),
+                given: ttl.get(),
+                shortest,
+            })?;
+            let drift = if capabilities.pads_leases { drift } else { drift.of_both_sides() };
+            if let Some((memory, commands)) = memory.clone().zip(shared.command_sender()) {
+                shared.mem_store.get_or_init(|| memory).register_worker(&commands);
+            }
+            let timeout = connect.timeout;
+            let process = connect.process;
+            let connection =
+                StoreConnection::new(Arc::clone(&backend), memory, ttl, timeout, process);
+            if local_proof {
+                connection.enable_death_proof();
+            }
+            let contender = Contender::new(connect.process, ttl, drift);
+            let store = StoreHandle::Store(backend, locks, connection.refusals());
+            Ok((store, Connection::Store(connection.into()), contender))
+        }
+    }
+}
+
+#[cfg(has = "client")]
+fn connect_quorum(
+    client: Client,
+    ttl: TtlRange,
+    drift: Drift,
+) -> (StoreHandle, Connection, Contender) {
+    let contender = Contender::new(client.process(), ttl, drift).keep_session_while_waiting();
+    let connection = QuorumConnection::new(client.clone());
+    (StoreHandle::Quorum(client), Connection::Quorum(connection.into()), contender)
+}

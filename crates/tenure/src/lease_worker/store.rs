@@ -1,0 +1,370 @@
+//! The I/O shell around the store adapter: executes its operations on an external store.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+use core::time::Duration;
+use tenure_core::{
+    ElectionName, Incarnation, Moment, RequestId, SessionId, Span,
+    backend::{
+        AdapterEffect, Backend, Capabilities, Change, ElectionUpdate, Hold, Slot, StoreAdapter,
+        StoreError, StoreEvent, StoreOperation, StoreResponse,
+    },
+    ledger::Command,
+    timing::Ttl,
+};
+use tokio::{
+    sync::{oneshot, watch},
+    task::JoinSet,
+};
+
+use super::death_proof::DeathProof;
+use crate::{stores::MemStoreHandle, system};
+
+type Completion = (u64, OperationKind, Result<StoreResponse, StoreError>);
+
+/// The kind of operation that was refused.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum OperationKind {
+    Acquire(ElectionName),
+    Read,
+    Other,
+}
+
+impl OperationKind {
+    fn of(operation: &StoreOperation) -> Self {
+        match operation {
+            StoreOperation::Acquire(bid) => Self::Acquire(bid.election.clone()),
+            StoreOperation::Look(_) => Self::Read,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// Maximum number of throttled operations in flight. A store that processes requests serially, for
+/// example because of its disk, must not have more queued ahead of a renewal. Otherwise a thousand
+/// simultaneous campaigns make those elected first lose their leases.
+const MAX_IN_FLIGHT: usize = 16;
+
+/// The connection to an external store.
+#[derive(Debug)]
+pub(super) struct StoreConnection {
+    backend: Arc<dyn Backend>,
+    /// The store behind `backend`, when it is `mem://`.
+    memory: Option<MemStoreHandle>,
+    adapter: StoreAdapter,
+    running: JoinSet<Completion>,
+    /// Throttled operations that have not started yet.
+    queued: VecDeque<(u64, StoreOperation)>,
+    in_flight: BTreeSet<u64>,
+    dead_releases: JoinSet<ElectionName>,
+    /// The operations that the store currently refuses, with the reasons.
+    refused: BTreeMap<OperationKind, String>,
+    refusals: watch::Sender<Option<String>>,
+    /// The error of the last operation, if it failed.
+    last_error: Option<StoreError>,
+    events: VecDeque<StoreEvent>,
+    timeout: Duration,
+    write_timeout: Duration,
+    death_proof: DeathProof,
+    /// The elections that this process contends for.
+    contended: BTreeSet<ElectionName>,
+}
+
+impl StoreConnection {
+    /// Operations time out after `timeout`, or after one TTL if that is shorter.
+    pub(super) fn new(
+        backend: Arc<dyn Backend>,
+        memory: Option<MemStoreHandle>,
+        ttl: Ttl,
+        timeout: Duration,
+        process: Incarnation,
+    ) -> Self {
+        let adapter = match backend.capabilities() {
+            Capabilities { queue: false, transfer: false, .. } => {
+                StoreAdapter::new(ttl).deferring_after_handover()
+            }
+            _ => StoreAdapter::new(ttl),
+        };
+        Self {
+            write_timeout: backend.write_timeout().unwrap_or(timeout).min(ttl.get()),
+            backend,
+            memory,
+            adapter,
+            last_error: None,
+            running: JoinSet::new(),
+            queued: VecDeque::new(),
+            in_flight: BTreeSet::new(),
+            dead_releases: JoinSet::new(),
+            refused: BTreeMap::new(),
+            refusals: watch::Sender::default(),
+            events: VecDeque::new(),
+            timeout: timeout.min(ttl.get()),
+            death_proof: DeathProof::new(process),
+            contended: BTreeSet::new(),
+        }
+    }
+
+    /// Subscribes to the store's current reason for refusing requests.
+    pub(super) fn refusals(&self) -> watch::Receiver<Option<String>> {
+        self.refusals.subscribe()
+    }
+
+    pub(super) fn last_error(&self) -> String {
+        self.last_error
+            .as_ref()
+            .map_or_else(|| "the store did not respond".into(), ToString::to_string)
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.is_empty() && self.events.is_empty()
+    }
+
+    /// Lets other processes treat this process's death as proof that its work has stopped.
+    pub(super) fn enable_death_proof(&self) {
+        if let Err(error) = self.death_proof.listen() {
+            tracing::debug!(%error, "proof of death is unavailable for this process");
+        }
+    }
+
+    pub(super) async fn next(&mut self) -> Option<StoreEvent> {
+        if self.events.is_empty() {
+            tokio::select! {
+                Some(done) = self.running.join_next() => self.on_done(done),
+                change = self.backend.changed() => self.adapter.changed(change, system::moment()),
+                Some(released) = self.dead_releases.join_next() => self.on_dead_holder_released(released.ok()),
+                holds = self.death_proof.next_death() => holds.into_iter().for_each(|hold| self.release_dead_holder(hold)),
+            }
+            self.process_effects();
+        }
+        self.events.pop_front()
+    }
+
+    fn on_done(&mut self, done: Result<Completion, tokio::task::JoinError>) {
+        match done {
+            Ok((number, kind, result)) => {
+                self.in_flight.remove(&number);
+                self.last_error = result.as_ref().err().cloned();
+                self.track_refusal(kind, &result);
+                self.adapter.done(number, result, system::moment());
+            }
+            // Operations are never aborted, so this is a panic. Propagate it: a lease must not be
+            // half renewed.
+            Err(error) => std::panic::resume_unwind(error.into_panic()),
+        }
+    }
+
+    /// Reports each refusal reason once. The refused request is retried in the background.
+    fn track_refusal(&mut self, kind: OperationKind, result: &Result<StoreResponse, StoreError>) {
+        match result {
+            Err(StoreError::Refused { why }) => {
+                let already_reported = self.refused.insert(kind, why.clone()).as_ref() == Some(why);
+                // Reads and acquisitions are often refused for the same reason.
+                if !already_reported && self.refusals.borrow().as_ref() != Some(why) {
+                    let what = "the store refuses; this process keeps asking";
+                    tracing::warn!(target: "tenure::refusals", %why, "{what}");
+                    self.refusals.send_replace(Some(why.clone()));
+                }
+            }
+            Err(error) => tracing::debug!(%error, "no response from the store"),
+            Ok(_) => self.clear_refusal(&kind),
+        }
+    }
+
+    fn clear_refusal(&mut self, kind: &OperationKind) {
+        if self.refused.is_empty() {
+            return;
+        }
+        self.refused.remove(kind);
+        if matches!(kind, OperationKind::Acquire(_)) {
+            // An acquisition includes a read, and a contending process issues no separate reads.
+            self.refused.remove(&OperationKind::Read);
+        }
+        // The remaining refusals have already been reported.
+        if self.refused.is_empty() {
+            self.refusals.send_replace(None);
+        }
+    }
+
+    fn process_effects(&mut self) {
+        while let Some(effect) = self.adapter.poll() {
+            match effect {
+                AdapterEffect::Run { number, step: operation } if is_throttled(&operation) => {
+                    self.queued.push_back((number, operation));
+                }
+                AdapterEffect::Run { number, step: operation } => {
+                    self.spawn_operation(number, operation);
+                }
+                AdapterEffect::Follow(election) => self.backend.follow(election),
+                AdapterEffect::Unfollow(election) => self.backend.unfollow(&election),
+                AdapterEffect::Say(mut event) => {
+                    if let StoreEvent::Seen(update) = &mut event {
+                        if let Some(memory) = &self.memory {
+                            memory.add_operator_flags(update);
+                        }
+                        self.watch_holder(update);
+                    }
+                    self.events.push_back(event);
+                }
+            }
+        }
+        while self.in_flight.len() < MAX_IN_FLIGHT {
+            let Some((number, operation)) = self.queued.pop_front() else { break };
+            self.in_flight.insert(number);
+            self.spawn_operation(number, operation);
+        }
+    }
+
+    fn spawn_operation(&mut self, number: u64, operation: StoreOperation) {
+        let backend = Arc::clone(&self.backend);
+        let kind = OperationKind::of(&operation);
+        let timeout = if kind == OperationKind::Read { self.timeout } else { self.write_timeout };
+        self.running.spawn(async move {
+            let result = tokio::time::timeout(timeout, execute(&*backend, operation)).await;
+            (number, kind, result.unwrap_or_else(|_| Err(timeout_error(timeout))))
+        });
+    }
+
+    /// Watches the holder of a followed election, if it runs on this host.
+    fn watch_holder(&mut self, update: &ElectionUpdate) {
+        let held =
+            update.seen.as_ref().and_then(|seen| seen.holder).zip(update.sighting.view.leader());
+        let election = update.election.clone();
+        match held {
+            Some(((session, token), leader)) => {
+                let hold = Hold { session, election, token, ttl: leader.ttl };
+                if let Some(hold) = self.death_proof.watch_holder(hold) {
+                    self.release_dead_holder(hold);
+                }
+            }
+            None => self.death_proof.forget(&election),
+        }
+    }
+
+    /// Ends a tenure whose holder is proved dead, if this process contends for the election.
+    /// Observers never modify the store.
+    fn release_dead_holder(&mut self, hold: Hold) {
+        if !self.contended.contains(&hold.election) {
+            return;
+        }
+        let backend = Arc::clone(&self.backend);
+        let timeout = self.timeout;
+        tracing::info!(election = %hold.election, token = %hold.token, "the holder has died");
+        self.dead_releases.spawn(async move {
+            // If this times out, the lease still expires normally.
+            let released = tokio::time::timeout(timeout, async {
+                while backend.bury(hold.clone()).await.is_err() {
+                    tokio::time::sleep(timeout / 16).await;
+                }
+            });
+            let _ = released.await;
+            hold.election
+        });
+    }
+
+    /// Rereads the election, because a store need not notify a process of its own changes.
+    fn on_dead_holder_released(&mut self, election: Option<ElectionName>) {
+        let change = Change::Elections(election.into_iter().collect());
+        self.adapter.changed(change, system::moment());
+    }
+
+    pub(super) fn submit(&mut self, request: RequestId, command: Command, now: Moment) {
+        if let Command::Campaign { election, .. } = &command {
+            self.contended.insert(election.clone());
+        }
+        self.adapter.ask(request, command, now);
+        self.process_effects();
+    }
+
+    pub(super) fn renew(&mut self, session: SessionId, renewal: u64) {
+        self.adapter.renew(session, renewal);
+        self.process_effects();
+    }
+
+    pub(super) fn take_slot(&self, slot: Slot, reply: oneshot::Sender<Result<Slot, StoreError>>) {
+        let backend = Arc::clone(&self.backend);
+        let timeout = self.write_timeout;
+        tokio::spawn(async move {
+            let taken = tokio::time::timeout(timeout, backend.take(slot)).await;
+            // The caller may have gone.
+            let _ = reply.send(taken.unwrap_or_else(|_| Err(timeout_error(timeout))));
+        });
+    }
+
+    pub(super) fn follow(&mut self, election: &ElectionName, now: Moment) {
+        self.adapter.follow(election, now);
+        self.process_effects();
+    }
+
+    pub(super) fn unfollow(&mut self, election: &ElectionName) {
+        self.contended.remove(election);
+        self.clear_refusal(&OperationKind::Acquire(election.clone()));
+        self.death_proof.forget(election);
+        self.adapter.unfollow(election);
+        self.process_effects();
+    }
+
+    pub(super) fn tick(&mut self, now: Moment) {
+        self.adapter.tick(now);
+        self.process_effects();
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Moment> {
+        if self.events.is_empty() { self.adapter.next_deadline() } else { Some(Moment::default()) }
+    }
+
+    pub(super) fn has_pending_requests(&self) -> bool {
+        self.adapter.has_open_requests()
+    }
+}
+
+/// Whether an operation may be queued behind others. Renewals and releases never are.
+fn is_throttled(operation: &StoreOperation) -> bool {
+    matches!(
+        operation,
+        StoreOperation::Acquire(_) | StoreOperation::Look(_) | StoreOperation::Withdraw { .. }
+    )
+}
+
+async fn execute(
+    backend: &dyn Backend,
+    operation: StoreOperation,
+) -> Result<StoreResponse, StoreError> {
+    Ok(match operation {
+        StoreOperation::Open { session, ttl } => {
+            backend.open(session, ttl).await.map(|()| StoreResponse::Done)?
+        }
+        StoreOperation::Close { session } => {
+            backend.close(session).await.map(|()| StoreResponse::Done)?
+        }
+        StoreOperation::Acquire(bid) => StoreResponse::Stood(vec![backend.acquire(bid).await?]),
+        StoreOperation::Withdraw { session, election } => {
+            backend.withdraw(session, election).await.map(|()| StoreResponse::Done)?
+        }
+        StoreOperation::Renew { session, holds } => {
+            StoreResponse::Lapsed(backend.renew(session, holds).await?)
+        }
+        StoreOperation::Release { hold, successor } => {
+            StoreResponse::Released(backend.release(hold, successor).await?)
+        }
+        StoreOperation::Look(elections) => StoreResponse::Stood(backend.look(elections).await?),
+    })
+}
+
+fn timeout_error(timeout: Duration) -> StoreError {
+    StoreError::Unavailable { why: format!("no response within {}", Span(timeout)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a third of a TTL was printed with nanosecond precision.
+    #[test]
+    fn timeout_error_rounds_the_duration() {
+        let error = timeout_error(Duration::from_secs(5) / 3);
+        assert_eq!(error.to_string(), "the store is unavailable: no response within 1.6 s");
+    }
+}
