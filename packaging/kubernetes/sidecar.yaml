@@ -15,8 +15,12 @@ rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
   # Only for --service. The roles admin and edit lack these, so it takes the cluster's administrator to grant them.
-  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], resourceNames: [web-leader], verbs: [get, update]}
+  # Tenure deletes nothing, but some clusters require delete to change an object's owner.
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], resourceNames: [web-leader], verbs: [get, update, delete]}
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [create]}
+  - {apiGroups: [""], resources: [services], resourceNames: [web], verbs: [get]}
+  # Only for --label. This lets the pod change every pod of the namespace: remove both if you need no label.
+  - {apiGroups: [""], resources: [pods], verbs: [get, list, patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -63,6 +67,11 @@ spec:
             - --url=k8s://
             - --id=$(POD_NAME)
             - --service=web:8080
+            # Contend only while the program is healthy; http://127.0.0.1:8080/healthz works too. Without --check, the
+            # port of --service must accept connections at POD_IP.
+            - --check=tcp://127.0.0.1:8080
+            # For `kubectl logs -l role=leader`.
+            - --label=role=leader
             # IPv4 and IPv6. Where the kernel has no IPv6, write 0.0.0.0.
             - --http-probes=[::]:4040
           env:
@@ -72,6 +81,13 @@ spec:
             - name: POD_IP
               valueFrom:
                 fieldRef: {fieldPath: status.podIP}
+            # The leader's pod owns the EndpointSlice, so that no endpoint outlives it.
+            - name: POD_UID
+              valueFrom:
+                fieldRef: {fieldPath: metadata.uid}
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef: {fieldPath: spec.nodeName}
           ports:
             - {name: probes, containerPort: 4040}
           livenessProbe:

@@ -1,4 +1,6 @@
-//! `--service`: a Kubernetes Service that follows the leader. The store implements it.
+//! `--service` and `--label`: Kubernetes objects that follow the leader. The store does the work.
+
+use std::net::SocketAddr;
 
 use clap::Args;
 use tenure_core::backend::StoreUrl;
@@ -9,31 +11,54 @@ use crate::{
     store,
 };
 
-/// The `--service` flag.
+/// The flags.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ServiceArgs {
     /// Send the traffic of this Kubernetes Service to the leader's pod, whose address is in
     /// POD_IP: web:8080, or web:http=8080,metrics=9090 for named ports. Needs --url k8s://
     #[arg(long, value_name = "NAME:PORT")]
     pub service: Option<String>,
+    /// Put this label on the leader's pod, whose name is in POD_NAME. Needs --url k8s://
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub label: Option<String>,
 }
 
 impl ServiceArgs {
-    /// Returns `global` with the service added to its URL as a query parameter.
+    /// The options of `global`, with the flags as parameters of their URL.
     pub fn apply_to(&self, global: &Global) -> Outcome<Global> {
-        let Some(service) = &self.service else { return Ok(global.clone()) };
-        let url = global.url.as_ref().filter(|url| store::is_kubernetes(url)).ok_or_else(|| {
-            let why = "only there can tenure write the endpoints of a Service";
-            Failure::usage("--service needs an election on Kubernetes", why, "add --url k8s://")
-        })?;
-        let separator = if url.expose().contains('?') { '&' } else { '?' };
-        let encoded: String = service.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        let url = StoreUrl::from(format!("{}{separator}service={encoded}", url.expose()));
-        Ok(Global { url: Some(url), ..global.clone() })
+        let mut global = global.clone();
+        for (name, value) in [("service", &self.service), ("label", &self.label)] {
+            let Some(value) = value else { continue };
+            let url =
+                global.url.as_ref().filter(|url| store::is_kubernetes(url)).ok_or_else(|| {
+                    let why = "it is written through the API server that holds the election";
+                    Failure::usage(
+                        format!("--{name} needs an election on Kubernetes"),
+                        why,
+                        "add --url k8s://",
+                    )
+                })?;
+            let separator = if url.expose().contains('?') { '&' } else { '?' };
+            let encoded: String = value.bytes().map(|byte| format!("%{byte:02X}")).collect();
+            global.url =
+                Some(StoreUrl::from(format!("{}{separator}{name}={encoded}", url.expose())));
+        }
+        Ok(global)
     }
 }
 
-/// Removes the service from a URL, for connections other than the candidate's.
+/// The URL without these parameters, for clients in this process other than its candidate.
 pub fn strip_from(url: &StoreUrl) -> StoreUrl {
-    if store::is_kubernetes(url) { url.without("service").0 } else { url.clone() }
+    if store::is_kubernetes(url) {
+        url.without("service").0.without("label").0
+    } else {
+        url.clone()
+    }
+}
+
+/// Where the URL's service sends its traffic while this pod leads: the first port, at `POD_IP`.
+pub fn endpoint(url: &StoreUrl) -> Option<SocketAddr> {
+    let service = url.without("service").1.pop().filter(|_| store::is_kubernetes(url))?;
+    let port = service.split(',').next()?.rsplit([':', '=']).next()?.parse().ok()?;
+    Some(SocketAddr::new(std::env::var("POD_IP").ok()?.trim().parse().ok()?, port))
 }

@@ -95,7 +95,7 @@ impl Dialer {
         match TlsConnector::from(tls).connect(name, stream).await {
             Ok(stream) => handshake(stream).await,
             Err(error) if error.to_string().contains("invalid peer certificate") => {
-                let next = "mend certificate-authority or tls-server-name in the kubeconfig";
+                let next = "fix certificate-authority or tls-server-name in the kubeconfig";
                 Err(StoreError::Refused { why: format!("{error}; {next}") })
             }
             Err(error) => Err(unavailable(&error)),
@@ -121,7 +121,7 @@ impl Dialer {
         let status = head.lines().next().unwrap_or_default();
         match status.split(' ').nth(1) {
             Some("200") => Ok(stream),
-            _ => Err(io::Error::other(format!("it answers {status:.80?}"))),
+            _ => Err(io::Error::other(format!("it responded with {status:.80?}"))),
         }
     }
 }

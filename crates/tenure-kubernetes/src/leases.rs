@@ -1,5 +1,6 @@
 //! The Leases of one namespace: executes the reads and writes that `tenure-core` decides on.
 
+mod operator;
 mod runs;
 
 use core::time::Duration;

@@ -291,6 +291,22 @@ impl Backend for Kubernetes {
         Box::pin(async move { Ok(self.run(&election, LeaseRequest::Look).await?.slot) })
     }
 
+    fn request_handover(
+        &self,
+        election: ElectionName,
+        if_token: Option<Token>,
+    ) -> Option<Answer<'_, Option<Token>>> {
+        Some(Box::pin(self.leases.request_handover(election, if_token)))
+    }
+
+    fn handover_requested(&self, election: &ElectionName) -> Option<Token> {
+        *lock(&self.leases.entry(election).handover)
+    }
+
+    fn missing_permissions(&self, election: ElectionName) -> Answer<'_, Vec<String>> {
+        Box::pin(self.leases.missing_permissions(election))
+    }
+
     fn follow(&self, election: ElectionName) {
         lock(&self.watches).add(&self.leases, &self.leases.follow(&election));
     }

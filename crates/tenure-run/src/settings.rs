@@ -147,8 +147,8 @@ impl Settings {
             && global.url.as_ref().is_some_and(|url| service::strip_from(url) != *url)
         {
             return Err(failed(Failure::usage(
-                "a service cannot go with --slots or --partitions",
-                "several pods would lead at once, and a service follows one",
+                "a service or label cannot go with --slots or --partitions",
+                "several pods would lead at once, and a service or label follows one",
                 "remove one of them",
             )));
         }

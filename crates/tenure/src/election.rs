@@ -1,8 +1,11 @@
 //! One election, and its candidates.
 
 use core::time::Duration;
+use std::sync::Arc;
+
 use tenure_core::{
     CandidateId, ElectionName, Sighting, Token, Value,
+    backend::{Backend, ConnectError, StoreError},
     ledger::{Command, Outcome, Refusal, Standing},
 };
 use tokio::sync::mpsc;
@@ -74,8 +77,9 @@ impl Election {
     /// transfer`. The leader keeps leading until its work has stopped. Returns the leader's token.
     ///
     /// # Errors
-    /// [`Error::Refused`] if there is no leader or no such successor, or if the store is neither a
-    /// quorum nor `mem://`. [`Error::Name`] for an invalid name. After any other error, the request
+    /// [`Error::Refused`] if there is no leader or no such successor, or if the store is not a
+    /// quorum, `mem://` or, without `to`, Kubernetes.
+    /// [`Error::Name`] for an invalid name. After any other error, the request
     /// may have been delivered.
     ///
     /// # Cancel safety
@@ -88,6 +92,42 @@ impl Election {
             Command::Reserve { election, to, if_token: None },
         )
         .await
+    }
+
+    /// Like [`Election::ask_handover`] without a named successor, but only if `token` still leads.
+    ///
+    /// # Errors
+    /// As [`Election::ask_handover`], and [`Error::Refused`] if another token leads.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the leader may or may not have been asked.
+    pub async fn ask_handover_if(&self, token: Token) -> Result<Token, Error> {
+        let command =
+            Command::Reserve { election: self.name.parse()?, to: None, if_token: Some(token) };
+        self.run_admin_command("a hand-over by request", command).await
+    }
+
+    /// The permissions that a candidate would lack. Only Kubernetes reports any.
+    ///
+    /// # Errors
+    /// [`Error::Name`] for an invalid name, and [`Error::Store`] if the store cannot be asked.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn missing_permissions(&self) -> Result<Vec<String>, Error> {
+        let election = self.name.parse()?;
+        let backend = match self.elector.store() {
+            #[cfg(has = "client")]
+            StoreHandle::Quorum(_) => return Ok(Vec::new()),
+            StoreHandle::Store(backend, ..) => Arc::clone(backend),
+        };
+        let request = async move {
+            backend
+                .missing_permissions(election)
+                .await
+                .map_err(|error| store_error(&*backend, error))
+        };
+        self.elector.run_on_worker(request).await
     }
 
     /// Evicts the leader, like `tenure evict`. It loses leadership with
@@ -128,8 +168,14 @@ impl Election {
                 };
                 self.elector.run_on_worker(apply).await?
             }
-            (StoreHandle::Store(..), None) => {
-                Outcome::Refused(Refusal::Unsupported { what: operation.to_owned() })
+            (StoreHandle::Store(backend, ..), None) => {
+                let backend = Arc::clone(backend);
+                let outcome = self
+                    .elector
+                    .run_on_worker(async move { request_handover(&*backend, command).await });
+                let unsupported =
+                    || Outcome::Refused(Refusal::Unsupported { what: operation.to_owned() });
+                outcome.await?.unwrap_or_else(unsupported)
             }
         };
         match outcome {
@@ -140,6 +186,34 @@ impl Election {
             })),
         }
     }
+}
+
+/// Runs an operator's command on an external store. Returns none if the store does not support it.
+async fn request_handover(
+    backend: &dyn Backend,
+    command: Command,
+) -> Result<Option<Outcome>, Error> {
+    let Command::Reserve { election, to: None, if_token } = command else { return Ok(None) };
+    let Some(request) = backend.request_handover(election.clone(), if_token) else {
+        return Ok(None);
+    };
+    let current = request.await.map_err(|error| store_error(backend, error))?;
+    Ok(Some(match (current, if_token) {
+        (_, Some(expected)) if current != if_token => {
+            Outcome::Refused(Refusal::TokenChanged { expected, current })
+        }
+        (Some(token), _) => Outcome::Asked { token },
+        (None, _) => Outcome::Refused(Refusal::Vacant { election }),
+    }))
+}
+
+fn store_error(backend: &dyn Backend, error: StoreError) -> Error {
+    let store = backend.capabilities().store.clone();
+    Error::Store(match error {
+        StoreError::Refused { why } => ConnectError::Unusable { store, why },
+        StoreError::Unavailable { why } => ConnectError::Unavailable { store, why },
+        StoreError::NoSession { .. } => ConnectError::Unavailable { store, why: error.to_string() },
+    })
 }
 
 /// A configured candidate that has not started its campaign yet.

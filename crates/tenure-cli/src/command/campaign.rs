@@ -45,6 +45,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const WAIT_NOTICE_DELAY: Duration = Duration::from_millis(200);
 /// Report that the store is not responding after this time.
 const NO_RESPONSE_NOTICE_DELAY: Duration = Duration::from_secs(2);
+/// Delay before a sidecar tries the API server again.
+const CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Contend for an election, and hold leadership until ctrl-C or SIGTERM
 ///
@@ -157,8 +159,10 @@ enum NextStep {
 }
 
 /// Runs the command.
-pub(crate) async fn run(args: CampaignArgs, global: &Global, output: Output) -> Outcome {
+pub(crate) async fn run(mut args: CampaignArgs, global: &Global, output: Output) -> Outcome {
     let global = &args.service.apply_to(global)?;
+    let url = global.url.as_ref().filter(|url| store::is_kubernetes(url));
+    args.health.default_to(url.and_then(service::endpoint));
     let mut stop = StopSignals::listen()?;
     let id = match args.id.clone() {
         Some(id) => id,
@@ -173,6 +177,7 @@ pub(crate) async fn run(args: CampaignArgs, global: &Global, output: Output) -> 
     let target = targets::for_campaign(global)?;
     let leads = Leads::default();
     let port = args.web.bind()?;
+    let is_sidecar = url.is_some_and(|url| port.is_open() || service::strip_from(url) != *url);
     if port.is_open() {
         let reach = http_connector(&target);
         let contends = vec![(args.election.clone(), id.to_string())];
@@ -181,10 +186,24 @@ pub(crate) async fn run(args: CampaignArgs, global: &Global, output: Output) -> 
             web::ServerSetup { reach, drift: args.drift, leads: leads.clone(), contends },
         )?;
     }
-    let elector = target.connect(elector);
+    let elector = async {
+        let mut is_reported = false;
+        loop {
+            match target.clone().connect(elector.clone()).await {
+                // A sidecar that exits is restarted with a backoff of up to five minutes.
+                Err(failure) if is_sidecar && failure.exit == Exit::Unavailable => {
+                    if !std::mem::replace(&mut is_reported, true) {
+                        output.info(&format!("waiting for the API server: {}", failure.why));
+                    }
+                    tokio::time::sleep(CONNECT_RETRY_DELAY).await;
+                }
+                result => return result,
+            }
+        }
+    };
     let elector = tokio::select! {
         elector = elector => elector?,
-        _ = stop.recv() => return Ok(Exit::Interrupted),
+        name = stop.recv() => return Ok(Exit::from_signal(name)),
     };
     leads.count_renewals(&elector);
     let has_queue = elector.capabilities().queue;

@@ -1,11 +1,14 @@
 //! `tenure resign`: asks the leader to step down for the next candidate.
 
+mod lease;
+
 use clap::Args;
 use tenure_command::{
     error::{Exit, Outcome},
     global::Global,
     help::{client_exits, epilogue},
     output::Output,
+    store, targets,
 };
 use tenure_core::{ElectionName, Token};
 
@@ -15,6 +18,7 @@ use super::succession::SuccessionRequest;
 ///
 /// The leader stops its work, hands over, and queues again. If it has not done so within --timeout,
 /// this command withdraws the request; by default, it also waits for a service that is draining. After ctrl-C the request stays in force.
+/// On a Kubernetes Lease it always does.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -38,8 +42,12 @@ pub(crate) struct ResignArgs {
 
 /// Runs the command.
 pub(crate) async fn run(args: &ResignArgs, global: &Global, output: Output) -> Outcome {
-    let request =
-        SuccessionRequest::hand_over(args.election.clone(), None, args.if_token.map(Token::new));
+    let if_token = args.if_token.map(Token::new);
+    if let Some(url) = targets::store_url(global).filter(|url| store::is_kubernetes(url)) {
+        lease::resign(url, &args.election, if_token, global).await?.show(output)?;
+        return Ok(Exit::Yes);
+    }
+    let request = SuccessionRequest::hand_over(args.election.clone(), None, if_token);
     request.execute(global).await?.show(output)?;
     Ok(Exit::Yes)
 }

@@ -209,6 +209,15 @@ fn unexpected_outcome(outcome: &Done) -> Failure {
 }
 
 impl Succession {
+    pub(super) fn new(
+        election: ElectionName,
+        before: Leader,
+        after: Leader,
+        took: Duration,
+    ) -> Self {
+        Self { election, before: Some(before), after: Some(after), took }
+    }
+
     /// The result when the requested candidate already leads.
     pub(super) fn unchanged(election: ElectionName, leader: Leader) -> Self {
         Self { election, before: Some(leader.clone()), after: Some(leader), took: Duration::ZERO }

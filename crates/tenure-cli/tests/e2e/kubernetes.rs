@@ -2,8 +2,10 @@
 //! that they grant.
 
 mod manifests;
+mod measure;
+mod pods;
 
-use std::{fs, path::Path, process::Command, sync::Arc};
+use std::{fs, net::TcpListener, path::Path, process::Command, sync::Arc};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -142,7 +144,7 @@ fn a_proxy_is_used_unless_the_server_is_exempt(server: &Kubernetes) {
     };
     ls(&cluster, &login("secret-word"), "other").expect(0);
     let refused = ls(&cluster, &login("secret-wrong"), "other").expect(3);
-    refused.assert_error(&["HTTPS_PROXY", "it answers"]);
+    refused.assert_error(&["HTTPS_PROXY", "it responded with"]);
     assert!(!refused.err.contains("secret-"), "{refused:?}");
     ls(&cluster, &login("secret-wrong"), "other,127.1").expect(0);
     cluster["proxy-url"] = json!(login("secret-word"));
@@ -172,6 +174,7 @@ fn deploy(
     server: &Kubernetes,
     file: &str,
     name: &str,
+    program: &str,
     journal: &Arc<Journal>,
 ) -> [(Process, HttpClient); 2] {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging/kubernetes").join(file);
@@ -189,6 +192,12 @@ fn deploy(
     [1, 2].map(|number| {
         let pod = format!("{name}-{number}");
         let address = format!("127.0.0.1:{}", free_port().unwrap());
+        let mut spec = spec.clone();
+        spec["nodeName"] = json!("node-1");
+        let object =
+            json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": pod}, "spec": spec});
+        let uid =
+            server.kubectl("create -o=jsonpath={.metadata.uid} -f -", &object.to_string()).unwrap();
         let mut command = Command::new("unshare");
         command.args(["-Urm", "sh", "-c", "mount --bind \"$0\" /var/run && exec \"$@\""]);
         command.arg(server.dir().join(name)).arg(env!("CARGO_BIN_EXE_tenure"));
@@ -196,7 +205,8 @@ fn deploy(
         for word in
             array_field("command").skip(1).chain(array_field("args")).filter_map(Value::as_str)
         {
-            command.arg(word.replace("$(POD_NAME)", &pod).replace("[::]:4040", &address));
+            let word = word.replace("$(POD_NAME)", &pod).replace("[::]:4040", &address);
+            command.arg(word.replace("127.0.0.1:8080", program));
         }
         command.env_clear().env("PATH", "/usr/bin:/bin");
         command.env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
@@ -204,6 +214,8 @@ fn deploy(
         for variable in array_field("env") {
             let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str().unwrap() {
                 "metadata.name" => pod.clone(),
+                "metadata.uid" => uid.clone(),
+                "spec.nodeName" => String::from("node-1"),
                 "status.podIP" => format!("10.1.0.{number}"),
                 other => panic!("{other}"),
             };
@@ -224,7 +236,8 @@ fn deploy(
 }
 
 fn one_pod_of_the_deployment_leads(server: &Kubernetes) {
-    let [(mut first, _), (_second, web)] = deploy(server, "lease.yaml", "worker", &Arc::default());
+    let [(mut first, _), (_second, web)] =
+        deploy(server, "lease.yaml", "worker", "", &Arc::default());
     assert_eq!(web.get("/leader").status, 503);
     first.request_stop(Signal::TERM);
     web.wait_for_status("/leader", 200);
@@ -238,8 +251,10 @@ fn one_pod_of_the_deployment_leads(server: &Kubernetes) {
 }
 
 fn service_endpoint_follows_leading_sidecar(server: &Kubernetes) {
+    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = program.local_addr().unwrap().to_string();
     let [(mut first, _), (mut second, web)] =
-        deploy(server, "sidecar.yaml", "web", &Arc::default());
+        deploy(server, "sidecar.yaml", "web", &address, &Arc::default());
     let slice = || {
         server
             .get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/web-leader")
@@ -250,21 +265,35 @@ fn service_endpoint_follows_leading_sidecar(server: &Kubernetes) {
     };
     wait_for_endpoint(json!("10.1.0.1"));
     assert_eq!(slice()["metadata"]["labels"]["kubernetes.io/service-name"], "web");
+    let endpoint = slice()["endpoints"][0].take();
+    let pod = server.get("/api/v1/namespaces/default/pods/web-1").unwrap();
+    assert_eq!(endpoint["nodeName"], "node-1");
+    assert_eq!(endpoint["targetRef"]["uid"], pod["metadata"]["uid"]);
+    assert_eq!(slice()["metadata"]["ownerReferences"][0]["uid"], pod["metadata"]["uid"]);
+    until("the first pod's label", || pods::labelled(server) == ["web-1"]);
     assert_eq!(slice()["ports"], json!([{"name": "", "port": 8080, "protocol": "TCP"}]));
     assert_eq!(web.get("/leader").status, 503);
 
     // The first pod resumes as a former leader and exits. It must not update the endpoint.
     first.signal(Signal::STOP);
     wait_for_endpoint(json!("10.1.0.2"));
+    assert_eq!(slice()["metadata"]["ownerReferences"][0]["name"], "web-2");
+    until("the second pod's label", || {
+        let labelled = pods::labelled(server);
+        assert!(labelled.len() <= 1, "{labelled:?}");
+        labelled == ["web-2"]
+    });
     let version = slice()["metadata"]["resourceVersion"].take();
     first.request_stop(Signal::TERM);
     first.signal(Signal::CONT);
     first.exit_code();
     assert_eq!(slice()["metadata"]["resourceVersion"], version);
+    assert_eq!(pods::labelled(server), ["web-2"]);
 
     server.kubectl("delete endpointslice web-leader --wait=false", "").unwrap();
     wait_for_endpoint(json!("10.1.0.2"));
     second.request_stop(Signal::TERM);
     second.exit_code();
     wait_for_endpoint(Value::Null);
+    assert!(pods::labelled(server).is_empty());
 }

@@ -135,6 +135,27 @@ pub trait Backend: fmt::Debug + Send + Sync {
         Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
     }
 
+    /// Records a request that the holder hand over, unless its token differs from `if_token`. The
+    /// result is the holder's token, if there is a holder. A store without such requests returns none.
+    fn request_handover(
+        &self,
+        _election: ElectionName,
+        _if_token: Option<Token>,
+    ) -> Option<Answer<'_, Option<Token>>> {
+        None
+    }
+
+    /// The tenure of a followed election whose holder was last asked to hand over.
+    /// [`Backend::changed`] names the election when this changes.
+    fn handover_requested(&self, _election: &ElectionName) -> Option<Token> {
+        None
+    }
+
+    /// The permissions that a candidate of this election would lack, if the store can tell.
+    fn missing_permissions(&self, _election: ElectionName) -> Answer<'_, Vec<String>> {
+        Box::pin(core::future::ready(Ok(Vec::new())))
+    }
+
     /// Subscribes to this election's changes, see [`Backend::changed`].
     fn follow(&self, election: ElectionName);
 

@@ -81,7 +81,7 @@ fn each_auth_method_succeeds_or_explains_failure(server: &Kubernetes) {
     }
     let missing = json!({"exec": {"apiVersion": "v1", "command": "no-such-plugin", "installHint": "ask Ann"}});
     for (cluster, user, expected) in [
-        (&json!({"certificate-authority": "issuer.crt"}), &admin, "mend certificate-authority"),
+        (&json!({"certificate-authority": "issuer.crt"}), &admin, "fix certificate-authority"),
         (
             &json!({"certificate-authority": "certs/apiserver.crt", "tls-server-name": "x"}),
             &admin,

@@ -133,13 +133,25 @@ impl StoreConnection {
         if self.events.is_empty() {
             tokio::select! {
                 Some(done) = self.running.join_next() => self.on_done(done),
-                change = self.backend.changed() => self.adapter.changed(change, system::moment()),
+                change = self.backend.changed() => self.on_change(change),
                 Some(released) = self.dead_releases.join_next() => self.on_dead_holder_released(released.ok()),
                 holds = self.death_proof.next_death() => holds.into_iter().for_each(|hold| self.release_dead_holder(hold)),
             }
             self.process_effects();
         }
         self.events.pop_front()
+    }
+
+    fn on_change(&mut self, change: Change) {
+        let now = system::moment();
+        if let Change::Elections(elections) = &change {
+            for election in elections {
+                if let Some(token) = self.backend.handover_requested(election) {
+                    self.adapter.handover_requested(election, token, now);
+                }
+            }
+        }
+        self.adapter.changed(change, now);
     }
 
     fn on_done(&mut self, done: Result<Completion, tokio::task::JoinError>) {

@@ -1,6 +1,6 @@
 //! `tenure campaign --check`: contend only while a neighbouring program is healthy.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use clap::Args;
 use tenure_command::{
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 #[derive(Debug, Args)]
 pub(super) struct HealthArgs {
     /// Contend and lead only while this check succeeds: a command, http://HOST:PORT/PATH or
-    /// tcp://HOST:PORT
+    /// tcp://HOST:PORT [default with --service: its first port at POD_IP]
     #[arg(long, value_name = "CMD|URL", value_parser = check::parse)]
     check: Option<Check>,
     /// Time between two checks, and the time limit of each
@@ -28,6 +28,12 @@ pub(super) struct HealthArgs {
 }
 
 impl HealthArgs {
+    /// Without `--check`, checks that this address accepts connections.
+    pub(super) fn default_to(&mut self, address: Option<SocketAddr>) {
+        let default = address.and_then(|address| check::parse(&format!("tcp://{address}")).ok());
+        self.check = self.check.take().or(default);
+    }
+
     /// Waits until the check succeeds. `on_failure` gets the reason for each failure.
     pub(super) async fn wait_until_healthy(
         &self,

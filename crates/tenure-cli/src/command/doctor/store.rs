@@ -46,7 +46,7 @@ pub(super) async fn probe(
     let elector = store::elector(global).ttl(ttl.get()).only_looks(read_only);
     let elector = elector.connect(url).await.map_err(|error| store::failed(&error))?;
     let mut latencies = Vec::new();
-    for _ in 0..LATENCY_SAMPLES {
+    for round in 0..LATENCY_SAMPLES {
         let start = Instant::now();
         let seen = elector.election(election).leader().await;
         let seen = seen.map_err(|error| store::failed(&error))?;
@@ -57,13 +57,22 @@ pub(super) async fn probe(
             }
             return Err(failure);
         }
+        // After the first time the leader comes from a cache, but a job's record is always read.
+        if round > 0 {
+            let _ = tokio::time::timeout(global.request_timeout(), elector.job(election)).await;
+        }
         latencies.push(start.elapsed());
     }
+    let missing = elector.election(election).missing_permissions().await.unwrap_or_default();
     elector.close();
     latencies.sort_unstable();
     let median = latencies[LATENCY_SAMPLES / 2];
     let worst = latencies[LATENCY_SAMPLES - 1];
     let mut report = StoreReport::new(elector.capabilities(), ttl, median, worst);
+    if !missing.is_empty() {
+        let found = format!("a candidate would lack {}", missing.join(", "));
+        report.checks.push(Diagnostic::warn_if(true, "rights", found, "allow that in the Role"));
+    }
     report.checks.extend(directory::check(url));
     report.checks.extend(addresses::check(url, global).await);
     Ok(report)

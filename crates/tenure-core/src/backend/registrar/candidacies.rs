@@ -36,6 +36,15 @@ impl StoreAdapter {
         self.process_now(&election, now);
     }
 
+    /// The store has a request that the holder of this tenure hand over. If that is this process, it
+    /// lets others go first after its release, for up to half a lease.
+    pub fn handover_requested(&mut self, election: &ElectionName, token: Token, now: Moment) {
+        let Some(entry) = self.entries.get_mut(election) else { return };
+        if entry.handover.replace(token) != Some(token) && entry.held_token() == Some(token) {
+            self.emit_update(election, now);
+        }
+    }
+
     pub(super) fn withdraw(
         &mut self,
         request: RequestId,
@@ -162,7 +171,8 @@ impl StoreAdapter {
         now: Moment,
     ) {
         let election = &bid.election;
-        let until = self.defers_after_handover.then(|| now + self.poll_interval);
+        let until = now + self.poll_interval;
+        let defers_to_successor = self.defers_after_handover;
         let entry = self.entry(election);
         entry.busy = false;
         if entry.bid.as_ref() != Some(bid) {
@@ -178,7 +188,9 @@ impl StoreAdapter {
             Ending::Release { request, hold, successor } => {
                 entry.held = None;
                 entry.released = true;
-                entry.deferred_until = successor.and(until).map(|until| (until, hold.session));
+                let defers = (successor.is_some() && defers_to_successor)
+                    || entry.handover == Some(hold.token);
+                entry.deferred_until = defers.then_some((until, hold.session));
                 let given = hold.token;
                 let election = election.clone();
                 match report {

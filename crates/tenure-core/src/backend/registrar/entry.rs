@@ -62,6 +62,8 @@ pub(super) struct Entry {
     pub(super) released: bool,
     /// Followers were notified that the state is unknown.
     pub(super) reported_unknown: bool,
+    /// The tenure whose holder is asked to hand over.
+    pub(super) handover: Option<Token>,
     min_revision: Revision,
 }
 
@@ -81,6 +83,7 @@ impl Entry {
             last_report: None,
             released: false,
             reported_unknown: false,
+            handover: None,
             min_revision: Revision::default(),
         }
     }
@@ -236,7 +239,7 @@ impl Entry {
         let seen = confirmed.then_some(Seen {
             revision: holding.revision,
             holder,
-            handover: false,
+            handover: holder.is_some_and(|(_, token)| self.handover == Some(token)),
             revoked: false,
         });
         Some(ElectionUpdate { election: election.clone(), sighting, seen })

@@ -1,0 +1,146 @@
+//! What follows the leader's pod, and what operators do to a Lease.
+
+use std::{fs, net::TcpListener, sync::Arc};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tenure_testkit::servers::{Kubernetes, free_port};
+
+use super::until;
+use crate::support::{
+    journal::Journal,
+    process::{Process, program},
+    tenure,
+    wrapper::{SLEEPER, Wrapper},
+};
+
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+
+/// The names of the pods that have `role=leader`.
+pub(super) fn labelled(server: &Kubernetes) -> Vec<String> {
+    let list = server.get("/api/v1/namespaces/default/pods?labelSelector=role%3Dleader").unwrap();
+    let pods = list["items"].as_array().unwrap().iter();
+    pods.map(|pod| pod["metadata"]["name"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn resign_doctor_and_the_sidecar_on_a_lease() {
+    let server = Kubernetes::start().unwrap();
+    resign_stops_the_work_and_hands_over(&server);
+    a_service_contends_only_while_its_port_is_open(&server);
+    a_service_that_cannot_follow_is_reported(&server);
+    doctor_finds_missing_rights(&server);
+    run_records_survive_a_replace(&server);
+    a_terminating_namespace_is_not_blamed_on_the_role(&server);
+}
+
+fn resign_stops_the_work_and_hands_over(server: &Kubernetes) {
+    let url = server.url();
+    let resign = |options: &str| tenure(format!("resign api {options}").trim_end()).url(&url).run();
+    resign("").expect(1).assert_error(&["has no leader"]);
+    let journal = Arc::<Journal>::default();
+    let options = format!("--url {url} --on-lost standby --ttl 6s");
+    let start = |id: &str| Wrapper::spawn(server.dir(), &journal, id, "api", &options, SLEEPER);
+    let first = start("a");
+    let token = first.wait_for("elected").number("token");
+    let mut second = start("b");
+    second.wait_for("waiting");
+
+    resign(&format!("--if-token {}", token + 1)).assert_error(&["token"]);
+    let lease = server.get(&format!("{LEASES}/api")).unwrap();
+    assert_eq!(lease["metadata"]["annotations"]["tenure/resign"], Value::Null);
+
+    // A leader that cannot obey keeps its Lease.
+    let supervisor =
+        rustix::process::Pid::from_raw(first.supervisor().try_into().unwrap()).unwrap();
+    rustix::process::kill_process(supervisor, Signal::STOP).unwrap();
+    let ignored = resign("--timeout 1s");
+    let holder = server.get(&format!("{LEASES}/api")).unwrap()["spec"]["holderIdentity"].take();
+    rustix::process::kill_process(supervisor, Signal::CONT).unwrap();
+    ignored.expect(3).assert_error(&["did not stop", "stays in force"]);
+    assert_eq!(holder, lease["spec"]["holderIdentity"]);
+    assert!(second.wait_for("elected").number("token") > token);
+
+    let change = resign("--json").expect(0).json();
+    assert_eq!((&change["before"]["id"], &change["after"]["id"]), (&json!("b"), &json!("a")));
+    second.process.request_stop(Signal::TERM);
+    second.process.wait();
+    resign("").expect(1).assert_error(&["no successor"]);
+}
+
+/// Starts `tenure campaign` in a pod with this address.
+fn sidecar(
+    server: &Kubernetes,
+    name: &str,
+    options: &[&str],
+    address: &str,
+) -> (Process, Arc<Journal>) {
+    let mut command = program();
+    command.args(["campaign", name, "--json", "--url", &server.url()]).args(options);
+    command.env("POD_IP", address);
+    let journal = Arc::default();
+    let log = server.dir().join(format!("{name}.log"));
+    (Process::start(name, command, &log, &journal), journal)
+}
+
+fn a_service_contends_only_while_its_port_is_open(server: &Kubernetes) {
+    let port = free_port().unwrap();
+    let service = format!("--service=shop:http={port}");
+    let (_process, journal) = sidecar(server, "shop", &[&service], "127.0.0.1");
+    journal.wait(0, "a failed check", |line| line.event == "check_failed");
+    assert_eq!(server.get(&format!("{LEASES}/shop")).unwrap()["code"], 404);
+    let program = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    journal.wait(0, "the election", |line| line.event == "elected");
+    drop(program);
+    journal.wait(0, "the resignation", |line| line.event == "resigned");
+}
+
+fn a_service_that_cannot_follow_is_reported(server: &Kubernetes) {
+    server.kubectl("create service clusterip selects --tcp=80", "").unwrap();
+    for (name, warning) in [("absent", "does not exist"), ("selects", "has a selector")] {
+        let service = format!("--service={name}:80");
+        let (process, _journal) = sidecar(server, name, &[&service, "--check=true"], "10.1.0.9");
+        until(warning, || process.stderr().contains(warning));
+    }
+}
+
+fn doctor_finds_missing_rights(server: &Kubernetes) {
+    server.kubectl("create role reads --verb=get,watch --resource=leases", "").unwrap();
+    server.kubectl("create rolebinding reads --role=reads --user=nobody", "").unwrap();
+    let reader = json!({"token": Kubernetes::NOBODY});
+    let reader = server.write_kubeconfig("reader", server.port(), &reader).unwrap();
+    let report = |url: &str| tenure("doctor --election new --json").url(url).run().out;
+    until("missing rights", || report(&reader).contains("update on leases/new, create on leases"));
+    let report: Value = serde_json::from_str(&report(&server.url())).unwrap();
+    assert!(!report.to_string().contains("update on"), "{report}");
+    // A lookup in memory takes some microseconds, and no request to an API server is that fast.
+    assert!(report["store"]["answers_in_us"].as_u64().unwrap() > 300, "{report}");
+}
+
+fn run_records_survive_a_replace(server: &Kubernetes) {
+    let url = server.url();
+    tenure("run report --once-per v1 -- true").url(&url).ok();
+    let runs = || {
+        let mut lease = server.get(&format!("{LEASES}/report")).unwrap();
+        lease["metadata"]["annotations"]["tenure/runs"].take()
+    };
+    let before = runs();
+    assert!(before.is_string());
+    let (_process, journal) = sidecar(server, "report", &["--ttl=3s"], "");
+    journal.wait(0, "the election", |line| line.event == "elected");
+    let empty = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "report"}});
+    // kubectl reads the version first, and a renewal may come between.
+    until("the replace", || server.kubectl("replace -f -", &empty.to_string()).is_ok());
+    until("the run record", || runs() == before);
+}
+
+fn a_terminating_namespace_is_not_blamed_on_the_role(server: &Kubernetes) {
+    server.kubectl("create namespace ending", "").unwrap();
+    server.kubectl("delete namespace ending --wait=false", "").unwrap();
+    let mut command = program();
+    command.args(["campaign", "x", "--url", &server.url().replace("k8s://", "k8s://ending")]);
+    let log = server.dir().join("ending.log");
+    let _process = Process::start("ending", command, &log, &Arc::default());
+    until("the refusal", || fs::read_to_string(&log).unwrap().contains("being terminated"));
+    assert!(!fs::read_to_string(&log).unwrap().contains("a Role must"));
+}
