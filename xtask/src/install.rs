@@ -163,7 +163,7 @@ pub fn servers() -> Outcome {
 
 /// Builds the client of etcd in Go, below the target directory, where the tests look for it.
 fn go_program() -> Outcome {
-    let source = workspace().join("crates/tenure-cli/tests/e2e/etcd_clients.go");
+    let source = workspace().join("tests/e2e/clients/etcd_clients.go");
     let dir = workspace().join("target/go");
     let program = dir.join("etcd_clients");
     let changed = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
@@ -515,7 +515,7 @@ mod tests {
     /// Wherever cargo builds: the tests do not look there.
     #[test]
     fn servers_go_where_the_tests_look_for_them() {
-        let looks = include_str!("../../crates/tenure-testkit/src/servers/others.rs");
+        let looks = include_str!("../../tests/stores/src/servers/others.rs");
         assert!(looks.contains(&format!("\"../../{}\"", OTHERS.dir)));
         assert!(looks.contains(&format!("\"kubernetes-{}/bin/", kubernetes::VERSION)));
         for version in ETCD {

@@ -19,7 +19,7 @@ use xtask::{
 /// The latest commit that counts as released.
 const LATEST: &str = "a18e530f";
 /// What upgrades it.
-const TESTS: &str = "package(tenure-cli) and test(/^rolling::/)";
+const TESTS: &str = "package(tenure-cli) and test(/^compat::rolling::/)";
 
 /// Options of `cargo xtask released`.
 #[derive(Args)]

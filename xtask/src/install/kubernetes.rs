@@ -56,7 +56,7 @@ fn from_conda_forge(name: &str, packages: &[String], programs: &[&str]) -> Outco
 }
 
 pub(super) fn client_go() -> Outcome {
-    let source = workspace().join("crates/tenure-testkit/client-go");
+    let source = workspace().join("tests/stores/client-go");
     let program = workspace().join(OTHERS.dir).join("client-go");
     let changed = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
     if ["main.go", "go.mod"].iter().all(|file| changed(&program) > changed(&source.join(file))) {

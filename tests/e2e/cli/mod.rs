@@ -1,0 +1,13 @@
+//! The other commands, and what they print.
+
+mod bad_usage;
+mod dev;
+mod directory;
+mod interrupted;
+mod lab;
+mod operators;
+mod readme;
+mod settings;
+mod terminal_escapes;
+mod users;
+pub(crate) mod work_views;

@@ -1,0 +1,86 @@
+//! Runs the quick-start commands of README.md verbatim, and checks its Rust example.
+
+use std::{fs, os::unix::fs::PermissionsExt, path::Path, sync::Arc};
+
+use rustix::process::Signal;
+
+use crate::support::{
+    command::tenure,
+    dev::DevCluster,
+    journal::Journal,
+    process::{Process, program},
+};
+
+/// The command lines of the first screen, without comments.
+fn lines() -> Vec<String> {
+    let readme = include_str!("../../../README.md");
+    let first = readme.split("\n## ").next().unwrap();
+    let blocks = first.split("```").skip(1).step_by(2).flat_map(str::lines);
+    let lines = blocks.map(|line| line.split(" #").next().unwrap_or_default().trim().to_owned());
+    lines.filter(|line| !line.is_empty()).collect()
+}
+
+#[test]
+fn quick_start_commands_work() {
+    let lines = lines();
+    let [install, dev, job, service] = &lines[..] else { panic!("{lines:?}") };
+    // The `cargo install` line must name this package.
+    let package = install.rsplit(' ').next().unwrap();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    assert_eq!(
+        root.join(package).canonicalize().unwrap(),
+        root.join("crates/tenure-cli").canonicalize().unwrap()
+    );
+
+    let extra_args = dev.strip_prefix("tenure dev").unwrap();
+    let cluster = DevCluster::start(extra_args);
+    let before = cluster.leader();
+    cluster.record_kill(&before.0);
+    cluster.tenure("dev kill leader").ok();
+    assert!(cluster.leader().1 > before.1);
+
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
+    for (name, end) in [("serve", "exec sleep 1000\n"), ("job", "")] {
+        let program = dir.path().join(name);
+        fs::write(&program, format!("#!/bin/sh\necho works\n{end}")).unwrap();
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let journal = Arc::<Journal>::default();
+    let start = |name: &str, typed: &str| {
+        let mut command = program();
+        let typed = typed.strip_prefix("tenure run ").unwrap().split_whitespace();
+        command.args(["run", "--events-fd", "1"]).args(typed).current_dir(dir.path());
+        command.env("TENURE_ELECTIONS", dir.path().join("elections"));
+        Process::start(name, command, &log, &journal)
+    };
+    for _ in 0..2 {
+        assert_eq!(start("job", job).exit_code(), 0);
+    }
+    let runs = || journal.lines().iter().filter(|line| line.text("text") == "works").count();
+    assert_eq!(runs(), 1, "once a day");
+    let from = journal.position();
+    let first = start("first", service);
+    journal.wait(from, "the service", |line| line.text("text") == "works");
+    let from = journal.position();
+    let second = start("second", service);
+    journal.wait(from, "the second to wait", |line| {
+        line.pid == second.pid() && line.event == "standby"
+    });
+    assert_eq!(runs(), 2, "the second only waits");
+    first.request_stop(Signal::TERM);
+    journal.wait(from, "the service of the second", |line| line.text("text") == "works");
+    let _ = tenure("version").ok();
+}
+
+/// The library's crate-level example is compiled and run as a doc test.
+#[test]
+fn readme_example_matches_crate_docs() {
+    let readme = include_str!("../../../README.md");
+    let program = readme.split("```rust\n").nth(1).unwrap().split("```").next().unwrap();
+    let front_page = include_str!("../../../crates/tenure/src/lib.rs");
+    for line in program.lines() {
+        let code = line.split(" //").next().unwrap().trim();
+        assert!(front_page.contains(code), "{code}");
+    }
+}

@@ -1,0 +1,21 @@
+//! Tenure's own nodes: elections, faults, membership and recovery.
+
+mod adaptive;
+mod candidates;
+mod certificates;
+mod data_dirs;
+mod founders;
+mod handover;
+mod leader_death;
+mod majority_lost;
+mod membership;
+mod network_partitions;
+mod paused_leaders;
+mod quorum_leader_death;
+mod realtime;
+mod recovery;
+mod relays;
+mod stale_views;
+mod two_clusters;
+mod untrusted_clients;
+mod zones;

@@ -1,0 +1,4 @@
+//! Programs and data of earlier releases.
+
+mod rolling;
+mod upgrade;

@@ -1,0 +1,10 @@
+//! The etcd API of the nodes.
+
+mod clients;
+mod dev;
+mod elections;
+mod faults;
+mod members;
+mod probes;
+mod responses;
+pub(crate) mod security;

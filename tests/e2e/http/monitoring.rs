@@ -1,0 +1,106 @@
+//! Third-party integration: the Grafana dashboard, HAProxy, and unit tests of the Prometheus rules.
+//! `year/alerts.rs` tests the rules against a live cluster.
+
+use std::process::Command;
+
+use crate::support::{
+    DEMO,
+    cluster::ClusterSpec,
+    ports::free_address,
+    prometheus::{MONITORING, Prometheus, poll_until, server},
+    web::HttpClient,
+    wrapper::{SLEEPER, Wrapper},
+};
+
+#[test]
+fn grafana_queries_return_data_and_haproxy_routes_to_leader() {
+    let mut cluster = ClusterSpec::new(3).with_args("--http=127.0.0.1:0").start();
+    let webs: Vec<_> = cluster.names().iter().map(|name| HttpClient::of(&cluster, name)).collect();
+    let names = cluster.names();
+    let leader = cluster.leader();
+    let targets: Vec<_> = webs.iter().map(|web| web.0.as_str()).collect();
+    crate::cli::work_views::wait_for_work_reports(&|args| cluster.tenure(args));
+    cluster.tenure("run nightly --once-per v1 -- true").ok();
+    let args = format!("--url {} --forever", cluster.url());
+    let _service = Wrapper::spawn(cluster.path(), &cluster.journal, "w", "web", &args, SLEEPER);
+    let prometheus = Prometheus::start(&targets, &[], cluster.path());
+
+    // HAProxy sends its clients to the leader.
+    let front = free_address();
+    let servers =
+        webs.iter().zip(&names).map(|(web, name)| format!("  server {name} {} check", web.0));
+    let config = format!(
+        "defaults\n  mode http\n  timeout connect 1s\n  timeout client 9s\n  timeout server 9s\n\
+         listen leader\n  bind {front}\n  option httpchk GET /leader?election={DEMO}\n  \
+         default-server inter 100ms fall 1 rise 1 on-marked-down shutdown-sessions\n{}\n",
+        servers.collect::<Vec<_>>().join("\n")
+    );
+    std::fs::write(cluster.path().join("haproxy.cfg"), config).unwrap();
+    let _haproxy = server("haproxy", &["-f", "haproxy.cfg"].map(str::to_owned), cluster.path());
+    poll_until("HAProxy answers", || std::net::TcpStream::connect(&front).ok());
+    let front = HttpClient::at(&front);
+    let sent_to = |leader: &str| {
+        poll_until(&format!("HAProxy sends to {leader}"), || {
+            let page = front.get("/v1/cluster");
+            (page.status == 200 && page.json()["node"] == leader).then_some(())
+        });
+    };
+    sent_to(&leader.id);
+
+    // Kill the leader's node. HAProxy follows the successor.
+    cluster.kill(&leader.id);
+    let next = cluster.leader_after(leader.token);
+    sent_to(&next.id);
+    prometheus.wait_for_query("up == 0", true);
+    let changes = "max(tenure_leader_changes_total{election=\"demo\", reason=\"died\"})";
+    poll_until("the change is counted", || {
+        (prometheus.query(changes)[0]["value"][1] == "1").then_some(())
+    });
+
+    // Every panel queries metrics that exist.
+    let page = webs.iter().map(|web| std::panic::catch_unwind(|| web.get("/grafana.json")));
+    let page = page.flatten().next().unwrap().ok();
+    let panels = page["panels"].as_array().unwrap().iter();
+    let queries = panels.flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
+    let mut count = 0;
+    for target in queries {
+        let expression = target["expr"].as_str().unwrap();
+        let expression = expression.replace("$job", ".*").replace("$election", ".*");
+        let expression = expression.replace("$__rate_interval", "1m");
+        prometheus.query(&expression);
+        // A rate needs two scrapes.
+        if !["refused", "tenure_is_leader"].iter().any(|word| expression.contains(word)) {
+            prometheus.wait_for_query(&expression, true);
+        }
+        count += 1;
+    }
+    assert!(count > 15, "{count}");
+    // The dead node is counted although it exports nothing.
+    let mut panels = page["panels"].as_array().unwrap().iter();
+    let silent = panels.find(|panel| panel["title"] == "Nodes that do not answer").unwrap();
+    let expression = silent["targets"][0]["expr"].as_str().unwrap().replace("$job", ".*");
+    assert_eq!(prometheus.query(&expression)[0]["value"][1], "1", "{expression}");
+}
+
+#[test]
+fn alert_rules_pass_promtool_and_are_documented() {
+    let mut promtool = Command::new("promtool");
+    let output = promtool
+        .args(["test", "rules", "alerts_test.yml"])
+        .current_dir(MONITORING)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let read = |path: &str| std::fs::read_to_string(format!("{MONITORING}/{path}")).unwrap();
+    let rules = read("alerts.yml");
+    let tests = read("alerts_test.yml");
+    let page = read("../docs/monitoring.md");
+    for rule in rules.split("- alert: ").skip(1) {
+        let name = rule.lines().next().unwrap();
+        assert!(tests.contains(&format!("alertname: {name}")), "{name} has no test");
+        assert!(
+            page.contains(&format!("| `{name}` |")),
+            "docs/monitoring.md does not say what to do"
+        );
+    }
+}

@@ -1,0 +1,15 @@
+//! `tenure run`: services, jobs and locks.
+
+mod basics;
+mod command;
+mod deaths;
+mod default_store;
+mod diagnostics;
+mod failures;
+mod files;
+mod losses;
+mod once;
+mod options;
+mod partitions;
+mod records;
+mod stores;

@@ -1,0 +1,121 @@
+//! Commands against an external store that is unresponsive, entirely or at one of its addresses.
+
+use std::{
+    fs, io,
+    net::{TcpListener, TcpStream},
+    path::Path,
+    process::Command,
+    sync::Arc,
+};
+
+use rustix::process::Signal;
+use tenure_testkit::servers::{Postgres, Redis, free_port};
+
+use crate::support::{
+    journal::Journal,
+    process::{Process, program},
+    skip_test,
+    web::HttpClient,
+};
+
+/// Regression: all of them stayed ready and up, and named the former leader.
+#[test]
+fn no_command_is_ready_while_its_store_is_frozen() {
+    let dir = tempfile::tempdir().unwrap();
+    let redis = Redis::start(dir.path(), &["save", ""]).unwrap();
+    let url = format!("{}?longest=2s", redis.url());
+    let journal = Arc::<Journal>::default();
+    let commands = [
+        ("run", "run web --ttl 2s --forever --id a --http ADDRESS -- sleep 600"),
+        ("campaign", "campaign web --ttl 2s --id b --json --http ADDRESS"),
+        ("listen", "run web --ttl 2s --forever --id c --listen ADDRESS -- sleep 600"),
+        ("agent", "agent --http ADDRESS"),
+    ];
+    let started = commands.map(|(name, args)| {
+        let address = format!("127.0.0.1:{}", free_port().unwrap());
+        let mut command = program();
+        command.args(args.replace("ADDRESS", &address).split(' ')).env("TENURE_URL", &url);
+        let process = Process::start(name, command, &dir.path().join(name), &journal);
+        crate::stores::kubernetes::until("a port", || TcpStream::connect(&address).is_ok());
+        let web = HttpClient::at(&format!("http://{address}"));
+        if name == "run" {
+            web.wait_for_status("/leader", 200);
+        }
+        (name, web, process)
+    });
+    let all_become = |status, store_up| {
+        std::thread::scope(|scope| {
+            for (name, web, _) in &started {
+                scope.spawn(move || {
+                    web.wait_for_status("/readyz", status);
+                    if *name != "listen" {
+                        let metrics = web.get("/metrics").text;
+                        assert!(
+                            metrics.contains(&format!("tenure_store_up {store_up}")),
+                            "{name}: {metrics}"
+                        );
+                    }
+                });
+            }
+        });
+    };
+    all_become(200, 1);
+    let waiter_says = |event: &str| {
+        journal.wait(0, event, |line| line.node == "campaign" && line.event == event);
+    };
+    waiter_says("waiting");
+    redis.signal(Signal::STOP);
+    waiter_says("unanswered");
+    all_become(503, 0);
+    for (name, web, _) in &started[..2] {
+        assert_eq!(web.get("/readyz").status, 503, "{name}");
+        let election = web.get("/v1/elections/web").text;
+        assert!(election.contains("unknown"), "{name}: {election}");
+    }
+    redis.signal(Signal::CONT);
+    all_become(200, 1);
+}
+
+/// Runs a job against the server at `port`, using a hostname whose first address drops packets.
+/// `url` builds the store's URL from a `HOST:PORT`.
+pub(crate) fn assert_dead_first_address_is_skipped(
+    dir: &Path,
+    port: u16,
+    url: impl Fn(&str) -> String,
+) {
+    // A listener with a full backlog drops further connection attempts.
+    let dead = TcpListener::bind("127.0.0.1:0").unwrap();
+    rustix::net::listen(&dead, 0).unwrap();
+    let address = dead.local_addr().unwrap();
+    let _queued = TcpStream::connect(address).unwrap();
+    let alive = TcpListener::bind(("127.0.0.2", address.port())).unwrap();
+    std::thread::spawn(move || {
+        for client in alive.incoming().flatten() {
+            let server = TcpStream::connect(("127.0.0.1", port)).unwrap();
+            let back = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            for (mut from, mut to) in [(client, server), back] {
+                std::thread::spawn(move || io::copy(&mut from, &mut to));
+            }
+        }
+    });
+    fs::write(dir.join("hosts"), "127.0.0.1 store.test\n127.0.0.2 store.test\n").unwrap();
+    let mut job = Command::new("unshare");
+    job.args(["-Urm", "sh", "-c", "mount --bind \"$0\" /etc/hosts && exec \"$@\""]);
+    job.arg(dir.join("hosts")).arg(env!("CARGO_BIN_EXE_tenure"));
+    job.args(["run", "two-addresses", "--wait", "20s", "--", "true"]);
+    let output =
+        job.env("TENURE_URL", url(&format!("store.test:{}", address.port()))).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn postgres_is_reached_at_the_second_address_of_its_name() {
+    if !Command::new("unshare").args(["-Urm", "true"]).status().is_ok_and(|status| status.success())
+    {
+        return skip_test("no name can be given two addresses: unshare -Urm fails");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let server = Postgres::start(&[]).unwrap();
+    let url = |host: &str| format!("postgres://postgres@{host}/postgres");
+    assert_dead_first_address_is_skipped(dir.path(), server.port(), url);
+}

@@ -1,0 +1,166 @@
+//! `docs/containers.md`: the recipes on a real Podman, and the command lines of the Compose file.
+
+use std::path::Path;
+
+use serde_json::Value;
+use tenure_testkit::assert_safe;
+
+use super::{page::Recipe, sandbox::Sandbox};
+
+const PAGE: &str = include_str!("../../../../docs/containers.md");
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
+/// Keeps all of Podman's state inside the sandbox, and builds the image `worker`. Its program ignores
+/// SIGTERM and appends its token to a shared file.
+const PODMAN: &str = r#"set -e
+mount -t tmpfs none /var/lib
+mount -t tmpfs none /var/tmp
+umount -Rl /sys/fs/cgroup || :
+mount -t cgroup2 -o ro none /sys/fs/cgroup
+mkdir -p /srv/shared image/bin image/srv
+cat >/etc/containers/containers.conf <<END
+[containers]
+cgroups = "disabled"
+netns = "host"
+default_ulimits = []
+volumes = ["/srv/shared:/shared", "/lib:/lib:ro", "/lib64:/lib64:ro"]
+[engine]
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+lock_type = "file"
+END
+[ -e /lib64 ] || sed -i 's|, "/lib64:/lib64:ro"||' /etc/containers/containers.conf
+printf '[storage]\ndriver="vfs"\nrunroot="/run/c"\ngraphroot="/var/lib/c"\n' >/etc/containers/storage.conf
+cp /bin/busybox image/bin/sh
+cat >image/srv/work <<'END'
+#!/bin/sh
+trap '' TERM
+while :; do echo "$TENURE_TOKEN" >>/shared/tokens; usleep 10000; done
+END
+ln -s sh image/bin/usleep
+chmod +x image/srv/work
+tar -C image -c . | podman import --quiet --change 'ENV PATH=/bin' - worker
+podman run --rm worker /bin/sh -c true"#;
+
+fn sandbox_with_podman() -> Option<Sandbox> {
+    let sandbox = Sandbox::without_certificates()?;
+    sandbox.ok(PODMAN);
+    Some(sandbox)
+}
+
+fn has_standby(sandbox: &Sandbox) -> bool {
+    let status: Value = serde_json::from_str(&sandbox.ok("tenure status worker --json")).unwrap();
+    !status["waiting"][0].is_null()
+}
+
+fn tokens(sandbox: &Sandbox) -> Vec<u64> {
+    sandbox.read("shared/tokens").lines().filter_map(|line| line.parse().ok()).collect()
+}
+
+/// Waits until a tenure after `token` has worked for long enough to expose an overlap.
+#[track_caller]
+fn wait_for_successor(sandbox: &Sandbox, token: u64) -> u64 {
+    let later =
+        |sandbox: &Sandbox| tokens(sandbox).into_iter().filter(|other| *other > token).count();
+    sandbox.wait_until("work of the next leader", |sandbox| later(sandbox) >= 30);
+    tokens(sandbox).into_iter().max().unwrap()
+}
+
+#[test]
+fn a_container_started_by_local_podman_is_dead_before_its_successor_starts() {
+    let Some(mut sandbox) = sandbox_with_podman() else { return };
+    let mut recipe = Recipe::on(PAGE, "A container as the command");
+    let line = recipe.next_block().replace("--forever", "--forever --drain-timeout 1s");
+    sandbox.start("a", &line);
+    let mut token = wait_for_successor(&sandbox, 0);
+    sandbox.start("b", &line);
+    sandbox.wait_until("a standby", has_standby);
+
+    sandbox.ok("tenure transfer worker --to b");
+    token = wait_for_successor(&sandbox, token);
+    sandbox.signal("b", "KILL");
+    wait_for_successor(&sandbox, token);
+    assert_safe!(tokens(&sandbox).is_sorted(), "two containers worked at once");
+}
+
+/// The reason for the warning on the page.
+#[test]
+fn a_container_started_by_a_daemon_outlives_its_tenure() {
+    let Some(mut sandbox) = sandbox_with_podman() else { return };
+    sandbox.start("daemon", "podman system service --time 0 unix:///run/engine.sock");
+    let remote = "podman --url unix:///run/engine.sock";
+    sandbox.wait_until("the daemon", |sandbox| sandbox.sh(&format!("{remote} images")).is_some());
+    let mut recipe = Recipe::on(PAGE, "A container as the command");
+    let line = recipe.next_block().replace("podman", remote);
+    sandbox.start("a", &line);
+    let token = wait_for_successor(&sandbox, 0);
+    sandbox.start("b", &line);
+    sandbox.signal("a", "KILL");
+    wait_for_successor(&sandbox, token);
+    assert!(!tokens(&sandbox).is_sorted());
+}
+
+#[test]
+fn with_tenure_inside_the_work_ends_with_the_container() {
+    let Some(mut sandbox) = sandbox_with_podman() else { return };
+    let mut recipe = Recipe::on(PAGE, "Tenure inside the container");
+    let line = recipe.next_block().replace("/usr/bin/tenure", "/usr/local/bin/.tenure");
+    sandbox.start("a", &line);
+    let token = wait_for_successor(&sandbox, 0);
+    let leader = sandbox.ok("podman ps --quiet");
+    sandbox.start("b", &line);
+    sandbox.wait_until("a standby", has_standby);
+    sandbox.ok(&format!("kill -KILL $(podman inspect -f {{{{.State.Pid}}}} {})", leader.trim()));
+    wait_for_successor(&sandbox, token);
+    assert_safe!(tokens(&sandbox).is_sorted(), "two containers worked at once");
+}
+
+#[test]
+fn the_command_lines_of_the_compose_file_elect_one_worker() {
+    let Some(mut sandbox) = Sandbox::without_nodes() else { return };
+    let compose = Path::new(ROOT).join("target/servers/deployment/bin/docker-compose");
+    let file = Path::new(ROOT).join("examples/compose/compose.yaml");
+    let config = sandbox.ok(&format!("{compose:?} --file {file:?} config --format json"));
+    let services = serde_json::from_str::<Value>(&config).unwrap()["services"].take();
+    sandbox.ok("for n in 1 2 3; do echo 10.0.0.$n n$n; done >>/etc/hosts");
+    // All containers share one network and one file system here.
+    let script = |service: &str, words: &Value, address: &str| {
+        let service = &services[service];
+        let environment = service["environment"].as_object().into_iter().flatten();
+        let environment = environment.map(|(key, value)| format!("{key}={} ", quoted(value)));
+        let entrypoint = service["entrypoint"].as_array().cloned();
+        let all = entrypoint.unwrap_or_else(|| vec!["tenure".into()]);
+        let all = all.iter().chain(words.as_array().unwrap()).map(quoted).collect::<Vec<_>>();
+        let mut line = format!("env {}{}", environment.collect::<String>(), all.join(" "));
+        for volume in service["volumes"].as_array().unwrap() {
+            let path = format!("/srv/volumes/{}", volume["source"].as_str().unwrap());
+            line = line.replace(volume["target"].as_str().unwrap(), &path);
+        }
+        line.replace("0.0.0.0", address).replace("$$", "$")
+    };
+
+    for (node, address) in [("n1", "10.0.0.1"), ("n2", "10.0.0.2"), ("n3", "10.0.0.3")] {
+        sandbox.start(node, &script(node, &services[node]["command"], address));
+    }
+    sandbox.ok(&script("install", &services["install"]["command"], ""));
+    let replicas = ["a", "b"];
+    assert_eq!(services["worker"]["deploy"]["replicas"], replicas.len());
+    for replica in replicas {
+        sandbox.start(replica, &script("worker", &services["worker"]["command"], ""));
+    }
+    let health_check = services["n1"]["healthcheck"]["test"].as_array().unwrap()[2..].into();
+    sandbox.wait_until("a healthy node", |sandbox| {
+        sandbox.sh(&script("n1", &health_check, "")).is_some()
+    });
+
+    let works = |sandbox: &Sandbox, replica: &str| sandbox.log(replica).contains(" works");
+    sandbox.wait_until("a worker", |sandbox| works(sandbox, "a") || works(sandbox, "b"));
+    let (leader, standby) = if works(&sandbox, "a") { ("a", "b") } else { ("b", "a") };
+    assert!(!works(&sandbox, standby));
+    sandbox.signal(leader, "TERM");
+    sandbox.wait_until("the other worker", |sandbox| works(sandbox, standby));
+}
+
+fn quoted(word: &Value) -> String {
+    format!("'{}'", word.as_str().unwrap().replace('\'', "'\\''"))
+}
