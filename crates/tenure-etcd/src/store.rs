@@ -10,7 +10,7 @@ use core::{
 };
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -26,7 +26,7 @@ use tokio::{task::JoinHandle, time::sleep};
 
 use crate::{
     claims::{Candidacy, Claim, Claims},
-    client::{CallError, Client},
+    client::{CallError, Client, lock},
     keys::{Keys, lease_of},
     watch_filter::WatchFilter,
     wire::{
@@ -71,10 +71,6 @@ struct QueueHead<'a> {
     kv: Option<&'a KeyValue>,
     count: i64,
     revision: i64,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn wall_now() -> WallTime {

@@ -164,19 +164,7 @@ pub(crate) fn post_ok(address: &str, path: &str, body: &Value) -> Value {
 
 /// Encodes `text` as base64, which is how etcd's JSON API represents bytes.
 pub(crate) fn base64(text: &str) -> String {
-    const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let encoded = text.as_bytes().chunks(3).flat_map(|chunk| {
-        let bits = chunk.iter().fold(0_u32, |bits, byte| bits << 8 | u32::from(*byte));
-        let bits = bits << (8 * (3 - chunk.len()));
-        (0..4).map(move |i| {
-            if i <= chunk.len() {
-                char::from(ALPHABET[(bits >> (18 - 6 * i) & 63) as usize])
-            } else {
-                '='
-            }
-        })
-    });
-    encoded.collect()
+    base64::Engine::encode(&base64::prelude::BASE64_STANDARD, text)
 }
 
 /// Numbers revisions in order of first appearance, so that the responses of two servers can be

@@ -1,7 +1,8 @@
 //! Tolerant parsing of certificates and keys: saved by Notepad, indented, or in DER.
 
 use alloc::{borrow::ToOwned, format, string::String, vec::Vec};
-use core::fmt::Write as _;
+
+use base64::{Engine, prelude::BASE64_STANDARD};
 
 /// The expected content of a PEM file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +24,7 @@ pub fn normalize_pem(bytes: &[u8], expected: PemKind) -> Result<Vec<u8>, String>
         PemKind::Key => ("PRIVATE KEY-----", "private key"),
     };
     if bytes.iter().all(u8::is_ascii_whitespace) {
-        return Err(format!("is empty: it should hold a {kind} in PEM (-----BEGIN ...)"));
+        return Err(format!("is empty: it should contain a {kind} in PEM (-----BEGIN ...)"));
     }
     if expected == PemKind::Certificates && is_der_certificate(bytes) {
         return Ok(der_to_pem(bytes));
@@ -38,11 +39,11 @@ pub fn normalize_pem(bytes: &[u8], expected: PemKind) -> Result<Vec<u8>, String>
     if !text.lines().any(|line| line.trim().starts_with("-----BEGIN") && line.contains(label)) {
         return Err(match expected {
             PemKind::Certificates => {
-                String::from("holds no certificate, neither in PEM (-----BEGIN ...) nor in DER")
+                String::from("contains no certificate, neither in PEM (-----BEGIN ...) nor in DER")
             }
             PemKind::Key => String::from(
-                "holds no private key in PEM (-----BEGIN ...): openssl pkey -inform der -in FILE \
-                 -out NEW converts one from DER",
+                "contains no private key in PEM (-----BEGIN ...): openssl pkey -inform der -in \
+                 FILE -out NEW converts one from DER",
             ),
         });
     }
@@ -64,7 +65,7 @@ pub fn tls_error_hint(error: &str) -> Option<&'static str> {
     } else if alert
         .is_some_and(|alert| alert.contains("Certificate") || alert.starts_with("UnknownCA"))
     {
-        Some("it asks this end for a certificate that it trusts: ?cert=FILE&key=FILE")
+        Some("the server requires a client certificate that it trusts: ?cert=FILE&key=FILE")
     } else {
         None
     }
@@ -95,23 +96,8 @@ fn is_der_certificate(bytes: &[u8]) -> bool {
 }
 
 fn der_to_pem(der: &[u8]) -> Vec<u8> {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::from("-----BEGIN CERTIFICATE-----\n");
-    for line in der.chunks(48) {
-        for group in line.chunks(3) {
-            let byte = |index: usize| u32::from(group.get(index).copied().unwrap_or(0));
-            let bits = (byte(0) << 16) | (byte(1) << 8) | byte(2);
-            for digit in 0..4 {
-                let value = (bits >> (18 - 6 * digit)) & 63;
-                let value = char::from(DIGITS[usize::try_from(value).unwrap_or(0)]);
-                text.push(if digit <= group.len() { value } else { '=' });
-            }
-        }
-        text.push('\n');
-    }
-    // Writing to a `String` cannot fail.
-    let _ = writeln!(text, "-----END CERTIFICATE-----");
-    text.into_bytes()
+    let lines: String = der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
+    format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n").into_bytes()
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ pub(super) mod number {
             other => return Err(D::Error::custom(format!("expected a number, found {other}"))),
         };
         text.parse().map_err(|_| {
-            D::Error::custom(format!("expected a number of 64 bits in decimal, found {text:?}"))
+            D::Error::custom(format!("expected a 64-bit decimal number, found {text:?}"))
         })
     }
 }
@@ -116,50 +116,27 @@ pub(super) mod many_bytes {
 }
 
 pub(super) mod base64 {
+    use base64::{
+        Engine, alphabet,
+        engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
+    };
     use serde::de::Error;
 
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    const LENIENT: GeneralPurpose = GeneralPurpose::new(
+        &alphabet::STANDARD,
+        GeneralPurposeConfig::new()
+            .with_decode_allow_trailing_bits(true)
+            .with_decode_padding_mode(DecodePaddingMode::Indifferent),
+    );
 
     pub(in crate::etcd) fn encode(bytes: &[u8]) -> String {
-        let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-        for chunk in bytes.chunks(3) {
-            let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or(0));
-            let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-            for letter in 0..4 {
-                let index = (bits >> (18 - 6 * letter)) & 63;
-                let has_data = letter <= chunk.len();
-                text.push(if has_data { char::from(ALPHABET[index as usize]) } else { '=' });
-            }
-        }
-        text
+        LENIENT.encode(bytes)
     }
 
     /// Accepts the standard and the URL-safe alphabet, with or without padding.
     pub(in crate::etcd) fn decode<E: Error>(text: &str) -> Result<Vec<u8>, E> {
-        let letters = text.trim_end_matches('=').as_bytes();
-        let mut bytes = Vec::with_capacity(letters.len() * 3 / 4);
-        let mut bits = 0_u32;
-        let mut count = 0;
-        for letter in letters {
-            let value = match letter {
-                b'A'..=b'Z' => letter - b'A',
-                b'a'..=b'z' => letter - b'a' + 26,
-                b'0'..=b'9' => letter - b'0' + 52,
-                b'+' | b'-' => 62,
-                b'/' | b'_' => 63,
-                _ => return Err(E::custom(format!("{text:?} is not base64"))),
-            };
-            bits = bits << 6 | u32::from(value);
-            count += 6;
-            if count >= 8 {
-                count -= 8;
-                bytes.push(u8::try_from(bits >> count & 0xff).unwrap_or(0));
-            }
-        }
-        if letters.len() % 4 == 1 {
-            return Err(E::custom(format!("{text:?} is not base64: it is cut off")));
-        }
-        Ok(bytes)
+        let standard = text.trim_end_matches('=').replace('-', "+").replace('_', "/");
+        LENIENT.decode(standard).map_err(|_| E::custom(format!("{text:?} is not base64")))
     }
 }
 
@@ -172,7 +149,7 @@ fn parse_enum<E: serde::de::Error>(value: &Value, names: &[&str]) -> Result<i32,
     };
     let found =
         found.filter(|index| *index < names.len()).and_then(|index| i32::try_from(index).ok());
-    found.ok_or_else(|| E::custom(format!("{value} is none of {}", names.join(", "))))
+    found.ok_or_else(|| E::custom(format!("{value} is not one of {}", names.join(", "))))
 }
 
 macro_rules! choices {
@@ -239,7 +216,7 @@ mod tests {
     #[test]
     fn hex_lease_id_error_asks_for_decimal() {
         let error = super::read::<LeaseRequest>(br#"{"ID":"7727defec83bb555"}"#).unwrap_err();
-        assert!(error.to_string().contains("64 bits in decimal"), "{error}");
+        assert!(error.to_string().contains("64-bit decimal number"), "{error}");
         assert_eq!(super::read::<LeaseRequest>(br#"{"ID":"77"}"#).unwrap().id, 77);
     }
 }

@@ -230,8 +230,7 @@ fn parse_basic_auth(authorization: &str) -> Option<(String, String)> {
 
 /// The run time does not depend on where the strings differ.
 fn constant_time_eq(a: &str, b: &str) -> bool {
-    let differences = a.bytes().zip(b.bytes()).fold(0, |diff, (a, b)| diff | (a ^ b));
-    a.len() == b.len() && differences == 0
+    subtle::ConstantTimeEq::ct_eq(a.as_bytes(), b.as_bytes()).into()
 }
 
 #[cfg(test)]

@@ -10,11 +10,13 @@
 
 use std::net::SocketAddr;
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use hyper::{
     Method, StatusCode,
     header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, ORIGIN},
     http::request::Parts,
 };
+use subtle::ConstantTimeEq;
 
 use super::{problem::Problem, user};
 use crate::local_node::is_ip_or_localhost;
@@ -56,7 +58,7 @@ impl AuthToken {
         let unquoted = |quote| secret.strip_prefix(quote)?.strip_suffix(quote);
         let secrets = ['"', '\''].into_iter().filter_map(unquoted).chain([secret]);
         let forms = |secret: &str| {
-            let basic = base64(format!("tenure:{secret}").as_bytes());
+            let basic = BASE64_STANDARD.encode(format!("tenure:{secret}"));
             [("Bearer", secret.to_owned()), ("Basic", basic)]
         };
         Self { accepted: secrets.flat_map(forms).collect() }
@@ -67,28 +69,9 @@ impl AuthToken {
         let (scheme, credentials) = authorization.split_at(space);
         self.accepted.iter().any(|(name, accepted)| {
             scheme.eq_ignore_ascii_case(name.as_bytes())
-                && constant_time_eq(credentials.trim_ascii(), accepted.as_bytes())
+                && credentials.trim_ascii().ct_eq(accepted.as_bytes()).into()
         })
     }
-}
-
-/// The run time depends only on the length.
-fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
-    left.len() == right.len() && left.iter().zip(right).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for chunk in bytes.chunks(3) {
-        let byte = |index: usize| u32::from(chunk.get(index).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for position in 0..4 {
-            let letter = ALPHABET[(bits >> (18 - 6 * position)) as usize & 63];
-            text.push(if position <= chunk.len() { char::from(letter) } else { '=' });
-        }
-    }
-    text
 }
 
 /// Authorizes a request.
@@ -124,8 +107,9 @@ pub(super) fn check(
             "other_user",
             "nothing was changed",
             "only root and the user of this process may contend or operate here",
-            "ask as that user, or with a certificate; or start the port with --http-token-file, and give a \
-             package a copy of that file in TENURE_HTTP_TOKEN_FILE",
+            "send the request as that user, or with a certificate; or start the server with \
+             --http-token-file, and give the client package a copy of that file in \
+             TENURE_HTTP_TOKEN_FILE",
         ));
     }
     Ok(())
@@ -135,11 +119,12 @@ fn unauthorized(reason: &str) -> Problem {
     Problem::new(
         StatusCode::UNAUTHORIZED,
         "unauthorized",
-        "this takes a token",
+        "this request needs a token",
         reason,
-        "send Authorization: Bearer TOKEN, with what --http-token-file holds, or show a certificate of \
-         the CA in --http-certs; a package reads the token from TENURE_HTTP_TOKEN_FILE, and a browser asks \
-         for a name and a password: tenure, and the token",
+        "send Authorization: Bearer TOKEN, with the contents of --http-token-file, or present a \
+         certificate from the CA in --http-certs; a client package reads the token from \
+         TENURE_HTTP_TOKEN_FILE, and a browser asks for a name and a password: tenure, and the \
+         token",
     )
 }
 
@@ -152,9 +137,9 @@ fn check_host(headers: &HeaderMap) -> Result<(), Problem> {
     Err(Problem::new(
         StatusCode::MISDIRECTED_REQUEST,
         "other_host",
-        "this server does not answer to that name",
+        "this server does not accept that host name",
         format!("{host:?} may be the name of a web site that points here"),
-        "ask for 127.0.0.1 or localhost, or use a token",
+        "connect to 127.0.0.1 or localhost, or use a token",
     ))
 }
 
@@ -192,7 +177,7 @@ fn check_origin(request: &Parts) -> Result<(), Problem> {
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "not_json",
             "nothing was changed",
-            "the request does not say that it is JSON",
+            "the request's content type is not JSON",
             "add the header Content-Type: application/json (curl --json '{}')",
         ));
     }

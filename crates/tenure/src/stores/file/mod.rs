@@ -28,7 +28,7 @@ use std::{
     os::fd::OwnedFd,
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak,
+        Arc, Mutex, TryLockError, Weak,
         atomic::{AtomicU32, AtomicU64, Ordering},
     },
 };
@@ -44,7 +44,7 @@ use tenure_core::{
 };
 use tokio::task::JoinError;
 
-use crate::system;
+use crate::system::{self, lock};
 use directory::Directory;
 use lock::ElectionLock;
 use watcher::DirectoryWatcher;
@@ -189,7 +189,11 @@ fn parse_directories(url: &str) -> Result<(PathBuf, Vec<PathBuf>), String> {
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         match pair.strip_prefix("also=").map(names::decode_path) {
             Some(path) if path.is_absolute() => legacy.push(path),
-            _ => return Err(format!("{pair:?} means nothing here: only also=/DIRECTORY does")),
+            _ => {
+                return Err(format!(
+                    "{pair:?} is not a valid setting: only also=/DIRECTORY is supported"
+                ));
+            }
         }
     }
     if !path.is_absolute() {
@@ -234,12 +238,12 @@ fn capabilities() -> Capabilities {
         store: String::from("file"),
         shortest_ttl: Ttl::MIN.get(),
         ttl_step: Duration::from_millis(1),
-        expired_by: String::from("nobody: the kernel releases a lock when its holder dies"),
+        expired_by: String::from("no clock: the kernel releases a lock when its holder dies"),
         one_holder: Guarantee::If(String::from(
-            "the directory lies on a local file system of one machine",
+            "the directory is on a local file system of one machine",
         )),
         monotonic_token: Guarantee::If(String::from(
-            "nobody deletes the files while a clock is wrong",
+            "the files are not deleted while a clock is wrong",
         )),
         pushed: Guarantee::Yes,
         queue: false,
@@ -247,10 +251,6 @@ fn capabilities() -> Capabilities {
         pads_leases: false,
         expiry_delay: Duration::ZERO,
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn join_error(error: &JoinError) -> StoreError {
