@@ -1,6 +1,6 @@
 //! No tenure ends in the ledger while its holder's lease is still valid locally. This is stronger
 //! than `one_holder` and fails earlier, because the successor need not have been notified yet.
-//! Source: the second invariant in ARCHITECTURE.md.
+//! Source: docs/safety.md, steps 3 to 9.
 
 use tenure_core::{ElectionName, Token, ledger::EndReason};
 
