@@ -103,8 +103,10 @@ impl ClusterClient {
                 tokio::time::sleep(FAILOVER_INTERVAL).await;
             }
             if is_lost {
-                let reason =
-                    sighting.reason.as_deref().unwrap_or("this node has not heard a quorum lately");
+                let reason = sighting
+                    .reason
+                    .as_deref()
+                    .unwrap_or("this node has not heard from a quorum recently");
                 return no_quorum(reason);
             }
         }
@@ -282,7 +284,7 @@ async fn with_timeout<T>(timeout: Duration, future: impl Future<Output = T>) -> 
 fn timed_out(timeout: Duration) -> Failure {
     Failure::new(
         Exit::Unavailable,
-        format!("no answer within {}", time::span(timeout)),
+        format!("no response within {}", time::span(timeout)),
         "the node is stopped, overloaded or cut off",
         "try again, or wait longer with --timeout",
     )
@@ -303,16 +305,16 @@ pub fn client_failure(error: &ClientError) -> Failure {
         ),
         ClientError::Unreachable { .. } if is_http_response(error) => Failure::new(
             Exit::Unavailable,
-            "no node of the cluster answers",
+            "no node of the cluster responds",
             error,
-            "this is an HTTP port; give the node's own, which is 7400 by default",
+            "this is an HTTP port; give the node's cluster port, which is 7400 by default",
         ),
         ClientError::Unreachable { .. } => Failure::new(
             Exit::Unavailable,
-            "no node of the cluster answers",
+            "no node of the cluster responds",
             error,
-            "check that its nodes run (tenure dev status shows those of tenure dev), or check the \
-             addresses in --url",
+            "check that its nodes are running (for a local cluster: tenure dev status), or check \
+             the addresses in --url",
         ),
         ClientError::Rejected { .. } => Failure::new(
             Exit::Denied,
@@ -327,7 +329,7 @@ pub fn client_failure(error: &ClientError) -> Failure {
             if reason.to_string().contains("os error 13") {
                 "this user cannot read the file; change its owner or group"
             } else {
-                "inspect them with tenure certs show DIR; tenure certs issue makes new ones"
+                "inspect them with tenure certs show DIR; tenure certs issue creates new ones"
             },
         ),
         ClientError::Untrusted { endpoint, why: reason }
@@ -357,7 +359,7 @@ pub fn client_failure(error: &ClientError) -> Failure {
         ),
         _ => Failure::new(
             Exit::Tool,
-            "tenure does not understand the cluster's answer",
+            "tenure does not understand the cluster's response",
             error,
             "use the same version of tenure everywhere: tenure version, tenure cluster status",
         ),
@@ -370,13 +372,13 @@ pub fn no_quorum(reason: &str) -> Failure {
         Exit::Unavailable,
         "no quorum is reachable",
         reason,
-        "start more of its nodes; tenure leader ELECTION --all shows what each one believes. When \
-         most are gone for good: tenure cluster recover --help",
+        "start more of its nodes; tenure leader ELECTION --all shows each node's view. If a \
+         majority is permanently lost: tenure cluster recover --help",
     )
 }
 
 fn denied(reason: &str) -> Failure {
-    Failure::new(Exit::Denied, "the node refused the request", reason, "ask for something else")
+    Failure::new(Exit::Denied, "the node refused the request", reason, "change the request")
 }
 
 /// The failure for a response of the wrong type.
@@ -395,18 +397,18 @@ pub fn no_election(election: &ElectionName) -> Failure {
         Exit::NotFound,
         format!("there is no election {election}"),
         "it never had a candidate, or the cluster has forgotten it",
-        "tenure ls lists the elections there are",
+        "tenure ls lists all elections",
     )
 }
 
 /// Converts a ledger refusal into a failure.
 pub fn refused(refusal: &Refusal) -> Failure {
     let (exit, next) = match refusal {
-        Refusal::NoElection { .. } => (Exit::NotFound, "tenure ls lists the elections there are"),
+        Refusal::NoElection { .. } => (Exit::NotFound, "tenure ls lists all elections"),
         Refusal::NoSuchCandidate { .. } => {
             (Exit::NotFound, "tenure status ELECTION lists the candidates in their order")
         }
-        Refusal::Vacant { .. } => (Exit::No, "tenure status ELECTION says who waits"),
+        Refusal::Vacant { .. } => (Exit::No, "tenure status ELECTION lists the waiting candidates"),
         Refusal::NoSuccessor { .. } | Refusal::NothingReserved { .. } => {
             (Exit::No, "start another candidate first: tenure campaign ELECTION")
         }
@@ -414,11 +416,11 @@ pub fn refused(refusal: &Refusal) -> Failure {
             (Exit::Conflict, "check the current leader with tenure leader ELECTION, then retry")
         }
         Refusal::DuplicateCandidate { .. } => {
-            (Exit::Conflict, "give every process an id of its own with --id")
+            (Exit::Conflict, "give every process a unique id with --id")
         }
         Refusal::InUse { .. } => (
             Exit::Conflict,
-            "tenure status ELECTION shows what holds it; tenure resume, tenure unban",
+            "tenure status ELECTION shows what blocks it; tenure resume, tenure unban",
         ),
         Refusal::Banned { .. } => (Exit::Denied, "wait for the ban to end"),
         Refusal::Limit { .. } => (Exit::Denied, "close what you no longer need"),
@@ -430,7 +432,7 @@ pub fn refused(refusal: &Refusal) -> Failure {
             (Exit::Usage, "use a quorum of Tenure nodes: tenure dev shows one")
         }
         Refusal::Member { .. } => (Exit::Conflict, "tenure cluster status shows the nodes"),
-        Refusal::Later { .. } => (Exit::Unavailable, "ask again in a moment"),
+        Refusal::Later { .. } => (Exit::Unavailable, "try again in a moment"),
     };
     Failure::new(exit, "nothing was changed", refusal, next)
 }
@@ -456,7 +458,10 @@ mod tests {
 
     #[test]
     fn timeout_message_rounds_duration() {
-        assert_eq!(timed_out(Duration::from_nanos(5_000_000_100)).message, "no answer within 5 s");
+        assert_eq!(
+            timed_out(Duration::from_nanos(5_000_000_100)).message,
+            "no response within 5 s"
+        );
     }
 
     #[test]

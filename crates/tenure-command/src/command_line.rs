@@ -39,7 +39,7 @@ pub fn parse(text: &str) -> Result<CommandLine, String> {
         }
     }
     if let Some(quote) = quote {
-        return Err(format!("the opening {quote} has no closing one"));
+        return Err(format!("the opening {quote} is never closed"));
     }
     words.extend(word);
     if words.is_empty() {

@@ -30,7 +30,7 @@ pub struct Global {
     /// Directory with certificates from `tenure certs issue`
     #[arg(long, env = "TENURE_CERTS", value_name = "DIR", global = true)]
     pub certs: Option<PathBuf>,
-    /// How long to wait for an answer [default: 5s, or 10s where a leader must act]
+    /// How long to wait for a response [default: 5s, or 10s where a leader must act]
     #[arg(
         long,
         env = "TENURE_TIMEOUT",
@@ -105,7 +105,7 @@ impl Global {
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
     /// One JSON object per line.
     Json,

@@ -6,8 +6,8 @@ use crate::error::Exit;
 pub const ALL_EXITS: [(Exit, &str); 10] = [
     (Exit::Yes, "yes, or done"),
     (Exit::No, "no: the election has no leader, or no successor"),
-    (Exit::Usage, "the command line makes no sense"),
-    (Exit::Unavailable, "no quorum, no answer in time, or an unknown outcome: try again"),
+    (Exit::Usage, "invalid command line"),
+    (Exit::Unavailable, "no quorum, a timeout, or an unknown outcome: try again"),
     (Exit::Conflict, "conflict: a stale --if-token, or an id or port that is in use"),
     (Exit::Denied, "not allowed"),
     (Exit::NotFound, "no such election, candidate, node or cluster"),
@@ -47,9 +47,9 @@ pub fn epilogue_with_codes(examples: &[(&str, &str)], exits: &[(&str, &str)]) ->
 /// Adds the exit codes common to all cluster clients to a command's own.
 pub fn client_exits<'a>(own: &[(Exit, &'a str)]) -> Vec<(Exit, &'a str)> {
     let mut all = own.to_vec();
-    all.push((Exit::Usage, "the command line makes no sense"));
+    all.push((Exit::Usage, "invalid command line"));
     if own.iter().all(|(exit, _)| *exit != Exit::Unavailable) {
-        all.push((Exit::Unavailable, "no quorum or no answer in time; a change may still happen"));
+        all.push((Exit::Unavailable, "no quorum or a timeout; a change may still happen"));
     }
     all.push((Exit::Tool, "tenure itself failed"));
     all.sort_by_key(|(exit, _)| exit.code());

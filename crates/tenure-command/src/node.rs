@@ -30,8 +30,8 @@ pub fn require_loopback(address: &str, name: &NodeName) -> Outcome<()> {
         "without certificates, connections are neither encrypted nor authenticated: every machine \
          that reaches this node could take over every election",
         format!(
-            "tenure certs init; tenure certs issue {name}; then add --certs certs/{name}\n\
-             or, on a network where you trust everybody, add --insecure-listen"
+            "tenure certs init; tenure certs issue {name}; then add --certs certs/{name}\nor, on \
+             a trusted network, add --insecure-listen"
         ),
     ))
 }
@@ -70,12 +70,13 @@ pub fn start_failure(error: &NodeError) -> Failure {
         NodeError::Config(_) => failed(Exit::Usage, "tenure node --help"),
         NodeError::NotInPeers { .. } => failed(
             Exit::Usage,
-            "to join an existing cluster: --join HOST:PORT of one of its nodes. --peers founds a \
-             new one, and names all its founders",
+            "to join an existing cluster: --join HOST:PORT of one of its nodes. --peers creates \
+             a new cluster, and lists all its initial voters",
         ),
-        NodeError::Certificates { .. } | NodeError::Bearer { .. } => {
-            failed(Exit::Denied, "make the right ones: tenure certs issue NAME; then --certs DIR")
-        }
+        NodeError::Certificates { .. } | NodeError::Bearer { .. } => failed(
+            Exit::Denied,
+            "issue the right certificates: tenure certs issue NAME; then --certs DIR",
+        ),
         NodeError::Moved { .. } => {
             failed(Exit::Conflict, "give its new address: --advertise HOST:PORT")
         }
@@ -86,13 +87,14 @@ pub fn start_failure(error: &NodeError) -> Failure {
         {
             failed(Exit::Denied, &cluster_client::client_failure(source).next)
         }
-        NodeError::Join { .. } => {
-            failed(Exit::Unavailable, "check that one of the nodes in --join runs, then try again")
-        }
+        NodeError::Join { .. } => failed(
+            Exit::Unavailable,
+            "check that one of the nodes in --join is running, then try again",
+        ),
         NodeError::Refused { .. } => {
-            failed(Exit::Conflict, "tenure cluster status shows the nodes there are")
+            failed(Exit::Conflict, "tenure cluster status lists the nodes")
         }
-        _ => failed(Exit::Tool, "the log lines above say more"),
+        _ => failed(Exit::Tool, "see the log lines above"),
     }
 }
 
@@ -108,7 +110,7 @@ fn bind_exit(error: &BindError) -> Exit {
 fn bind_advice(error: &BindError) -> &'static str {
     match (error, bind_exit(error)) {
         (BindError::Tcp { .. }, Exit::Conflict) => {
-            "stop what uses that port, or give another one with --listen"
+            "stop the process that uses that port, or give another one with --listen"
         }
         (BindError::Tcp { .. }, Exit::Denied) => "give a port above 1023 with --listen",
         (BindError::Tcp { .. }, _) => "give an address of this machine with --listen",
@@ -131,7 +133,7 @@ fn storage_failure(error: &StorageError) -> Failure {
     // These messages end with what to do next.
     let text = error.to_string();
     let parts = text.split_once(". ").or_else(|| text.split_once(": "));
-    let (why, next) = parts.unwrap_or((&text, "look at --data-dir"));
+    let (why, next) = parts.unwrap_or((&text, "check --data-dir"));
     Failure::new(exit, "the data directory cannot be used", why, next)
 }
 

@@ -25,6 +25,6 @@ pub fn die_with_parent(parent: u32, signal: Signal) -> io::Result<()> {
     if getppid().map_or(0, from_pid) == parent {
         Ok(())
     } else {
-        Err(io::Error::new(io::ErrorKind::NotFound, "it ended just now"))
+        Err(io::Error::new(io::ErrorKind::NotFound, "it has just exited"))
     }
 }

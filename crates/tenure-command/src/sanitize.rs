@@ -26,8 +26,10 @@ const TARGET_VARS: [&str; 5] =
 /// the target of only some instances, there would be two leaders.
 const URL_FIRST_COMMANDS: [&str; 6] = ["run", "lock", "address", "campaign", "fence", "doctor"];
 /// Explains why shell syntax in a value is rejected.
-const SHELL_SYNTAX_HINT: &str = "a shell reads that, but systemd, Docker and cron take the value literally, so the same line would name two places. Write the place in full, and put comments on their own lines. In \
-                     a URL, a # $ or ; that belongs to a name is %23, %24 or %3B";
+const SHELL_SYNTAX_HINT: &str = "a shell interprets that, but systemd, Docker and cron take \
+    the value literally, so the same line would name two locations. Write the location in full, \
+    and put comments on their own lines. In a URL, a # $ or ; that belongs to a name is %23, %24 \
+    or %3B";
 /// Commands that do not look up an election.
 const COMMANDS_WITHOUT_TARGET: [&str; 9] =
     ["dev", "node", "certs", "completions", "man", "version", "fence", "explain", "lab"];
@@ -108,9 +110,8 @@ fn is_blank(variable: &str) -> bool {
 
 fn blank_variable_error(variable: &str) -> clap::Error {
     let text = format!(
-        "{variable} is blank\nthis variable says where the election is; without it each host \
-         would elect its own leader. Perhaps a variable inside it is not set: give it a value, or \
-         unset it"
+        "{variable} is blank\nthis variable selects the store; without it each host would elect \
+         its own leader. Perhaps a variable inside it is not set: give it a value, or unset it"
     );
     clap::Error::raw(ErrorKind::InvalidValue, text)
 }

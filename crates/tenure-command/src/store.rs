@@ -68,7 +68,7 @@ pub fn blackout_reason(url: &StoreUrl) -> Option<&'static str> {
         );
     }
     if is_kubernetes(url) {
-        return Some("a Lease that was abandoned or deleted is waited out for its whole ttl");
+        return Some("candidates wait for the whole ttl of a Lease that was abandoned or deleted");
     }
     has_scheme(url, &["postgres"])
         .then_some("PostgreSQL elects no leader for the longest ttl after a failover")
@@ -78,9 +78,9 @@ pub fn blackout_reason(url: &StoreUrl) -> Option<&'static str> {
 /// lease.
 pub fn expiry_delay_note(url: &StoreUrl) -> Option<&'static str> {
     if has_scheme(url, &["etcd", "http"]) {
-        return Some("and 1.2 s that etcd needs, which counts whole seconds");
+        return Some("plus 1.2 s for etcd, which counts whole seconds");
     }
-    is_zookeeper(url).then_some("and up to 4 s that ZooKeeper needs, which counts ticks")
+    is_zookeeper(url).then_some("plus up to 4 s for ZooKeeper, which counts ticks")
 }
 
 /// The status of a candidate that waits although there is no leader.
@@ -176,7 +176,7 @@ pub async fn sighting(
                     Exit::Unavailable,
                     message,
                     why,
-                    "fix that, and ask again",
+                    "fix that, and try again",
                 ));
             }
             Err(leader_unknown(unknown.and_then(|sighting| sighting.reason)))
@@ -187,7 +187,7 @@ pub async fn sighting(
 /// The failure for a store that cannot tell who leads.
 pub fn leader_unknown(reason: Option<String>) -> Failure {
     let why = reason.unwrap_or_else(|| String::from("no answer in time"));
-    let next = "check that the store runs, and try again";
+    let next = "check that the store is running, and try again";
     Failure::new(Exit::Unavailable, "who leads is not known", why, next)
 }
 
@@ -214,13 +214,13 @@ pub fn failed(error: &Error) -> Failure {
             Exit::Denied,
             format!("another cluster answers at {at}"),
             format!(
-                "it was cluster {known} before, and is {found} now. If the first one goes on elsewhere, both \
-                 elect leaders"
+                "it was cluster {known} before, and is {found} now. If the first one is still \
+                 running elsewhere, both elect leaders"
             ),
             format!(
-                "if a node has lost its data and founded it by mistake: start that one with an empty directory \
-                 and --join\n\
-                 if the new cluster is meant: add ?cluster={found} to the URL; once is enough"
+                "if a node has lost its data and created this cluster by mistake: start that \
+                 node with an empty directory and --join\nif you intend to use the new cluster: \
+                 add ?cluster={found} to the URL; once is enough"
             ),
         ),
         Error::Name(_)
@@ -257,7 +257,7 @@ fn connect_failure(error: &ConnectError) -> Failure {
             Exit::Unavailable,
             "the store cannot be reached",
             error,
-            "check that it runs at the address of --url, and try again",
+            "check that it is running at the address of --url, and try again",
         ),
         ConnectError::Unusable { .. } => {
             Failure::new(Exit::Denied, "the store cannot be used", error, "fix that first")

@@ -117,7 +117,8 @@ fn find_cluster(global: &Global) -> Outcome<Cluster> {
     match &global.url {
         Some(url) if store::is_store(url.expose()) => Err(Failure::usage(
             "this command needs a quorum of Tenure nodes",
-            "other stores report only who leads: they keep no history and take no operator's commands",
+            "other stores report only who leads: they keep no history and accept no operator \
+             commands",
             "run, lock, campaign, leader, ls, status, watch and top work on every store",
         )),
         Some(url) => Cluster::parse(url, global.certificates()),
@@ -226,7 +227,7 @@ pub async fn explain_if_in_files(
     Failure::new(
         failure.exit,
         format!("{election} is led in files of this machine, by {}", leader.id),
-        "files record only who leads: operators' commands need a quorum of Tenure nodes",
+        "files record only who leads: operator commands need a quorum of Tenure nodes",
         "end its `tenure run` with SIGTERM: then a waiting instance takes over",
     )
 }
@@ -389,7 +390,7 @@ fn url_as_name_note(name: &str) -> Option<String> {
     let is_store = STORE_SCHEMES.iter().any(|prefix| scheme.starts_with(prefix));
     is_store.then(|| {
         String::from(
-            "this looks like a store's URL, but tenure takes it for a name: put --url before it",
+            "this looks like a store's URL, but tenure treats it as a name: put --url before it",
         )
     })
 }

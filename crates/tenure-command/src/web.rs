@@ -25,7 +25,8 @@ pub struct HttpArgs {
     /// File with a token that lets any user on any machine use --http
     #[arg(long, value_name = "FILE")]
     pub http_token_file: Option<PathBuf>,
-    /// Encrypt --http: tls.crt and tls.key; with ca.crt, clients with a certificate of that CA may use it
+    /// Encrypt --http: tls.crt and tls.key; with ca.crt, clients with a certificate from that CA
+    /// may use it
     #[arg(long, value_name = "DIR", requires = "http")]
     pub http_certs: Option<PathBuf>,
 }
@@ -38,7 +39,8 @@ impl HttpArgs {
         }
         Err(Failure::usage(
             "--http-token-file needs --http",
-            "this option protects the --http port, and there is none; --http-probes answers everybody",
+            "this option protects the --http port, and there is none; --http-probes needs no \
+             authentication",
             "add --http HOST:PORT, or leave it out",
         ))
     }
@@ -67,18 +69,20 @@ fn bind_failure(error: &BindError) -> Failure {
              probes alone, --http-probes",
         ),
         BindError::Certificates(why) => {
-            let next = "put tls.crt and tls.key there, in PEM format, and ca.crt for clients' ones";
+            let next = "put tls.crt and tls.key there, in PEM format, and ca.crt to verify client \
+                 certificates";
             Failure::new(Exit::Usage, message, why, next)
         }
         BindError::Token { .. } => {
-            let next = "make one: head -c 24 /dev/urandom | base64 > FILE; chmod 600 FILE";
+            let next = "create one: head -c 24 /dev/urandom | base64 > FILE; chmod 600 FILE";
             Failure::new(Exit::Usage, message, error, next)
         }
         BindError::Address { source, .. } => {
             let (exit, next) = match source.kind() {
-                ErrorKind::AddrInUse => {
-                    (Exit::Conflict, "stop what uses that port, or give another one with --http")
-                }
+                ErrorKind::AddrInUse => (
+                    Exit::Conflict,
+                    "stop the process that uses that port, or give another one with --http",
+                ),
                 ErrorKind::PermissionDenied => (Exit::Denied, "give a port above 1023 with --http"),
                 _ => (Exit::Tool, "give an address of this machine with --http"),
             };

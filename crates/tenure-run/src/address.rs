@@ -51,7 +51,7 @@ impl FromStr for Address {
         let invalid =
             |reason: &str| format!("{text:?} {reason}: give IP/LEN@DEV, like 10.0.0.5/24@eth0");
         let (address, device) =
-            text.split_once('@').ok_or_else(|| invalid("names no network device"))?;
+            text.split_once('@').ok_or_else(|| invalid("has no network device"))?;
         if device.is_empty() || device.len() > 15 || device.contains(['/', ' ']) {
             return Err(invalid("does not end with the name of a network device"));
         }
@@ -64,7 +64,7 @@ impl FromStr for Address {
             Some(_) => return Err(invalid("has an invalid prefix length")),
         };
         if ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() {
-            return Err(invalid("is not an address at which other hosts can reach this one"));
+            return Err(invalid("is not an address that other hosts can reach"));
         }
         Ok(Self { ip, prefix_len: length, device: device.to_owned() })
     }
@@ -89,7 +89,7 @@ pub(crate) fn check(addresses: &[Address], budget: &Budget) -> Outcome<()> {
             io::ErrorKind::NotFound => Failure::new(
                 Exit::NotFound,
                 format!("there is no network device {}", address.device),
-                format!("--address wants {} on it", address.ip),
+                format!("--address assigns {} to that device", address.ip),
                 "ip link shows the devices",
             ),
             _ => network_error(&error),
@@ -97,7 +97,7 @@ pub(crate) fn check(addresses: &[Address], budget: &Budget) -> Outcome<()> {
         if permanent.contains(&address.ip) {
             return Err(Failure::new(
                 Exit::Conflict,
-                format!("this host has {} already, whoever leads", address.ip),
+                format!("this host has {} already, regardless of which host leads", address.ip),
                 "the network configuration or another program has assigned it permanently",
                 format!(
                     "remove it there, then run: ip address del {}/{} dev {}",
@@ -173,7 +173,7 @@ impl Addresses {
         let lifetime = Lifetime::default();
         self.assignment = Some(Assignment { kernel, announcers, lifetime, rounds: 0 });
         let result = match self.renew(deadline, now) {
-            Ok(false) => Err(io::Error::other("the lease is nearly over")),
+            Ok(false) => Err(io::Error::other("the lease is about to expire")),
             renewed => renewed,
         };
         if result.is_err() {
@@ -244,7 +244,9 @@ pub(crate) fn remove(addresses: &[Address]) {
 
 /// The message for a device whose link is down.
 pub(crate) fn no_link_message(device: &str) -> String {
-    format!("the network device {device} has no link: is its cable pulled, or is it down?")
+    format!(
+        "the network device {device} has no link: its cable is unplugged, or the device is down"
+    )
 }
 
 fn warn_if_not_removed(address: &Address, removed: io::Result<()>) {

@@ -41,7 +41,7 @@ pub(crate) struct TimingArgs {
     /// need it]
     #[arg(long, env = "TENURE_TTL", value_name = "DUR[..DUR]", value_parser = args::lease)]
     pub(crate) ttl: Option<TtlRange>,
-    /// How long the command gets to stop after a signal, a hand-over or --time-limit, while the
+    /// How long the command gets to stop after a signal, a handover or --time-limit, while the
     /// lease is renewed [default: 8s, or --stop-timeout if that is given]
     #[arg(long, value_name = "DUR", value_parser = args::duration)]
     pub(crate) drain_timeout: Option<Duration>,
@@ -249,9 +249,9 @@ impl Budget {
         Err(Failure::usage(
             format!("a ttl of {} leaves no time to stop the command inside the lease", self.ttl),
             format!(
-                "after a renewal the lease is good for {:?}; until the next one is acknowledged \
-                 {:?} may pass, and stopping takes up to {stop_time:?} (--stop-timeout {:?} and \
-                 --kill-margin {:?})",
+                "after a renewal the lease is valid for {:?}; the next renewal may take {:?} to \
+                 be acknowledged, and stopping takes up to {stop_time:?} (--stop-timeout {:?} \
+                 and --kill-margin {:?})",
                 whole_millis(self.validity(self.ttl)),
                 whole_millis(self.max_renewal_gap(self.ttl)),
                 self.stop_at_risk,
@@ -463,7 +463,7 @@ mod tests {
         let error = budget(1000, 1500, 250).validate().unwrap_err();
         insta::assert_snapshot!(error.human(false), @r"
         error: a ttl of 1s leaves no time to stop the command inside the lease
-          why: after a renewal the lease is good for 990ms; until the next one is acknowledged 300ms may pass, and stopping takes up to 1.75s (--stop-timeout 1.5s and --kill-margin 250ms)
+          why: after a renewal the lease is valid for 990ms; the next renewal may take 300ms to be acknowledged, and stopping takes up to 1.75s (--stop-timeout 1.5s and --kill-margin 250ms)
           next: --ttl 2.394s, or less than 690ms for --stop-timeout and --kill-margin together
         ");
         assert!(budget(2394, 1500, 250).validate().is_ok());

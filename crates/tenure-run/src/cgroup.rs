@@ -54,11 +54,10 @@ pub(crate) fn kill(group: &Path) -> io::Result<()> {
 fn own_cgroup_dir() -> io::Result<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mountinfo")?;
     let own_cgroup = fs::read_to_string("/proc/self/cgroup")?;
-    let mount = mount_point(&mounts)
-        .ok_or_else(|| io::Error::other("no control groups of version 2 are mounted"))?;
+    let mount = mount_point(&mounts).ok_or_else(|| io::Error::other("cgroup v2 is not mounted"))?;
     let own_cgroup = own_cgroup.lines().find_map(|line| line.strip_prefix("0::"));
     let own_cgroup =
-        own_cgroup.ok_or_else(|| io::Error::other("this process is in no group of version 2"))?;
+        own_cgroup.ok_or_else(|| io::Error::other("this process is not in a v2 cgroup"))?;
     Ok(mount.join(own_cgroup.trim_start_matches('/')))
 }
 

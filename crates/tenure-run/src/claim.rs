@@ -51,8 +51,9 @@ pub(crate) async fn claim(election: &ElectionName) -> Result<Option<Claim>, Stri
         Err(_) => return Ok(None),
     };
     Err(format!(
-        "{process} of this user leads {election} in files that this one does not see, from a service with a \
-         /tmp of its own or a container, say. Give both the same directory: --url file:///DIRECTORY"
+        "{process} of this user leads {election} in files that this process cannot see, for \
+         example in a container or a service with a private /tmp. Give both the same directory: \
+         --url file:///DIRECTORY"
     ))
 }
 

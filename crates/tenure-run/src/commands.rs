@@ -11,7 +11,7 @@ use crate::{
 
 /// Exit codes of `tenure run`. They are near those of timeout(1), which few commands use.
 pub const EXITS: [(&str, &str); 13] = [
-    ("any", "the command's own"),
+    ("any", "the command's own exit code"),
     ("0", "also with --once-per or --at-most-every: an earlier run did the job, so nothing ran"),
     ("118", "the command ran for longer than --time-limit, and tenure stopped it"),
     (
@@ -26,7 +26,7 @@ pub const EXITS: [(&str, &str); 13] = [
     ("125", "tenure itself failed; the message says why"),
     ("126", "the command cannot be executed"),
     ("127", "there is no such command"),
-    ("128+N", "the command died of signal N"),
+    ("128+N", "the command was killed by signal N"),
 ];
 
 /// Run a command only while this instance leads
@@ -51,7 +51,7 @@ pub const EXITS: [(&str, &str); 13] = [
          "with retries and an alert"),
         ("tenure run digest --at-most-every 1h -- ./digest", "not again so soon, on this machine"),
         ("tenure run api --forever --listen 127.0.0.1:4040 -- ./serve", "for a service manager"),
-        ("tenure run pool --slots 3 -- ./worker", "three at once, each with a number of its own"),
+        ("tenure run pool --slots 3 -- ./worker", "three at once, each with its own number"),
         ("tenure run orders --partitions 16 -u tenure://10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400 -- ./worker",
          "each host leads its share"),
         ("tenure run billing --dry-run", "how much time each step gets"),

@@ -55,7 +55,7 @@ pub(super) fn render(settings: &Settings, as_json: bool) -> String {
         line(
             "the store may be silent for",
             budget.outage_tolerance(),
-            "the command goes on, whenever that begins",
+            "the command keeps running, whenever the outage starts",
         ),
         line(
             "a lost host is replaced within",
@@ -67,7 +67,7 @@ pub(super) fn render(settings: &Settings, as_json: bool) -> String {
             budget.drain_timeout,
             "--drain-timeout, while renewals succeed",
         ),
-        String::from("counted from the sending of the last renewal that was acknowledged:"),
+        String::from("measured from when the last acknowledged renewal was sent:"),
         if settings.lease.is_fixed() {
             String::new()
         } else {
@@ -77,13 +77,13 @@ pub(super) fn render(settings: &Settings, as_json: bool) -> String {
         line("tenure stops the command after", soft, &soft_stop_note(&budget)),
         line("tenure kills what is left after", kill, "--kill-margin before the deadline"),
         line(
-            "the front kills in its place after",
+            "the front process kills it after",
             front_kill,
             "when the supervisor is stopped or stuck",
         ),
-        line("this process leads no longer after", validity, "ttl less the drift"),
-        line("another may lead after", failover, "ttl and the drift, counted from receipt"),
-        line("smallest ttl for this time to stop", min_ttl, ""),
+        line("this process stops leading after", validity, "ttl minus the drift"),
+        line("another may lead after", failover, "ttl plus the drift, measured from receipt"),
+        line("minimum ttl for this stop timeout", min_ttl, ""),
         String::from(
             "promised: never two commands of this election at once, while clocks differ by less \
              than the drift",

@@ -129,7 +129,7 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
     let terminal = tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp());
     let timer =
         timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)
-            .map_err(|error| Failure::out_of_resources("cannot make a timer", error))?;
+            .map_err(|error| Failure::out_of_resources("cannot create a timer", error))?;
     let shm = SharedDeadline::new()
         .map_err(|error| Failure::out_of_resources("cannot share memory", error))?;
     let hello = Message::Hello { terminal, blocked: signals.original_mask() };
@@ -161,10 +161,10 @@ impl Helpers {
         shm: &SharedDeadline,
     ) -> Outcome<Self> {
         let (link, peer) = IpcSocket::pair()
-            .map_err(|error| Failure::out_of_resources("cannot make a socket", error))?;
+            .map_err(|error| Failure::out_of_resources("cannot create a socket", error))?;
         let stdin = io::stdin();
         link.send(hello, Some(stdin.as_fd()))
-            .map_err(|error| Failure::out_of_resources("cannot pass standard input on", error))?;
+            .map_err(|error| Failure::out_of_resources("cannot forward standard input", error))?;
         shm.write(None)
             .and_then(|()| link.send(&Message::SharedMemory, Some(shm.file().as_fd())))
             .map_err(|error| Failure::out_of_resources("cannot share memory", error))?;
@@ -445,8 +445,8 @@ impl Front {
         // The lock protects nothing now, and the backoff may be long.
         self.helpers.lock = None;
         let detail = if late {
-            "something that the command had started was still alive when the lease was over, and may \
-             have worked beside another leader; it is dead now"
+            "a descendant of the command was still alive when the lease expired, and may have \
+             run at the same time as another leader; it is dead now"
         } else if was_armed {
             "the command and all its descendants were killed; leadership ends with the lease"
         } else {

@@ -90,7 +90,7 @@ fn resolve_hook(
             return refuse("it belongs to another user, who could change what root runs");
         }
         if metadata.mode() & 0o002 != 0 {
-            return refuse("everybody may write to it, and so could change what root runs");
+            return refuse("it is world-writable, so any user could change what root runs");
         }
     }
     Ok(Some(Hook { file, arguments: argv[1..].to_vec() }))

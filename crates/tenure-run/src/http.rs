@@ -136,12 +136,13 @@ pub(crate) fn bind(listen: &ListenAddress) -> Outcome<BoundListener> {
     };
     bound.map_err(|error| {
         let (exit, next) = match error.kind() {
-            io::ErrorKind::AddrInUse => {
-                (Exit::Conflict, "stop what listens there, or give another address with --listen")
-            }
+            io::ErrorKind::AddrInUse => (
+                Exit::Conflict,
+                "stop the process that listens there, or give another address with --listen",
+            ),
             _ => (Exit::Tool, "give another address with --listen"),
         };
-        Failure::new(exit, format!("cannot answer HTTP on {endpoint}"), error, next)
+        Failure::new(exit, format!("cannot serve HTTP on {endpoint}"), error, next)
     })
 }
 
@@ -181,7 +182,7 @@ pub(crate) fn start(bound: BoundListener, status: SharedStatus) {
     };
     match accepting {
         Ok(listening) => _ = tokio::spawn(listening.serve(move |path| page(path, &status))),
-        Err(error) => tracing::error!(%error, "cannot answer HTTP"),
+        Err(error) => tracing::error!(%error, "cannot serve HTTP"),
     }
 }
 

@@ -1,11 +1,12 @@
-//! The launcher: a re-exec of this program that sets its parent-death signal and then execs the
-//! command.
+//! The launcher: a helper process that sets its parent-death signal and then execs the command.
 //!
-//! The child must set `PR_SET_PDEATHSIG` between fork and exec. The usual way is a `pre_exec` hook,
-//! which is `unsafe` because almost nothing is allowed there. A re-exec costs a millisecond or two
-//! and is an ordinary single-threaded program. The setting survives the `exec` of the command,
-//! unless that is setuid or has file capabilities; then the kernel clears it, and only the
-//! supervisor and the front process enforce the deadline.
+//! The command must die with the supervisor, so the child has to set `PR_SET_PDEATHSIG` between
+//! fork and exec. A `pre_exec` hook could do that, but it is `unsafe`: only async-signal-safe calls
+//! are allowed there. Instead, the supervisor runs this binary again as `tenure __launch`, an
+//! ordinary single-threaded process. That costs a millisecond or two.
+//!
+//! The parent-death signal is preserved across `exec`, unless the command is setuid or has file
+//! capabilities. In that case only the supervisor and the front process enforce the deadline.
 
 use std::{
     ffi::{CString, OsString},
@@ -41,7 +42,7 @@ pub(crate) const NOT_FOUND: u8 = 127;
 pub(crate) struct LaunchSpec {
     /// The descriptor to write to if the command cannot be executed.
     pub(crate) error_fd: Option<i32>,
-    /// The process that this one must not outlive.
+    /// The parent's pid. The command is killed when the parent dies.
     pub(crate) parent: u32,
     /// The command must not start at or after this time.
     pub(crate) deadline: Option<Moment>,
@@ -54,9 +55,9 @@ pub(crate) struct LaunchSpec {
 }
 
 impl LaunchSpec {
-    /// Builds a command that runs the launcher for the executable at `program`.
+    /// Builds the launcher's command line for `program`. `parse` reads it back in the same order.
     pub(crate) fn command(&self, program: &Path, arg0: &OsString) -> Command {
-        // This works even if the binary has been replaced on disk.
+        // `/proc/self/exe` works even if the binary has been replaced on disk.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("tenure").arg(SUBCOMMAND).arg(self.error_fd.unwrap_or(-1).to_string());
         command.arg(self.parent.to_string());
@@ -84,23 +85,25 @@ impl LaunchSpec {
             Failure::new(Exit::Tool, summary, error, "see tenure run --help")
         };
         process::die_with_parent(self.parent, Signal::KILL)
-            .map_err(|error| failed("the command cannot be tied to its supervisor", error))?;
+            .map_err(|error| failed("cannot set the command's parent-death signal", error))?;
         if let Some(group) = &self.cgroup {
             fs::write(group.join("cgroup.procs"), "0")
-                .map_err(|error| failed("the command cannot enter its control group", error))?;
+                .map_err(|error| failed("cannot move the command into its cgroup", error))?;
         }
         if self.terminal {
-            // SIGTTOU is blocked, as in the supervisor, or the terminal driver would stop this
-            // process. On failure the command still runs, in the background.
+            // From a background group, `tcsetpgrp` would stop this process with SIGTTOU, but the
+            // mask inherited from the supervisor blocks it. If the call fails, the command runs in
+            // the background.
             let _ = rustix::termios::tcsetpgrp(io::stdin(), getpgrp());
         }
-        // Check last: the host may have been suspended since the decision to start.
+        // Check the deadline as late as possible: the host may have been suspended since the
+        // supervisor decided to start the command.
         if self.deadline.is_some_and(|deadline| clock::moment() >= deadline) {
-            let late = io::Error::other("the lease is nearly over");
+            let late = io::Error::other("the lease is about to expire");
             return Err(failed("it is too late to start the command", late));
         }
         signals::restore_mask(self.blocked)
-            .map_err(|error| failed("signals cannot be given back", error))
+            .map_err(|error| failed("cannot restore the command's signal mask", error))
     }
 }
 
@@ -112,7 +115,7 @@ pub(crate) fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     else {
         output.failure(&Failure::usage(
             "this is an internal command",
-            "tenure run starts it by itself",
+            "only tenure run is meant to start it",
             "tenure run --help",
         ));
         return FAILED.into();
@@ -126,18 +129,22 @@ pub(crate) fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
             (exit_code_for(&error), start_failure(Path::new(&program), &error))
         }
     };
-    // Unless something is written, the supervisor assumes that the command started.
+    // Report the failure: the supervisor assumes that the command started if `error_fd` is closed
+    // without data.
     let _ = error_fd.map(|mut error_fd| error_fd.write_all(b"!"));
     output.failure(&failure);
     code.into()
 }
 
-/// Replaces this process. execvp(3) passes every file of an unknown format to the shell, even a
-/// program for another processor; here that is done only for a script without a `#!` line.
+/// Execs `program`, and returns only on failure.
+///
+/// On `ENOEXEC`, execvp(3) runs any file with `/bin/sh`, even a binary for another architecture.
+/// This function uses execve(2), and falls back to the shell only for a script without a `#!` line.
 fn exec(program: &Path, argv: &[OsString]) -> io::Error {
     let environment = systemd::command_environment();
     let execve = || -> io::Result<Errno> {
-        // Rust ignores SIGPIPE, and exec keeps that. A handled signal gets its default back.
+        // The Rust runtime ignores SIGPIPE, and the command would inherit that. Install a handler,
+        // because exec resets handled signals to their default action.
         signal_hook::flag::register(signal_hook::consts::SIGPIPE, Arc::default())?;
         let path = CString::new(program.as_os_str().as_bytes())?;
         let argv = argv.iter().map(|argument| CString::new(argument.as_bytes()));
@@ -157,7 +164,7 @@ fn exec(program: &Path, argv: &[OsString]) -> io::Error {
     }
 }
 
-/// Whether a file's first line is text that names no interpreter.
+/// Whether a file looks like a script without a `#!` line, rather than a binary.
 fn is_plain_script(file: &Path) -> bool {
     let mut head = Vec::new();
     let _ = File::open(file).and_then(|file| file.take(256).read_to_end(&mut head));
@@ -179,13 +186,16 @@ pub(crate) fn exit_code_for(error: &io::Error) -> u8 {
     if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE }
 }
 
-/// Why a command cannot be started.
+/// Builds the error message for a command that cannot be started.
 pub(crate) fn start_failure(program: &Path, error: &io::Error) -> Failure {
     let next = match error.kind() {
-        io::ErrorKind::NotFound => "check the spelling and PATH; -c STRING runs a shell's command",
+        io::ErrorKind::NotFound => {
+            "check the spelling and PATH; use -c STRING to run a shell command"
+        }
         io::ErrorKind::PermissionDenied => "chmod +x it, or name its interpreter: -- sh FILE",
         _ if error.raw_os_error() == Some(Errno::ENOEXEC as i32) => {
-            "it or its interpreter is built for another processor or system; `file` tells which"
+            "the program or its interpreter is built for another processor or system; check with \
+             `file`"
         }
         _ => "name its interpreter: -- sh FILE",
     };

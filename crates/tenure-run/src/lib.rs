@@ -174,8 +174,8 @@ pub fn run(job: Job, global: &Global) -> Outcome<u8> {
 fn foreign_proc_error() -> Failure {
     Failure::new(
         Exit::Tool,
-        "/proc does not show the processes of this one's namespace",
-        "tenure could not find the command's children there, and would never see them end",
+        "/proc does not show the processes of this PID namespace",
+        "tenure could not find the command's children there, and would never see them exit",
         "remount it: unshare --mount-proc, or mount -t proc proc /proc in the container",
     )
 }

@@ -84,7 +84,8 @@ impl MemberArgs {
             }
             Precedence::Peers => global.url = None,
             Precedence::Conflict(message) => {
-                let text = format!("{message}\nboth say where the election is: remove one");
+                let text =
+                    format!("{message}\nboth specify where the election is held: remove one");
                 return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
             }
         }

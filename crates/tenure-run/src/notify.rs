@@ -46,7 +46,7 @@ const SCM_MAX_FD: usize = 253;
 pub enum Notify {
     /// Tenure reports ready once it contends, and reports its state.
     Auto,
-    /// Tenure passes on what the command reports.
+    /// Tenure forwards the command's notifications.
     Pass,
     /// No notifications.
     Off,

@@ -99,7 +99,7 @@ pub(crate) struct CandidateArgs {
           requires = "partitions")]
     pub(crate) settle: Duration,
     /// Run at most once per SLOT, across all hosts. SLOT is a period (1h, 1d, 1d@Europe/Berlin; the
-    /// start time and TZ decide which) or a rising name (v1.10.0)
+    /// start time and TZ decide which) or an increasing name (v1.10.0)
     #[arg(long, value_name = "SLOT", value_parser = slots::once_per)]
     pub(crate) once_per: Option<OncePer>,
     /// Run only if no host has started the command within this time
@@ -158,7 +158,7 @@ pub(crate) struct RestartArgs {
 /// What to do when leadership is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnLost {
-    /// End with code 120 or 121.
+    /// Exit with code 120 or 121.
     Exit,
     /// Contend again, and start the command again when elected.
     Standby,
@@ -167,7 +167,7 @@ pub(crate) enum OnLost {
 /// What to do when the command has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnExit {
-    /// Give leadership up and end with its exit code.
+    /// Resign, and exit with the command's exit code.
     Resign,
     /// Start it again.
     Restart,
@@ -200,7 +200,7 @@ pub(crate) struct ChildArgs {
     /// The signal that asks the command to stop
     #[arg(long, value_name = "SIGNAL", default_value = "TERM", value_parser = parse::signal)]
     pub(crate) stop_signal: i32,
-    /// Signals to pass on, or none
+    /// Signals to forward, or none
     #[arg(long, value_name = "LIST", default_value = "HUP,INT,QUIT,TERM,USR1,USR2,WINCH,TSTP,CONT",
           value_parser = parse::signals)]
     pub(crate) forward: SignalList,
@@ -276,7 +276,7 @@ pub(crate) struct MonitoringArgs {
     /// Append events to this file or named pipe
     #[arg(long, value_name = "PATH")]
     pub(crate) events_file: Option<PathBuf>,
-    /// Answer HTTP here: /leader /standby /livez /readyz /v1/self; HOST:PORT or unix:PATH
+    /// Serve HTTP here: /leader /standby /livez /readyz /v1/self; HOST:PORT or unix:PATH
     #[arg(long, value_name = "WHERE", value_parser = parse::listen)]
     pub(crate) listen: Option<ListenAddress>,
     #[command(flatten)]

@@ -61,7 +61,7 @@ pub(super) fn own_partition() -> Outcome<Option<u32>> {
     };
     if std::env::var_os(super::front::SUPERVISOR_VAR).is_none() {
         process::die_with_parent(parent, Signal::TERM).map_err(|error| {
-            Failure::io("a partition cannot be tied to its parent", &error, "start it again")
+            Failure::io("cannot set the partition's parent-death signal", &error, "start it again")
         })?;
     }
     Ok(Some(partition))
@@ -117,7 +117,7 @@ async fn share(settings: Settings, partitions: u32, output: Output) -> Outcome<u
     // dead, so this process's death may be reported at once.
     let builder = builder.timeout(settings.request_timeout).local_proof(true);
     let on_error = |failure: Failure| {
-        warn!("{}: {}; tries again", failure.message, failure.why);
+        warn!("{}: {}; retrying", failure.message, failure.why);
     };
     // There is no embedded node: `Settings` rejects `--partitions` with `--peers`.
     let (elector, _) = tokio::select! {
@@ -213,8 +213,8 @@ impl Coordinator {
             }
             ShareAction::Wait(args, count) => {
                 let reason = format!(
-                    "{args} divides it into {count} partitions, and this was started with {}; it begins \
-                     when the last of the others has gone",
+                    "{args} uses {count} partitions, but this instance was started with {}; it \
+                     will start once all the others have exited",
                     self.partitions
                 );
                 self.report.emit(&Event::Refused { reason });
@@ -241,7 +241,7 @@ impl Coordinator {
                 self.holders.insert(partition, Holder { process, is_stopping: false, observer });
             }
             Err(error) => {
-                warn!("partition {partition} cannot be contended for: {error}");
+                warn!("cannot contend for partition {partition}: {error}");
                 self.shares.failed(partition);
             }
         }
@@ -274,7 +274,7 @@ impl Coordinator {
     /// reparented to this process, which waits for them.
     fn force_stop(&mut self) {
         if let Err(error) = set_child_subreaper(Some(getpid())) {
-            warn!(%error, "commands may still be ending when this process has ended");
+            warn!(%error, "commands may still be stopping after this process exits");
         }
         for holder in self.holders.values() {
             send_signal(holder.process, Signal::KILL);

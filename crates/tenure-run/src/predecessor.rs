@@ -62,7 +62,8 @@ pub(super) fn wait_for_exit(settings: &Settings, signals: &SignalReader, output:
         if time.no_wait { Duration::ZERO } else { time.wait.unwrap_or(MAX_WAIT).min(MAX_WAIT) };
     wait(&resources(settings), timeout, signals, |resource| {
         output.info(&format!(
-            "tenure: {}: {resource} is in use, perhaps by a process that is ending: waits for {} at most",
+            "tenure: {}: {resource} is in use, perhaps by a process that is exiting: waiting up \
+             to {}",
             settings.election,
             span(timeout)
         ));

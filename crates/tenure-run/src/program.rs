@@ -87,8 +87,8 @@ fn check_cwd(dir: &Path) -> Result<(), Failure> {
         }
     });
     checked.map_err(|error| {
-        let summary = format!("the command cannot begin in {}", dir.display());
-        Failure::new(Exit::Tool, summary, error, "give another directory with --cwd, or make it")
+        let summary = format!("cannot start the command in {}", dir.display());
+        Failure::new(Exit::Tool, summary, error, "give another directory with --cwd, or create it")
     })
 }
 
@@ -168,7 +168,7 @@ pub(crate) fn check_interpreter(
     }
     let missing = |word: &Path| {
         let next = "install it, or name another one in the first line";
-        refuse(format!("its interpreter {} is not there", word.display()), String::from(next))
+        refuse(format!("its interpreter {} does not exist", word.display()), String::from(next))
     };
     if !resolve(first).exists() {
         return missing(Path::new(OsStr::from_bytes(first)));
@@ -221,8 +221,8 @@ mod tests {
             ("echo no first line\n", ""),
             ("#!/bin/sh\r\n", "carriage return"),
             ("#!/usr/bin/env sh\r\n", "carriage return"),
-            ("#!/no/such/shell\n", "/no/such/shell is not there"),
-            ("#!/usr/bin/env no-such-shell\n", "no-such-shell is not there"),
+            ("#!/no/such/shell\n", "/no/such/shell does not exist"),
+            ("#!/usr/bin/env no-such-shell\n", "no-such-shell does not exist"),
         ] {
             executable_file(&path, line);
             let result = check_interpreter(&path, default_path.as_deref(), Some(dir.path()));

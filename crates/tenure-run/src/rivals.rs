@@ -145,7 +145,7 @@ impl RivalTracker {
     pub(crate) fn describe_rival(&self) -> String {
         let leader = self.sighting.as_ref().and_then(|sighting| sighting.view.leader());
         match leader {
-            None => String::from("somebody else"),
+            None => String::from("another candidate"),
             Some(leader) if leader.id == self.own_id => {
                 format!("another process called {}", self.own_id)
             }
@@ -169,16 +169,16 @@ impl RivalTracker {
         idle_reason: Option<&str>,
     ) -> Failure {
         let summary =
-            "not elected in time, and whether somebody else leads is not known: nothing ran";
+            "not elected in time, and whether another candidate leads is not known: nothing ran";
         let vacant = self.sighting.as_ref().is_some_and(|sighting| sighting.view == View::Vacant);
         let (reason, next) = if !connected {
-            (format!("{store} was not reached"), "check --url, and that the store runs")
+            (format!("{store} was not reached"), "check --url, and that the store is running")
         } else if let Some(refused) = &self.refused {
             (format!("this candidate was refused: {refused}"), "see tenure status")
         } else if vacant {
             return Failure::new(
                 Exit::Unavailable,
-                "not elected in time, and nobody else leads: nothing ran",
+                "not elected in time, and no other candidate leads: nothing ran",
                 format!("{store} has not let any candidate lead so far"),
                 match idle_reason {
                     Some(reason) => format!("allow more time with --wait: {reason}"),
@@ -191,7 +191,7 @@ impl RivalTracker {
             );
         } else {
             let reason = self.unknown_reason().unwrap_or_else(|| String::from("no answer in time"));
-            (format!("{store}: {reason}"), "check that a majority of its nodes runs")
+            (format!("{store}: {reason}"), "check that a majority of its nodes is running")
         };
         let next = format!("{next}; then start this again, or allow more time with --wait");
         Failure::new(Exit::Unavailable, summary, reason, next)

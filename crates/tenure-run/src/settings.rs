@@ -95,8 +95,8 @@ impl Settings {
         if options.slot_election(&election, options.who.slots - 1).is_none() {
             return Err(failed(Failure::usage(
                 format!("{election} is too long a name for --slots"),
-                format!("each slot is an election of its own, called {election}/N"),
-                "a shorter name",
+                format!("each slot is a separate election, called {election}/N"),
+                "use a shorter name",
             )));
         }
         let restarts = options.after.restarts();
@@ -166,8 +166,8 @@ impl Settings {
             global.timeout.is_some() && std::env::var_os("TENURE_TIMEOUT").is_none();
         if once && has_timeout_flag && options.job.time_limit.is_none() {
             notices.push(String::from(
-                "--timeout limits the wait for a response of the store; to limit how long the job \
-                 runs, use --time-limit",
+                "--timeout limits the wait for a response from the store; to limit how long the \
+                 job runs, use --time-limit",
             ));
         }
         check_listen_exposure(&options).map_err(failed)?;
@@ -227,9 +227,8 @@ impl Settings {
             && let Some(name) = zone.unknown()
         {
             tracing::warn!(
-                "this machine does not have the time zone {name:?} in TZ, so --once-per goes by \
-                 UTC; the names come \
-                 with the package tzdata"
+                "this machine does not have the time zone {name:?} in TZ, so --once-per uses \
+                 UTC; the names come with the package tzdata"
             );
         }
     }
@@ -238,7 +237,7 @@ impl Settings {
     pub(crate) fn for_partition(mut self, partition: u32) -> Outcome<Self> {
         let election = partition_name(self.election.as_str(), partition);
         self.election = election.map_err(|error| {
-            Failure::usage("too long a name for --partitions", error, "a shorter one")
+            Failure::usage("too long a name for --partitions", error, "use a shorter name")
         })?;
         self.partition = self.options.who.partitions.map(|count| (partition, count));
         Ok(self)
@@ -358,7 +357,7 @@ fn check_listen_exposure(options: &Options) -> Outcome<()> {
     } else {
         Err(Failure::usage(
             format!("{address} can be reached from other machines"),
-            "any machine could ask there who leads; the port is read-only and not encrypted",
+            "any machine could query the leader there; the port is read-only and not encrypted",
             "add --insecure-listen if you want that, for example for a kubelet's probes; or give \
              127.0.0.1:PORT or unix:PATH",
         ))

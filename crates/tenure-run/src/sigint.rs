@@ -1,10 +1,12 @@
-//! Listens for Ctrl-C while the command has the terminal.
+//! Detects Ctrl-C while the command is in the terminal's foreground process group.
 //!
-//! The terminal driver signals only the foreground process group, which is the command's. So a
-//! helper process joins that group, and reports through its exit code:
-//! - If the command would be restarted, each Ctrl-C is a request to stop the instance.
-//! - Otherwise the command handles Ctrl-C: a shell, for example, carries on. Only if the command
-//!   ignores SIGINT does a second Ctrl-C kill it.
+//! The terminal sends SIGINT only to the foreground group, so `tenure run` does not receive it.
+//! The front process therefore starts a helper in the command's group. The helper reports Ctrl-C
+//! by exiting with one of the codes below. It has two modes:
+//! - If tenure would restart the command (`reports_each`), every Ctrl-C is reported as a request to
+//!   stop `tenure run`.
+//! - Otherwise Ctrl-C is left to the command: a shell, for example, keeps running. If the command
+//!   ignores SIGINT, pressing Ctrl-C twice makes tenure kill it.
 
 use std::{
     ffi::OsString,
@@ -32,9 +34,11 @@ use crate::{
 
 /// First argument of the helper process.
 pub(crate) const SUBCOMMAND: &str = "__ear";
-/// Exit codes of the helper.
+/// Helper exit code: nothing to report, because the command exited or the helper failed.
 const NOT_PRESSED: u8 = 0;
+/// Helper exit code: Ctrl-C was pressed twice, and the command ignores SIGINT.
 const PRESSED_TWICE: u8 = 1;
+/// Helper exit code: Ctrl-C was pressed in `reports_each` mode. Code 2 is a usage error.
 const PRESSED: u8 = 3;
 /// Maximum time between two key presses that count as one double press.
 const DOUBLE_PRESS_WINDOW: Duration = Duration::from_secs(5);
@@ -47,7 +51,8 @@ pub(crate) struct SigintWatcher {
 }
 
 impl SigintWatcher {
-    /// Listens in the process group of this command, for as long as the command lives.
+    /// Spawns the helper in the command's process group. `command` is the command's pid, which is
+    /// also the group id.
     pub(crate) fn start(command: u32, reports_each: bool, output: Output) -> io::Result<Self> {
         let group = i32::try_from(command).map_err(io::Error::other)?;
         let mut helper = Command::new("/proc/self/exe");
@@ -66,8 +71,8 @@ impl SigintWatcher {
         self.process.id()
     }
 
-    /// The helper has exited. Returns the message for the supervisor, if there is one, and a new
-    /// helper for the next key press.
+    /// Handles the helper's exit. If it reported Ctrl-C, returns the message to send to the
+    /// supervisor. After a single press, also starts a new helper to detect the next one.
     pub(crate) fn on_exit(self, status: End, output: Output) -> Option<(Message, Option<Self>)> {
         match status {
             End::Code(PRESSED_TWICE) => Some((Message::ForceStop, None)),
@@ -92,10 +97,11 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let quiet = arguments.next().is_some_and(|argument| argument == "quiet");
     let reports_each = arguments.next().is_some_and(|argument| argument == "each");
     let output = Output { json: false, quiet, color: Color::Never };
-    // If listening fails, Ctrl-\ and signals to the wrapper still work.
+    // Ignore errors: the user can still press Ctrl-\ or send a signal to `tenure run`.
     listen(command, front, reports_each, output).unwrap_or(NOT_PRESSED).into()
 }
 
+/// Blocks until there is a Ctrl-C to report or the command exits. Returns the helper's exit code.
 fn listen(command: u32, front: u32, reports_each: bool, output: Output) -> io::Result<u8> {
     let signals = SignalReader::install()?;
     process::die_with_parent(front, Signal::KILL)?;
@@ -104,9 +110,9 @@ fn listen(command: u32, front: u32, reports_each: bool, output: Output) -> io::R
     let mut last_press: Option<Instant> = None;
     loop {
         let mut sources = [PollFd::new(&signals, PollFlags::IN), PollFd::new(&exit, PollFlags::IN)];
-        // After EINTR, everything is checked anyway.
+        // Ignore errors such as EINTR: both sources are checked below.
         let _ = poll(&mut sources, None);
-        // Signals first: the key press may be what made the command exit.
+        // Check signals before the pidfd, so that a Ctrl-C that killed the command is reported.
         while let Some((signal, by_key)) = signals.next() {
             if signal != signals::SIGINT || !by_key {
                 continue;
@@ -116,7 +122,8 @@ fn listen(command: u32, front: u32, reports_each: bool, output: Output) -> io::R
                     return Ok(PRESSED_TWICE);
                 }
                 last_press = Some(Instant::now());
-                output.info("tenure: the command ignores ctrl-C; once more kills it");
+                output
+                    .info("tenure: the command ignores Ctrl-C; press it again to kill the command");
             }
             if reports_each {
                 return Ok(PRESSED);

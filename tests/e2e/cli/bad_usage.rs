@@ -37,7 +37,7 @@ const CASES: &[Case] = &[
     ("leader a*b --url tenure://127.0.0.1:1", 2, &["a*b"]),
     ("leader demo --url tenure://127.0.0.1:1 --timeout 200ms", 3, &["no node", "127.0.0.1:1"]),
     ("campaign demo --ttl 5", 2, &["unit"]),
-    ("campaign demo --ttl 5s..1s", 2, &["5s", "1s", "longer"]),
+    ("campaign demo --ttl 5s..1s", 2, &["5s", "1s", "exceed"]),
     ("campaign demo --ttl 1s..", 2, &["a number and a unit"]),
     ("campaign demo --priority high", 2, &["high"]),
     ("evict demo --ban never --yes", 2, &["never"]),
@@ -144,10 +144,10 @@ fn trailing_comment_in_a_target_is_rejected_but_an_encoded_hash_is_not() {
     let run = || tenure("run demo -- sh -c");
     for value in ["file:///tmp/$USER/jobs", "file:///tmp/jobs;"] {
         let output = run().arg("echo ran").env("TENURE_URL", value).run().expect(125);
-        output.assert_error(&["TENURE_URL", "a shell reads that"]);
+        output.assert_error(&["TENURE_URL", "a shell interprets that"]);
     }
     let node = tenure("node --id n1 --listen 127.0.0.1:1").env("TENURE_DATA_DIR", "~/node");
-    node.run().expect(2).assert_error(&["a shell reads that"]);
+    node.run().expect(2).assert_error(&["a shell interprets that"]);
     for (variable, value) in [
         ("TENURE_URL", format!("file://{path}/a  # shared")),
         ("TENURE_ELECTIONS", format!("{path}/a  # shared")),

@@ -26,10 +26,10 @@ struct SharedDir {
 }
 
 impl SharedDir {
-    /// Prints the reason and returns `None` if the test cannot switch users.
+    /// Records a skip and returns `None` if the test cannot switch users.
     fn new(mode: u32) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
-            println!("skipped: only root can be two other users");
+            crate::support::skip_test("only root can run as two other users");
             return None;
         }
         let dir = tempfile::tempdir().unwrap();
@@ -113,7 +113,7 @@ fn directory_of_another_user_is_read_only() {
         .run_as(SECOND_UID, &format!("lock -n -E 0 job {FAST_TIMINGS} -- true"))
         .run()
         .expect(125);
-    refused.assert_error(&["Permission denied", "may write to"]);
+    refused.assert_error(&["Permission denied", "can write to"]);
     assert_eq!(fs::read_dir(shared.locks()).unwrap().count(), 0);
 }
 
@@ -179,7 +179,7 @@ fn node_warns_about_world_accessible_secrets() {
         // The etcd certificates are read last and are missing, so the node exits after the
         // warnings.
         let stderr = tenure(&args).run().err;
-        assert!(stderr.contains("certificates for clients of etcd"), "{stderr}");
+        assert!(stderr.contains("certificates for etcd clients"), "{stderr}");
         stderr
             .lines()
             .filter(|line| line.contains("every user"))

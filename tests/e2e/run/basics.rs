@@ -232,7 +232,7 @@ fn command_does_not_start_with_invalid_configuration() {
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o777);
         std::fs::set_permissions(&hook, mode).unwrap();
         let args = format!("run {DEMO} {FAST_TIMINGS} --on-promote {hook_path} {touch}");
-        cluster.tenure(&args).run().expect(125).assert_error(&["everybody may write"]);
+        cluster.tenure(&args).run().expect(125).assert_error(&["world-writable"]);
     }
     assert!(!ran.exists());
     wrapper.process.request_stop(Signal::TERM);
@@ -254,7 +254,7 @@ fn dry_run_prints_stop_timeline() {
     );
     assert_eq!(plan["smallest_ttl_ms"], 798);
     let stdout = tenure(&format!("run {DEMO} --dry-run --ttl 3s --drift 333ppm")).ok().out;
-    assert!(stdout.contains(" 2.999s  ttl less the drift"), "{stdout}");
+    assert!(stdout.contains(" 2.999s  ttl minus the drift"), "{stdout}");
 }
 
 /// Regression: the defaults favoured fast failover so much that a brief network stall stopped the
@@ -331,14 +331,14 @@ fn command_owns_the_terminal() {
     let script = format!(
         r#"run demo -- sh -c 'trap "" INT; {wait_for_watcher}; while :; do sleep 0.02; done'"#
     );
-    let (code, shown) = run_on_terminal(&script, &[("up", "\u{3}"), ("once more", "\u{3}")]);
+    let (code, shown) = run_on_terminal(&script, &[("up", "\u{3}"), ("press it again", "\u{3}")]);
     assert_eq!(code, Some(137), "{shown}");
     let script = format!(
         r#"run demo -- sh -c 'n=0; trap "echo \$((n+=1))" INT; {wait_for_watcher}; while [ $n != 3 ]; do sleep 0.02; done; exit 0'"#
     );
     let keys = [("up", "\u{3}"), ("^C1", "\u{3}"), ("^C2", "\u{3}")];
     let (code, shown) = run_on_terminal(&script, &keys);
-    assert!(code == Some(0) && !shown.contains("once more"), "{code:?} {shown}");
+    assert!(code == Some(0) && !shown.contains("press it again"), "{code:?} {shown}");
 }
 
 #[test]

@@ -85,7 +85,7 @@ fn killed_wrapper_can_restart_while_old_supervisor_exits() {
     first.wait_for_output("runs");
     first.process.send_kill();
     let mut second = start();
-    while !second.process.stderr().contains("is in use, perhaps by a process that is ending") {
+    while !second.process.stderr().contains("is in use, perhaps by a process that is exiting") {
         assert!(second.process.is_running(), "{}", second.process.stderr());
         std::thread::sleep(std::time::Duration::from_millis(1));
     }
@@ -224,7 +224,7 @@ fn wrapper_resumed_after_lease_expiry_reports_surviving_process() {
     let stderr = first.process.stderr();
     crate::support::command::assert_error(
         &stderr,
-        &["still alive when the lease was over", "fence"],
+        &["still alive when the lease expired", "fence"],
     );
     second.process.request_stop(Signal::TERM);
 }

@@ -105,7 +105,7 @@ fn slot_is_not_reported_done_if_tenure_was_lost_before_start() {
     assert_eq!(first.process.exit_code(), 120);
     assert!(first.events().iter().all(|line| line.event != "child_started"));
     let stderr = first.process.stderr();
-    assert!(stderr.contains("by this very instance") && stderr.contains("--again"), "{stderr}");
+    assert!(stderr.contains("by this same instance") && stderr.contains("--again"), "{stderr}");
 }
 
 /// Regression: the wrapper said that leadership was lost before the command had ended, and that

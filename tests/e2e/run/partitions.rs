@@ -174,7 +174,7 @@ fn instance_with_different_partition_count_waits_and_reports_why() {
     wait_for_starts(&journal, &old, 2);
     let mut new = start("new", 3);
     let reason = new.wait_for("refused").text("reason").to_owned();
-    assert!(reason.contains("old divides it into 2") && reason.contains("with 3"), "{reason}");
+    assert!(reason.contains("old uses 2 partitions") && reason.contains("with 3"), "{reason}");
     // Instances with the old count may still join while others with that count are running.
     let second = start("second", 2);
     wait_for_starts(&journal, &second, 1);

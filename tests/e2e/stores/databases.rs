@@ -46,7 +46,10 @@ fn slot_that_failed_to_record_is_free_unless_recorded_earlier() {
     server.sql("REVOKE INSERT ON tenure_lease_slots FROM app").unwrap();
     server.sql("UPDATE tenure_lease SET expires_at = 'epoch' WHERE election = 'job'").unwrap();
     assert_eq!(wrapper.process.exit_code(), 123);
-    assert_error(&wrapper.process.stderr(), &["permission denied", "may be recorded all the same"]);
+    assert_error(
+        &wrapper.process.stderr(),
+        &["permission denied", "may have been recorded anyway"],
+    );
 }
 
 /// Regression: these commands tried to create the tables, and failed without that privilege.

@@ -369,7 +369,7 @@ fn invalid_address_config_is_rejected_before_campaigning() {
     refused(&short).assert_error(&["too short for --address", "--ttl 3.5s"]);
     let local = "address web 10.77.0.9/24@eth0 --url file:///tmp/nobody";
     refused(local).assert_error(&["each host would have the address"]);
-    refused(&format!("address web 10.77.0.9 {url}")).assert_error(&["names no network device"]);
+    refused(&format!("address web 10.77.0.9 {url}")).assert_error(&["has no network device"]);
     refused(&format!("run web --slots 2 --address 10.77.0.9/24@eth0 {url}"))
         .assert_error(&["cannot be used with"]);
 

@@ -16,10 +16,10 @@ use crate::{
 #[derive(Debug, Clone, Default, Args)]
 #[allow(rustdoc::bare_urls)] // field docs are help texts
 pub struct EtcdArgs {
-    /// Serve clients of etcd (v3, gRPC and JSON) on this address, for example 127.0.0.1:2379
+    /// Serve etcd clients (v3, gRPC and JSON) on this address, for example 127.0.0.1:2379
     #[arg(long, env = "TENURE_ETCD", value_name = "HOST:PORT", value_parser = args::host_port)]
     pub etcd: Option<String>,
-    /// URL at which clients of etcd reach that port, if it differs from --etcd:
+    /// URL at which etcd clients reach that port, if it differs from --etcd:
     /// https://n1.example:2379
     #[arg(
         long,
@@ -30,7 +30,7 @@ pub struct EtcdArgs {
         requires = "etcd"
     )]
     pub etcd_advertise: Vec<String>,
-    /// Clients of etcd must name a user of this file: one user:password on each line
+    /// Require etcd clients to log in as a user in this file: one user:password on each line
     #[arg(long, env = "TENURE_ETCD_USERS", value_name = "FILE", requires = "etcd")]
     pub etcd_users: Option<PathBuf>,
     /// Allow unauthenticated clients from other hosts.
@@ -39,8 +39,8 @@ pub struct EtcdArgs {
     /// This process restarts its node when the node stops.
     #[arg(skip)]
     pub is_kept: bool,
-    /// Encrypt --etcd with tls.crt and tls.key. With ca.crt, clients must show a certificate or a
-    /// password
+    /// Encrypt --etcd with tls.crt and tls.key. With ca.crt, clients must present a certificate or
+    /// a password
     #[arg(long, env = "TENURE_ETCD_CERTS", value_name = "DIR", requires = "etcd")]
     pub etcd_certs: Option<PathBuf>,
 }
@@ -65,8 +65,9 @@ impl EtcdArgs {
         let dir = self.etcd_certs;
         let certificates = dir.map(|dir| Certificates::read(dir, has_passwords)).transpose();
         let certificates = certificates.map_err(|error| {
-            let next = "put tls.crt and tls.key there, in PEM format, and ca.crt for clients' ones";
-            Failure::io("cannot use the certificates for clients of etcd", &error, next)
+            let next = "put tls.crt and tls.key there, in PEM format, and ca.crt to verify client \
+                 certificates";
+            Failure::io("cannot use the certificates for etcd clients", &error, next)
         })?;
         let is_secured = certificates
             .as_ref()
@@ -79,8 +80,8 @@ impl EtcdArgs {
                 } else {
                     "any machine that reaches it could take over every election and write every setting"
                 },
-                "add --etcd-certs DIR, with a ca.crt in it or with --etcd-users FILE\n\
-                 or, on a network where you trust everybody, --insecure-listen",
+                "add --etcd-certs DIR, with a ca.crt in it or with --etcd-users FILE\nor, on a \
+                 trusted network, --insecure-listen",
             ));
         }
         let listen = address.clone();
@@ -103,7 +104,7 @@ impl EtcdArgs {
         let url = open(settings, node, name);
         url.map(Some).map_err(|error| {
             let exit = Exit::from_bind_error(&error);
-            let next = "stop what uses that port, or give another one with --etcd";
+            let next = "stop the process that uses that port, or give another one with --etcd";
             Failure::new(exit, format!("cannot listen on {address}"), error, next)
         })
     }

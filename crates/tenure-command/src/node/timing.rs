@@ -62,8 +62,8 @@ impl Timing {
         if min < timeout && min < Self::MIN_ELECTION_TIMEOUT {
             return Err(Failure::usage(
                 format!("an election timeout down to {min:?} is too short"),
-                "no machine is that punctual: a thread that wakes a little late would start an \
-                 election",
+                "scheduling is not that precise: a thread that wakes a little late would start \
+                 an election",
                 format!(
                     "--election-timeout {:?}..{timeout:?}",
                     Self::MIN_ELECTION_TIMEOUT.min(timeout)
@@ -124,7 +124,7 @@ mod tests {
         assert!(choose(1000, 50, 400).is_err());
         insta::assert_snapshot!(choose(5000, 5, 400).unwrap_err().human(false), @r"
         error: an election timeout down to 5ms is too short
-          why: no machine is that punctual: a thread that wakes a little late would start an election
+          why: scheduling is not that precise: a thread that wakes a little late would start an election
           next: --election-timeout 20ms..400ms
         ");
     }

@@ -94,7 +94,7 @@ pub(super) fn cluster(global: &Global) -> Outcome<Option<Cluster>> {
         return Err(Failure::new(
             Exit::Unavailable,
             format!("the local cluster in {} is not running", dir.display()),
-            "none of its nodes has a process",
+            "none of its nodes is running",
             format!("start it again: tenure dev{}", dir_hint(global)),
         ));
     }

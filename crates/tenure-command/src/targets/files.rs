@@ -59,7 +59,7 @@ pub(super) fn elections() -> Outcome<ElectionDirs> {
     if let Some(parent) = resolved.dir.ancestors().find(|dir| dir.parent().is_some_and(is_shared)) {
         ensure_private_dir(parent).map_err(|why| {
             let message = format!("{} cannot be used for elections of this user", parent.display());
-            Failure::new(Exit::Denied, message, why, "say where to elect: --url file:///DIRECTORY")
+            Failure::new(Exit::Denied, message, why, "specify a store: --url file:///DIRECTORY")
         })?;
     }
     Ok(resolved)
@@ -70,7 +70,7 @@ pub fn create() -> Outcome<StoreUrl> {
     let resolved = elections()?;
     fs::create_dir_all(&resolved.dir).map_err(|error| {
         let message = format!("no election can be seen in {}", resolved.dir.display());
-        Failure::io(message, &error, "say where the election is: --url URL")
+        Failure::io(message, &error, "specify the store: --url URL")
     })?;
     Ok(resolved.url())
 }
@@ -107,8 +107,8 @@ fn find() -> Outcome<ElectionDirs> {
         Failure::new(
             Exit::Unavailable,
             "tenure cannot tell where this user's elections are",
-            format!("the user database does not answer: {error}"),
-            "try again, or say where to elect: --url file:///DIRECTORY",
+            format!("the user database lookup failed: {error}"),
+            "try again, or specify a store: --url file:///DIRECTORY",
         )
     })?;
     let home = account.map(|account| account.dir);
@@ -122,10 +122,10 @@ fn find() -> Outcome<ElectionDirs> {
                 "the elections of this user are in {}, which this process may not use",
                 home.display()
             ),
-            "other processes of this user can, from cron, say: another place would be another election, and \
-             two would lead",
-            "say where to elect, the same for all of them: --url file:///DIRECTORY (or TENURE_URL); or let \
-             this service see its home (ProtectHome=no)",
+            "other processes of this user can, for example under cron; a different directory \
+             would be a separate election, and two instances would lead",
+            "specify the same store for all of them: --url file:///DIRECTORY (or TENURE_URL); or \
+             let this service see its home (ProtectHome=no)",
         ));
     }
     let dir = default_dir(home, uid, |home| is_writable(home) && !is_remote(home));
@@ -186,7 +186,7 @@ fn ensure_private_dir(dir: &Path) -> Result<(), String> {
     if metadata.is_dir() && metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o022 == 0 {
         Ok(())
     } else {
-        Err(String::from("another user has made it, or may write to it"))
+        Err(String::from("another user created it, or may write to it"))
     }
 }
 
@@ -207,8 +207,8 @@ pub fn refuse_ephemeral(url: &str) -> Outcome<()> {
         None => Ok(()),
         Some(dir) => Err(Failure::usage(
             "completed runs would be forgotten when this service stops",
-            format!("it has a {} of its own (PrivateTmp= or DynamicUser=)", dir.display()),
-            "name a directory that stays: StateDirectory=NAME for the service, and --url \
+            format!("it has a private {} (PrivateTmp= or DynamicUser=)", dir.display()),
+            "use a persistent directory: StateDirectory=NAME for the service, and --url \
              file:///var/lib/NAME",
         )),
     }

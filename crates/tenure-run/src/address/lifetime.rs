@@ -59,8 +59,8 @@ pub(super) fn check(budget: &Budget) -> Outcome<()> {
     });
     Err(Failure::usage(
         format!("a ttl of {} is too short for --address", budget.ttl),
-        "the kernel keeps an address for whole seconds, and may remove it one second late; what is left \
-         of the lease would be over before each renewal",
+        "the kernel keeps an address for whole seconds, and may remove it one second late; the \
+         address would expire before each renewal",
         format!("--ttl {:?} or more", min_ttl.unwrap_or_default()),
     ))
 }

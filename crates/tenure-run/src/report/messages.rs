@@ -46,12 +46,13 @@ impl Event {
                 format!("this host has {} now", addresses.join(", "))
             }
             Self::SlotTaken { slot, slot_token, own: true, .. } => format!(
-                "slot {slot} was taken by this very instance (token {slot_token}), which lost leadership \
-                 before its command had ended: nothing runs, here or elsewhere; --again runs it"
+                "slot {slot} was taken by this same instance (token {slot_token}), which lost \
+                 leadership before its command had ended: nothing runs, here or elsewhere; \
+                 --again runs it"
             ),
             Self::SlotTaken { told, is_constant: true, .. } => format!(
-                "{told}: nothing to do. This name never changes, so the job will not run again; to \
-                 repeat it, give --once-per a duration such as 1d, or a name that rises"
+                "{told}: nothing to do. This name never changes, so the job will not run again; \
+                 to repeat it, give --once-per a duration such as 1d, or a name that increases"
             ),
             Self::SlotTaken { told, .. } => {
                 format!("{told}: nothing to do; --again runs it once more")
@@ -65,9 +66,9 @@ impl Event {
                 "runs slot {asked} anyway (--again): {slot} was taken before (token {slot_token})"
             ),
             Self::SlotPassed { slot, later, slot_token, is_stuck: true } => format!(
-                "slot {slot} is blocked: {later} was taken last (token {slot_token}), by a clock that \
-                 was wrong, or for another kind of slot. Nothing ran; --again runs it, and the next ones \
-                 then run by themselves"
+                "slot {slot} is blocked: {later} was taken last (token {slot_token}), by a clock \
+                 that was wrong, or for another kind of slot. Nothing ran; --again runs it, and \
+                 later slots then run normally"
             ),
             Self::SlotPassed { slot, later, slot_token, .. } => format!(
                 "slot {slot} comes before {later}, which was taken before (token {slot_token}): \
@@ -103,18 +104,19 @@ impl Event {
                 format_ms(wall_ms.unsigned_abs())
             ),
             Self::AtRisk { remaining_ms, .. } => format!(
-                "no renewal is acknowledged, the lease expires in {}: stops the command",
+                "no renewal was acknowledged, the lease expires in {}: stops the command",
                 format_ms(*remaining_ms)
             ),
             Self::ChildKilled { is_drain: false, .. } => {
-                String::from("killed what did not stop in time")
+                String::from("killed the processes that did not stop in time")
             }
-            Self::ChildKilled { is_drain: true, .. } => {
-                String::from("killed what did not stop in time; --drain-timeout gives it longer")
-            }
+            Self::ChildKilled { is_drain: true, .. } => String::from(
+                "killed the processes that did not stop in time; raise --drain-timeout to \
+                     allow more time",
+            ),
             Self::KillRefused { processes, .. } => format!(
-                "not permitted to signal {}, which runs as another user; keeps the lease until it \
-                 exits. Put sudo in front of tenure run, not behind it",
+                "not permitted to signal {}, which runs as another user; keeps the lease until \
+                 it exits. Put sudo before tenure run, not after it",
                 processes.join(", ")
             ),
             Self::SteppingAside { reason, code, pause_ms, .. } => {
@@ -144,7 +146,9 @@ impl Event {
             Self::HookSkipped { hook, reason } => format!("did not run hook {hook}: {reason}"),
             Self::HookEnded { hook, code, signal } if *code != Some(0) => match (code, signal) {
                 (Some(code), _) => format!("hook {hook} ended with code {code}"),
-                (None, signal) => format!("hook {hook} died of signal {}", signal.unwrap_or(0)),
+                (None, signal) => {
+                    format!("hook {hook} was killed by signal {}", signal.unwrap_or(0))
+                }
             },
             Self::CheckFailed { failures: 1 } => String::from("the health check failed once"),
             Self::CheckFailed { failures } => format!("the health check failed {failures} times"),

@@ -290,7 +290,7 @@ async fn resolve_abandoned_run(
     if let Err(reason) =
         write_record(leadership, if is_done { &records.succeeded } else { &records.failed }).await
     {
-        tracing::info!(why = %reason, "tenure could not record how the slot's work ended");
+        tracing::info!(why = %reason, "tenure could not record the result of the slot's run");
     }
     if is_done { SlotState::Done(holder) } else { SlotState::Unfinished(holder) }
 }

@@ -18,7 +18,7 @@ pub(super) fn check(name: &str, is_period: impl Fn(&str) -> bool) -> Result<(), 
         name.chars().find(|character| *character != ' ' && !is_allowed(character))
     {
         let cause = match character {
-            '$' | '{' | '}' | '%' | '`' | '<' => "looks like a template that nothing has expanded",
+            '$' | '{' | '}' | '%' | '`' | '<' => "looks like an unexpanded template",
             '#' | ';' => "looks like it has a comment",
             _ => "is not a valid name",
         };

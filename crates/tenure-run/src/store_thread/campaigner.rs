@@ -395,8 +395,8 @@ impl Campaigner {
                 "the slot of --once-per could not be taken, and nothing was started",
                 reason,
                 if may_be_recorded || has_taken {
-                    "it may be recorded all the same: then nobody runs it; start it by hand, \
-                         without --once-per, if it must be run"
+                    "the slot may have been recorded anyway, and then no host runs it; start it \
+                     by hand, without --once-per, if it must be run"
                 } else {
                     "nothing was recorded: once that is fixed, start it again"
                 },

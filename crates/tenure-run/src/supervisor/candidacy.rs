@@ -56,7 +56,7 @@ impl Candidacy {
         let listener = monitoring.listen.as_ref().map(http::bind).transpose()?;
         let web = monitoring.web.bind()?;
         let waker = Waker::new()
-            .map_err(|error| Failure::out_of_resources("cannot make an event", error))?;
+            .map_err(|error| Failure::out_of_resources("cannot create an eventfd", error))?;
         let (event_tx, events) = mpsc::channel();
         let (commands, command_rx) = tokio::sync::mpsc::unbounded_channel();
         let sender = EventSender { sender: event_tx, waker: waker.clone() };

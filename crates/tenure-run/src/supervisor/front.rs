@@ -47,7 +47,7 @@ impl FrontHandle {
             return Err(Failure::new(
                 Exit::Tool,
                 "the process that was started is gone",
-                "this helper process works for it, and found that it has exited",
+                "this helper process found that its parent has exited",
                 "start it again",
             ));
         };

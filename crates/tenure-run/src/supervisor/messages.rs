@@ -108,7 +108,7 @@ pub(super) fn hook_failed(settings: &Settings, end: End) -> Failure {
     let hook = settings.hooks.promote.as_ref().map(|hook| hook.file.display().to_string());
     let outcome = match end {
         End::Code(code) => format!("it ended with code {code}"),
-        End::Signal(signal) => format!("it died of signal {signal}"),
+        End::Signal(signal) => format!("it was killed by signal {signal}"),
     };
     Failure::new(
         Exit::Tool,

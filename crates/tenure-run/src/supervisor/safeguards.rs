@@ -49,7 +49,7 @@ impl Safeguards {
         let cgroup = group.as_ref().map(|group| group.path().to_owned());
         let deadman = Deadman::start(lease.clone(), budget, cgroup, settings.realtime)?;
         let kill_timer = KillTimer::new()
-            .map_err(|error| Failure::out_of_resources("cannot make a timer", error))?;
+            .map_err(|error| Failure::out_of_resources("cannot create a timer", error))?;
         let armed = None;
         let lock_is_shared = false;
         Ok(Self { budget, armed, deadman, kill_timer, shm, lock_is_shared, backstop, group })

@@ -118,7 +118,7 @@ impl Workload {
                 Err(self.lose_addresses(&error))
             }
             Err(error) => {
-                let next = "look at the device (ip link), then start it again";
+                let next = "check the device (ip link), then start it again";
                 let summary = "this host cannot have the address of the leader";
                 self.failure = Some(Failure::io(summary, &error, next));
                 Err(Input::StartFailed(FAILED))

@@ -94,7 +94,8 @@ impl Port {
             return Err(Status::no_lease());
         }
         let Some(Entry { record, .. }) = entry else {
-            let message = "tenure: an earlier call of this lease gave the election up: try again";
+            let message =
+                "tenure: an earlier call with this lease resigned from the election: try again";
             return Err(Status::new(Code::Unavailable, message));
         };
         let rev = signed(record.created.get());

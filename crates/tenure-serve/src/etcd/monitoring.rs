@@ -77,7 +77,7 @@ impl MonitoringPage {
             Self::Metrics
                 if caller.is_unauthenticated() && !host(request).is_none_or(is_ip_or_localhost) =>
             {
-                let text = "tenure: ask for this machine by its address, or as localhost\n";
+                let text = "tenure: address this machine by its IP address, or as localhost\n";
                 respond(StatusCode::MISDIRECTED_REQUEST, TEXT_PLAIN, ResponseBody::text(text))
             }
             Self::Metrics => metrics(port, caller, &request.headers).await,
@@ -112,7 +112,7 @@ async fn metrics(port: &Port, caller: Caller, headers: &HeaderMap) -> Response<R
     let authorization =
         headers.get(AUTHORIZATION).and_then(|authorization| authorization.to_str().ok());
     if !port.users.check_basic_auth(caller, authorization).await {
-        let text = "tenure: show a user and a password of --etcd-users, as basic authentication\n";
+        let text = "tenure: send a user and password from --etcd-users with basic authentication\n";
         let mut response = respond(StatusCode::UNAUTHORIZED, TEXT_PLAIN, ResponseBody::text(text));
         let challenge = HeaderValue::from_static("Basic realm=\"tenure\"");
         response.headers_mut().insert(WWW_AUTHENTICATE, challenge);

@@ -28,7 +28,8 @@ fn owner_key(session: SessionId) -> Blob {
 }
 
 fn permission_denied() -> Status {
-    let message = "tenure: this belongs to a lease of another user: ask as that one, or as the user of the node";
+    let message = "tenure: this belongs to a lease of another user: send the request as that user, or as \
+         the user that runs the node";
     Status::new(Code::PermissionDenied, message)
 }
 

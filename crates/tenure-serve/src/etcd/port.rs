@@ -147,7 +147,7 @@ impl Port {
         match self.submit(Command::Transact(transaction)).await? {
             Outcome::Transacted(transacted) => {
                 let lost =
-                    "tenure: the transaction was carried out and its answer was lost: read again";
+                    "tenure: the transaction was applied, but its response was lost: read again";
                 let done = transacted.done.ok_or_else(|| Status::new(Code::Unavailable, lost))?;
                 Ok((transacted.revision, done))
             }

@@ -140,7 +140,9 @@ impl EtcdClient {
         let http_request = http_request.body(Full::new(framed(request)))?;
         let (head, body) = self.sender.send_request(http_request).await?.into_parts();
         if head.status != StatusCode::OK {
-            return Err(format!("that is no etcd: it says {}", head.status).into());
+            return Err(
+                format!("that is not an etcd server: it responded with {}", head.status).into()
+            );
         }
         let body = body.collect().await?;
         let header = |headers: &HeaderMap, name| {
@@ -151,7 +153,9 @@ impl EtcdClient {
         let header = |name| header(&head.headers, name).or_else(|| header(body.trailers()?, name));
         if header("grpc-status").as_deref() != Some("0") {
             let message = header("grpc-message").filter(|message| !message.is_empty());
-            return Err(message.unwrap_or_else(|| String::from("that is no etcd")).into());
+            return Err(message
+                .unwrap_or_else(|| String::from("that is not an etcd server"))
+                .into());
         }
         // Skip the gRPC prefix: compression flag and length.
         let message = body.to_bytes();
@@ -171,7 +175,7 @@ async fn handshake(
 async fn with_timeout<T>(future: impl Future<Output = Result<T, BoxError>>) -> Result<T, String> {
     match timeout(REQUEST_TIMEOUT, future).await {
         Ok(result) => result.map_err(|error| error_chain(&*error)),
-        Err(_) => Err(format!("no answer within {REQUEST_TIMEOUT:?}")),
+        Err(_) => Err(format!("no response within {REQUEST_TIMEOUT:?}")),
     }
 }
 

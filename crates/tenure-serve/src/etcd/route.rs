@@ -89,16 +89,19 @@ const PAGE_METHODS: &str = "GET, HEAD";
 /// Path fragments of unsupported RPCs, and what to use instead.
 const ALTERNATIVES: &[(&str, &str)] = &[
     ("snapshot", "tenure cluster backup saves everything"),
-    ("moveleader", "tenure cluster transfer hands the quorum over"),
-    ("transfer-leadership", "tenure cluster transfer hands the quorum over"),
+    ("moveleader", "tenure cluster transfer changes the quorum leader"),
+    ("transfer-leadership", "tenure cluster transfer changes the quorum leader"),
     ("member", "tenure cluster adds and removes nodes"),
-    ("auth/", "--etcd-users says who may come in"),
+    ("auth/", "--etcd-users controls who may connect"),
 ];
 
 fn alternative_for(path: &str) -> &'static str {
     let path = path.to_ascii_lowercase();
     let found = ALTERNATIVES.iter().find(|(part, _)| path.contains(part));
-    found.map_or("elections, locks, leases and small settings are", |&(_, alternative)| alternative)
+    found.map_or(
+        "only elections, locks, leases and small settings are supported",
+        |&(_, alternative)| alternative,
+    )
 }
 
 impl Rpc {

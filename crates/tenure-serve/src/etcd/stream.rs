@@ -114,7 +114,7 @@ impl RequestStream {
             Some(Err(error)) => {
                 return Err(Status::new(
                     Code::Unavailable,
-                    format!("the request broke off: {error}"),
+                    format!("the request was interrupted: {error}"),
                 ));
             }
             Some(Ok(frame)) => {
@@ -133,7 +133,7 @@ impl RequestStream {
         let Some((head, body)) = self.buffer.split_first_chunk::<5>() else { return Ok(None) };
         let [compressed, length @ ..] = *head;
         if compressed != 0 {
-            let message = "tenure: compressed messages are not read: switch compression off";
+            let message = "tenure: compressed messages are not supported: turn compression off";
             return Err(Status::new(Code::Unimplemented, message));
         }
         let length = u32::from_be_bytes(length) as usize;

@@ -58,7 +58,7 @@ impl Certificates {
                 Ok(config) => cached.1 = config,
                 Err(error) => {
                     let dir = self.dir.display();
-                    tracing::error!(%dir, "the new certificates cannot be used, the old ones stay: {error}");
+                    tracing::error!(%dir, "the new certificates cannot be used, keeping the old ones: {error}");
                 }
             }
         }
@@ -132,8 +132,8 @@ fn key(dir: &Path) -> io::Result<PrivateKeyDer<'static>> {
     let key = key.map_err(|error| invalid_file(dir, "tls.key", &error))?;
     let is_p521 = key.secret_der().windows(P521_OID.len()).any(|bytes| bytes == P521_OID);
     if is_p521 && any_supported_type(&key).is_err() {
-        let reason = "this key lies on the curve P-521, as those do that etcd --auto-tls makes, and cannot be \
-                   used: make one on P-256, with a certificate for it";
+        let reason = "this key uses the curve P-521, like those from etcd --auto-tls, which is not \
+             supported: create a P-256 key and a certificate for it";
         return Err(invalid_file(dir, "tls.key", &reason));
     }
     Ok(key)

@@ -168,14 +168,15 @@ fn duration(target: &RequestTarget, name: &str) -> Result<Option<Duration>, Prob
     match target.value(name)?.map(Duration::from_millis) {
         Some(length) if length > MAX_DURATION => {
             let next = format!("{name}={} or less", millis(MAX_DURATION));
-            Err(Problem::bad(format!("{name} is too long"), "a day is the longest", next))
+            Err(Problem::bad(format!("{name} is too long"), "the maximum is one day", next))
         }
         length => Ok(length),
     }
 }
 
 fn slot(target: &RequestTarget, name: &str) -> Result<Option<Value>, Problem> {
-    let invalid = |reason: String| Problem::bad("that is no slot", reason, "slot=2026-11-21T05:00");
+    let invalid =
+        |reason: String| Problem::bad("the slot is not valid", reason, "slot=2026-11-21T05:00");
     match target.text(name) {
         Some("") => Err(invalid(String::from("it is empty"))),
         text => text.map(Value::new).transpose().map_err(|error| invalid(error.to_string())),
@@ -185,7 +186,7 @@ fn slot(target: &RequestTarget, name: &str) -> Result<Option<Value>, Problem> {
 async fn lease(state: &ServerState, target: &RequestTarget) -> Result<Ttl, Problem> {
     let next = "leave ttl_ms out to get the default lease";
     let ttl = target.value("ttl_ms")?.map(|ms| Ttl::new(Duration::from_millis(ms))).transpose();
-    let ttl = ttl.map_err(|error| Problem::bad("that is no lease", error, next))?;
+    let ttl = ttl.map_err(|error| Problem::bad("the lease is not valid", error, next))?;
     let min_ttl = match state.source.source()? {
         ElectionSource::Quorum(client) => {
             let status = client.cluster().await?.status;

@@ -91,14 +91,14 @@ async fn verify_ticket(
     {
         Some(leader) if leader.ttl == ticket.ttl => Ok(()),
         Some(_) => {
-            let reason = "it names another lease than its tenure has";
+            let reason = "the requested lease differs from that of the tenure";
             Err(Problem::bad(
-                "the request names no key of a tenure",
+                "the request names no tenure key",
                 reason,
-                "send the key as a check gave it",
+                "send the key exactly as a check returned it",
             ))
         }
-        None => Err(Problem::no_quorum("this node does not show that tenure just now")),
+        None => Err(Problem::no_quorum("this node does not show that tenure at the moment")),
     }
 }
 
@@ -109,7 +109,7 @@ async fn take_slot(
 ) -> Result<(), Problem> {
     let unknown = |reason: String| {
         let what = format!("slot {slot} may be taken now, with its work not done");
-        let next = "ask again: if the answer is slot_taken, look whether the work was done";
+        let next = "retry: if the response is slot_taken, check whether the work was done";
         Problem::new(StatusCode::GATEWAY_TIMEOUT, "unknown_outcome", what, reason, next)
     };
     match timeout(STORE_TIMEOUT, leadership.take(slot.as_str())).await {
@@ -131,7 +131,7 @@ pub(super) fn not_elected(request: &CandidateRequest) -> Problem {
         StatusCode::CONFLICT,
         "not_elected",
         format!("{} does not lead {}", request.id, request.election),
-        "another candidate leads, or nobody may lead just now",
+        "another candidate leads, or no candidate may lead at the moment",
         "skip the work, or try again later",
     )
 }
@@ -145,13 +145,13 @@ pub(super) fn failed(error: &Error) -> Problem {
         Error::Client(error) => error.clone().into(),
         // No renewal was acknowledged, but the tenure may still exist.
         Error::Lost(Lost { loss: Loss::Expired, .. }) => {
-            Problem::no_quorum("no renewal of the lease was answered in time")
+            Problem::no_quorum("no renewal of the lease was acknowledged in time")
         }
         Error::Lost(lost) => {
             let next = "stop its work, then contend without resume";
             Problem::new(StatusCode::CONFLICT, "tenure_over", "that tenure is over", lost, next)
         }
         _ if error.is_retryable() => Problem::no_quorum(error),
-        _ => Problem::bad("it cannot contend", error, "look at the parameters of the request"),
+        _ => Problem::bad("it cannot contend", error, "check the request parameters"),
     }
 }

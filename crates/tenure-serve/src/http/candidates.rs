@@ -211,7 +211,8 @@ impl Candidates {
             StatusCode::CONFLICT,
             "duplicate",
             format!("{} contends for {} already", key.1, key.0),
-            "another connection to this port has that id, or had it and its lease lasts on",
+            "another connection to this port has that id, or had it and its lease has not \
+             expired",
             DUPLICATE_ADVICE,
         ))
     }
@@ -320,7 +321,7 @@ impl Candidates {
                 "token_changed",
                 "nothing was changed",
                 format!("the tenure of {id} has another token: {held}"),
-                "stop the work of that tenure, then say so with its token: ?token=N",
+                "stop the work of that tenure, then confirm with its token: ?token=N",
             ));
         }
         status.stopped = true;

@@ -82,9 +82,9 @@ async fn handle(
         Ok(Ok(1)) => {
             // Tell a plaintext client to use TLS.
             let problem = Problem::bad(
-                "this port takes encrypted connections only",
+                "this port accepts only encrypted connections",
                 "it was started with --http-certs",
-                "write https:// instead of http://",
+                "use https:// instead of http://",
             );
             return refuse(stream, &problem).await;
         }
@@ -135,8 +135,8 @@ pub(super) async fn reject_overloaded(stream: TcpStream) {
         StatusCode::SERVICE_UNAVAILABLE,
         "full",
         "too many connections are open here",
-        "each takes memory and a file of this process",
-        "ask again in a moment, or ask another node",
+        "each uses memory and a file descriptor of this process",
+        "try again in a moment, or try another node",
     );
     let _ = timeout(REJECT_TIMEOUT, refuse(stream, &problem)).await;
 }

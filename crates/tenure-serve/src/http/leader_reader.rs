@@ -35,7 +35,7 @@ impl LeaderReader {
     /// A client of the quorum leader, which is discovered through `local`.
     pub(super) async fn connect(&self, local: &Client) -> Result<Client, Problem> {
         let leader = self.connector.reach(local).await;
-        leader.ok_or_else(|| Problem::no_quorum("the quorum leader does not answer"))
+        leader.ok_or_else(|| Problem::no_quorum("the quorum leader does not respond"))
     }
 
     /// Elections with this prefix, starting after `after`.

@@ -38,7 +38,7 @@ pub(super) struct TransferRequest {
     to: Option<NodeName>,
 }
 
-const BODY_HINT: &str = "send one JSON object, {} at least";
+const BODY_HINT: &str = "send one JSON object, even if it is only {}";
 
 /// Reads a request body. An unread body would close the connection.
 pub(super) async fn body(body: Incoming) -> Result<Bytes, Problem> {
@@ -57,7 +57,11 @@ pub(super) fn parse_body<T: Default + for<'a> Deserialize<'a>>(bytes: &[u8]) -> 
     }
     // serde would also accept an array with the fields in order.
     if !bytes.trim_ascii().starts_with(b"{") {
-        return Err(Problem::bad("the request cannot be understood", "it is no JSON object", next));
+        return Err(Problem::bad(
+            "the request cannot be understood",
+            "it is not a JSON object",
+            next,
+        ));
     }
     let parsed = serde_json::from_slice(bytes);
     parsed.map_err(|error| Problem::bad("the request cannot be understood", error, next))
@@ -79,7 +83,7 @@ fn command(action: &str, election: ElectionName, args: Arguments) -> Result<Comm
         return Err(Problem::bad(
             what,
             "nothing was changed",
-            "GET /openapi.json says what it takes",
+            "GET /openapi.json lists its fields",
         ));
     }
     let if_token = if_token.map(Token::new);

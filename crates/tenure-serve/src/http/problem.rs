@@ -64,7 +64,7 @@ impl Problem {
             "no_election",
             format!("there is no election {election}"),
             "it never had a candidate, or the cluster has forgotten it",
-            "GET /v1/elections lists the elections there are",
+            "GET /v1/elections lists all elections",
         )
     }
 
@@ -83,7 +83,7 @@ impl Problem {
         Self::new(
             StatusCode::NOT_IMPLEMENTED,
             "only_leases",
-            "the store behind this port cannot do that",
+            "this server's store does not support that",
             detail,
             "hold elections on a quorum of Tenure nodes: tenure://HOST:PORT,...",
         )
@@ -106,18 +106,22 @@ impl Problem {
 
     fn denied(detail: impl Display) -> Self {
         let what = "the node refused the request";
-        Self::new(StatusCode::FORBIDDEN, "denied", what, detail, "ask for something else")
+        Self::new(StatusCode::FORBIDDEN, "denied", what, detail, "change the request")
     }
 
     pub(super) fn refused(refusal: &Refusal) -> Self {
         let (status, code, next) = match refusal {
             Refusal::NoElection { election } => return Self::no_election(election),
-            Refusal::NoSuchCandidate { .. } => {
-                (StatusCode::NOT_FOUND, "no_candidate", "GET the election: it lists who waits")
-            }
-            Refusal::Vacant { .. } => {
-                (StatusCode::CONFLICT, "vacant", "GET the election: it says who waits")
-            }
+            Refusal::NoSuchCandidate { .. } => (
+                StatusCode::NOT_FOUND,
+                "no_candidate",
+                "GET the election: it lists the waiting candidates",
+            ),
+            Refusal::Vacant { .. } => (
+                StatusCode::CONFLICT,
+                "vacant",
+                "GET the election: it lists the waiting candidates",
+            ),
             Refusal::NoSuccessor { .. } | Refusal::NothingReserved { .. } => {
                 (StatusCode::CONFLICT, "no_successor", "start another candidate first")
             }
@@ -125,10 +129,10 @@ impl Problem {
                 (StatusCode::CONFLICT, "token_changed", "check who leads now before you retry")
             }
             Refusal::DuplicateCandidate { .. } => {
-                (StatusCode::CONFLICT, "duplicate", "give every candidate an id of its own")
+                (StatusCode::CONFLICT, "duplicate", "give every candidate a unique id")
             }
             Refusal::InUse { .. } => {
-                (StatusCode::CONFLICT, "in_use", "GET the election: it shows what holds it")
+                (StatusCode::CONFLICT, "in_use", "GET the election: it shows what blocks it")
             }
             Refusal::Banned { .. } => {
                 (StatusCode::FORBIDDEN, "banned", "wait for the ban to end, or lift it: POST unban")
@@ -137,7 +141,7 @@ impl Problem {
                 (StatusCode::INSUFFICIENT_STORAGE, "limit", "close what you no longer need")
             }
             Refusal::Later { .. } => {
-                (StatusCode::SERVICE_UNAVAILABLE, "later", "ask again in a moment")
+                (StatusCode::SERVICE_UNAVAILABLE, "later", "try again in a moment")
             }
             _ => (StatusCode::CONFLICT, "refused", "check the election before you retry"),
         };
@@ -184,9 +188,9 @@ impl From<ClientError> for Problem {
             _ => Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "unreachable",
-                "no node of the cluster answers",
+                "no node of the cluster responds",
                 error,
-                "check that its nodes run",
+                "check that its nodes are running",
             ),
         }
     }

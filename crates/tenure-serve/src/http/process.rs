@@ -9,28 +9,32 @@ use rustix::{
 use tenure_quorum::transport::{SocketOwner, this_host};
 use tokio::io::{Interest, unix::AsyncFd};
 
-/// A pidfd, which is immune to pid reuse.
+/// A client process, tracked by pidfd so that pid reuse cannot affect it.
 #[derive(Debug)]
 pub(super) struct Process(AsyncFd<OwnedFd>);
 
-/// The process that a client claims to be. A proxy has a different pid, and a process with the same
-/// pid on another host has a different start time.
+/// The identity that a client reports for its own process.
+///
+/// It is verified so that the server does not watch the wrong process: the pid rules out a local
+/// proxy, and the start time rules out a process that only shares its pid with a remote client.
 #[derive(Debug, Clone)]
 pub(super) struct ClaimedProcess {
     pub(super) pid: i32,
     /// The start time, in clock ticks since boot.
     pub(super) started: Option<u64>,
-    /// The boot id of the process's machine, a dot, and its pid namespace as `/proc/self/ns/pid`
-    /// names it.
+    /// The machine's boot id and the process's pid namespace, as `BOOT_ID.pid:[INODE]`.
     pub(super) host: Option<String>,
 }
 
 impl Process {
-    /// Finds the process that holds the peer's socket: the claimed one, or else its only holder.
-    /// This may scan all processes, so it runs on a blocking thread.
+    /// Finds the process at the client end of a connection. With a `claim`, verifies that process.
+    /// Without one, scans `/proc` for the only process that has the socket open. Runs on a blocking
+    /// thread.
     ///
     /// # Errors
-    /// A message, if there is no holder or several: the death of one of several would prove little.
+    /// Fails if the client is not local, the claim does not match, or the scan does not find
+    /// exactly one process. If several share the socket, the exit of one does not prove that the
+    /// client's work has stopped.
     pub(super) async fn of(
         peer: SocketAddr,
         local: SocketAddr,
@@ -38,8 +42,8 @@ impl Process {
     ) -> Result<Self, String> {
         let found = tokio::task::spawn_blocking(move || find(peer, local, claim)).await;
         let pidfd = found.map_err(|error| error.to_string())??;
-        // The replacement for `with_interest` is `unsafe`, and requires only what `OwnedFd`
-        // guarantees.
+        // `with_interest` is deprecated in favour of an `unsafe` function. It is sound here,
+        // because `OwnedFd` meets that function's safety requirements.
         #[allow(deprecated)]
         let pidfd = AsyncFd::with_interest(pidfd, Interest::READABLE);
         pidfd.map(Self).map_err(|error| error.to_string())
@@ -49,7 +53,8 @@ impl Process {
     pub(super) async fn exited(&self) {
         loop {
             let Ok(mut guard) = self.0.readable().await else {
-                // Its death can no longer be proved, so the lease must expire.
+                // The exit can no longer be detected. Never return, so that the tenure ends only
+                // when its lease expires.
                 return std::future::pending().await;
             };
             if is_dead(self.0.get_ref()) {
@@ -71,27 +76,27 @@ fn find(
     local: SocketAddr,
     claim: Option<ClaimedProcess>,
 ) -> Result<OwnedFd, String> {
-    let owner = SocketOwner::of(peer, local).ok_or("it is not on this machine")?;
+    let owner = SocketOwner::of(peer, local).ok_or("the client is not on this machine")?;
     let link = PathBuf::from(format!("socket:[{}]", owner.inode));
     let ClaimedProcess { pid, started, host } = match claim {
         Some(claim) => claim,
         None => ClaimedProcess { pid: only_holder(&link)?, started: None, host: None },
     };
-    let raw_pid = Pid::from_raw(pid.max(0)).ok_or("its pid is not valid")?;
+    let raw_pid = Pid::from_raw(pid.max(0)).ok_or("the client's pid is not valid")?;
     let pidfd = pidfd_open(raw_pid, PidfdFlags::empty()).map_err(|error| error.to_string())?;
     let this = this_host();
     let is_same_host =
         host.map(|host| host == format!("{}.pid:[{}]", this.boot, this.pid_namespace));
     let is_same_start = started.map(|started| start_time(pid) == Some(started));
     let is_match = match fs::read_dir(format!("/proc/{pid}/fd")) {
-        // Another user's file descriptors are hidden. Host, namespace, pid and start time identify
-        // the process.
+        // Another user's file descriptors are not readable, so the socket cannot be checked.
+        // Require the claimed host and start time to match instead.
         Err(_) => is_same_host == Some(true) && is_same_start == Some(true),
         Ok(_) => {
             is_same_host != Some(false) && is_same_start != Some(false) && holds_socket(pid, &link)
         }
     };
-    // The pid cannot have been reused while the process is alive.
+    // If the process is still alive, its pid was not reused during the checks above.
     if is_match && !is_dead(&pidfd) {
         Ok(pidfd)
     } else {
@@ -99,18 +104,20 @@ fn find(
     }
 }
 
+/// The pid of the only process that has this socket open.
 fn only_holder(link: &PathBuf) -> Result<i32, String> {
     let entries = fs::read_dir("/proc").map_err(|error| error.to_string())?;
     let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
     let holders: Vec<i32> = pids.filter(|pid| holds_socket(*pid, link)).collect();
     match holders[..] {
         [pid] => Ok(pid),
-        [] => Err(String::from("this server cannot see its process")),
+        [] => Err(String::from("this server cannot see the client's process")),
         _ => Err(format!("{} processes share the connection", holders.len())),
     }
 }
 
-/// Field 22 of `/proc/PID/stat`. Field 2, the name in parentheses, may contain anything.
+/// Reads the start time, field 22 of `/proc/PID/stat`. Fields are counted from the last `)`,
+/// because the process name in field 2 may contain spaces and parentheses.
 fn start_time(pid: i32) -> Option<u64> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     let stat = String::from_utf8_lossy(&stat);

@@ -336,9 +336,9 @@ fn not_allowed(method: &Method, methods: &'static str) -> Response<Body> {
     let problem = Problem::new(
         StatusCode::METHOD_NOT_ALLOWED,
         "method",
-        format!("{method} means nothing here"),
-        format!("this path takes {methods}"),
-        "GET /openapi.json says what each path takes",
+        format!("{method} is not allowed on this path"),
+        format!("this path accepts {methods}"),
+        "GET /openapi.json lists what each path accepts",
     );
     let mut response = problem.response();
     response.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
@@ -355,14 +355,14 @@ fn acquire_permit(
             "full",
             format!("too many {kind} are connected here"),
             "each of them keeps a connection open, and the server reserves some for other requests",
-            "ask another node",
+            "try another node",
         )
     })
 }
 
 fn stream_events(state: &Arc<ServerState>, filter: EventFilter) -> HttpResult {
     state.source.source()?;
-    let permit = acquire_permit(&state.stream_permits, "readers of events")?;
+    let permit = acquire_permit(&state.stream_permits, "event subscribers")?;
     let (sender, response) = streamed(EVENT_STREAM);
     tokio::spawn(Arc::clone(&state.hub).follow(filter, sender, permit));
     Ok(response)
@@ -420,8 +420,9 @@ fn reads_from_leader(target: &RequestTarget) -> Result<bool, Problem> {
         None => Ok(false),
         Some("leader") => Ok(true),
         Some(other) => {
-            let kind = format!("{other:?} cannot be asked");
-            let reason = "a node answers by itself, or has the quorum leader answer";
+            let kind = format!("from cannot be {other:?}");
+            let reason = "a node responds from its own state, or forwards the request to the quorum \
+                 leader";
             Err(Problem::bad(kind, reason, "from=leader, or leave it out"))
         }
     }

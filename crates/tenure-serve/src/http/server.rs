@@ -51,7 +51,7 @@ pub struct ListenConfig {
 pub enum BindError {
     /// The port would be reachable from other hosts without authentication.
     #[error(
-        "{address} can be reached from other machines, and the port asks for neither a token nor \
+        "{address} can be reached from other machines, and the port requires neither a token nor \
          a certificate"
     )]
     Open {

@@ -49,7 +49,7 @@ impl SharedSource {
             let last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner);
             let reason =
                 last_error.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            Problem::no_quorum(format!("no node or store has answered yet{reason}"))
+            Problem::no_quorum(format!("no node or store has responded yet{reason}"))
         })
     }
 

@@ -210,7 +210,8 @@ impl ServerState {
         let CandidateStore::Leases(url) = &self.candidate_store else { return Ok(()) };
         if ["file:", "mem:"].iter().any(|scheme| url.expose().starts_with(scheme)) {
             Err(Problem::only_leases(
-                "elections of one machine end with the process that holds them, and that would be this one",
+                "a tenure in a single-machine store ends with the process that holds it, which \
+                 would be this server",
             ))
         } else {
             Ok(())

@@ -42,7 +42,7 @@ impl RequestTarget {
                     [] => String::from("this path takes none"),
                     known => format!("this path takes {}", known.join(", ")),
                 },
-                "GET /openapi.json says what each path takes",
+                "GET /openapi.json lists what each path accepts",
             )),
         }
     }

@@ -31,21 +31,21 @@ impl EtcdMetrics {
     fn register(&mut self) {
         let group = &mut self.group;
         let node = &self.node;
-        let help = "What etcd calls tenure_raft_has_leader";
+        let help = "etcd's name for tenure_raft_has_leader";
         group.add("etcd_server_has_leader", help, node.raft_has_leader.clone());
-        let help = "What etcd calls tenure_raft_is_leader";
+        let help = "etcd's name for tenure_raft_is_leader";
         group.add("etcd_server_is_leader", help, node.raft_is_leader.clone());
-        let help = "What etcd calls tenure_raft_leader_changes_total";
+        let help = "etcd's name for tenure_raft_leader_changes_total";
         group.add("etcd_server_leader_changes_seen", help, node.raft_changes.clone());
-        let help = "What etcd calls tenure_raft_applied_index";
+        let help = "etcd's name for tenure_raft_applied_index";
         group.add("etcd_server_proposals_applied_total", help, node.raft_applied.clone());
-        let help = "Entries of the log that this node knows to be committed, as etcd calls them";
+        let help = "Log entries that this node knows to be committed, under etcd's metric name";
         group.add("etcd_server_proposals_committed_total", help, node.raft_committed.clone());
-        let help = "What etcd calls tenure_wal_fsync_seconds";
+        let help = "etcd's name for tenure_wal_fsync_seconds";
         group.add("etcd_disk_wal_fsync_duration_seconds", help, node.fsyncs.clone());
-        let help = "Bytes in all settings, which are keys for clients of etcd";
+        let help = "Total size in bytes of all settings, which etcd clients see as keys";
         group.add("etcd_mvcc_db_total_size_in_bytes", help, self.bytes.clone());
-        let help = "How many bytes there may be in all settings";
+        let help = "Maximum total size of all settings, in bytes";
         group.add("etcd_server_quota_backend_bytes", help, self.quota.clone());
         self.process.register();
     }

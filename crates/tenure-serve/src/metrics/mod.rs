@@ -186,7 +186,7 @@ impl Metrics {
         let group = &mut self.group;
         let help = "Whether a candidate of this process leads";
         group.add("tenure_is_leader", help, self.is_leader.clone());
-        let help = "Whether this process leads, under the name that client-go has for it";
+        let help = "Whether this process leads, under client-go's metric name";
         group.add("leader_election_master_status", help, self.master.clone());
         let help =
             "How long the lease of a leader in this process lasts if it is never renewed again";
@@ -194,15 +194,15 @@ impl Metrics {
         let help = "Length of the lease of a leader in this process";
         group.add("tenure_lease_ttl_seconds", help, self.ttl.clone());
 
-        let help = "Whether an election has a leader, as this node knows it";
+        let help = "Whether an election has a leader, as seen by this node";
         group.add("tenure_election_has_leader", help, self.has_leader.clone());
-        let help = "Fencing token of the present leader";
+        let help = "Fencing token of the current leader";
         group.add("tenure_election_token", help, self.token.clone());
-        let help = "How many contend, the leader included";
+        let help = "Number of candidates, including the leader";
         group.add("tenure_election_candidates", help, self.candidates.clone());
         let help = "Whether an operator paused the election, so that it elects no new leader";
         group.add("tenure_election_paused", help, self.paused.clone());
-        let help = "Elections by what is known of them: led, vacant, unknown";
+        let help = "Number of elections by state: led, vacant, unknown";
         group.add("tenure_elections", help, self.elections.clone());
         let help =
             "Whether candidates contend for elections that have no metrics of their own here";
@@ -211,13 +211,13 @@ impl Metrics {
         group.add("tenure_leader_changes", help, self.changes.clone());
         let help = "Time without a leader, counted when the next one is elected";
         group.add("tenure_leaderless_seconds", help, self.leaderless.clone());
-        let help =
-            "From a leader's last sign of life until a waiting candidate took over, by reason";
+        let help = "Time from a leader's last sign of life until a waiting candidate took over, by \
+             reason";
         group.add("tenure_failover_seconds", help, self.failover.0.clone());
 
         self.work.register(group);
 
-        let help = "Whether the quorum, or the other store, answers";
+        let help = "Whether the quorum, or the other store, responds";
         group.add("tenure_store_up", help, self.store_up.clone());
         let build: Family<Labels, Gauge> = Family::default();
         let version = label("version", env!("CARGO_PKG_VERSION"));

@@ -18,7 +18,7 @@ use super::{
 /// Name and help text. A node reports the renewals that it serves, other processes their own.
 pub(super) const RENEWALS: (&str, &str) = (
     "tenure_renewal_seconds",
-    "How long renewals of leases took until a quorum, or another store, had confirmed them",
+    "Time until a quorum, or another store, acknowledged a lease renewal",
 );
 
 /// A gauge that is omitted while it has no value. Clones share it.
@@ -78,31 +78,35 @@ pub(super) struct NodeMetrics {
 impl NodeMetrics {
     pub(super) fn register(&mut self) {
         let group = &mut self.group;
-        group.add("tenure_node_up", "Whether the node answers", self.up.clone());
+        group.add("tenure_node_up", "Whether the node responds", self.up.clone());
         let help = "Whether this node knows who leads the quorum";
         group.add("tenure_raft_has_leader", help, self.raft_has_leader.clone());
         let help = "Whether this node leads the quorum";
         group.add("tenure_raft_is_leader", help, self.raft_is_leader.clone());
-        let help = "Term of the quorum leader: goes up with each vote";
+        let help = "Term of the quorum leader: increases with each Raft election";
         group.add("tenure_raft_term", help, self.raft_term.clone());
         let help = "Changes of the quorum leader that this node saw";
         group.add("tenure_raft_leader_changes", help, self.raft_changes.clone());
-        let help = "Entries of the log that this node has applied";
+        let help = "Log entries that this node has applied";
         group.add("tenure_raft_applied_index", help, self.raft_applied.clone());
         let help = "Time since a quorum last confirmed this node's view";
         group.add("tenure_raft_last_contact_seconds", help, self.contact.clone());
-        group.add("tenure_quorum_voters", "Nodes that vote", self.voters.clone());
-        let help =
-            "How many more voters may fail before the quorum is lost, as this node hears them";
+        group.add("tenure_quorum_voters", "Number of voters", self.voters.clone());
+        let help = "How many more voters may fail before the quorum is lost, as seen by this node";
         group.add("tenure_quorum_failure_tolerance", help, self.tolerance.clone());
-        group.add("tenure_sessions", "Processes that contend anywhere", self.sessions.clone());
+        group.add(
+            "tenure_sessions",
+            "Processes that contend in any election",
+            self.sessions.clone(),
+        );
         let help = "Connections that this node refused, by reason";
         group.add("tenure_refused_connections", help, self.refused.clone());
-        let help = "When the certificate of this node ends";
+        let help = "When the certificate of this node expires";
         group.add("tenure_cert_expiry_timestamp_seconds", help, self.certificate.clone());
-        let help = "Whether less than a month, or a fifth of its life, is left of the certificate";
+        let help =
+            "Whether the certificate has less than a month, or a fifth of its lifetime, left";
         group.add("tenure_cert_ends_soon", help, self.certificate_ends.clone());
-        let help = "When the certificate of a client of this node ends, if that is soon";
+        let help = "When the certificate of a client of this node expires, if that is soon";
         group.add("tenure_client_cert_expiry_timestamp_seconds", help, self.ending_clients.clone());
         let help = "How long this node waited for its disk";
         group.add("tenure_wal_fsync_seconds", help, self.fsyncs.clone());

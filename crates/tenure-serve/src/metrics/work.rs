@@ -28,8 +28,8 @@ pub(super) struct WorkMetrics {
 
 impl WorkMetrics {
     pub(super) fn register(&self, group: &mut MetricGroup) {
-        let help = "1 for the result of a job's last finished run: succeeded, failed, timed_out \
-                    or lost; or unreadable, if its record is";
+        let help = "1 for the result of a job's last finished run: succeeded, failed, timed_out or \
+             lost; or unreadable, if its record cannot be read";
         group.add("tenure_job_last_result", help, self.last_result.clone());
         let help = "When the last successful run of a job ended";
         group.add("tenure_job_last_success_timestamp_seconds", help, self.last_success.clone());
@@ -37,7 +37,7 @@ impl WorkMetrics {
         group.add("tenure_job_last_duration_seconds", help, self.last_duration.clone());
         let help = "How long the current run of a job has taken; absent between runs";
         group.add("tenure_job_running_seconds", help, self.running.clone());
-        let help = "Which attempt at its slot the latest run of a job is, from 1";
+        let help = "Attempt number of a job's latest run within its slot, starting at 1";
         group.add("tenure_job_attempt", help, self.attempt.clone());
         let help = "When a job with --expect-every becomes overdue";
         group.add("tenure_job_overdue_timestamp_seconds", help, self.overdue_at.clone());
