@@ -16,7 +16,7 @@ use crate::command::Command;
 /// Leader election for services, jobs and programs
 ///
 /// Tenure elects one leader per election and replaces it when it dies. Start with `tenure dev`,
-/// which runs a cluster on this machine. `tenure explain WORD` explains any word that you meet.
+/// which runs a cluster on this machine. `tenure explain WORD` explains any term in its output.
 ///
 /// --url or --dir says where the elections are. Without them, `tenure run` and `tenure lock` elect
 /// among your processes on this machine, using files. Other commands look there first, then in a
@@ -34,7 +34,7 @@ use crate::command::Command;
             ("tenure leader demo", "who leads"),
             ("tenure run web --forever -- ./serve", "a service that runs in one place at a time"),
             ("tenure run nightly --once-per 1d -- ./job", "a job that runs once a day"),
-            ("tenure leader demo --all", "what every node believes"),
+            ("tenure leader demo --all", "the view of every node"),
             ("tenure campaign demo", "contend, and hold leadership until ctrl-C"),
         ],
         &ALL_EXITS,

@@ -98,9 +98,7 @@ fn handle_clap_error(error: &clap::Error) -> u8 {
     let exit = print_clap_error(error);
     if exit == Exit::Usage && subcommand_path() == "tenure check" {
         // `tenure check` is a monitoring plugin: it has its own exit codes and reports on stdout.
-        return command::check::report_usage_error(
-            "the command line makes no sense; see tenure check --help",
-        );
+        return command::check::report_usage_error("invalid command line; see tenure check --help");
     }
     exit.code()
 }
@@ -186,7 +184,7 @@ fn unquoted_script_hint(error: &clap::Error) -> Option<Failure> {
         Failure::new(
             usage_exit(),
             "what follows -c is not quoted",
-            "-c takes one argument: the whole line that a shell is to run",
+            "-c takes one argument: the whole shell command",
             format!("{command} ... -c '{script} ...'"),
         )
     })

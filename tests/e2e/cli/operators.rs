@@ -151,7 +151,7 @@ fn check_top_and_doctor_report_cluster_health() {
     joining.args(["node", "--id", "n9", "--listen", "127.0.0.1:0"]);
     joining.args(["--join", cluster.address(&leader.id), "--data-dir"]);
     joining.arg(cluster.path().join("n9"));
-    run_until_stderr(joining, "has not let it in");
+    run_until_stderr(joining, "has not admitted it");
 }
 
 /// Uses `script` to provide a terminal.

@@ -130,7 +130,7 @@ fn member_that_reaches_no_peer_logs_its_contacts() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let contact = silent.local_addr().unwrap().to_string();
     for (name, voters, expected) in [
-        ("n4", None, format!("waits for one of {contact} to say where the other nodes are")),
+        ("n4", None, format!("waiting for one of {contact} to report the addresses")),
         (
             "n5",
             Some([contact.clone()]),
@@ -150,15 +150,14 @@ fn member_that_reaches_no_peer_logs_its_contacts() {
         command.args(["node", "--listen=127.0.0.1:0", "--join", &contact, "--id", name]);
         command.arg("--data-dir").arg(&directory);
         let stderr = run_until_stderr(command, &expected);
-        assert!(!stderr.contains("let it in"), "{stderr}");
+        assert!(!stderr.contains("admitted it"), "{stderr}");
     }
 }
 
 #[test]
 fn a_directory_without_permission_is_refused() {
     if !rustix::process::geteuid().is_root() {
-        println!("SKIPPED: only root can run a node as somebody else");
-        return;
+        return crate::support::skip_test("only root can run a node as another user");
     }
     let cluster = ClusterSpec::new(1).without_candidates().start();
     // The user `nobody` cannot enter the test's directory.
@@ -306,8 +305,7 @@ impl Drop for SmallDisk {
 #[test]
 fn a_full_disk_stops_one_node_and_loses_nothing() {
     if !rustix::process::geteuid().is_root() {
-        println!("SKIPPED: only root can mount a small file system");
-        return;
+        return crate::support::skip_test("only root can mount a small file system");
     }
     let mut cluster = ClusterSpec::new(3).start();
     let leader = cluster.leader();
@@ -392,8 +390,7 @@ fn overflow_logs(cluster: &Cluster) {
 #[test]
 fn full_disk_is_reported_at_startup() {
     if !rustix::process::geteuid().is_root() {
-        println!("SKIPPED: only root can mount a small file system");
-        return;
+        return crate::support::skip_test("only root can mount a small file system");
     }
     let root = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
     let disk = SmallDisk::mount(root.path().to_owned());

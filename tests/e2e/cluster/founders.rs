@@ -148,7 +148,7 @@ fn founders_missing_works_on_directory_of_waiting_founder() {
     founders.journal.wait(0, "a cluster of one", |line| line.event == "quorum_leader");
     // The second founder is also waiting, and must exit instead of waiting forever.
     assert_ne!(second.exit_code(), 0);
-    assert!(second.stderr().contains("goes on as cluster"), "{}", second.stderr());
+    assert!(second.stderr().contains("continues as cluster"), "{}", second.stderr());
 }
 
 /// If both honoured the flag, each would found its own cluster.
@@ -161,7 +161,7 @@ fn only_one_founder_can_use_founders_missing() {
     let _first = founders.start("a", &flags);
     founders.journal.wait(0, "a cluster of one", |line| line.event == "quorum_leader");
     let second = tenure(&founders.args("b", &flags)).run().expect(4);
-    second.assert_error(&["in its place already", "--join 127.1:"]);
+    second.assert_error(&["already founded a replacement", "--join 127.1:"]);
 }
 
 #[test]

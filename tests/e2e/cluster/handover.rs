@@ -165,7 +165,7 @@ fn paused_election_keeps_leader_and_elects_no_successor() {
     let early = lines[mark..].iter().find(|line| line.is("elected", DEMO));
     assert!(early.is_none(), "{early:?}");
     let resume = || cluster.tenure(&format!("resume {DEMO}")).ok().err;
-    assert!(resume().contains("goes on"));
+    assert!(resume().contains("is resumed"));
     let after = cluster.leader_after(before.token);
     cluster.assert_all_report(&after);
     assert!(resume().contains("was not paused: nothing to do"));

@@ -39,7 +39,7 @@ fn recovery_from_one_node_locks_out_old_majority() {
     let with_timeout =
         format!("cluster recover {own_dir_flag} --longest-lease 1s --timeout 2s --yes");
     let seen = tenure(&with_timeout).run().expect(4);
-    seen.assert_error(&["a quorum is there", "3 of 3 voters live", "n1, n2"]);
+    seen.assert_error(&["a quorum still exists", "3 of 3 voters live", "n1, n2"]);
     let before = cluster.leader_after(if first.id == "n3" { first.token } else { 0 });
     cluster.kill_all(&[String::from("n1"), String::from("n2")]);
 
@@ -68,7 +68,7 @@ fn recovery_from_one_node_locks_out_old_majority() {
     for old in ["n1", "n2"] {
         let (code, printed) = cluster.wait_for_exit(old);
         assert!(
-            code != 0 && printed.contains("lost its quorum and goes on as cluster"),
+            code != 0 && printed.contains("lost its quorum and continues as cluster"),
             "{printed}"
         );
         let again = tenure(&recover.replace("/n3", &format!("/{old}"))).run().expect(4);
@@ -132,20 +132,20 @@ fn recover_is_refused_while_cluster_is_running() {
     tenure(&recover).run().expect(4).assert_error(&["n1 lives", "--certs"]);
     let certificates = cluster.certificates("n3");
     let certified = || tenure(&recover).arg("--certs").arg(&certificates);
-    certified().run().expect(4).assert_error(&["a quorum is there", "n1, n2"]);
+    certified().run().expect(4).assert_error(&["a quorum still exists", "n1, n2"]);
 
     // Simulate a disk failure after the new identity is written but before the new state is.
     let others = [String::from("n1"), String::from("n2")];
     cluster.kill_all(&others);
     let obstacle = dir.join("snapshot-00000000000000000001.tmp");
     fs::create_dir(&obstacle).unwrap();
-    certified().run().expect(125).assert_error(&["n3 has left its cluster", "do this again"]);
+    certified().run().expect(125).assert_error(&["n3 has left its cluster", "rerun this command"]);
     fs::remove_dir(&obstacle).unwrap();
     for name in &others {
         cluster.start_node(name);
     }
     cluster.raft_leader();
-    certified().run().expect(4).assert_error(&["n1 is there, in cluster", "--join"]);
+    certified().run().expect(4).assert_error(&["n1 is running in cluster", "--join"]);
     // If n3 started now, it would notify the others that their cluster was replaced.
     cluster.spawn("n3");
     let (code, printed) = cluster.wait_for_exit("n3");
@@ -291,8 +291,7 @@ fn restore_does_not_replace_running_cluster() {
 fn files_recovered_or_restored_by_root_belong_to_node_user() {
     const USER: u32 = 3001;
     if !rustix::process::geteuid().is_root() {
-        println!("SKIPPED: only root writes for others");
-        return;
+        return crate::support::skip_test("only root can create files for another user");
     }
     let mut cluster = ClusterSpec::new(2).without_candidates().start();
     let dir = cluster.data_dir("n1");
@@ -337,7 +336,7 @@ fn recover_moved_updates_addresses_of_all_nodes() {
     cluster.raft_leader();
     let recover =
         format!("cluster recover {} --longest-lease 1s", data_dir_flag(&cluster.data_dir("n3")));
-    tenure(&format!("{recover} --yes")).run().expect(4).assert_error(&["a quorum is there"]);
+    tenure(&format!("{recover} --yes")).run().expect(4).assert_error(&["a quorum still exists"]);
     cluster.start_node("n3");
     let after = cluster.leader_after(before.token);
     cluster.assert_all_report(&after);

@@ -87,7 +87,7 @@ fn relay_without_quorum_reports_leader_as_unknown() {
         assert!(late, "view became unknown before the voters were killed: {line:?}");
     }
     let output = cluster.tenure_at("n4", &format!("leader {DEMO} --local")).run().expect(3);
-    assert!(output.err.contains("no voter is reached"), "{output:?}");
+    assert!(output.err.contains("no voter is reachable"), "{output:?}");
     for name in &voters {
         cluster.start_node(name);
     }
@@ -114,7 +114,7 @@ fn recover_on_replaced_voter_detects_quorum_of_its_successors() {
     let dir = cluster.data_dir(&stale_voter);
     let recover =
         format!("cluster recover --data-dir {} --longest-lease 10ms --yes", dir.display());
-    let expected = ["a quorum is there", "2 of 3 voters live: n4, n5", "as usual"];
+    let expected = ["a quorum still exists", "2 of 3 voters live: n4, n5", "as usual"];
     tenure(&recover).run().expect(4).assert_error(&expected);
 }
 

@@ -26,27 +26,28 @@ const DEFAULT_HTTP_ADDR: &str = "127.0.0.1:7480";
 /// How long to wait for the store to acknowledge that the waiting candidates have withdrawn.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Let programs in Python, Node, Go and Java elect on any store
+/// Serve the HTTP API for Python, Node, Go and Java clients on any store
 ///
-/// The agent serves the HTTP port of a node, by default at 127.0.0.1:7480, and holds the leases of
-/// the programs that contend there. Run one on each host: it sees at once when one of them dies.
+/// The agent serves the same HTTP API as a node, by default at 127.0.0.1:7480, and holds its
+/// clients' leases in the store at --url. Run one agent on each host, so that it detects a client's
+/// crash immediately.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
-        ("tenure agent --url redis://10.0.0.1:6379", "programs of this host elect on that Redis"),
-        ("tenure agent --url tenure://n1:7001,n2:7001,n3:7001", "or at a quorum"),
+        ("tenure agent --url redis://10.0.0.1:6379", "keep the elections in Redis"),
+        ("tenure agent --url tenure://n1:7001,n2:7001,n3:7001", "or in a Tenure cluster"),
     ],
     &[
         (Exit::Yes, "stopped by a signal"),
-        (Exit::Usage, "the command line or the URL cannot be used"),
-        (Exit::Conflict, "the port is taken"),
-        (Exit::Denied, "the store refuses this agent"),
+        (Exit::Usage, "invalid command line or URL"),
+        (Exit::Conflict, "the port is in use"),
+        (Exit::Denied, "the store denied access"),
     ],
 ))]
 pub(crate) struct AgentArgs {
     #[command(flatten)]
     web: HttpArgs,
-    /// How much the clocks' rates may differ
+    /// Maximum clock drift between machines
     #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = args::drift)]
     drift: Drift,
 }
@@ -59,7 +60,7 @@ pub(crate) async fn run(mut args: AgentArgs, global: &Global, output: Output) ->
     if matches!(&target, Target::Store(url) if matches!(url.scheme(), "file" | "mem")) {
         return Err(Failure::usage(
             "an agent cannot hold elections in files or in memory",
-            "they end with the process that holds them, while its clients would work on",
+            "such elections end when the agent exits, but its clients would keep working",
             format!(
                 "on a single host, run a node instead: tenure node --id a --http {DEFAULT_HTTP_ADDR}"
             ),

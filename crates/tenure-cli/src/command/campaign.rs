@@ -57,9 +57,9 @@ const CONNECT_RETRY_DELAY: Duration = Duration::from_secs(1);
     &[
         ("tenure campaign billing", "with an id made of host, pid and a random part"),
         ("tenure campaign billing --id worker-7 --value 10.0.0.7:8080", ""),
-        ("tenure campaign web --check http://127.0.0.1:8080/healthz", "only while that is healthy"),
+        ("tenure campaign web --check http://127.0.0.1:8080/healthz", "only while it is healthy"),
         ("tenure campaign billing --json", "one JSON object per event"),
-        ("tenure campaign billing --ttl 300ms..5s", "a lease that adapts"),
+        ("tenure campaign billing --ttl 300ms..5s", "an adaptive lease"),
         ("tenure campaign billing -u file:///var/lock/jobs", "among processes of this machine"),
     ],
     &client_exits(&[
@@ -86,7 +86,7 @@ pub(crate) struct CampaignArgs {
     /// 4800ms; 14s on Kubernetes]
     #[arg(long, env = "TENURE_TTL", value_name = "DUR[..DUR]", value_parser = args::lease)]
     ttl: Option<TtlRange>,
-    /// How much the clocks' rates may differ
+    /// Maximum clock drift between machines
     #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = args::drift)]
     drift: Drift,
     /// Give real-time priority to the thread that renews the lease
@@ -106,9 +106,9 @@ pub(crate) struct CampaignArgs {
 /// What to do when leadership is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum OnLost {
-    /// Contend again.
+    /// Rejoin the election.
     Standby,
-    /// End with code 1.
+    /// Exit with code 1.
     Exit,
 }
 

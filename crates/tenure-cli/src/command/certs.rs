@@ -30,11 +30,11 @@ pub(super) use show::key_or_ca_problem;
 /// Default directory for the CA and the certificates that it issues.
 const DEFAULT_DIR: &str = "certs";
 
-/// Make and show certificates for connections between machines
+/// Create and inspect certificates for connections between machines
 ///
 /// With certificates, nodes and clients authenticate each other and encrypt their connections.
-/// `init` makes a private CA. `issue` makes a directory for each node or client: copy it to that
-/// machine and pass it with --certs. Keep the CA's key where you made it.
+/// `init` creates a private CA. `issue` creates a directory for each node or client: copy it to
+/// that machine and pass it with --certs. Keep the CA's key where you created it.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -46,7 +46,7 @@ const DEFAULT_DIR: &str = "certs";
     ],
     &[
         (Exit::Yes, "done"),
-        (Exit::Usage, "the command line makes no sense"),
+        (Exit::Usage, "invalid command line"),
         (Exit::Conflict, "certificates exist already: --renew replaces them"),
         (Exit::Denied, "no permission for the directory"),
     ],
@@ -58,7 +58,7 @@ pub(crate) struct CertsArgs {
 
 #[derive(Debug, Subcommand)]
 enum CertsCommand {
-    /// Make a CA
+    /// Create a CA
     ///
     /// --renew adds a new CA beside the old one. ca.crt then holds both, and every machine with
     /// that file trusts both. Copy it everywhere before you use a certificate of the new CA.
@@ -117,9 +117,9 @@ enum CertsCommand {
             ("tenure certs show /etc/tenure --json", "those of this machine, as JSON"),
         ],
         &[
-            (Exit::Yes, "all are valid for a while"),
+            (Exit::Yes, "all are valid and none expires soon"),
             (Exit::No, "one has expired, expires soon, or cannot be used"),
-            (Exit::NotFound, "there are none"),
+            (Exit::NotFound, "no certificates found"),
         ],
     ))]
     Show {
@@ -181,8 +181,8 @@ fn init(dir: &Path, now: WallTime, validity: Duration, renew: bool, output: Outp
             format!("keep {} secret; next: tenure certs issue NAME...", key.display())
         } else {
             String::from(
-                "this file trusts the old CA, too: copy it over every ca.crt; then issue all \
-                 certificates anew with --renew",
+                "this file trusts the old CA, too: copy it over every ca.crt; then reissue all \
+                 certificates with --renew",
             )
         });
     }
@@ -211,7 +211,7 @@ impl Authority {
                 Exit::NotFound,
                 format!("there is no CA in {}", dir.display()),
                 "ca.crt or ca.key is missing",
-                "tenure certs init makes one; --dir says where it is",
+                "create one with tenure certs init, or give its directory with --dir",
             ));
         }
         let own = tls::read(&certificate).map_err(|error| invalid_ca(&error))?;
@@ -265,7 +265,7 @@ fn issue(
             output.data(&dir.display().to_string())?;
         }
     }
-    output.info("copy each directory to its machine, and name it there with --certs DIR");
+    output.info("copy each directory to its machine, and pass it with --certs DIR");
     Ok(Exit::Yes)
 }
 
@@ -286,7 +286,12 @@ fn cert_dir(dir: &Path, bearer: &Bearer) -> Outcome<PathBuf> {
 }
 
 fn generation_failure(error: &dyn std::fmt::Display) -> Failure {
-    Failure::new(Exit::Tool, "cannot make the certificate", error, "is ca.key that of the CA?")
+    Failure::new(
+        Exit::Tool,
+        "cannot make the certificate",
+        error,
+        "check that ca.key belongs to this CA",
+    )
 }
 
 fn invalid_ca(error: &dyn std::fmt::Display) -> Failure {

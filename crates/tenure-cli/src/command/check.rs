@@ -32,20 +32,21 @@ use crate::work::{self, WorkSummary};
 /// The standard plugin exit codes of Nagios, Icinga, Sensu and others.
 const EXITS: [(&str, &str); 4] = [
     ("0", "ok"),
-    ("1", "warning: it works, but one more failure may be too much"),
+    ("1", "warning: it works, but may not survive another failure"),
     ("2", "critical: no leader, no quorum, a crash loop, or a failed or overdue job"),
-    ("3", "not known: no answer, or the command line makes no sense"),
+    ("3", "unknown: no response, or invalid command line"),
 ];
 
 /// Check elections or the quorum, as a Nagios plugin
 ///
-/// Prints one line, with figures after a bar, and exits with a Nagios code. Without an election it
-/// checks the quorum. A job is OK after a success and during a run, and a lock also while it is free.
+/// Prints one line, with performance data after a `|`, and exits with a Nagios code. Without an
+/// election it checks the quorum. A job is OK after a success and during a run, and a lock also
+/// while it is free.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue_with_codes(
     &[
         ("tenure check billing", "OK: billing is led by b, token 42, for 3m 12s"),
-        ("tenure check billing mailer --standbys 1", "warn when no successor waits"),
+        ("tenure check billing mailer --standbys 1", "warn if there is no standby"),
         ("tenure check billing --changes 3 --within 15m", "warn when leaders change too often"),
         ("tenure check", "OK: 5 of 5 voters are heard, 2 more may fail"),
     ],
@@ -349,8 +350,8 @@ async fn check_quorum(global: &Global) -> Outcome<CheckResult> {
 fn quorum_leader_unreachable(view: &ClusterView) -> Failure {
     Failure::new(
         Exit::Unavailable,
-        "no answer from the quorum leader",
-        format!("{} has no vote, and does not hear the voters", view.node),
+        "the quorum leader did not respond",
+        format!("{} is not a voter and cannot reach the voters", view.node),
         "give the addresses of voters with --url",
     )
 }

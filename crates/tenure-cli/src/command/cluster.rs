@@ -46,7 +46,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
         ("tenure cluster add n4=10.0.0.4:7400", "how to start another node"),
         ("tenure cluster remove n2", "for good"),
         ("tenure cluster promote n7 --instead-of n2", "choose a voter yourself"),
-        ("tenure cluster transfer n3", "give n3 the lead of the quorum"),
+        ("tenure cluster transfer n3", "make n3 the quorum leader"),
     ],
     &client_exits(&[(Exit::Yes, "done")]),
 ))]
@@ -71,15 +71,15 @@ enum OnlineCommand {
         &[
             ("tenure cluster status", ""),
             ("tenure cluster status --json", "one JSON object"),
-            ("tenure cluster status --wait 1m", "for scripts that restart one node after the other"),
+            ("tenure cluster status --wait 1m", "for rolling restarts"),
         ],
         &client_exits(&[
-            (Exit::Yes, "the quorum has a leader; with --wait, all voters are heard as well"),
-            (Exit::Unavailable, "the answering node knows no quorum leader, or no node answers"),
+            (Exit::Yes, "the quorum has a leader; with --wait, all voters are also reachable"),
+            (Exit::Unavailable, "the node knows of no quorum leader, or no node responded"),
         ]),
     ))]
     Status {
-        /// Wait up to this long for the quorum to have a leader and hear all voters
+        /// Wait up to this long for the quorum to have a leader and for all voters to be reachable
         #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
         wait: Option<Duration>,
     },
@@ -88,7 +88,7 @@ enum OnlineCommand {
         &[("tenure cluster add n4=10.0.0.4:7400", "prints the command to run there")],
         &client_exits(&[
             (Exit::Yes, "printed"),
-            (Exit::Conflict, "a node of that name or address is there already"),
+            (Exit::Conflict, "a node with that name or address already exists"),
         ]),
     ))]
     Add {
@@ -96,15 +96,15 @@ enum OnlineCommand {
         #[arg(value_name = "NAME=HOST:PORT", value_parser = args::named_address)]
         node: (NodeName, String),
     },
-    /// Remove a node for good
+    /// Remove a node permanently
     #[command(after_help = epilogue(
         &[
             ("tenure cluster remove n2", "asks first"),
-            ("tenure cluster remove n2 --yes", "does not ask"),
+            ("tenure cluster remove n2 --yes", "without confirmation"),
         ],
         &client_exits(&[
-            (Exit::Yes, "it is not a member any more"),
-            (Exit::No, "you said no"),
+            (Exit::Yes, "the node was removed"),
+            (Exit::No, "not confirmed"),
             (Exit::Conflict, "the others would have no quorum without this node"),
             (Exit::NotFound, "no such node"),
         ]),
@@ -118,17 +118,17 @@ enum OnlineCommand {
     },
     /// Give a node a vote, replacing another voter if there are enough
     ///
-    /// The cluster chooses and replaces its voters by itself. Use this when you know better, for
+    /// The cluster chooses and replaces its voters by itself. Use this to override its choice, for
     /// example before you service a machine. The new voter starts voting first; then the other
     /// gives up its vote and keeps receiving the log.
     #[command(after_help = epilogue(
         &[
-            ("tenure cluster promote n7", "the voter of the fullest zone makes room"),
-            ("tenure cluster promote n7 --instead-of n2", "n2 makes room"),
+            ("tenure cluster promote n7", "replaces a voter in the zone with the most voters"),
+            ("tenure cluster promote n7 --instead-of n2", "replaces n2"),
         ],
         &client_exits(&[
             (Exit::Yes, "the node votes, and the number of voters is as configured"),
-            (Exit::Conflict, "the node is silent or votes already, or zones would be less balanced"),
+            (Exit::Conflict, "unreachable, already a voter, or zones would be less balanced"),
             (Exit::NotFound, "no such node"),
         ]),
     ))]
@@ -143,9 +143,9 @@ enum OnlineCommand {
     #[command(after_help = epilogue(
         &[
             ("tenure cluster transfer n3", ""),
-            ("tenure cluster transfer", "to the answering node"),
+            ("tenure cluster transfer", "to the node that responds"),
         ],
-        &client_exits(&[(Exit::Yes, "it leads the quorum now"), (Exit::NotFound, "no such node")]),
+        &client_exits(&[(Exit::Yes, "it is the quorum leader"), (Exit::NotFound, "no such node")]),
     ))]
     Transfer {
         /// The new quorum leader [default: the best placed voter]
@@ -221,8 +221,8 @@ fn print_status(view: &ClusterView, output: Output) -> Outcome {
         return Ok(Exit::Yes);
     }
     let until = match view.revision.get() {
-        0 => "all founders are there",
-        _ => "most voters are there; when they are gone for good: tenure cluster recover --help",
+        0 => "all founders are up",
+        _ => "most voters are up; if they are permanently gone: tenure cluster recover --help",
     };
     let node = &view.node;
     output.info(&format!(
@@ -236,7 +236,7 @@ fn voters_unreachable(view: &ClusterView, timeout: Duration) -> Failure {
     Failure::new(
         Exit::Unavailable,
         format!("not all voters are heard after {}", time::span(timeout)),
-        format!("nothing comes from {}", unreachable.join(" and ")),
+        format!("no response from {}", unreachable.join(" and ")),
         "check that the node runs, and read its log",
     )
 }
@@ -457,7 +457,8 @@ async fn remove(
     output: Output,
 ) -> Outcome {
     find_member(view, &node)?;
-    if !yes && !prompt_confirm(&format!("Remove {node} from the cluster for good?"), output).await?
+    if !yes
+        && !prompt_confirm(&format!("Remove {node} from the cluster permanently?"), output).await?
     {
         return Ok(Exit::No);
     }
@@ -516,7 +517,7 @@ async fn transfer(
     }
     Err(Failure::new(
         Exit::Unavailable,
-        format!("the lead of the quorum did not move within {}", time::span(timeout)),
+        format!("the quorum leader did not change within {}", time::span(timeout)),
         "the node has no vote, is a witness, lags behind, or cannot be reached",
         "tenure cluster status",
     ))

@@ -30,7 +30,11 @@ pub(crate) fn run(args: &CompletionsArgs, mut tree: clap::Command) -> Outcome {
         .kind()
     {
         std::io::ErrorKind::BrokenPipe => Failure::broken_pipe(),
-        _ => Failure::io("cannot print completions", &error, "check where standard output goes"),
+        _ => Failure::io(
+            "cannot print completions",
+            &error,
+            "check where standard output is redirected",
+        ),
     })?;
     Ok(Exit::Yes)
 }

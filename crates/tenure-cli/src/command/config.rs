@@ -92,7 +92,7 @@ struct GetArgs {
     /// Every setting whose name starts with this
     #[arg(long, value_name = "PREFIX", conflicts_with = "name")]
     prefix: Option<String>,
-    /// Trust one node's answer, without asking a quorum
+    /// Read from one node, without checking with a quorum
     #[arg(long)]
     local: bool,
 }
@@ -136,12 +136,12 @@ impl Conditions {
         ("tenure config set billing/rate 0.19", ""),
         ("tenure config set motd < text", "the value comes from standard input"),
         ("tenure config set plan 7 --if-revision 41", "only if it has not changed since"),
-        ("tenure config set plan 7 --election billing --token 12", "only while that one leads"),
+        ("tenure config set plan 7 --election billing --token 12", "only while token 12 leads"),
     ],
     &client_exits(&[
         (Exit::Yes, "written"),
         (Exit::Conflict, "a precondition failed: nothing was written"),
-        (Exit::Denied, "too long, or no room"),
+        (Exit::Denied, "the value is too long, or the total limit is reached"),
     ]),
 ))]
 struct SetArgs {
@@ -162,8 +162,8 @@ struct SetArgs {
         ("tenure config rm --prefix billing/", "all that begin with it"),
     ],
     &client_exits(&[
-        (Exit::Yes, "removed; with --prefix, also if there was none"),
-        (Exit::No, "you said no"),
+        (Exit::Yes, "removed; with --prefix, even if nothing matched"),
+        (Exit::No, "not confirmed"),
         (Exit::Conflict, "a precondition failed: nothing was removed"),
         (Exit::NotFound, "no such setting"),
     ]),
@@ -182,13 +182,13 @@ struct RmArgs {
     yes: bool,
 }
 
-/// Print a setting, and each change of it, until ctrl-C
+/// Print a setting and each change to it, until ctrl-C
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
-        ("tenure config watch billing/rate", "what it is, then each change"),
+        ("tenure config watch billing/rate", "the current value, then each change"),
         ("tenure config watch --prefix billing/ --json", ""),
-        ("tenure config watch plan --after 41", "go on after a revision that was seen"),
+        ("tenure config watch plan --after 41", "resume after a known revision"),
     ],
     &client_exits(&[
         (Exit::NotFound, "the cluster no longer has the changes after --after: get, then watch"),
@@ -345,7 +345,7 @@ async fn watch(client: &ClusterClient, args: WatchArgs, output: Output) -> Outco
                 // If a node is connected, the long poll merely timed out.
                 if client.node().is_none() && !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(
-                        "no node answers, so this watch sees no changes: {}",
+                        "no node responds, so this watch sees no changes: {}",
                         failure.why
                     );
                 }
@@ -365,7 +365,7 @@ async fn watch(client: &ClusterClient, args: WatchArgs, output: Output) -> Outco
             RecordsResult::Forgotten(forgotten) => {
                 return Err(Failure::new(
                     Exit::NotFound,
-                    "some of the changes are not known any more",
+                    "some of the changes are no longer available",
                     format!("the cluster has the changes from revision {} on", forgotten.first),
                     "read the current settings, then watch without --after",
                 ));
@@ -429,7 +429,7 @@ fn print_raw(value: &[u8]) -> Outcome<()> {
         _ => Failure::io(
             "cannot write to standard output",
             &error,
-            "check where standard output goes",
+            "check where standard output is redirected",
         ),
     })
 }
@@ -465,7 +465,7 @@ async fn read_stdin_value(name: &str) -> Outcome<Vec<u8>> {
     {
         return Err(Failure::usage(
             format!("there is no value for {name}"),
-            "tenure took all of that for the name, and standard input is empty",
+            "the whole argument was read as the name, and standard input is empty",
             format!("did you mean: tenure config set {before} {after}"),
         ));
     }

@@ -50,7 +50,7 @@ const CONTROL_TIMEOUT: Duration = Duration::from_secs(30);
     &client_exits(&[
         (Exit::Yes, "done; the cluster was stopped"),
         (Exit::No, "there is no leader to act on"),
-        (Exit::Conflict, "a local cluster runs already in that directory"),
+        (Exit::Conflict, "a local cluster is already running in that directory"),
         (Exit::NotFound, "no local cluster runs, or it has no such node"),
         (Exit::Interrupted, "interrupted"),
     ]),
@@ -75,7 +75,7 @@ pub(crate) struct DevArgs {
     election: Option<ElectionName>,
     #[command(flatten)]
     web: HttpArgs,
-    /// Serve clients of etcd: n1 on this port of the loopback, n2 on the next, and so on
+    /// Serve the etcd API: n1 on this loopback port, n2 on the next, and so on
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=63000))]
     etcd: Option<u16>,
     #[command(subcommand)]
@@ -84,13 +84,13 @@ pub(crate) struct DevArgs {
 
 #[derive(Debug, Subcommand)]
 enum DevCommand {
-    /// Show the nodes, the leader and the last hand-overs
+    /// Show the nodes, the leader and recent handovers
     #[command(after_help = example("status", ""))]
     Status,
     /// Start one more node; it joins without a vote first
     #[command(after_help = example("add", ""))]
     Add,
-    /// Remove a node from the cluster for good
+    /// Remove a node from the cluster permanently
     #[command(after_help = example("remove", " n3"))]
     Remove {
         /// The node, like n3 or 3
@@ -111,7 +111,7 @@ enum DevCommand {
         #[arg(value_parser = messages::parse_target)]
         target: Target,
     },
-    /// Let a paused node go on with SIGCONT
+    /// Resume a paused node with SIGCONT
     #[command(after_help = example("resume", " n3"))]
     Resume {
         /// The node, like n3 or 3
@@ -225,7 +225,12 @@ fn show(request: &ControlRequest, response: Value, output: Output) -> Outcome<bo
         return Ok(true);
     }
     let invalid_response = |error| {
-        Failure::new(Exit::Tool, "tenure does not understand the answer", error, "tenure version")
+        Failure::new(
+            Exit::Tool,
+            "the local cluster sent an unexpected response",
+            error,
+            "tenure version",
+        )
     };
     match request {
         ControlRequest::Status => {

@@ -31,14 +31,14 @@ use super::certs;
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
-        ("tenure doctor", "this machine, and where tenure run elects on it"),
+        ("tenure doctor", "this machine and its default store"),
         ("tenure doctor --url etcd://10.0.0.1:2379", "and that etcd"),
         ("tenure doctor --data-dir /var/lib/tenure", "and the disk under a node's data"),
         ("tenure doctor --certs /etc/tenure", "and the certificate there"),
         ("tenure doctor --url redis://db --ttl 2s --json", "for another ttl, as JSON"),
     ],
     &client_exits(&[
-        (Exit::Yes, "all is well"),
+        (Exit::Yes, "no problems found"),
         (Exit::No, "the report has a warning, or a guarantee has a condition"),
         (Exit::Denied, "the store cannot be used"),
     ]),
@@ -47,7 +47,7 @@ pub(crate) struct DoctorArgs {
     /// Lease length to report on [default: 4800ms; 14s on Kubernetes]
     #[arg(long, value_name = "DUR", value_parser = args::ttl)]
     ttl: Option<Ttl>,
-    /// Ask the store about this election, where your rights are limited to it
+    /// Check this election, if your permissions are limited to it
     #[arg(long, value_name = "NAME", default_value = "tenure/doctor")]
     election: tenure_core::ElectionName,
     /// Also measure how long a durable write takes in this data directory
@@ -109,7 +109,7 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, output: Output) -> O
     let on_kubernetes = global.url.as_ref().is_some_and(tenure_command::store::is_kubernetes);
     let ttl = args.ttl.unwrap_or(if on_kubernetes { Ttl::ON_KUBERNETES } else { Ttl::USUAL });
     if !output.json {
-        output.info("looking at this machine for a second ...");
+        output.info("checking this machine for a second ...");
     }
     let data_dir = args.data_dir.clone();
     let run_checks = move || host::checks(ttl, data_dir.as_deref());

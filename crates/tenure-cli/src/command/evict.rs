@@ -23,10 +23,10 @@ use tenure_core::{
 
 use super::succession::SuccessionRequest;
 
-/// Remove a leader that does not react
+/// Remove an unresponsive leader
 ///
-/// The cluster tells the leader to stop. It elects the successor once the leader has stopped, has
-/// died, or has run out of lease: an eviction never makes two leaders.
+/// The cluster tells the leader to stop. It elects the successor once the leader has stopped or
+/// died, or its lease has expired, so an eviction never results in two leaders.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -35,8 +35,8 @@ use super::succession::SuccessionRequest;
         ("tenure evict billing --if-token 42 --yes", "only that tenure"),
     ],
     &client_exits(&[
-        (Exit::Yes, "that tenure is over"),
-        (Exit::No, "the election has no leader, or you said no"),
+        (Exit::Yes, "the tenure has ended"),
+        (Exit::No, "the election has no leader, or you did not confirm"),
         (Exit::Conflict, "--if-token is stale"),
         (Exit::NotFound, "no such election"),
     ]),
@@ -47,7 +47,7 @@ pub(crate) struct EvictArgs {
     /// Ban the evicted candidate for this long; tenure unban lifts the ban
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     ban: Option<Duration>,
-    /// Act only if this token still leads
+    /// Act only if this is still the leader's token
     #[arg(long, value_name = "N")]
     if_token: Option<u64>,
     /// Do not ask for confirmation

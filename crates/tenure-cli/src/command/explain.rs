@@ -12,7 +12,7 @@ use crate::explain::{self, Entry};
 /// Explain a word, code or message that tenure printed
 ///
 /// Explains words like token, lease and fence, exit codes, events, reasons, refused connections,
-/// answers of the fence proxy, HTTP error codes, metrics, alerts, and the first line of any error
+/// fence proxy responses, HTTP error codes, metrics, alerts, and the first line of any error
 /// message. Without a word, it lists them all.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
@@ -21,7 +21,7 @@ use crate::explain::{self, Entry};
         ("tenure explain 122", "an exit code"),
         ("tenure explain session_gone", "a reason"),
         ("tenure explain no quorum is reachable", "a message"),
-        ("tenure explain", "every word there is"),
+        ("tenure explain", "list all terms"),
     ],
     &[(Exit::Yes, "explained"), (Exit::NotFound, "unknown word or message")],
 ))]
@@ -38,7 +38,7 @@ pub(crate) fn run(args: &ExplainArgs, output: Output) -> Outcome {
     if found.is_empty() {
         let suggestions = explain::similar_words(&query);
         let next = if suggestions.is_empty() {
-            String::from("tenure explain lists all words there are")
+            String::from("tenure explain lists all terms")
         } else {
             format!("perhaps one of these: {}", suggestions.join(", "))
         };
@@ -46,7 +46,7 @@ pub(crate) fn run(args: &ExplainArgs, output: Output) -> Outcome {
             "this version has no such word, code, event, reason, answer, metric, alert or message";
         return Err(Failure::new(
             Exit::NotFound,
-            format!("tenure does not say {query:?}"),
+            format!("there is no explanation for {query:?}"),
             why,
             next,
         ));
@@ -66,8 +66,8 @@ fn format_entry(entry: &Entry, paint: Paint) -> String {
     let kind = match entry.kind {
         "exit" => "exit code",
         "refusal" => "why a node refuses a connection",
-        "answer" => "answer of the fence proxy",
-        "http" => "code of an answer over HTTP",
+        "answer" => "fence proxy response",
+        "http" => "HTTP error code",
         "error" => "message",
         kind => kind,
     };

@@ -22,8 +22,8 @@ use tenure_command::{
 
 /// Reject writes from a former leader
 ///
-/// A leader can stall for any time between its last check and its write. Only the resource can then
-/// tell that another one leads: it remembers the highest token and rejects lower ones. These
+/// A leader can stall for any time between its last check and its write. Only the resource can
+/// catch such a write: it stores the highest token that it has seen and rejects lower ones. These
 /// commands guard files, PostgreSQL, Redis and any HTTP server in that way.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
@@ -48,27 +48,27 @@ enum FenceCommand {
     Proxy(Box<proxy::ProxyArgs>),
 }
 
-/// Check a token against the newest one that a file remembers
+/// Check a token against the highest one stored in a file
 ///
-/// The file remembers the newest token across crashes; this command creates it if needed. While
+/// The file keeps the highest token across crashes; this command creates it if needed. While
 /// COMMAND or any of its children runs, the fence admits no newer token, so no successor overtakes
 /// its write.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
-        ("tenure fence verify /srv/data/.fence --token 42", "admit it, raise the mark"),
+        ("tenure fence verify /srv/data/.fence --token 42", "check the token and record it"),
         ("tenure fence verify /srv/data/.fence -- cp new /srv/data/", "run only if it is admitted"),
     ],
     &[
         (Exit::Yes, "admitted; with a command: its own exit code"),
-        (Exit::Usage, "the command line makes no sense"),
-        (Exit::Conflict, "the token is stale: another one leads"),
-        (Exit::Unavailable, "a write with an older token is still under way: try again"),
+        (Exit::Usage, "invalid command line"),
+        (Exit::Conflict, "the token is stale: there is a newer leader"),
+        (Exit::Unavailable, "a write with an older token is still in progress: try again"),
         (Exit::Tool, "tenure cannot use the file, or cannot start the command"),
     ],
 ))]
 struct VerifyArgs {
-    /// The file that remembers the newest token: one per resource, on a local file system
+    /// File that stores the highest token: one per resource, on a local file system
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// The acting leader's token
@@ -84,17 +84,18 @@ struct VerifyArgs {
 
 /// Print the guard for PostgreSQL
 ///
-/// Install the SQL as you like and call it from any language. Its comments show how.
+/// Install the SQL with any tool and call it from any language. See its comments for usage.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
-    &[("tenure fence sql | psql app", "install it; marks that are there are kept")],
+    &[("tenure fence sql | psql app", "install it; existing marks are kept")],
     &[(Exit::Yes, "printed")],
 ))]
 struct SqlArgs {}
 
 /// Print the guard for Redis
 ///
-/// A Lua script for EVAL that runs a command only if its token is current. Its comments show how.
+/// A Lua script for EVAL that runs a command only if its token is current. See its comments for
+/// usage.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[(
@@ -136,7 +137,7 @@ fn verify(args: &VerifyArgs, output: Output) -> Outcome {
             Failure::new(Exit::Conflict, "refused", fenced, next)
         }
         NotAdmitted::Mark(error) if error.kind() == std::io::ErrorKind::TimedOut => {
-            let next = "try again; if its process is paused, wake it or end it";
+            let next = "try again; if its process is paused, resume or kill it";
             Failure::new(Exit::Unavailable, "not admitted yet", error, next)
         }
         NotAdmitted::Mark(error) => io_failure(error),

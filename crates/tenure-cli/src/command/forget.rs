@@ -23,7 +23,7 @@ use super::evict::prompt_confirm;
 ///
 /// The cluster drops idle elections by itself only when it holds 200 000. Forgetting also drops the
 /// runs of a job and its last slot, so the job will run again for that slot; on a terminal, forget
-/// asks first. The next candidate creates the election anew, and its tokens still only rise.
+/// asks first. The next candidate recreates the election, and its tokens keep increasing.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -32,8 +32,8 @@ use super::evict::prompt_confirm;
         ("tenure forget --prefix '' --yes", "everything that is unused"),
     ],
     &client_exits(&[
-        (Exit::Yes, "forgotten; with --prefix, also if there was none"),
-        (Exit::No, "you said no"),
+        (Exit::Yes, "forgotten; with --prefix, even if nothing matched"),
+        (Exit::No, "not confirmed"),
         (Exit::Conflict, "the election has candidates, or is paused"),
         (Exit::NotFound, "no such election"),
     ]),

@@ -22,28 +22,28 @@ use super::external_store;
 
 /// List an election's former leaders, and why each one ended
 ///
-/// A leader that fell silent counts until its last sign of life. `unknown` marks time that no node
-/// witnessed, because the quorum was lost or all nodes were down. `idle` marks time in which no
-/// candidate was ready to lead; that is no failover.
+/// If a leader stopped responding, its tenure is counted until it was last seen. `unknown` marks
+/// time that no node witnessed, because the quorum was lost or all nodes were down. `idle` marks
+/// time in which no candidate was ready to lead; this does not count as failover.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
         ("tenure history billing", "the latest first"),
         ("tenure history billing --json", "one JSON object per tenure, the latest last"),
-        ("tenure history billing --timing", "where the time of the latest changes went"),
+        ("tenure history billing --timing", "a timing breakdown of recent leader changes"),
     ],
     &client_exits(&[
-        (Exit::Yes, "listed, even if there is none"),
+        (Exit::Yes, "listed, even if there are none"),
         (Exit::NotFound, "no such election"),
     ]),
 ))]
 pub(crate) struct HistoryArgs {
     /// Name of the election
     election: ElectionName,
-    /// Trust one node's answer, without asking a quorum
+    /// Read from one node, without checking with a quorum
     #[arg(long)]
     local: bool,
-    /// Show when each node noticed a failover, granted the election and told the new leader
+    /// Show when each node noticed a failover, granted the election and notified the new leader
     #[arg(long, conflicts_with = "local")]
     timing: bool,
 }

@@ -28,8 +28,8 @@ use crate::work::{self, JobRecord, WorkSummary};
 
 /// Show the last result of every job, or the runs of one
 ///
-/// Failed and overdue jobs come first. A run is lost if its host or lease went away before it had
-/// a result. Instances that only found the slot taken are not runs.
+/// Failed and overdue jobs come first. A run counts as lost if its host failed or its lease ended
+/// before it recorded a result. Instances that found the slot already taken do not count as runs.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -38,7 +38,7 @@ use crate::work::{self, JobRecord, WorkSummary};
         ("tenure jobs --prefix eu/ --json", "one JSON array"),
     ],
     &client_exits(&[
-        (Exit::Yes, "listed, whatever the results; `tenure check NAME` judges them"),
+        (Exit::Yes, "listed, whatever the results; `tenure check NAME` evaluates them"),
         (Exit::NotFound, "no such job"),
     ]),
 ))]

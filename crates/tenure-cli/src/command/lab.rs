@@ -18,14 +18,14 @@ use crate::lab::{self, compare::CompareArgs, play::PlayArgs};
 #[command(args_conflicts_with_subcommands = true, after_help = epilogue(
     &[
         ("tenure lab", "a page with lessons, in the browser"),
-        ("tenure lab --port 8080 --no-browser", "only say where it is"),
-        ("tenure lab compare", "the same faults for all, as a table"),
+        ("tenure lab --port 8080 --no-browser", "only print the URL"),
+        ("tenure lab compare", "run the same faults against every approach"),
         ("tenure lab play --way bully --do cut.leader@3000", "one run, in this terminal"),
     ],
     &[
         (Exit::Yes, "shown"),
-        (Exit::Usage, "the command line makes no sense"),
-        (Exit::Conflict, "the port is taken"),
+        (Exit::Usage, "invalid command line"),
+        (Exit::Conflict, "the port is in use"),
         (Exit::Interrupted, "interrupted"),
     ],
 ))]

@@ -23,7 +23,7 @@ use crate::events::{ElectionView, ViewKind};
 
 /// Print who leads an election
 ///
-/// Asks one node, which answers only after a quorum has confirmed its view. Without a quorum no
+/// Queries one node, which responds only after a quorum has confirmed its view. Without a quorum no
 /// node can say who leads, and the exit code is 3. Without --url and --dir, the command looks where
 /// `tenure run` elects on this machine, then in a running `tenure dev`, and prints where it looked.
 #[derive(Debug, Args)]
@@ -32,12 +32,12 @@ use crate::events::{ElectionView, ViewKind};
         ("tenure leader billing", "n2  token 42  for 3m 12s"),
         ("tenure leader billing -q", "n2"),
         ("tenure leader billing --wait 30s", "wait for a leader"),
-        ("tenure leader billing --all", "what every live node believes"),
+        ("tenure leader billing --all", "the view of every live node"),
     ],
     &client_exits(&[
         (Exit::Yes, "the election has a leader; with --all, all live nodes agree"),
         (Exit::No, "the election has no leader"),
-        (Exit::Unavailable, "not known: no quorum, no answer, or with --all nodes that disagree"),
+        (Exit::Unavailable, "unknown: no quorum, no response, or (with --all) the nodes disagree"),
         (Exit::Interrupted, "interrupted"),
     ]),
 ))]
@@ -47,10 +47,10 @@ pub(crate) struct LeaderArgs {
     /// Wait for a leader, at most this long if you give a time
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration, conflicts_with = "all")]
     wait: Option<Option<Duration>>,
-    /// Ask every live node what it believes; needs no quorum
+    /// Show each live node's view; needs no quorum
     #[arg(long)]
     all: bool,
-    /// Trust one node's answer, without asking a quorum
+    /// Read from one node, without checking with a quorum
     #[arg(long, conflicts_with = "all")]
     local: bool,
 }

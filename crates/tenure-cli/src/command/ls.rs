@@ -43,7 +43,7 @@ const MAX_HEALTHY_JOBS: usize = 20;
         ("tenure ls --all", "idle ones too"),
         ("tenure ls --json", "all of them, as one JSON array"),
     ],
-    &client_exits(&[(Exit::Yes, "listed, even if there is none")]),
+    &client_exits(&[(Exit::Yes, "listed, even if there are none")]),
 ))]
 pub(crate) struct LsArgs {
     /// Show only elections whose name starts with this
@@ -52,7 +52,7 @@ pub(crate) struct LsArgs {
     /// Include idle elections in the table
     #[arg(short, long)]
     all: bool,
-    /// Trust one node's answer, without asking a quorum
+    /// Read from one node, without checking with a quorum
     #[arg(long)]
     local: bool,
 }

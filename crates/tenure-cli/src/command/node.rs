@@ -68,7 +68,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, env = "TENURE_DATA_DIR", value_name = "DIR", value_parser = sanitize::data_dir())]
     data_dir: Option<PathBuf>,
     /// Address to listen on [default: the node's entry in --peers, else its last address, else port
-    /// 7400 on the way to --join or on 127.0.0.1]
+    /// 7400 on the interface that routes to --join, or on 127.0.0.1]
     #[arg(long, env = "TENURE_LISTEN", value_name = "HOST:PORT", value_parser = args::host_port)]
     listen: Option<String>,
     /// Address at which others reach this node, if it differs from --listen
@@ -108,9 +108,9 @@ pub(crate) struct NodeArgs {
     /// A name that tells clusters with the same --peers apart
     #[arg(long, env = "TENURE_CLUSTER", value_name = "NAME")]
     cluster: Option<String>,
-    /// Found the cluster although the other founders are gone for good or have lost their data;
-    /// they can join later with --join. Tokens continue above any that the same --peers can have
-    /// issued
+    /// Found the cluster even though the other founders are permanently gone or have lost their
+    /// data; they can join later with --join. Tokens continue above any that the same --peers can
+    /// have issued
     #[arg(long, requires = "peers", conflicts_with = "join")]
     founders_missing: bool,
     /// Contend for this election under the node's name; can be repeated
@@ -130,7 +130,7 @@ pub(crate) struct NodeArgs {
     /// at most 500ms]
     #[arg(long, value_name = "DUR[..DUR]", value_parser = args::duration_range)]
     election_timeout: Option<(Duration, Duration)>,
-    /// How much the clocks' rates may differ; use the same value on all nodes
+    /// Maximum clock drift between machines; use the same value on all nodes
     #[arg(long, value_name = "SHARE", default_value = "1%", value_parser = args::drift)]
     drift: Drift,
     /// Give joining nodes a vote until there are this many voters. The quorum leader's value
@@ -141,11 +141,11 @@ pub(crate) struct NodeArgs {
     /// Linux box
     #[arg(long, conflicts_with = "campaign")]
     witness: bool,
-    /// Replace a voter after this much silence, if a node without a vote can take its place
+    /// Replace a voter that is unreachable for this long, if a non-voting node can take its place
     /// [default: 30s]
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration, conflicts_with = "no_replace")]
     replace_after: Option<Duration>,
-    /// Never replace a silent voter
+    /// Never replace an unreachable voter
     #[arg(long)]
     no_replace: bool,
     #[command(flatten)]
@@ -304,8 +304,8 @@ fn setup(args: NodeArgs, certificates: Option<Files>) -> Outcome<ServeConfig> {
     // `tenure dev` gives all its nodes the same number.
     if let Some(voters) = args.voters.filter(|_| joins && args.die_with_parent.is_none()) {
         tracing::warn!(
-            "--voters {voters} counts once this node leads the quorum; until then the number of the \
-             node that leads it does: give all nodes the same"
+            "--voters {voters} takes effect once this node leads the quorum; until then the \
+             current quorum leader's value applies, so use the same value on all nodes"
         );
     }
     let start = if joins {
@@ -356,8 +356,9 @@ fn refuse_accidental_bootstrap(address: &str, name: &NodeName) -> Outcome<()> {
     Err(Failure::new(
         Exit::NoCluster,
         format!("{name} is in no cluster, and the command line names none"),
-        "its data directory is empty. If it had data that is lost, its cluster goes on without it, and a second \
-         one at the same address would elect leaders beside those of the first",
+        "its data directory is empty. If it had data that is lost, its cluster keeps running \
+         without it, and a second one at the same address would elect leaders beside those of the \
+         first",
         format!(
             "to join a cluster, again or for the first time: tenure node --id {name} --listen {address} --join \
              HOST:PORT of one of its nodes\n\

@@ -49,7 +49,7 @@ pub(crate) async fn resume(args: &ResumeArgs, global: &Global, output: Output) -
     let command = Command::Resume { election: election.clone() };
     let was_paused = execute(election, command, global).await?;
     let text = if was_paused {
-        format!("{election} goes on: it elects new leaders again")
+        format!("{election} is resumed: it elects new leaders again")
     } else {
         format!("{election} was not paused: nothing to do (tenure leader {election})")
     };

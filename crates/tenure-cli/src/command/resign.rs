@@ -17,13 +17,13 @@ use super::succession::SuccessionRequest;
 /// Ask the leader to step down in favour of the next in line
 ///
 /// The leader stops its work, hands over, and queues again. If it has not done so within --timeout,
-/// this command withdraws the request; by default, it also waits for a service that is draining. After ctrl-C the request stays in force.
-/// On a Kubernetes Lease it always does.
+/// this command withdraws the request; by default, it also waits for a service that is draining.
+/// After ctrl-C the request stays in force. On a Kubernetes Lease, it is never withdrawn.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
         ("tenure resign billing", "billing: b (token 42) -> c (token 47), after 12 ms"),
-        ("tenure resign billing --if-token 42", "only if that tenure still lasts"),
+        ("tenure resign billing --if-token 42", "only if token 42 is still current"),
     ],
     &client_exits(&[
         (Exit::Yes, "another candidate leads now"),
@@ -35,7 +35,7 @@ use super::succession::SuccessionRequest;
 pub(crate) struct ResignArgs {
     /// Name of the election
     pub(super) election: ElectionName,
-    /// Act only if this token still leads
+    /// Act only if this is still the leader's token
     #[arg(long, value_name = "N")]
     if_token: Option<u64>,
 }

@@ -45,7 +45,7 @@ const MAX_RECENT_TENURES: usize = 3;
 pub(crate) struct StatusArgs {
     /// Name of the election [default: list all]
     election: Option<ElectionName>,
-    /// Trust one node's answer, without asking a quorum
+    /// Read from one node, without checking with a quorum
     #[arg(long)]
     local: bool,
 }

@@ -202,7 +202,7 @@ impl Drop for InterruptNotice<'_> {
 fn unexpected_outcome(outcome: &Done) -> Failure {
     Failure::new(
         Exit::Tool,
-        "the ledger gave an answer that does not fit",
+        "the cluster sent an unexpected response",
         format!("{outcome:?}"),
         "use the same version of tenure everywhere: tenure version",
     )

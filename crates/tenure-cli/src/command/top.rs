@@ -18,7 +18,7 @@ use crate::top;
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
-        ("tenure top", "everything there is"),
+        ("tenure top", "all elections"),
         ("tenure top eu/", "elections whose name begins with eu/"),
         ("tenure top --once", "one frame as text, for a mail or a report"),
     ],
@@ -38,7 +38,7 @@ pub(crate) async fn run(args: TopArgs, global: &Global, output: Output) -> Outco
     if output.json {
         return Err(Failure::usage(
             "--json cannot go with this command",
-            "tenure top draws a screen for people",
+            "tenure top is an interactive display",
             "tenure ls --json, tenure cluster status --json, tenure watch --json",
         ));
     }

@@ -36,7 +36,7 @@ pub(crate) struct TransferArgs {
     /// The next leader
     #[arg(long, value_name = "CANDIDATE")]
     to: CandidateId,
-    /// Act only if this token still leads
+    /// Act only if this is still the leader's token
     #[arg(long, value_name = "N")]
     if_token: Option<u64>,
 }
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: &TransferArgs, global: &Global, output: Output) ->
         Some(leader) if leader.id == *to => Ok(Exit::Yes),
         _ => Err(Failure::new(
             Exit::Conflict,
-            format!("another candidate than {to} was elected"),
+            format!("a candidate other than {to} was elected"),
             format!("{to} stopped contending, or died, while the leader handed over"),
             format!("tenure status {}", args.election),
         )),

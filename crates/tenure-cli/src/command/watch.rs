@@ -28,7 +28,7 @@ use crate::events::{ElectionView, ViewKind};
 
 /// Follow elections: one line per change
 ///
-/// The first line of each election shows its current state. If the answering node loses its quorum,
+/// The first line of each election shows its current state. If the connected node loses its quorum,
 /// a line says so at once. The next line follows when that node, or another one, knows the leader
 /// again.
 #[derive(Debug, Args)]
@@ -306,7 +306,7 @@ fn describe(kind: &EventKind) -> String {
         }
         EventKind::CandidateJoined { candidate, .. } => format!("{candidate} contends"),
         EventKind::CandidateLeft { candidate, .. } => format!("{candidate} left"),
-        EventKind::Stood { candidate, .. } => format!("{candidate} changed its standing"),
+        EventKind::Stood { candidate, .. } => format!("{candidate} changed its place in the queue"),
         EventKind::HandoverAsked { token, to, .. } => match to {
             Some(to) => format!("the leader (token {token}) is asked to hand over to {to}"),
             None => format!("the leader (token {token}) is asked to hand over"),
@@ -318,7 +318,7 @@ fn describe(kind: &EventKind) -> String {
             format!("{candidate} is evicted (token {token})")
         }
         EventKind::BanLifted { candidate, .. } => format!("{candidate} may contend again"),
-        EventKind::Proclaimed { value, .. } => format!("the leader proclaims {value}"),
+        EventKind::Proclaimed { value, .. } => format!("the leader set its value to {value}"),
         EventKind::Paused { .. } => String::from("paused: elects no new leader"),
         EventKind::Resumed { .. } => String::from("resumed"),
         other => format!("{other:?}"),

@@ -160,7 +160,7 @@ fn lock_dir(dir: &Path) -> Outcome<File> {
             Exit::Conflict,
             format!("a local cluster is already running in {}", dir.display()),
             format!("it is managed by tenure dev with pid {}", pid.trim()),
-            "look at it: tenure dev status; stop it: tenure dev down; or use another --dir",
+            "inspect it: tenure dev status; stop it: tenure dev down; or use another --dir",
         ));
     }
     lock.set_len(0)

@@ -66,7 +66,7 @@ async fn handle_connection(mut stream: UnixStream, inputs: UnboundedSender<Input
 }
 
 fn shutting_down() -> Failure {
-    Failure::new(Exit::Unavailable, "no answer", "the local cluster is ending", "tenure dev")
+    Failure::new(Exit::Unavailable, "no answer", "the local cluster is shutting down", "tenure dev")
 }
 
 /// Opens a pidfd for the peer process, which is safe from pid reuse. Some container engines forbid

@@ -156,7 +156,7 @@ impl Supervisor {
                 Exit::Tool,
                 format!("{} cannot be used", cluster_dir.dir.join("cluster.json").display()),
                 reason,
-                "start afresh in another directory: tenure dev --dir DIR",
+                "start over in another directory: tenure dev --dir DIR",
             )
         };
         let ttl = Ttl::new(Duration::from_millis(cluster_dir.file.ttl_ms));

@@ -31,8 +31,8 @@ pub(crate) async fn start(
             tokio::time::timeout(timeout, wait_until_known(&mut observer, gate)).await;
         if initial_view.is_err() {
             output.info(&format!(
-                "who leads {} is not known yet; until it is, only the tokens that were presented \
-                 count",
+                "who leads {} is not known yet; until then, the proxy relies on the tokens in \
+                 requests",
                 gate.election()
             ));
         }

@@ -172,7 +172,7 @@ fn lock_dir(dir: &Path) -> Outcome<File> {
         Err(rustix::io::Errno::WOULDBLOCK) => Err(Failure::new(
             Exit::Conflict,
             format!("the marks in {} are in use", dir.display()),
-            "another proxy uses them, and neither could keep out what the other lets in",
+            "another proxy uses them, and neither could block a request that the other admits",
             "send all requests through that one, or guard another resource with another --state",
         )),
         Err(error) => Err(dir_error(&error.into())),
@@ -213,7 +213,7 @@ fn listen_error(address: &str, error: &io::Error) -> Failure {
     let next = if address.contains(":7480 ") {
         "the web page of tenure dev or of a node may be there: give another port, like --listen 127.0.0.1:7481"
     } else {
-        "stop what listens there, or give another address"
+        "stop the process that uses the port, or give another address"
     };
     Failure::new(exit, format!("cannot listen on {address}"), error, next)
 }

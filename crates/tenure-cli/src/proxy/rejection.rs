@@ -128,20 +128,21 @@ impl Rejection {
     fn detail(&self) -> String {
         match self {
             Self::Stale { presented, newest } => format!(
-                "token {presented} is stale: {newest} was presented since, so another one leads"
+                "token {presented} is stale: {newest} was presented since, so there is a newer \
+                 leader"
             ),
             Self::Superseded { presented, newest } => format!(
                 "token {newest} was presented before this request under token {presented} had \
-                 arrived in full, so it was cut"
+                 arrived in full, so it was aborted"
             ),
             Self::MissingToken { header } => {
                 format!("a request needs the leader's token in the header {header}")
             }
             Self::MalformedHeader { header } => {
-                format!("the header {header} must be there once, with a token like 42")
+                format!("the header {header} must appear exactly once, with a token like 42")
             }
             Self::OtherElection { presented, expected } => {
-                format!("{ELECTION_HEADER} is {presented}, but what is there belongs to {expected}")
+                format!("{ELECTION_HEADER} is {presented}, but this path belongs to {expected}")
             }
             Self::Unguarded => String::from(
                 "no election guards this path, so the proxy rejects every request for it",
@@ -152,11 +153,12 @@ impl Rejection {
                  escapes, as it is written in --election",
             ),
             Self::OtherPath { election } => format!(
-                "Destination names a path that {election} guards: a token is good for one election"
+                "Destination names a path that {election} guards: a token is valid for only one \
+                 election"
             ),
             Self::UnsupportedMethod => String::from("the proxy does not forward this method"),
             Self::Busy { presented } => format!(
-                "an effect under a token older than {presented} is still under way at the \
+                "a request with a token older than {presented} is still in progress at the \
                  upstream; the proxy admits no further ones, so try again"
             ),
             Self::BodyTooLarge { limit } => format!("the body is longer than {limit} bytes"),
@@ -168,7 +170,7 @@ impl Rejection {
                 format!("{upstream} cannot be reached: {reason}")
             }
             Self::BadUpstream { upstream, reason } => format!(
-                "{upstream} went away before it had answered: {reason}. The proxy cannot tell \
+                "{upstream} disconnected before responding: {reason}. The proxy cannot tell \
                  whether it carried the request out"
             ),
             Self::UpstreamTimeout { upstream, timeout } => format!(
@@ -186,10 +188,10 @@ impl Rejection {
             }
             Self::Busy { .. } | Self::Unreachable { .. } => "try again",
             Self::BadUpstream { .. } | Self::UpstreamTimeout { .. } => {
-                "check whether the request took effect, or send it again if that does no harm"
+                "check whether the request took effect, or retry if it is idempotent"
             }
             Self::MissingToken { .. } => {
-                "send $TENURE_TOKEN there; --open GET,HEAD lets those who only read pass without it"
+                "send $TENURE_TOKEN there; --open GET,HEAD allows reads without a token"
             }
             Self::MarkStorage { .. } => "read the proxy's log, then restart the proxy",
             _ => "fix the request",
@@ -208,7 +210,7 @@ impl Rejection {
         let retryable = matches!(self, Self::Busy { .. } | Self::Unreachable { .. });
         let problem = json!({
             "type": format!("urn:tenure:fence:{}", self.code()),
-            "title": "the fence did not let the request through",
+            "title": "the fence rejected the request",
             "status": self.status().as_u16(),
             "code": self.code(),
             "detail": self.detail(),

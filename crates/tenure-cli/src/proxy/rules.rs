@@ -50,7 +50,7 @@ impl Route {
             None => ("/", text),
         };
         let prefix = canonical_path(prefix, usize::MAX)
-            .ok_or_else(|| format!("{prefix:?} is not the beginning of a path, like /billing"))?;
+            .ok_or_else(|| format!("{prefix:?} is not a path prefix, like /billing"))?;
         let election = ElectionName::new(name).map_err(|error| error.to_string())?;
         Ok(Self { prefix, election })
     }

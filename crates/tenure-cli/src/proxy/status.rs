@@ -56,7 +56,7 @@ fn page(path: &str, proxy: &Proxy) -> Page {
 /// Election names need no escaping: they contain neither quotes nor backslashes.
 fn metrics(proxy: &Proxy) -> String {
     let mut text = String::from(
-        "# HELP tenure_fence_requests_total What became of requests.\n\
+        "# HELP tenure_fence_requests_total Requests, by election and outcome.\n\
          # TYPE tenure_fence_requests_total counter\n",
     );
     let counts = proxy.counts.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -72,14 +72,14 @@ fn metrics(proxy: &Proxy) -> String {
         }
     }
     text.push_str(
-        "# HELP tenure_fence_rejections_total Requests of leaders that lead no more.\n\
+        "# HELP tenure_fence_rejections_total Requests rejected for a stale token.\n\
          # TYPE tenure_fence_rejections_total counter\n",
     );
     for (election, count) in rejections {
         let _ = writeln!(text, "tenure_fence_rejections_total{{election=\"{election}\"}} {count}");
     }
     text.push_str(
-        "# HELP tenure_fence_newest_token The newest token so far.\n\
+        "# HELP tenure_fence_newest_token Highest fencing token seen.\n\
          # TYPE tenure_fence_newest_token gauge\n",
     );
     for gate in &proxy.gates {
@@ -88,8 +88,8 @@ fn metrics(proxy: &Proxy) -> String {
         let _ = writeln!(text, "tenure_fence_newest_token{{election=\"{election}\"}} {token}");
     }
     text.push_str(
-        "# HELP tenure_fence_under_way Requests under a token that were let in and have not \
-         ended.\n# TYPE tenure_fence_under_way gauge\n",
+        "# HELP tenure_fence_under_way Admitted requests with a token that are still in \
+         progress.\n# TYPE tenure_fence_under_way gauge\n",
     );
     for gate in &proxy.gates {
         let election = gate.election();

@@ -49,7 +49,7 @@ impl Upstream {
             _ => return Err(invalid()),
         }
         if parts.login.is_some() {
-            return Err(format!("leave the login out of {url:?}: clients send their own"));
+            return Err(format!("remove the credentials from {url:?}: clients send their own"));
         }
         match &parts.hosts[..] {
             [host] if parts.path.is_empty() && parts.settings.is_empty() => {

@@ -191,11 +191,11 @@ pub(crate) async fn run(setup: ServeConfig, output: Output) -> Outcome {
 fn slow_start_reason(config: &NodeConfig) -> String {
     match &config.start {
         Start::Join { contacts } if identity(&config.data_dir).is_err() => format!(
-            "the cluster at {} has not let it in, which takes a majority of its voters; it goes on \
-             trying",
+            "the cluster at {} has not admitted it yet, which needs a majority of the voters; \
+             retrying",
             contacts.join(", ")
         ),
-        _ => String::from("its data directory or its address takes long"),
+        _ => String::from("opening its data directory or address is slow"),
     }
 }
 
@@ -345,10 +345,10 @@ mod tests {
         let name = NodeName::new("n4").unwrap();
         let start = Start::Join { contacts: vec![String::from("n1:7400")] };
         let config = NodeConfig::new(name.clone(), root.path().to_owned(), String::new(), start);
-        assert!(slow_start_reason(&config).contains("n1:7400 has not let it in"));
+        assert!(slow_start_reason(&config).contains("n1:7400 has not admitted it"));
         let cluster = ClusterId::new(1);
         let id = NodeId::new(4).unwrap();
         DataDir::open(root.path(), None).unwrap().create_identity(cluster, id, name, 7).unwrap();
-        assert!(!slow_start_reason(&config).contains("let it in"));
+        assert!(!slow_start_reason(&config).contains("admitted it"));
     }
 }

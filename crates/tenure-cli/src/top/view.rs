@@ -42,7 +42,7 @@ const KEYS: [(&str, &str); 7] = [
 ];
 /// The help text.
 const HELP: &str = "An election has at most one leader. Each new leader gets a higher token.
-(no leader) candidates wait in vain   (idle) none contends   (unknown) no quorum answers
+(no leader) candidates are waiting   (idle) none contends   (unknown) no quorum answers
 t asks the leader to hand over to the next in line. p stops electing new leaders.
 Both keys ask first, and show the command that does the same.";
 
@@ -118,7 +118,7 @@ fn quorum_lines(snapshot: &Snapshot, theme: Theme) -> Vec<Line<'static>> {
         _ if reachable <= voters / 2 => (
             format!("no quorum: {counted} (not {missing})"),
             theme.bad(),
-            format!("{advice}; if they are gone for good: tenure cluster recover --help"),
+            format!("{advice}; if they are permanently gone: tenure cluster recover --help"),
         ),
         None => (format!("no quorum leader yet: {counted}"), theme.bad(), String::new()),
         Some(leader) => {

@@ -117,7 +117,7 @@ fn one_leader_under_host_and_network_faults() {
         "node --id {name} --peers {name}={ip}:7400 --data-dir {disk}/other --certs {certs}"
     );
     cluster.hosts.start(host, "stranger", &args, None);
-    cluster.hosts.wait_for_log("stranger", "goes on without it");
+    cluster.hosts.wait_for_log("stranger", "keeps running without it");
     let wrapper = format!("w{host}");
     cluster.hosts.kill(host, &wrapper, "TERM");
     cluster.start_wrapper(host);

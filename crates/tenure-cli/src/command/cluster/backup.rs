@@ -57,7 +57,7 @@ pub(super) fn back_up(file: &Path, selector: NodeSelector, output: Output) -> Ou
     let backup = Backup { cluster, node, at, state: recovered.snapshot(), replaces };
     backup.write(file).map_err(|error| {
         let what = format!("cannot write {}", file.display());
-        Failure::io(what, &error, "name a file that you may write, on a disk with free space")
+        Failure::io(what, &error, "choose a writable file, on a disk with free space")
     })?;
     let ledger = recovered.ledger();
     if !storage::is_in_use(&data.path) {
@@ -117,9 +117,9 @@ pub(super) async fn restore(args: RestoreArgs, global: &Global, output: Output) 
                 .await?;
         if let Some(other) = &other {
             output.info(&format!(
-                "that cluster still runs: {other} has a quorum, and goes on beside the new one. \
-                 If only {name} \
-                 has lost its data, restore nothing: start it with --join"
+                "that cluster still runs: {other} has a quorum, and will keep running alongside \
+                 the new one. If only {name} has lost its data, restore nothing: start it with \
+                 --join"
             ));
         }
         Ok::<bool, Failure>(other.is_some())
@@ -155,11 +155,9 @@ pub(super) async fn restore(args: RestoreArgs, global: &Global, output: Output) 
     let identity = Identity { cluster, node: id, name: name.clone(), directory: directory_id };
     directory.restore(identity, &replaces, &state).map_err(|error| match error {
         StorageError::IdentityMissing { .. } => node_data::storage_failure(error),
-        _ => incomplete_recovery(
-            format!("{name} is not the beginning of a new cluster yet"),
-            &name,
-            &error,
-        ),
+        _ => {
+            incomplete_recovery(format!("{name} has not started a new cluster yet"), &name, &error)
+        }
     })?;
     if output.json {
         output.data(&json::text(&json!({

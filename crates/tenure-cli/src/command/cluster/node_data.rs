@@ -129,9 +129,9 @@ impl NodeData {
         self.recovered.as_ref().ok_or_else(|| {
             Failure::new(
                 Exit::NotFound,
-                format!("{} remembers nothing of its cluster", self.identity.name),
+                format!("{} has no cluster state", self.identity.name),
                 "it keeps no log, or never received one",
-                "do this on a node that voted: tenure cluster inspect shows what each knows",
+                "run this on a former voter: tenure cluster inspect shows what each knows",
             )
         })
     }
@@ -147,7 +147,7 @@ pub(super) fn storage_failure(error: StorageError) -> Failure {
     let what = "the data directory cannot be used";
     match &error {
         StorageError::Locked { .. } => {
-            Failure::new(Exit::Conflict, what, &error, "stop the node, then do this again")
+            Failure::new(Exit::Conflict, what, &error, "stop the node, then retry")
         }
         StorageError::IdentityExists { .. } => Failure::new(
             Exit::Conflict,
@@ -169,7 +169,7 @@ pub(super) fn unreadable(path: &Path, error: &RecoveryError) -> Failure {
 pub(super) fn open_backup(file: &Path) -> Outcome<Backup> {
     Backup::read(file).map_err(|error| {
         let what = format!("{} cannot be read as a backup", file.display());
-        let next = "give a file that tenure cluster backup made";
+        let next = "give a file written by tenure cluster backup";
         match error {
             BackupError::Io(error) => Failure::io(what, &error, next),
             error => Failure::new(Exit::Tool, what, error, next),

@@ -15,17 +15,17 @@ use super::{backup, node_data, recover};
 /// The offline subcommands of `tenure cluster`.
 #[derive(Debug, Subcommand)]
 pub(super) enum OfflineCommand {
-    /// Start a new quorum from this node after losing most voters for good
+    /// Start a new quorum from this node after permanently losing most voters
     ///
-    /// Stop a surviving node and run this on its machine. If several survive, pick the one that
-    /// knows most. The command refuses while a quorum answers; it waits one second for each other
-    /// node, or --timeout if that is longer.
+    /// Stop a surviving node and run this on its machine. If several survive, pick the one with the
+    /// most recent log. The command refuses while a quorum responds; it waits one second for each
+    /// other node, or --timeout if that is longer.
     #[command(after_help = epilogue(
         &[
-            ("tenure cluster recover --id n3 --longest-lease 15s", "says what is lost, and asks"),
-            ("tenure cluster recover --id n3 --moved n1=10.1.0.1:7400,n2=10.1.0.2:7400", "the nodes moved, and lost nothing"),
+            ("tenure cluster recover --id n3 --longest-lease 15s", "shows the losses, then asks"),
+            ("tenure cluster recover --id n3 --moved n1=10.1.0.1:7400,n2=10.1.0.2:7400", "new addresses, no data lost"),
         ],
-        &exits("it can be started again"),
+        &exits("the node can be restarted"),
     ))]
     Recover(recover::RecoverArgs),
     /// Back up a node of this machine to a file, even while it runs
@@ -86,9 +86,12 @@ impl OfflineCommand {
 fn exits(done: &str) -> [(Exit, &str); 6] {
     [
         (Exit::Yes, done),
-        (Exit::No, "you said no"),
-        (Exit::Usage, "the command line makes no sense"),
-        (Exit::Conflict, "the node runs, or a quorum is there, or the directory is another node's"),
+        (Exit::No, "not confirmed"),
+        (Exit::Usage, "invalid command line"),
+        (
+            Exit::Conflict,
+            "the node is running, a quorum exists, or the directory belongs to another node",
+        ),
         (Exit::NotFound, "there is no such node here, or it has no log"),
         (Exit::Tool, "tenure itself failed, or the data cannot be read"),
     ]

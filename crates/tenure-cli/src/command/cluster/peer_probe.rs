@@ -259,17 +259,17 @@ fn check_recovery_is_safe(
             ProbeResult::Replaced(cluster) => {
                 return refuse(
                     "the cluster was recovered already",
-                    format!("{other} goes on as cluster {cluster}"),
+                    format!("{other} continues as cluster {cluster}"),
                     join(address),
                 );
             }
             ProbeResult::Former(cluster) => {
                 return refuse(
-                    &format!("{other} is there, in cluster {cluster}"),
-                    format!("{name} was to take the place of that cluster"),
+                    &format!("{other} is running in cluster {cluster}"),
+                    format!("{name} would replace that cluster"),
                     format!(
                         "if it has a quorum (tenure cluster status --url tenure://{address}), {}; \
-                         if not, stop {other} for good",
+                         if not, stop {other} permanently",
                         join(address)
                     ),
                 );
@@ -303,13 +303,13 @@ fn check_recovery_is_safe(
             None => format!("start {name} as usual, then check: tenure cluster status"),
         };
         let reason = format!("{} of {} voters live: {names}", live.len(), voters.len());
-        return refuse("a quorum is there", reason, next);
+        return refuse("a quorum still exists", reason, next);
     }
     if let Some(NodeInfo { name: other, address, .. }) = with_quorum(peers) {
         return refuse(
-            "a quorum is there",
+            "a quorum still exists",
             format!("{other} says so, although most voters cannot be reached from here"),
-            format!("look there: tenure cluster status --url tenure://{address}"),
+            format!("check that node: tenure cluster status --url tenure://{address}"),
         );
     }
     let (index, term) = recovered.last_entry();
@@ -317,8 +317,10 @@ fn check_recovery_is_safe(
         let other = &other.name;
         return refuse(
             &format!("{other} still runs and may know more"),
-            format!("its log goes beyond that of {name}"),
-            format!("stop {other}, and do this there; or delete its data if you do not need it"),
+            format!("its log is ahead of {name}'s"),
+            format!(
+                "stop {other}, and run this command there; or delete its data if you do not need it"
+            ),
         );
     }
     Ok(())
@@ -326,7 +328,7 @@ fn check_recovery_is_safe(
 
 fn refuse_unknown_state<T>(other: &NodeName, reason: String) -> Outcome<T> {
     refuse(
-        &format!("{other} lives, and does not say what it knows"),
+        &format!("{other} is running, but did not report its state"),
         reason,
         format!(
             "give the certificates of the cluster with --certs DIR, or a longer --timeout; stop \

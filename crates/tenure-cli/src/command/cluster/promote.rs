@@ -97,7 +97,7 @@ fn already_voter(node: &NodeName, other: &NodeName) -> Failure {
         format!("{other} keeps its vote"),
         format!("{node} votes already, so it cannot take the place of {other}"),
         format!(
-            "name a node without a vote, or, if {other} is to go for good: tenure cluster remove \
+            "name a node without a vote, or, to remove {other} permanently: tenure cluster remove \
              {other}"
         ),
     )

@@ -119,8 +119,8 @@ impl SafetyArgs {
         let wait = longest + longest / 4;
         output.info(&format!(
             "you lose what only the other nodes knew: later leaders, pauses, bans and taken \
-             slots\ntokens go on above {token_floor}, so that resources refuse every earlier leader\nit \
-             takes {}: until then a former leader may still act",
+             slots\ntokens continue above {token_floor}, so that resources refuse every earlier \
+             leader\nit takes {}: until then a former leader may still act",
             time::span(wait),
         ));
         if !self.yes && !prompt_confirm(prompt, output).await? {
@@ -181,8 +181,7 @@ pub(super) async fn run(args: RecoverArgs, global: &Global, output: Output) -> O
     let address = own.address.clone();
     let state = recovered.clone().force_new_cluster(data.identity.node, own, token_floor, at);
     directory.start_new_cluster(cluster, &state).map_err(|error| {
-        let what =
-            format!("{name} has left its cluster, and is not the beginning of another one yet");
+        let what = format!("{name} has left its cluster, and has not started a new one yet");
         incomplete_recovery(what, name, &error)
     })?;
     if output.json {
@@ -196,9 +195,8 @@ pub(super) async fn run(args: RecoverArgs, global: &Global, output: Output) -> O
     } else {
         output.info(&format!(
             "{name} is cluster {cluster} now; what it knew before is kept in {}\nstart it as \
-             always. It refuses the other nodes with their old data: move their data directories \
-             away, and \
-             start them with --join {address}\n{RESTART_CLIENTS_NOTICE}",
+             usual. It refuses the other nodes with their old data: move their data directories \
+             away, and start them with --join {address}\n{RESTART_CLIENTS_NOTICE}",
             backup_path.display(),
         ));
     }
@@ -222,7 +220,8 @@ pub(super) fn new_cluster_id() -> Outcome<ClusterId> {
 /// A random 64-bit id.
 pub(super) fn random_id() -> Outcome<u64> {
     let next = "try again";
-    random_u64().map_err(|error| Failure::io("the system gives no random numbers", &error, next))
+    random_u64()
+        .map_err(|error| Failure::io("cannot read random numbers from the system", &error, next))
 }
 
 fn own_member(data: &NodeData, recovered: &RecoveredState) -> Outcome<Member> {
@@ -247,7 +246,7 @@ fn own_member(data: &NodeData, recovered: &RecoveredState) -> Outcome<Member> {
 
 /// The error for a new cluster that may be only partly written.
 pub(super) fn incomplete_recovery(what: String, name: &NodeName, error: &StorageError) -> Failure {
-    let next = format!("fix that, and do this again before you start {name}");
+    let next = format!("fix that, and rerun this command before you start {name}");
     match error {
         StorageError::DiskFull { .. } => Failure::new(Exit::Tool, what, "the disk is full", next),
         StorageError::Io { cause, .. } => Failure::io(what, cause, next),
@@ -272,7 +271,7 @@ fn relocate(
                 Exit::NotFound,
                 format!("there is no node {name}"),
                 format!("{} knows {}", data.identity.name, known.join(", ")),
-                "give the names that the nodes have always had",
+                "use the existing node names",
             ));
         };
         if name == data.identity.name {

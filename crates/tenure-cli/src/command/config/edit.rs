@@ -28,7 +28,7 @@ use super::{fetch_all, name::parse_new_name, records::Precondition, records::put
     ],
     &client_exits(&[
         (Exit::Yes, "written, or left as it was"),
-        (Exit::Conflict, "the setting changed meanwhile; a file keeps your text"),
+        (Exit::Conflict, "the setting was changed concurrently; your text is saved in a file"),
     ]),
 ))]
 pub(super) struct EditArgs {

@@ -25,7 +25,7 @@ const MAX_LISTED_KEYS: usize = 8;
 
 /// Copy the keys of a running etcd
 ///
-/// The import skips keys with a lease: their owners write them again here. It keeps existing
+/// The import skips keys with a lease: their owners will recreate them. It keeps existing
 /// settings unless you pass --overwrite.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
@@ -37,12 +37,12 @@ const MAX_LISTED_KEYS: usize = 8;
     &client_exits(&[
         (Exit::Yes, "copied"),
         (Exit::Conflict, "some exist here already and were left as they are"),
-        (Exit::Denied, "a key does not fit: the message says which, and why"),
-        (Exit::NotFound, "etcd does not answer there"),
+        (Exit::Denied, "a key cannot be imported; the message says which and why"),
+        (Exit::NotFound, "etcd did not respond"),
     ]),
 ))]
 pub(super) struct ImportArgs {
-    /// Where etcd serves its clients
+    /// Client URL of etcd
     #[arg(value_name = "http[s]://HOST:PORT")]
     // Not named `url`: that is the global flag for the election store.
     etcd: StoreUrl,
@@ -95,7 +95,7 @@ pub(super) async fn run(client: &ClusterClient, args: &ImportArgs, output: Outpu
     }
     output.info(&format!("{} copied", count(to_usize(copied), "key")));
     if leased > 0 {
-        output.info(&format!("{} left out: they end with a lease", count(to_usize(leased), "key")));
+        output.info(&format!("{} skipped: attached to a lease", count(to_usize(leased), "key")));
     }
     if skipped.is_empty() {
         return Ok(Exit::Yes);
@@ -130,10 +130,10 @@ fn is_file(given: &str) -> bool {
 fn parse_source(args: &ImportArgs) -> Outcome<EtcdSource> {
     let invalid_url = |why: &dyn std::fmt::Display| {
         let next = "tenure config import http://127.0.0.1:2379";
-        Failure::usage(format!("{} is not where an etcd is", args.etcd), why, next)
+        Failure::usage(format!("{} is not an etcd endpoint", args.etcd), why, next)
     };
     if is_file(args.etcd.expose()) {
-        let why = "it is a file, and this copies the keys of an etcd that runs";
+        let why = "it is a file, and this command copies keys from a running etcd";
         let next = "tenure config set NAME < FILE keeps what is in a file as one setting";
         return Err(Failure { next: String::from(next), ..invalid_url(&why) });
     }
@@ -146,14 +146,14 @@ fn parse_source(args: &ImportArgs) -> Outcome<EtcdSource> {
     let encrypted = match parts.scheme.as_str() {
         "https" | "etcds" => true,
         "http" | "etcd" => false,
-        other => return Err(invalid_url(&format!("{other}:// is something else"))),
+        other => return Err(invalid_url(&format!("{other}:// is not an etcd scheme"))),
     };
     // Any member has all keys, so use the first.
     let host = parts.hosts.first().filter(|_| parts.path.is_empty());
     let host = host.ok_or_else(|| invalid_url(&"it takes a host and a port, and no path"))?;
     if encrypted != args.etcd_certs.is_some() {
         return Err(Failure::usage(
-            "https:// and --etcd-certs belong together",
+            "https:// and --etcd-certs must be used together",
             "tenure verifies an encrypted etcd with the ca.crt in that directory",
             "tenure config import https://10.0.0.5:2379 --etcd-certs /etc/etcd/pki",
         ));

@@ -14,7 +14,7 @@ use tenure_quorum::wire::RecordsRequest;
 
 use super::records::{refusal_failure, send_request, unexpected_response};
 
-/// Print how much room settings have, or change it
+/// Show or change the size limits for settings
 ///
 /// Every node keeps all settings in memory and in its snapshots. A limit below the current use
 /// deletes nothing, but stops further growth.
@@ -26,7 +26,7 @@ use super::records::{refusal_failure, send_request, unexpected_response};
     ],
     &client_exits(&[
         (Exit::Yes, "printed, or changed"),
-        (Exit::Denied, "more than is possible"),
+        (Exit::Denied, "the limit is too high"),
     ]),
 ))]
 pub(super) struct LimitArgs {

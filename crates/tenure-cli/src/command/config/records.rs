@@ -137,7 +137,7 @@ pub(super) fn refusal_failure(refusal: &RecordRefusal) -> Failure {
 pub(super) fn unexpected_response() -> Failure {
     Failure::new(
         Exit::Tool,
-        "the node gave an answer that does not fit the question",
+        "the node sent an unexpected response",
         "the node runs another version",
         "use the same version of tenure everywhere: tenure version, tenure cluster status",
     )

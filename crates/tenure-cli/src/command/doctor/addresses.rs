@@ -47,7 +47,7 @@ pub(super) async fn check(url: &str, global: &Global) -> Option<Diagnostic> {
     let voters = members.filter(|member| member.role == Role::Voter);
     let voters: Vec<_> = voters.map(|member| member.address.as_str()).collect();
     let advice = format!(
-        "a process cannot start once the others are down, too: start those nodes, or write the \
+        "if the other nodes go down too, no process can start: start those nodes, or write the \
          addresses of the voters into the URL: {}",
         voters.join(",")
     );

@@ -53,12 +53,15 @@ fn find_problem(directory: &Path) -> Option<(String, String)> {
     if is_remote(directory) {
         let advice = "two hosts may both lead: name a directory on a disk of this machine, or \
                       another store";
-        return Some((format!("{shown} lies on another machine"), advice.to_owned()));
+        return Some((format!("{shown} is on a network file system"), advice.to_owned()));
     }
     let user = geteuid().as_raw();
     if access(directory, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK).is_err() {
         let found = format!("user {user} may not write to {shown}");
-        return Some((found, String::from("let its owner allow that, or name another directory")));
+        return Some((
+            found,
+            String::from("ask its owner for write access, or use another directory"),
+        ));
     }
     if let Some(error) = test_write(directory) {
         let advice = "tenure cannot record a token there, so it elects no leader: free some space, or \

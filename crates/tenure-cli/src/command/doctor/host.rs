@@ -49,7 +49,7 @@ pub(super) fn checks(ttl: Ttl, data_dir: Option<&Path>) -> Vec<Diagnostic> {
 /// Checks that a pidfd reports a process's death promptly.
 fn death_proof() -> Diagnostic {
     let name = "proof of death";
-    let advice = "leases still end by themselves, a ttl after a death; Linux 5.3 or later is needed, \
+    let advice = "leases still expire one ttl after a crash; Linux 5.3 or later is needed, \
                   and a sandbox must allow pidfd_open";
     match measure_death_detection() {
         Ok(took) => {
@@ -110,7 +110,10 @@ fn suspended() -> Diagnostic {
         return Diagnostic::ok("sleep", "this machine has not slept since it was started");
     }
     // Not a problem: a suspended holder has lost its lease and finds out before it acts.
-    Diagnostic::ok("sleep", format!("it has slept for {}; leases went on meanwhile", span(slept)))
+    Diagnostic::ok(
+        "sleep",
+        format!("it has slept for {}; leases kept running during that time", span(slept)),
+    )
 }
 
 /// Measures how long a runnable process waits to be scheduled.
@@ -124,7 +127,7 @@ fn stalls(ttl: Ttl) -> Diagnostic {
     }
     let advice = format!(
         "the machine is overloaded, or its hypervisor is: a lease of {ttl} may run out between \
-         two renewals; give it processors, or a longer --ttl"
+         two renewals; add CPUs, or use a longer --ttl"
     );
     let found = format!("the longest in {} ms was {}", STALL_SAMPLES, span(longest));
     Diagnostic::warn_if(is_risky(longest, ttl), "stalls", found, advice)
@@ -155,8 +158,8 @@ fn throttling() -> Option<Diagnostic> {
             span(Duration::from_micros(micros))
         ),
     };
-    let advice = "a throttled process cannot renew: raise cpu.max (in Kubernetes the limit \
-                  of processors, or leave it out)";
+    let advice = "a throttled process cannot renew: raise cpu.max (in Kubernetes the CPU limit, or \
+        remove it)";
     Some(Diagnostic::warn_if(times > 0, "cpu limit", found, advice))
 }
 
@@ -175,7 +178,7 @@ fn pressure(resource: &'static str) -> Option<Diagnostic> {
         "io" => "the disk is busy: durable writes take longer, and so do elections",
         _ => "memory is short: reading a page back from disk can delay a renewal too long",
     };
-    let found = format!("something waited in {share:.0} % of the last 10 s");
+    let found = format!("tasks stalled for {share:.0} % of the last 10 s");
     Some(Diagnostic::warn_if(share > 40.0, name, found, advice))
 }
 

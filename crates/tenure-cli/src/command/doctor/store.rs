@@ -170,7 +170,7 @@ fn checks(
     let found = format!("an answer takes {}, at worst {}", span(median_latency), span(worst));
     let advice = format!(
         "a renewal may take a twentieth of a lease of {ttl} without putting it at risk: give a \
-         longer --ttl, or a store that is nearer"
+         longer --ttl, or a store with lower latency"
     );
     let mut checks = vec![Diagnostic::warn_if(is_risky(worst, ttl), "answers", found, advice)];
     checks.extend(guarantees(capabilities).map(|(name, guarantee)| {
@@ -192,7 +192,7 @@ fn checks(
                 name != "push",
                 name,
                 format!("no: {reason}"),
-                "let the resource check the token (tenure fence --help), or take another store",
+                "let the resource check the token (tenure fence --help), or use another store",
             ),
         }
     }));

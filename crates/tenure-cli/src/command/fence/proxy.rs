@@ -14,16 +14,16 @@ use tenure_command::{
 
 use crate::proxy::{self, Limits, ProxyConfig, Route, RoutingRules, Upstream};
 
-/// Guard an HTTP server: forward only requests with the newest token
+/// Protect an HTTP server: forward only requests with the newest token
 ///
-/// Requests to this reverse proxy carry the leader's token in a header. The first request with a
-/// newer token shuts out all older ones, even across crashes of the proxy. The proxy cannot guard
-/// requests that bypass it, so let the resource listen where only the proxy reaches it.
+/// This is a reverse proxy. Clients send their fencing token in a header. Once the proxy has seen a
+/// token, it rejects all lower ones, even after a crash. It cannot check requests that bypass it,
+/// so make sure that only the proxy can reach the upstream.
 ///
-/// A refusal has a JSON body and its code in the header Tenure-Fence: 412 stale token, 428 no
-/// token, 400 malformed token, 409 token of another election, 404 unguarded path, 413 body too
-/// long, 503 a request with an older token is still under way (try again). 502 and 504 mean that
-/// the proxy could not reach the upstream or got no answer.
+/// A rejected request gets a JSON body, an error code in the Tenure-Fence header, and one of these
+/// statuses: 412 stale token, 428 no token, 400 malformed token, 409 token of another election, 404
+/// unguarded path, 413 body too long, 503 a request with an older token is still in progress
+/// (retry). 502 and 504 mean that the proxy could not reach the upstream or got no response.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -37,18 +37,18 @@ use crate::proxy::{self, Limits, ProxyConfig, Route, RoutingRules, Upstream};
     ],
     &[
         (Exit::Yes, "stopped by a signal"),
-        (Exit::Usage, "the command line makes no sense"),
-        (Exit::Unavailable, "--follow: --url does not answer"),
-        (Exit::Conflict, "the port or the marks are in use"),
-        (Exit::Denied, "not allowed to listen there or to keep marks there"),
-        (Exit::Tool, "a mark cannot be used"),
+        (Exit::Usage, "invalid command line"),
+        (Exit::Unavailable, "--follow: the store at --url did not respond"),
+        (Exit::Conflict, "the port or the state directory is in use"),
+        (Exit::Denied, "no permission for the address or the state directory"),
+        (Exit::Tool, "a stored token cannot be read or written"),
     ],
 ))]
 pub(crate) struct ProxyArgs {
-    /// Where the resource listens: http://HOST:PORT or unix:PATH
+    /// Address of the service to protect: http://HOST:PORT or unix:PATH
     #[arg(long, value_name = "URL", value_parser = Upstream::parse)]
     upstream: Upstream,
-    /// Where to listen
+    /// Address to listen on
     #[arg(long, value_name = "HOST:PORT", value_parser = args::host_port, default_value = "127.0.0.1:7480")]
     listen: String,
     /// The election whose leader may write to paths that start with PREFIX. Repeatable; the longest
@@ -60,37 +60,37 @@ pub(crate) struct ProxyArgs {
         default_value = "default"
     )]
     elections: Vec<Route>,
-    /// The header with the token
+    /// Request header that carries the fencing token
     #[arg(long, value_name = "NAME", value_parser = parse_header, default_value = "Tenure-Token")]
     token_header: HeaderName,
-    /// Methods that pass without a token, like GET,HEAD
+    /// HTTP methods that need no token, like GET,HEAD
     #[arg(long, value_name = "METHODS", value_delimiter = ',', value_parser = parse_method)]
     open: Vec<Method>,
-    /// Follow the election at --url, and shut a former leader out as soon as its successor is
-    /// elected, not only at the successor's first request
+    /// Watch the election at --url, and reject a former leader as soon as its successor is elected,
+    /// without waiting for the successor's first request
     #[arg(long)]
     follow: bool,
-    /// Local directory for the newest tokens, used by one proxy at a time [default: one per
-    /// upstream, in your state directory]
+    /// Local directory that stores each election's highest token, used by one proxy at a time
+    /// [default: one per upstream, in your state directory]
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
-    /// How long a new leader's requests wait for those of the former leader
+    /// How long a new leader's requests wait for the former leader's requests to finish
     #[arg(long, value_name = "DUR", value_parser = args::duration, default_value = "5s")]
     drain: Duration,
-    /// Longest silence of the upstream, or of a client in the middle of a request
+    /// Idle timeout for the upstream, and for a client that is sending a request
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration, default_value = "30s")]
     patience: Duration,
-    /// Size limit for a request's body, which the proxy streams and does not keep
+    /// Maximum size of a request body. Bodies are streamed, not buffered
     #[arg(long, value_name = "SIZE", value_parser = args::size, default_value = "1GiB")]
     max_body: u64,
-    /// Maximum number of open connections; others wait
+    /// Maximum number of open connections; further clients wait
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), default_value_t = 256)]
     connections: u16,
-    /// Answer /livez, /readyz and /metrics here
+    /// Serve /livez, /readyz and /metrics on this address
     #[arg(long, value_name = "HOST:PORT", value_parser = args::host_port)]
     status: Option<String>,
-    /// Allow an address that other machines can reach. Any of them can then shut the leader out
-    /// with a high token
+    /// Allow listening on an address that other machines can reach. Any of them can then lock out
+    /// the leader by sending a high token
     #[arg(long)]
     insecure_listen: bool,
 }
@@ -102,8 +102,8 @@ pub(crate) fn run(args: ProxyArgs, global: &Global, output: Output) -> Outcome {
             return Err(Failure::usage(
                 format!("{address} can be reached from other machines"),
                 "connections are neither encrypted nor authenticated: every machine that reaches \
-                 the proxy can present a token and shut the leader out",
-                "listen on 127.0.0.1, or, on a network where you trust everybody, add \
+                 the proxy can send a high token and lock out the leader",
+                "listen on 127.0.0.1, or, on a trusted network, add \
                  --insecure-listen",
             ));
         }
@@ -115,7 +115,7 @@ pub(crate) fn run(args: ProxyArgs, global: &Global, output: Output) -> Outcome {
         if let Some(other) = earlier.iter().find(conflicts) {
             return Err(Failure::usage(
                 format!(
-                    "{}={} and {}={} get in each other's way",
+                    "{}={} and {}={} conflict with each other",
                     other.prefix, other.election, route.prefix, route.election
                 ),
                 "a prefix belongs to one election, and an election guards one prefix",
@@ -146,10 +146,10 @@ fn parse_header(text: &str) -> Result<HeaderName, String> {
     let reserved = ["host", "content-length", "connection", "transfer-encoding", "expect"];
     match text.parse::<HeaderName>() {
         Ok(name) if reserved.contains(&name.as_str()) => {
-            Err(format!("{text:?} has another meaning already"))
+            Err(format!("{text:?} is a reserved header"))
         }
         Ok(name) => Ok(name),
-        Err(_) => Err(format!("{text:?} is not the name of a header")),
+        Err(_) => Err(format!("{text:?} is not a valid header name")),
     }
 }
 
