@@ -1,4 +1,4 @@
-# Alerts for Prometheus. docs/monitoring.md says for each what to do.
+# Prometheus alerting rules. docs/monitoring.md explains how to respond to each.
 # `job` names a cluster: give each its own scrape job.
 # Maintenance raises no alert: a host may take ten minutes to reboot, and an upgrade may move each leader several times.
 groups:
@@ -27,7 +27,7 @@ groups:
           summary: "The nodes of {{ $labels.job }} leave elections out of their metrics"
           description: "A node reports 500 elections at most, so the others raise no alert. Name those that matter in the scrape job, under params.election."
       - alert: ElectionFlapping
-        # An upgrade is over before `for` is. "(others)" counts many elections together, and says nothing of one.
+        # An upgrade finishes within `for`. "(others)" aggregates many elections, so it says nothing about any one.
         # The last two lines leave out jobs and locks, both while they are free and while they are in use.
         expr: >-
           round(sum by (job, election) (max by (job, election, reason) (increase(tenure_leader_changes_total{election!="(others)"}[15m])))) > 3
@@ -46,8 +46,8 @@ groups:
           summary: "An operator paused {{ $labels.election }} more than an hour ago"
           description: "Nobody takes over when the leader goes. End the pause: tenure resume {{ $labels.election }}"
       - alert: LeaseTight
-        # Each renewal makes a lease long again, however late it comes. So the rule asks how often the lease is short;
-        # one late renewal raises nothing, also where Prometheus scrapes seldom.
+        # Even a late renewal resets the lease, so the rule measures how often the remaining lease is short.
+        # A single late renewal does not fire, even with a long scrape interval.
         expr: quantile_over_time(0.15, (tenure_lease_remaining_seconds / tenure_lease_ttl_seconds)[2m:5s]) < 0.4
         for: 15s
         labels: {severity: warning}
@@ -66,7 +66,7 @@ groups:
   - name: tenure-work
     rules:
       - alert: JobFailed
-        # While --attempts runs the slot again, the job has not failed yet.
+        # The job has not failed while --attempts is still retrying the slot.
         expr: >-
           max by (job, election, result) (tenure_job_last_result{result=~"failed|timed_out|lost"})
           unless on (job, election) (tenure_job_attempt > 1 and tenure_job_running_seconds)
@@ -83,7 +83,7 @@ groups:
           summary: "{{ $labels.election }} is overdue by {{ $value | humanizeDuration }}"
           description: "No run has succeeded within --expect-every. See whether one hangs, or none was started: tenure jobs {{ $labels.election }}"
       - alert: ServiceRestarting
-        # One crash counts for a minute, so it raises nothing. The range bridges the hand-overs of a crash loop.
+        # A single crash counts for one minute, so it does not fire. The range spans the handovers of a crash loop.
         expr: max by (job, election) (max_over_time(tenure_service_restarting[1m])) == 1
         for: 3m
         labels: {severity: critical}
@@ -107,8 +107,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: "Start the process again. If a node has lost its machine for good, add another node: tenure cluster add"
-      # The three cases: no node has heard a quorum lately; none has since its start, so none reports an age; all nodes
-      # are gone, and the workers that are left reach nobody. Workers of other jobs may use another store.
+      # Three cases: no node has had recent quorum contact; none has had any since it started, so none reports an age; all
+      # nodes are down and the remaining workers cannot connect. Workers of other jobs may use another store.
       - alert: QuorumLost
         expr: >-
           min by (job) (tenure_raft_last_contact_seconds) > 10
@@ -152,21 +152,21 @@ groups:
           summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write"
           description: "Every change waits until a majority of the voters has written it. Give the data directory a faster disk, or one of its own."
       - alert: CertificateEndsSoon
-        # A certificate that lives for less than five weeks counts only in the last fifth of its life.
+        # A certificate valid for less than five weeks counts only in the last fifth of its lifetime.
         expr: tenure_cert_expiry_timestamp_seconds - time() < 7 * 86400 unless tenure_cert_ends_soon == 0
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
           description: "The other nodes and the clients then refuse this node. Issue another certificate: tenure certs issue --renew NAME"
       - alert: ClientCertificateEndsSoon
-        # Nodes report only the certificates that are in their last month, or in the last fifth of their life.
+        # Nodes report only certificates in their last month, or in the last fifth of their lifetime.
         expr: min by (job, client) (tenure_client_cert_expiry_timestamp_seconds) - time() < 7 * 86400
         labels: {severity: warning}
         annotations:
           summary: "The certificate of client {{ $labels.client }} ends in {{ $value | humanizeDuration }}"
           description: "Every service that uses it then stops. Issue another certificate, and copy it to their hosts: tenure certs issue --renew --client {{ $labels.client }}"
       - alert: ConnectionsRefused
-        # A probe that only looks whether the port is open counts as "vanished".
+        # A probe that only checks whether the port is open counts as "vanished".
         expr: sum by (job, instance, reason) (increase(tenure_refused_connections_total{reason!="vanished"}[10m])) > 10
         for: 10m
         labels: {severity: warning}

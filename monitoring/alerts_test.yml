@@ -52,7 +52,7 @@ tests:
         values: '0x5 1 2 3 3x60'
       - series: 'tenure_leader_changes_total{job="t", instance="n1", election="b", reason="expired"}'
         values: '0+2x40 80x30'
-      # An upgrade of seven instances, each of which led when its turn came.
+      # A rolling upgrade of seven instances, each of which was the leader when it restarted.
       - series: 'tenure_leader_changes_total{job="t", instance="n1", election="c", reason="resigned"}'
         values: '0x5 1+1x6 7x60'
       - series: 'tenure_election_has_leader{job="t", instance="n1", election="c"}'

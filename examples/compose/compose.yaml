@@ -1,4 +1,4 @@
-# Three nodes, and a service with two replicas of which one works. See docs/containers.md.
+# Three nodes, and a service with two replicas, one of them active. See docs/containers.md.
 name: tenure-example
 
 x-image: &image ${TENURE_IMAGE:-localhost/tenure:0.1.0}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Two PostgreSQL servers under Patroni, three nodes of Tenure in the place of etcd, and HAProxy before
+# Two PostgreSQL servers under Patroni, three Tenure nodes instead of etcd, and HAProxy in front of
 # the primary: bootstrap, switchover, and the loss of the primary and of a node. See README.md.
 set -u
 
@@ -20,7 +20,7 @@ fail() {
     exit 1
 }
 
-# Kills what was started under a name, with its process group, and the PostgreSQL that it started.
+# Kills the named process, its process group, and the PostgreSQL server that it started.
 strike() {
     local server
     server=$(head -n 1 "$dir/data/$1/postmaster.pid" 2>/dev/null)
@@ -60,11 +60,11 @@ if ! PYTHONPATH=$library /usr/bin/python3 -c 'import patroni, psycopg2' 2>/dev/n
 fi
 chmod 755 "$dir"
 if ! (cd / && "${as_postgres[@]}" test -r "$library/patroni/__init__.py"); then
-    # The user postgres may not read where it lies.
+    # The postgres user may not have access to the original location.
     cp -r "$library" "$dir/library" && library=$dir/library
 fi
 
-# ---- three nodes of Tenure -------------------------------------------------------------------
+# ---- three Tenure nodes ----------------------------------------------------------------------
 
 peers=n1=127.0.0.1:$((port + 11)),n2=127.0.0.1:$((port + 12)),n3=127.0.0.1:$((port + 13))
 node() { # number
@@ -73,7 +73,7 @@ node() { # number
         run "n$1" "$tenure" node --id "n$1" --peers "$peers" --data-dir "$dir/n$1" --etcd "$client"
         return
     fi
-    # A member of a real etcd, to compare.
+    # A real etcd member, for comparison.
     run "n$1" "$ETCD" --name "n$1" --initial-cluster "${peers//=/=http://}" --data-dir "$dir/n$1" \
         --listen-client-urls "http://$client" --advertise-client-urls "http://$client" \
         --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" \
@@ -85,7 +85,7 @@ for number in 1 2 3; do node $number; done
 
 patroni() { # number
     local name=pg$1 first=$1
-    # Each begins with another node; the others it learns.
+    # Each server starts with a different node and discovers the others.
     cat >"$dir/$name.yml" <<YAML
 scope: demo
 name: $name
@@ -124,7 +124,7 @@ sed -e "s/:5000$/:$((port + 40))/" -e "s/:5432/:$((port + 31))/;s/port 8008/port
     -e "s/:5433/:$((port + 32))/;s/port 8009/port $((port + 22))/" "$here/haproxy.cfg" >"$dir/haproxy.cfg"
 [ -z "$haproxy" ] || run haproxy "$haproxy" -f "$dir/haproxy.cfg"
 
-# ---- looking ---------------------------------------------------------------------------------
+# ---- status checks ---------------------------------------------------------------------------
 
 role() { curl -s -o /dev/null -w '%{http_code}' "http://127.0.0.1:$((port + 20 + $1))/$2"; }
 primary() { # prints its number
@@ -133,7 +133,7 @@ primary() { # prints its number
     done
     return 1
 }
-wait_for() { # what, seconds, command...
+wait_for() { # description, seconds, command...
     local what=$1 seconds=$2
     shift 2
     local end=$((SECONDS + seconds))
@@ -147,7 +147,7 @@ is_replica() { [ "$(role "$1" replica)" = 200 ]; }
 is_streaming() {
     curl -s "http://127.0.0.1:$((port + 20 + $1))/patroni" | grep -q '"replication_state": "streaming"'
 }
-sql() { # where applications connect
+sql() { # connects through HAProxy, as applications do
     local at=$((port + 40))
     [ -n "$haproxy" ] || at=$((port + 30 + $(primary)))
     psql -qAt "host=127.0.0.1 port=$at user=postgres dbname=postgres connect_timeout=3" -c "$1"
@@ -166,7 +166,7 @@ say 'pg1 is the primary, pg2 follows'
 wait_for 'address for applications' 20 sql 'create table if not exists notes (note text)'
 wait_for 'write' 20 writes bootstrap
 
-# What Patroni keeps in the cluster: settings for both servers, and that nobody is to interfere.
+# State that Patroni stores in the cluster: the shared settings and the pause flag.
 shows() { [ "$(sql "show $1")" = "$2" ]; }
 is_paused() { curl -s "http://127.0.0.1:$((port + 20 + $1))/patroni" | grep -q '"pause": true'; }
 goes_on() { ! is_paused "$1"; }
@@ -185,7 +185,7 @@ wait_for 'pg1 as a replica' 60 is_streaming 1
 wait_for 'write' 20 writes switchover
 say 'switched over: pg2 is the primary, pg1 follows'
 
-# The node that the primary speaks to dies: nobody notices.
+# Kill the node that the primary is connected to. This must not cause a failover.
 strike n2
 sleep 6
 is_primary 2 || fail 'the loss of a node cost the primary its place'

@@ -1,23 +1,23 @@
 #!/usr/bin/env bash
-# A leader stands still for longer than its lease, another one is elected, the first wakes up:
-# the same story with `etcdctl lock` and with `tenure run`. See README.md beside this file.
+# A leader is paused for longer than its lease, another is elected, and the first one resumes:
+# the same scenario with `etcdctl lock` and with `tenure run`. See README.md in this directory.
 set -u
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../.." && pwd)
 dir=$(mktemp -d)
-servers=()    # processes of ours that have no session of their own
+servers=()    # child processes that do not have their own session
 
 say() { printf '%s\n' "$*"; }
 fail() { say "error: $*" >&2; exit 125; }
 
 # ---- processes -------------------------------------------------------------------------------
 
-# The processes of a host: all that are in its session, whatever they have become.
+# Lists a host's processes: everything in its session, even if reparented.
 pids_of() {
     local stat text fields
     for stat in /proc/[0-9]*/stat; do
-        # No process for each: there may be hundreds.
+        # Avoid forking for each process: there may be hundreds.
         read -r text 2>/dev/null <"$stat" || continue
         read -r -a fields <<<"${text##*) }"
         if [ "${fields[3]:-}" = "$1" ] && [ "${fields[0]}" != Z ]; then
@@ -27,7 +27,7 @@ pids_of() {
     done
 }
 
-# What belongs to the wrapper and not to its job: `tenure run` is two processes.
+# Lists the wrapper's processes, without the job's: `tenure run` is two processes.
 wrapper_of() { # session
     local pid parent
     say "$1"
@@ -46,7 +46,7 @@ signal_host() { # signal, session
     done
 }
 
-# Hosts are written down when they start: all processes of a session.
+# Each host's session is recorded when it starts; kill all processes in those sessions.
 clean_up() {
     local session pid
     for session in $(cat "$dir/sessions" 2>/dev/null); do
@@ -63,7 +63,7 @@ trap clean_up EXIT
 trap 'exit 130' INT TERM HUP
 
 # Waits until a command succeeds.
-until_true() { # what for, command...
+until_true() { # description, command...
     local what=$1 tries
     shift
     for ((tries = 0; tries < 1200; tries++)); do
@@ -80,7 +80,7 @@ debian() { # program, package
     command -v "$1" >/dev/null && return
     if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
         say "$1 is missing: installing Debian's package $2"
-        # Nothing but the program: no service is to be started.
+        # Install the package without starting its service.
         [ -e /usr/sbin/policy-rc.d ] || {
             printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
             chmod +x /usr/sbin/policy-rc.d
@@ -117,7 +117,7 @@ debian etcd etcd-server
 debian etcdctl etcd-client
 find_tenure
 export tenure
-# The settings and clusters of the user who runs this are left alone.
+# Do not touch the user's own settings and clusters.
 unset "${!TENURE_@}" "${!ETCD@}"
 export XDG_STATE_HOME=$dir/state XDG_RUNTIME_DIR=$dir/run ETCDCTL_API=3
 
@@ -140,9 +140,9 @@ url=tenure://127.0.0.1:$node_port
 until_true "etcd starts" etcdctl endpoint health
 until_true "the node starts" "$tenure" cluster status --url "$url"
 
-# ---- the job, and the hosts that want to run it -------------------------------------------------
+# ---- the job, and the hosts that compete to run it ----------------------------------------------
 
-# Appends a line to the ledger, again and again. $1 is the host, $2 the ledger, $3 its fence.
+# Appends lines to the ledger in a loop. $1 is the host, $2 the ledger, $3 its fence.
 cat >"$dir/job" <<'JOB'
 #!/usr/bin/env bash
 : >"$2.$1-began"
@@ -157,8 +157,8 @@ done
 JOB
 chmod +x "$dir/job"
 
-# Starts a host that contends for the job. $host is its session then.
-start_host() { # tool, host, story
+# Starts a host that contends for the job, and sets $host to its session id.
+start_host() { # tool, host, scenario
     local ledger=$dir/$1-$3
     case $1 in
     etcdctl)
@@ -171,19 +171,19 @@ start_host() { # tool, host, story
         ;;
     esac
     host=$!
-    disown "$host" # its end is no news of the shell
+    disown "$host" # suppress the shell's message when it is killed
     echo "$host" >>"$dir/sessions"
 }
 
 has_written() { grep -qx "$1" "$2"; }
 count() { grep -cx "$1" "$2"; }
 
-# Lines that the first host wrote after the second had begun.
+# Lines that the first host wrote after the second had started.
 overlap() { awk '$0 == "B" { begun = 1 } $0 == "A" && begun { n++ } END { print n + 0 }' "$1"; }
 
 more_of() { [ "$(count "$1" "$2")" -gt "$3" ]; }
 
-# One story: $1 the tool, $2 what happens to the first host.
+# Runs one scenario: $1 is the tool, $2 what happens to the first host.
 tell() {
     local tool=$1 story=$2 ledger=$dir/$1-$2 first second begun left lines session tries
     : >"$ledger"
@@ -194,7 +194,7 @@ tell() {
     until_true "A writes" has_written A "$ledger"
     start_host "$tool" B "$story"
     second=$host
-    # It has to be waiting before anything happens: its first lines come from its second wait.
+    # B must be waiting before the fault is injected.
     sleep 0.5
     case $story in
     wrapper-paused)
@@ -212,7 +212,7 @@ tell() {
     esac
     until_true "B is elected" test -e "$ledger.B-began"
     say "  B is elected"
-    # It writes, unless a write of A is under way: then the fence lets it wait for the end of that.
+    # B writes unless a write by A is in progress, in which case the fence blocks B until it ends.
     for ((tries = 0; tries < 20; tries++)); do
         has_written B "$ledger" && break
         sleep 0.05
@@ -223,7 +223,7 @@ tell() {
         say "  A wakes up"
         ;;
     esac
-    # As long as B takes for twenty more lines.
+    # Wait until B has written twenty more lines.
     begun=$(count B "$ledger")
     until_true "B goes on" more_of B "$ledger" $((begun + 20))
     left=$(pids_of "$first" | wc -l)
@@ -243,7 +243,7 @@ say "three stories with each tool, all at once: leases of 2 s have to run out"
 told=()
 for story in $stories; do
     for tool in etcdctl tenure; do
-        # What it starts is ended by this process, and not by the end of the story.
+        # The scenario's processes are stopped by this process, not when the scenario ends.
         (trap - EXIT; tell "$tool" "$story"; exit 0) >"$dir/$tool-$story.told" &
         told+=("$!")
     done
@@ -256,7 +256,7 @@ for story in $stories; do
     done
 done
 
-# ---- what came of it -----------------------------------------------------------------------------
+# ---- results -------------------------------------------------------------------------------------
 
 say ""
 printf '%-16s  %-28s  %-28s\n' "" "etcdctl lock" "tenure run"
@@ -268,7 +268,7 @@ for story in $stories; do
     printf '%-16s  %-28s  %-28s\n' "$story" \
         "$theirs lines, $theirs_left processes" "$ours lines, $ours_left processes"
     [ "$ours" = 0 ] || bad=1
-    # A host that was not killed contends again; what was killed leaves nothing.
+    # A surviving host campaigns again; a killed one leaves no processes.
     if [ "$story" = wrapper-killed ] && [ "$ours_left" != 0 ]; then
         bad=1
     fi

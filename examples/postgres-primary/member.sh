@@ -1,21 +1,21 @@
 #!/usr/bin/env bash
 # One of several PostgreSQL servers. It is the primary while this host leads the election `pg`, and follows the
-# leader otherwise. On each host, as the user of the server: member.sh ADDRESS-OF-THIS-HOST DATA-DIRECTORY
+# leader otherwise. Run on each host as the server's user: member.sh ADDRESS-OF-THIS-HOST DATA-DIRECTORY
 set -u
 me=$1 data=$2
 self=("$(realpath "$0")" "$me" "$data")
 sql() { psql -XqAt -h "$1" -d postgres -c "$2"; }
 server() { pg_ctl -w -s -D "$data" -l "$data.log" "$@" 9>&-; }
 as_standby() { server status >/dev/null || { touch "$data/standby.signal" && server start; }; }
-# Held by the primary until its last process is dead.
+# The primary holds this lock until its last process has exited.
 alone() { exec 9>"$data.lock" && flock 9; }
 
-# The end of what this server has, as a number.
+# This server's latest WAL position, as a number.
 position="select case when pg_is_in_recovery()
     then greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) else pg_current_wal_flush_lsn() end - '0/0'"
 
 case ${3:-} in
-lead) # What is started here is dead before another host can lead.
+lead) # Everything started here is killed before another host can lead.
     alone
     server stop -m fast
     rm -f "$data.follows"
@@ -25,7 +25,7 @@ lead) # What is started here is dead before another host can lead.
     } >/dev/null 2>&1 9>&- &
     exec postgres -D "$data"
     ;;
-complete) # Whether this server has all that the last primary said it had.
+complete) # Checks that this server has reached the last position that the primary published.
     has=$(sql "$me" "$position") && said=$(tenure config get --prefix pg/position) || exit 1
     said=${said#*$'\t'}
     [ "$has" -ge "${said:-0}" ]
@@ -40,7 +40,7 @@ follow)
         [ "$(tenure leader pg -q)" = "$leader" ] && sleep 0.2 || exit 0
     done
     server stop -m fast
-    # What only this server has is undone. Where that is not possible it is put aside, and all is copied.
+    # Rewind diverged WAL. If that fails, move the data aside and take a new base backup.
     pg_rewind -D "$data" -R --source-server="host=$leader dbname=postgres" || {
         rm -rf "$data.old" && mv "$data" "$data.old"
         pg_basebackup -D "$data" -R -c fast -h "$leader"
@@ -51,13 +51,13 @@ follow)
     [ ! -e "$data/PG_VERSION" ] || as_standby
     tenure watch pg | while read -r _; do "${self[@]}" follow; done &
     follower=$!
-    # Not with exec: where the server must die, `tenure run` kills all that descends from it.
+    # No exec: to stop the server, `tenure run` kills all of its own descendants.
     tenure run pg --id "$me" --forever --stop-signal INT --ready-check "${self[*]} complete" \
         ${TENURE_CERTS:+--env "TENURE_CERTS=$TENURE_CERTS"} \
         --on-promote "${self[*]} complete" -- "${self[@]}" lead &
     run=$!
     trap 'kill "$run"' INT TERM
-    # A signal ends the waiting, and not what is waited for.
+    # A signal interrupts `wait` while the process is still running.
     until wait "$run"; [ ! -d "/proc/$run" ]; do :; done
     kill "$follower"
     ;;

@@ -1,8 +1,8 @@
 #!/bin/bash
-# Runs the image as an engine for containers does: its program is process 1, under a user that nobody knows, and
-# can write nowhere but in its volume.
+# Runs the image as a container engine would: the program is PID 1, runs as a user without a passwd entry, and
+# can write only to its volume.
 #
-#   try.sh ROOT     ROOT: what is in the image
+#   try.sh ROOT     ROOT: the image's root file system
 #
 # Needs root.
 set -euo pipefail

@@ -1,10 +1,10 @@
 #!/bin/bash
-# Tries the package as its users do, on a bare Debian that runs its own systemd in namespaces of this machine:
+# Tests the package on a minimal Debian system that runs its own systemd in namespaces:
 # install, start, elect, kill, upgrade, remove, purge.
 #
-#   try.sh tenure_VERSION_amd64.deb DIRECTORY     DIRECTORY: where the bare Debian is kept for the next time
+#   try.sh tenure_VERSION_amd64.deb DIRECTORY     DIRECTORY: where the Debian system is cached
 #
-# Needs root, debootstrap and control groups of version 2.
+# Needs root, debootstrap and cgroup v2.
 set -euo pipefail
 package=$(realpath "$1")
 mkdir -p "$2"
@@ -31,7 +31,7 @@ end() {
     umount "$work/bare" "$work"
     rmdir "$work"
 }
-# What is installed goes into a layer on top.
+# Install into an overlay, so that the cached system stays clean.
 mount -t tmpfs tmpfs "$work"
 mkdir "$work/bare" "$work/upper" "$work/work"
 mount -t overlay overlay -o "lowerdir=$base/root,upperdir=$work/upper,workdir=$work/work" "$work/bare"
@@ -77,7 +77,7 @@ until_it_does() {
     exit 1
 }
 token() { there tenure leader job --json 2>/dev/null | sed -n 's/.*"token":\([0-9]*\).*/\1/p'; }
-# Waits for a leader whose token is higher than this.
+# Waits for a leader with a token higher than the given one.
 leads_after() {
     local now
     for _ in $(seq 300); do

@@ -11,7 +11,7 @@ metadata:
   name: nightly-elects
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [nightly], verbs: [get, watch, update]}
-  # Kubernetes cannot limit this one to a name.
+  # RBAC cannot restrict `create` by resource name.
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -52,7 +52,7 @@ spec:
               securityContext: &restricted
                 allowPrivilegeEscalation: false
                 capabilities: {drop: [ALL]}
-              # For Tenure alone: add what your program needs.
+              # For Tenure only: add what your program needs.
               resources: &resources
                 requests: {cpu: 10m, memory: 16Mi}
           containers:

@@ -11,7 +11,7 @@ metadata:
   name: mailer-elects
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [mailer], verbs: [get, watch, update]}
-  # Kubernetes cannot limit this one to a name.
+  # RBAC cannot restrict `create` by resource name.
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -51,7 +51,7 @@ spec:
           securityContext: &restricted
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
-          # For Tenure alone: add what your program needs.
+          # For Tenure only: add what your program needs.
           resources: &resources
             requests: {cpu: 10m, memory: 16Mi}
       containers:
@@ -63,9 +63,9 @@ spec:
             - mailer
             - --url=k8s://
             - --forever
-            # The time that the program gets after SIGTERM: a little less than the grace period.
+            # How long the program has to exit after SIGTERM: slightly less than the grace period.
             - --drain-timeout=28s
-            # IPv4 and IPv6. Where the kernel has no IPv6, write 0.0.0.0.
+            # IPv4 and IPv6. If the kernel has no IPv6, use 0.0.0.0.
             - --http-probes=[::]:4040
             - --
             # The image's own entrypoint and arguments go here.

@@ -1,5 +1,5 @@
-# Two pods, one of which works. They elect on a Lease, so nothing else has to run. The image is your own, with the
-# program tenure in it:
+# Two pods, one of them active. They elect on a Lease, so no other service is needed. Use your own image, with the
+# tenure binary added:
 #
 #   FROM your-image
 #   COPY --from=tenure:latest /tenure /usr/local/bin/tenure
@@ -14,9 +14,9 @@ metadata:
   name: worker-elects
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [worker], verbs: [get, watch, update]}
-  # Kubernetes cannot limit this one to a name.
+  # RBAC cannot restrict `create` by resource name.
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
-  # Only for `kubectl describe lease worker`, which then says who led when.
+  # Only for `kubectl describe lease worker`, which then shows the leader history.
   - {apiGroups: [""], resources: [events], verbs: [create]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -54,9 +54,9 @@ spec:
             - worker
             - --url=k8s://
             - --on-lost=standby
-            # The time that the program gets after SIGTERM: a little less than the grace period.
+            # How long the program has to exit after SIGTERM: slightly less than the grace period.
             - --drain-timeout=28s
-            # IPv4 and IPv6. Where the kernel has no IPv6, write 0.0.0.0.
+            # IPv4 and IPv6. If the kernel has no IPv6, use 0.0.0.0.
             - --http-probes=[::]:4040
             - --
             - sh
@@ -70,12 +70,12 @@ spec:
             - {name: probes, containerPort: 4040}
           livenessProbe:
             httpGet: {path: /livez, port: probes}
-          # A pod that waits is ready, too: otherwise a rolling update would never end.
+          # A standby pod is also ready: otherwise a rolling update would never finish.
           readinessProbe:
             httpGet: {path: /readyz, port: probes}
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
-          # For Tenure alone: add what your program needs.
+          # For Tenure only: add what your program needs.
           resources:
             requests: {cpu: 10m, memory: 16Mi}

@@ -1,13 +1,13 @@
-# Three nodes that elect leaders. They talk without certificates, and the policy below lets in nobody but them and, in
-# the same namespace, pods with the label `elects-with: tenure`. What to do with it: docs/kubernetes.md.
+# A three-node cluster without certificates. The network policy below admits only the nodes and pods in the same
+# namespace with the label `elects-with: tenure`. See docs/kubernetes.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: tenure
 data:
-  # How a node begins whose volume is empty: the first three found the cluster.
+  # How a node with an empty volume starts: the first three bootstrap the cluster.
   TENURE_PEERS: tenure-0=tenure-0.tenure:7400,tenure-1=tenure-1.tenure:7400,tenure-2=tenure-2.tenure:7400
-  # All later ones join it. So once it is there, put this line in the place of the one above, and apply the file again.
+  # Later nodes join it. Once the cluster is up, replace the line above with this one and apply the file again.
   #TENURE_JOIN: tenure-0.tenure:7400,tenure-1.tenure:7400,tenure-2.tenure:7400
 ---
 apiVersion: v1
@@ -47,7 +47,7 @@ spec:
             matchLabels: {app: tenure}
         - podSelector:
             matchLabels: {elects-with: tenure}
-    # For metrics, if you let them be asked for: that takes a token.
+    # The metrics port, if enabled, requires a token.
     - ports:
         - port: 7481
 ---
@@ -58,7 +58,7 @@ metadata:
 spec:
   serviceName: tenure
   replicas: 3
-  # All at once: a quorum needs two of them before any is ready.
+  # Start in parallel: no node is ready until two form a quorum.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: tenure}
@@ -93,7 +93,7 @@ spec:
             - node
             - --id=$(POD)
             - --data-dir=/data
-            # IPv4 and IPv6. Where the kernel has no IPv6, write 0.0.0.0.
+            # IPv4 and IPv6. If the kernel has no IPv6, use 0.0.0.0.
             - --listen=[::]:7400
             - --advertise=$(POD).tenure:7400
             - --insecure-listen
@@ -104,7 +104,7 @@ spec:
             - name: POD
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            # What commands in the pod ask: kubectl exec tenure-0 -- /tenure cluster status
+            # The URL for commands in the pod: kubectl exec tenure-0 -- /tenure cluster status
             - {name: TENURE_URL, value: "tenure+unix:///data/node.sock"}
           ports:
             - {name: quorum, containerPort: 7400}
@@ -119,7 +119,7 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          # No limit for the processor: a node that is held back is taken for dead.
+          # No CPU limit: a throttled node misses its heartbeats.
           resources:
             requests: {cpu: 50m, memory: 32Mi}
           volumeMounts:

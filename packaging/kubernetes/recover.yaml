@@ -1,10 +1,10 @@
-# For when most nodes have lost their volumes for good: tenure-0 becomes a cluster of its own, which the others join.
-# docs/kubernetes.md says what to do before and after.
+# Use this after most nodes have permanently lost their volumes: tenure-0 becomes a new cluster, which the others join.
+# See docs/kubernetes.md for the steps before and after.
 apiVersion: v1
 kind: Pod
 metadata:
   name: tenure-recover
-  # It asks the others whether their quorum is really gone.
+  # Recovery contacts the other nodes to check that the quorum is really lost.
   labels: {elects-with: tenure}
 spec:
   restartPolicy: Never
@@ -21,7 +21,7 @@ spec:
         - cluster
         - recover
         - --data-dir=/data
-        # The longest --ttl of any candidate; a lock or a job without one has 15s.
+        # The maximum --ttl of any candidate; locks and jobs default to 15s.
         - --longest-lease=15s
         - --yes
       securityContext:

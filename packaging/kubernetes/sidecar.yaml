@@ -1,6 +1,6 @@
 # Two pods that both run their program. A sidecar (Kubernetes 1.29 or later) elects one of them, and the Service sends
-# all traffic there. A sidecar cannot stop the program: that must ask http://127.0.0.1:4040/leader before each piece of
-# work, and gets 200 in the leader's pod and 503 elsewhere.
+# all traffic there. A sidecar cannot stop the program, so it must query http://127.0.0.1:4040/leader before each unit of
+# work. The response is 200 in the leader's pod and 503 elsewhere.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -14,7 +14,7 @@ rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [web], verbs: [get, watch, update]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
-  # Only for --service. The roles admin and edit lack these, so it takes the cluster's administrator to grant them.
+  # Only for --service. The admin and edit roles lack these permissions, so a cluster administrator must grant them.
   # Tenure deletes nothing, but some clusters require delete to change an object's owner.
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], resourceNames: [web-leader], verbs: [get, update, delete]}
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [create]}
@@ -59,7 +59,7 @@ spec:
       initContainers:
         - name: elector
           image: tenure:latest
-          # Kubernetes ends it after the program, so the pod resigns when its work has stopped.
+          # Kubernetes stops the sidecar after the program, so the pod resigns only once its work has stopped.
           restartPolicy: Always
           args:
             - campaign
@@ -72,7 +72,7 @@ spec:
             - --check=tcp://127.0.0.1:8080
             # For `kubectl logs -l role=leader`.
             - --label=role=leader
-            # IPv4 and IPv6. Where the kernel has no IPv6, write 0.0.0.0.
+            # IPv4 and IPv6. If the kernel has no IPv6, use 0.0.0.0.
             - --http-probes=[::]:4040
           env:
             - name: POD_NAME

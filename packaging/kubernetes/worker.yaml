@@ -1,4 +1,4 @@
-# Two pods, one of which works. Its image is your own, with the program tenure in it:
+# Two pods, one of them active. Use your own image, with the tenure binary added:
 #
 #   FROM your-image
 #   COPY --from=tenure:latest /tenure /usr/local/bin/tenure
@@ -14,7 +14,7 @@ spec:
     metadata:
       labels: {app: worker, elects-with: tenure}
     spec:
-      # Longer than the lease and the time to stop: then the next pod leads before this one is killed.
+      # Longer than the lease plus the stop time, so that the next pod leads before this one is killed.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -29,9 +29,9 @@ spec:
             - worker
             - --url=tenure://tenure-0.tenure:7400,tenure-1.tenure:7400,tenure-2.tenure:7400
             - --on-lost=standby
-            # The time that the program gets after SIGTERM: a little less than the grace period.
+            # How long the program has to exit after SIGTERM: slightly less than the grace period.
             - --drain-timeout=28s
-            # IPv4 and IPv6. Where the kernel has no IPv6, write 0.0.0.0.
+            # IPv4 and IPv6. If the kernel has no IPv6, use 0.0.0.0.
             - --listen=[::]:4040
             - --insecure-listen
             - --
@@ -51,6 +51,6 @@ spec:
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
-          # For Tenure alone: add what your program needs.
+          # For Tenure only: add what your program needs.
           resources:
             requests: {cpu: 10m, memory: 16Mi}

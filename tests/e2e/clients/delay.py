@@ -13,18 +13,18 @@ import sys
 import time
 from collections import deque
 
-# Of <linux/if_packet.h> and <linux/if_ether.h>.
+# From <linux/if_packet.h> and <linux/if_ether.h>.
 SOL_PACKET = 263
 PACKET_VNET_HDR = 15
 PACKET_IGNORE_OUTGOING = 23
 ETH_P_ALL = 3
-# Within one machine frames are not cut to what a real cable takes.
+# Frames between local devices are not segmented to the MTU.
 LONGEST = 1 << 17
 
 
 def end(device: str) -> socket.socket:
     plug = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
-    # With each frame comes what the kernel has left to do for it: the checksum, the cutting.
+    # Each frame comes with its pending offloads: checksum and segmentation.
     plug.setsockopt(SOL_PACKET, PACKET_VNET_HDR, 1)
     plug.setsockopt(SOL_PACKET, PACKET_IGNORE_OUTGOING, 1)
     plug.bind((device, ETH_P_ALL))

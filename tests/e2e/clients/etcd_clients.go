@@ -1,6 +1,6 @@
-// What Go's client of etcd sees, with the elections and locks that most programs in Go are built on: the same
-// lines whichever server it is. With the name of an election, it leads that one, works at the first SIGINT
-// and ends at the second.
+// Exercises etcd's Go client, including its widely used elections and locks. The output must be the same
+// for every server. Given an election name, it leads that election, does its work on the first SIGINT
+// and exits on the second.
 package main
 
 import (
@@ -28,7 +28,7 @@ func must(err error) {
 	}
 }
 
-// A session whose lease has a number that the program chose, as kube-vip makes it of a name: half of all are
+// Creates a session with a client-chosen lease ID. kube-vip derives its IDs from a name, so half of them are
 // negative.
 func chosen(client *clientv3.Client, id int64) *concurrency.Session {
 	leases := pb.NewLeaseClient(client.ActiveConnection())
@@ -42,7 +42,7 @@ func chosen(client *clientv3.Client, id int64) *concurrency.Session {
 func lead(client *clientv3.Client, name string) {
 	session := chosen(client, -77)
 	election := concurrency.NewElection(session, name)
-	// Somebody else leads: a campaign that is given up leaves nothing behind.
+	// Another candidate leads: a cancelled campaign must leave nothing behind.
 	soon, giveUp := context.WithTimeout(context.Background(), 300*time.Millisecond)
 	fmt.Println("waits", election.Campaign(soon, "given up") != nil)
 	giveUp()
@@ -50,7 +50,7 @@ func lead(client *clientv3.Client, name string) {
 	told := make(chan os.Signal, 1)
 	signal.Notify(told, os.Interrupt)
 	fmt.Println(election.Key())
-	// Somebody else waits by now.
+	// Another candidate is waiting by now.
 	<-told
 	must(client.Sync(context.Background()))
 	mutex := concurrency.NewMutex(session, "/go/mutex")
@@ -66,7 +66,7 @@ func lead(client *clientv3.Client, name string) {
 	must(session.Close())
 }
 
-// Web requests that are broken off, and the like: they share one connection with everything else.
+// Makes calls and cancels them, as aborted web requests do. They share one connection with all other calls.
 func abandon(client *clientv3.Client, calls int) {
 	var all sync.WaitGroup
 	for i := 0; i < calls; i++ {
@@ -81,7 +81,7 @@ func abandon(client *clientv3.Client, calls int) {
 	all.Wait()
 }
 
-// Four workers count together, each on two of ten keys at a time.
+// Four workers increment counters concurrently, each on two of ten keys at a time.
 func count(client *clientv3.Client) int {
 	var all sync.WaitGroup
 	for worker := 0; worker < 4; worker++ {
@@ -136,7 +136,7 @@ func main() {
 	}
 	one, two := session(), session()
 
-	// Elections: the second waits until the first resigns, and everybody sees who leads.
+	// Elections: the second candidate waits until the first resigns, and observers see the leader.
 	first, second := concurrency.NewElection(one, "/go/jobs"), concurrency.NewElection(two, "/go/jobs")
 	_, err = first.Leader(ctx)
 	fmt.Println("nobody", err)
@@ -161,7 +161,7 @@ func main() {
 	fmt.Println("next", second.Rev() > before, string((<-observed).Kvs[0].Value))
 	fmt.Println("a late word", first.Proclaim(ctx, "one"))
 
-	// Locks, and what is written only while one is held.
+	// Locks, and writes conditional on holding one.
 	mine, theirs := concurrency.NewMutex(one, "/go/mutex"), concurrency.NewMutex(two, "/go/mutex")
 	must(mine.Lock(ctx))
 	soon, giveUp := context.WithTimeout(ctx, 300*time.Millisecond)
@@ -173,7 +173,7 @@ func main() {
 		return done.Succeeded
 	}
 	fmt.Println("fenced", fenced())
-	// Calls that are given up take no other with them, neither one that waits nor those that are quick.
+	// Cancelled calls must not affect other calls, whether blocked or fast.
 	locked := make(chan error)
 	go func() { locked <- theirs.Lock(ctx) }()
 	var written, failed int64
@@ -196,13 +196,13 @@ func main() {
 	fmt.Println("given up", written > 0, failed)
 	_, err = client.Delete(ctx, "/go/busy")
 	must(err)
-	// A session that ends gives everything back.
+	// Closing a session releases everything that it holds.
 	must(one.Close())
 	must(<-locked)
 	fmt.Println("fenced", fenced())
 	must(theirs.Unlock(ctx))
 
-	// A lease with a negative number waits, and leads, as any other.
+	// A lease with a negative ID waits and leads like any other.
 	negative, positive := chosen(client, -78), chosen(client, 78)
 	third, fourth := concurrency.NewElection(negative, "/go/numbers"), concurrency.NewElection(positive, "/go/numbers")
 	must(third.Campaign(ctx, "negative"))
@@ -215,7 +215,7 @@ func main() {
 	must(positive.Close())
 
 	fmt.Println("counted", count(client))
-	// Transactions that are tried again. They read the second key as it was when they read the first.
+	// Retried transactions. They read the second key at the revision of the first read.
 	_, err = concurrency.NewSTM(client, func(stm concurrency.STM) error {
 		plan := stm.Get("/go/plan")
 		_, err := client.Put(ctx, "/go/else", plan)
@@ -232,7 +232,7 @@ func main() {
 		}
 	}
 
-	// Errors are values here, if the server says the words for them and no others.
+	// The client maps errors to sentinel values only if the server's text matches exactly.
 	_, long := client.Put(ctx, "/go/long", strings.Repeat("x", 1600000))
 	_, absent := client.Revoke(ctx, 1)
 	_, future := client.Get(ctx, "/go/plan", clientv3.WithRev(1<<40))

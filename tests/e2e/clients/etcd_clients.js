@@ -1,4 +1,4 @@
-// What Node's client of etcd sees: the same lines whichever server it is.
+// Exercises the etcd client for Node. The output must be the same for every server.
 const { Etcd3 } = require("etcd3");
 
 const say = (...words) => console.log(words.map((word) => JSON.stringify(word)).join(" "));
@@ -37,7 +37,7 @@ async function main() {
   await lock.release();
   say("lock", other, await client.lock("mutex").do(() => "mine"));
 
-  // A second one waits until the first resigns.
+  // A second candidate waits until the first resigns.
   const [one, two] = [client.election("node", 5), client.election("node", 5)];
   const elected = (campaign) => new Promise((resolve, reject) => campaign.on("elected", resolve).on("error", reject));
   const first = one.campaign("one");

@@ -16,7 +16,7 @@ import sys
 import time
 
 EVERY = 0.01
-# Longer than an answer takes; a connection to a host that is gone would wait for minutes.
+# Longer than a response takes; without it, a connection to a dead host would hang for minutes.
 PATIENCE = 0.25
 
 
@@ -27,7 +27,7 @@ class Answer(socketserver.StreamRequestHandler):
 
 
 class Server(socketserver.ThreadingTCPServer):
-    # Linux lets IPv4 in there, too.
+    # On Linux this also accepts IPv4.
     address_family = socket.AF_INET6
     allow_reuse_address = True
     daemon_threads = True

@@ -1,4 +1,4 @@
-// Leads an election until it is told to stop, and says when; or, as "watcher", what it hears of it.
+// Leads an election until it is stopped, and prints each change. As "watcher", prints the election's events.
 
 import { campaign, observe } from '../../../../../clients/tenure.mjs';
 

@@ -1,9 +1,9 @@
-// A candidate of client-go that speaks as testkit-candidate does, so that both can contend for one Lease.
+// A client-go candidate with the same output as testkit-candidate, so that both can contend for one Lease.
 //
 //	candidate TOKEN@HOST:PORT/NAMESPACE LEASE ID LEASE_MS [lease-only]
 //
-// RenewDeadline and RetryPeriod stand to the lease as client-go's defaults do. On SIGTERM it stops acting, and
-// then releases. With lease-only it never releases: cut off, client-go would go on leading while it tries to.
+// RenewDeadline and RetryPeriod keep client-go's default ratios to the lease. On SIGTERM it stops working, and
+// then releases. With lease-only it never releases: when partitioned, client-go would keep leading while it tries.
 package main
 
 import (
@@ -25,7 +25,7 @@ import (
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 )
 
-// Go does not show its monotonic clock, and the lines of several processes are compared by it.
+// Go does not expose its monotonic clock, which is needed to compare output across processes.
 func say(event string) {
 	const monotonic = 1
 	var now syscall.Timespec

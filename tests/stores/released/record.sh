@@ -1,5 +1,5 @@
 #!/bin/bash
-# Records what a released program leaves behind: in its own nodes, in files, and in other stores.
+# Records the data that a release stores: in its own nodes, in files, and in external stores.
 # Later builds must open all of it (tests/released.rs, and tests/e2e/compat/upgrade.rs).
 #
 #   record.sh PROGRAM DIRECTORY     PROGRAM: `tenure` of the release, built with --features stores
@@ -21,7 +21,7 @@ trap end EXIT
 export HOME=$work XDG_STATE_HOME=$work/state XDG_RUNTIME_DIR=$work/runtime
 unset TENURE_URL TENURE_PEERS
 
-# Two tenures of `billing`, and a slot of `nightly` that is taken.
+# Creates two tenures of `billing` and one claimed slot of `nightly`.
 work_on() {
     for _ in 1 2; do
         "$tenure" run billing -u "$1" -- sh -c 'echo $TENURE_TOKEN' | tee -a "$work/tokens" | tail -1
@@ -101,7 +101,7 @@ java -Xmx256m -Dzookeeper.jmx.log4j.disable=true -cp /usr/share/java/zookeeper.j
     org.apache.zookeeper.server.quorum.QuorumPeerMain "$work/zoo.cfg" >/dev/null 2>&1 &
 zookeeper=$!
 started+=($zookeeper)
-# Its port is open before it serves.
+# The port opens before the server is ready.
 until_it_works bash -c 'exec 3<>/dev/tcp/127.0.0.1/27430 && printf srvr >&3 && grep -q Mode: <&3'
 work_on zk://127.0.0.1:27430
 note zookeeper
@@ -117,7 +117,7 @@ if [ "$(id -u)" = 0 ]; then
     chown postgres "$work/postgres"
     as=(setpriv --reuid postgres --regid postgres --clear-groups env)
 fi
-# Both programs return to the directory in which they were started: their user must be able to.
+# Both programs change back to their initial directory, so their user needs access to it.
 cd "$work/postgres"
 "${as[@]}" "$programs/initdb" -D data -U postgres -A trust --no-locale -E UTF8 -N >/dev/null
 "${as[@]}" "$programs/postgres" -D data -p 27440 -c listen_addresses=127.0.0.1 \
@@ -126,7 +126,7 @@ started+=($!)
 until_it_works "$programs/psql" -h 127.0.0.1 -p 27440 -U postgres -c 'select 1'
 work_on "postgres://postgres@127.0.0.1:27440/postgres?sslmode=disable"
 note postgres
-# Without the words that only psql understands.
+# Strip psql meta-commands.
 "$programs/pg_dump" -h 127.0.0.1 -p 27440 -U postgres --no-owner --inserts | sed '/^\\/d' > "$out/postgres.sql"
 
 ls -l "$out"

@@ -8,7 +8,7 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}
 data:
-  # What a node with an empty volume does.
+  # How a node with an empty volume starts.
   {{- if .Values.founded }}
   TENURE_JOIN: {{ include "tenure.founders" (dict "name" $name "named" false) }}
   {{- else }}
@@ -31,7 +31,7 @@ metadata:
 spec:
   serviceName: {{ $name }}
   replicas: {{ $replicas }}
-  # All at once: no node is ready without a majority.
+  # Start in parallel: no node is ready without a majority.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: {{ $name }}}

@@ -1,11 +1,11 @@
 #!/bin/sh
 # Boots one machine of machines.rs, from inside the switch: machine.sh NAME NUMBER
-# DIR is the test's directory, TENURE the program, and GROUP the control group of all machines.
+# DIR is the test's directory, TENURE the binary, and GROUP the cgroup of all machines.
 set -eu
 name=$1 number=$2
 
 if [ $$ != 1 ]; then
-    # A machine that replaces another one takes over its cable.
+    # A replacement machine takes over its predecessor's network link.
     if [ ! -e "/run/netns/$name" ]; then
         ip netns add "$name"
         ip link add "$name" type veth peer name eth0 netns "$name"
@@ -19,7 +19,7 @@ if [ $$ != 1 ]; then
         unshare --mount --uts --ipc --pid --fork --kill-child --mount-proc --cgroup sh "$0" "$@"
 fi
 
-# The machine sees the programs of this computer, and writes only into memory of its own.
+# The machine sees the host's programs, and writes only to its own tmpfs.
 mount -t tmpfs -o mode=755 none /run
 for dir in etc usr var; do
     mkdir -p /run/disk/$dir /run/disk/$dir.work
@@ -38,7 +38,7 @@ mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 echo "$name" >/etc/hostname
 cp /srv/hosts /etc/hosts
 
-# No service of this computer starts there, except those that the page uses.
+# Start none of the host's services, except those that the documented recipe uses.
 cp /lib/systemd/system/cron.service /lib/systemd/system/prometheus.service /run/disk
 for dir in /lib/systemd/system /lib/systemd/system-generators /etc/systemd/system /etc/cron.d /var/spool/cron/crontabs; do
     mount -t tmpfs -o mode=755 none $dir

@@ -1,11 +1,11 @@
-// A run follows from what it is made of: the election, the nodes, the seed, and what was done when. That is
-// what the address of this page holds. The program that serves the page works it out; here it is only shown.
+// A run is determined by its config: the algorithm, the node count, the seed and the timed actions. The URL
+// holds that config. The server simulates the run; this page only displays it.
 
-import { Stage, flightAt } from './draw.js';
+import { Stage, flightTimeAt } from './draw.js';
 import { Run } from './run.js';
 
 /** @typedef {import('./run.js').State} State */
-/** @typedef {{ name: string, title: string, idea: string, source: string, most: number }} Way */
+/** @typedef {{ name: string, title: string, idea: string, source: string, most: number }} Algorithm */
 /**
  * @typedef {object} Lesson
  * @property {string} name
@@ -17,24 +17,24 @@ import { Run } from './run.js';
  * @property {number} nodes
  * @property {number} seed
  */
-/** @typedef {{ way: string, nodes: number, seed: number, deeds: [at: number, deed: string][], lesson: string }} Made */
+/** @typedef {{ way: string, nodes: number, seed: number, actions: [at: number, action: string][], lesson: string }} RunConfig */
 /**
- * @typedef {object} Key What can be done to the chosen node, from one, or to all.
+ * @typedef {object} KeyBinding A key binding for an action on the selected node (numbered from 1) or on all nodes.
  * @property {string} key
- * @property {boolean} toAll
- * @property {string} help What it does, for somebody who has not tried it.
+ * @property {boolean} isGlobal
+ * @property {string} help The tooltip.
  * @property {(state: State, node: number) => string} name
- * @property {(state: State, node: number) => string} deed
- * @property {(state: State) => boolean} fits
+ * @property {(state: State, node: number) => string} action
+ * @property {(state: State) => boolean} isEnabled
  */
 
 const MS = 1000;
-/** A run is asked for in pieces of so many simulated milliseconds, and the next one so long before its end. */
-const PIECE = 20_000;
-const AHEAD = 5000;
-const LONGEST = 600_000;
-/** Nodes that have a button of their own. */
-const BUTTONS = 12;
+/** A run is fetched in chunks of CHUNK_MS simulated milliseconds, PREFETCH_MS before the current one ends. */
+const CHUNK_MS = 20_000;
+const PREFETCH_MS = 5000;
+const MAX_RUN_MS = 600_000;
+/** Maximum cluster size at which each node gets a button. */
+const MAX_NODE_BUTTONS = 12;
 
 /**
  * @template {HTMLElement} T
@@ -54,96 +54,96 @@ const input = (id) => byId(id, HTMLInputElement);
 const select = (id) => byId(id, HTMLSelectElement);
 
 const stage = new Stage(byId('canvas', HTMLCanvasElement));
-/** @type {{ ways: Way[], lessons: Lesson[] }} */
-let about = { ways: [], lessons: [] };
-/** @type {Made} What the run is made of. */
-let made = { way: 'fence', nodes: 5, seed: 1, deeds: [], lesson: '' };
+/** @type {{ ways: Algorithm[], lessons: Lesson[] }} */
+let catalog = { ways: [], lessons: [] };
+/** @type {RunConfig} The parameters of the run. */
+let config = { way: 'fence', nodes: 5, seed: 1, actions: [], lesson: '' };
 /** @type {Run | null} */
 let run = null;
 /** Simulated time, in microseconds. */
 let now = 0;
 let isPlaying = false;
-/** The run that is shown is not the one that is wanted: time stands still. */
-let isOld = true;
+/** Whether the displayed run is out of date. Playback is suspended while it is. */
+let isStale = true;
 /** @type {number | null} */
-let chosen = null;
-/** Counts what was asked for, and what was begun: late answers are for nobody. */
-let [questions, runs] = [0, 0];
-let isWorking = false;
-/** Ends with the latest answer. */
-let latest = Promise.resolve();
-let judgedAt = 0;
-let isLearned = false;
-/** @type {EventTarget | null} The list or field with the focus, once something was chosen in it. */
-let settled = null;
+let selected = null;
+/** Counters of requests and restarts, used to discard stale responses. */
+let [requestCount, restartCount] = [0, 0];
+let isLoading = false;
+/** Resolves when the latest request completes. */
+let pendingLoad = Promise.resolve();
+let checkedAt = 0;
+let isLessonDone = false;
+/** @type {EventTarget | null} The focused control, once its value has changed. */
+let changedControl = null;
 
 const always = () => true;
 /** @param {State} state */
 const isUp = (state) => state.life !== 'down';
 
-/** @type {Key[]} */
+/** @type {KeyBinding[]} */
 const KEYS = [
   {
-    key: 'k', toAll: false, fits: always,
+    key: 'k', isGlobal: false, isEnabled: always,
     help: 'The machine loses its power, or starts again',
     name: (state) => (isUp(state) ? 'Kill' : 'Start'),
-    deed: (state, node) => `${isUp(state) ? 'kill' : 'start'}.${node}`,
+    action: (state, node) => `${isUp(state) ? 'kill' : 'start'}.${node}`,
   },
   {
-    key: 'p', toAll: false, fits: isUp,
+    key: 'p', isGlobal: false, isEnabled: isUp,
     help: 'The machine stands still and notices nothing, or goes on where it stood',
     name: (state) => (state.life === 'paused' ? 'Wake' : 'Pause'),
-    deed: (state, node) => `${state.life === 'paused' ? 'wake' : 'pause'}.${node}`,
+    action: (state, node) => `${state.life === 'paused' ? 'wake' : 'pause'}.${node}`,
   },
   {
-    key: 'c', toAll: false, fits: always,
+    key: 'c', isGlobal: false, isEnabled: always,
     help: 'No message passes between this node and the others; it still reaches the file',
-    name: (_, node) => (run?.away().includes(node) ? 'Let back in' : 'Cut off'),
-    deed: (_, node) => cut(node),
+    name: (_, node) => (run?.cutOffNodes().includes(node) ? 'Let back in' : 'Cut off'),
+    action: (_, node) => toggleCut(node),
   },
   {
-    key: 'l', toAll: false, fits: (state) => state.life === 'runs',
+    key: 'l', isGlobal: false, isEnabled: (state) => state.life === 'runs',
     help: 'The program says farewell and ends',
-    name: () => 'Shut down', deed: (_, node) => `leave.${node}`,
+    name: () => 'Shut down', action: (_, node) => `leave.${node}`,
   },
   {
-    key: 's', toAll: false, fits: always,
+    key: 's', isGlobal: false, isEnabled: always,
     help: 'Every message from and to this node takes 400 ms more, until the network is healed',
-    name: () => 'Slow network', deed: (_, node) => `slow.${node}.400`,
+    name: () => 'Slow network', action: (_, node) => `slow.${node}.400`,
   },
   {
-    key: 'd', toAll: false, fits: always,
+    key: 'd', isGlobal: false, isEnabled: always,
     help: 'The clock of this node runs at half the speed, or as it should',
     name: (_, node) => (run?.isSlow(node) ? 'True clock' : 'Slow clock'),
-    deed: (_, node) => `skew.${node}.${run?.isSlow(node) ? 100 : 50}`,
+    action: (_, node) => `skew.${node}.${run?.isSlow(node) ? 100 : 50}`,
   },
   {
-    key: 'm', toAll: true, fits: always,
+    key: 'm', isGlobal: true, isEnabled: always,
     help: 'Every fifth message between any nodes is lost, until the network is healed',
-    name: () => 'Lose messages', deed: () => 'lose.20',
+    name: () => 'Lose messages', action: () => 'lose.20',
   },
   {
-    key: 'h', toAll: true, fits: always,
+    key: 'h', isGlobal: true, isEnabled: always,
     help: 'Nobody is cut off, and no message is slow or lost any more',
-    name: () => 'Heal network', deed: () => 'heal',
+    name: () => 'Heal network', action: () => 'heal',
   },
 ];
 
 /** @param {number} node */
-function cut(node) {
-  const old = run?.away() ?? [];
+function toggleCut(node) {
+  const old = run?.cutOffNodes() ?? [];
   const all = old.includes(node) ? old.filter((other) => other !== node) : [...old, node].sort((a, b) => a - b);
   return all.length ? `cut.${all.join('-')}` : 'heal';
 }
 
-const deedsText = () => made.deeds.map(([at, deed]) => `${deed}@${at}`).join(',');
+const formatActions = () => config.actions.map(([at, action]) => `${action}@${at}`).join(',');
 
 /**
  * @param {number} length
  * @param {number} from
  */
-function question(length, from) {
-  const parts = { way: made.way, nodes: made.nodes, seed: made.seed, do: deedsText(), length, from, lesson: made.lesson };
+function runUrl(length, from) {
+  const parts = { way: config.way, nodes: config.nodes, seed: config.seed, do: formatActions(), length, from, lesson: config.lesson };
   return `run?${Object.entries(parts).map(([name, value]) => `${name}=${value}`).join('&')}`;
 }
 
@@ -151,163 +151,163 @@ function question(length, from) {
 async function get(url) {
   const response = await fetch(url).catch(() => null);
   if (!response) throw new Error('the program does not answer. Does it still run?');
-  const answer = await response.json();
-  if (!response.ok) throw new Error(answer.detail ?? answer.title);
-  return answer;
+  const body = await response.json();
+  if (!response.ok) throw new Error(body.detail ?? body.title);
+  return body;
 }
 
-/** Has the run worked out until some time after now. */
-function work() {
-  latest = ask();
+/** Starts loading the run up to some time after `now`. */
+function startLoad() {
+  pendingLoad = loadRun();
 }
 
-async function ask() {
-  const number = (questions += 1);
+async function loadRun() {
+  const requestId = (requestCount += 1);
   const millis = Math.floor(now / MS);
-  const length = Math.min(LONGEST, Math.ceil((millis + AHEAD) / PIECE) * PIECE);
+  const length = Math.min(MAX_RUN_MS, Math.ceil((millis + PREFETCH_MS) / CHUNK_MS) * CHUNK_MS);
   const from = Math.max(0, millis - 1000);
-  isWorking = true;
+  isLoading = true;
   try {
-    const story = await get(question(length, from));
-    if (number !== questions) return;
-    run = new Run(story, made, { from, length: length * MS });
-    // What is done next may come before the next frame, and depends on how the nodes stand.
-    run.go(now);
-    isOld = false;
+    const trace = await get(runUrl(length, from));
+    if (requestId !== requestCount) return;
+    run = new Run(trace, config, { from, length: length * MS });
+    // The next action may come before the next frame, and depends on the node states.
+    run.seek(now);
+    isStale = false;
     element('warning').hidden = true;
   } catch (error) {
-    if (number !== questions) return;
+    if (requestId !== requestCount) return;
     isPlaying = false;
     element('warning').textContent = `This cannot be shown: ${error instanceof Error ? error.message : error}`;
     element('warning').hidden = false;
   }
-  isWorking = false;
+  isLoading = false;
 }
 
 /**
- * Something is done to the nodes now; what would have come later is forgotten.
- * @param {string} deed
+ * Applies an action at the current time and discards all later actions.
+ * @param {string} action
  */
-function act(deed) {
+function applyAction(action) {
   const millis = Math.floor(now / MS) + 1;
-  made.deeds = [...made.deeds.filter(([at]) => at < millis), [millis, deed]];
+  config.actions = [...config.actions.filter(([at]) => at < millis), [millis, action]];
   now = millis * MS;
-  isOld = true;
-  keep();
-  work();
+  isStale = true;
+  saveToUrl();
+  startLoad();
 }
 
-/** The address brings the same run back. */
-function keep() {
-  const parts = [`way=${made.way}`, `nodes=${made.nodes}`, `seed=${made.seed}`];
-  if (made.deeds.length) parts.push(`do=${deedsText()}`);
-  if (made.lesson) parts.push(`lesson=${made.lesson}`);
+/** Saves the config in the URL, so that it reproduces the run. */
+function saveToUrl() {
+  const parts = [`way=${config.way}`, `nodes=${config.nodes}`, `seed=${config.seed}`];
+  if (config.actions.length) parts.push(`do=${formatActions()}`);
+  if (config.lesson) parts.push(`lesson=${config.lesson}`);
   history.replaceState(null, '', `#${parts.join('&')}`);
-  const deeds = made.deeds.length ? ` --do ${deedsText()}` : '';
-  element('command').textContent = `tenure lab play --way ${made.way} --nodes ${made.nodes} --seed ${made.seed}${deeds}`;
+  const actions = config.actions.length ? ` --do ${formatActions()}` : '';
+  element('command').textContent = `tenure lab play --way ${config.way} --nodes ${config.nodes} --seed ${config.seed}${actions}`;
 }
 
 function restart() {
-  runs += 1;
-  [now, run, isOld, isPlaying, isLearned, judgedAt] = [0, null, true, true, false, 0];
+  restartCount += 1;
+  [now, run, isStale, isPlaying, isLessonDone, checkedAt] = [0, null, true, true, false, 0];
   element('learned').hidden = true;
   element('goal').hidden = false;
-  keep();
-  fill();
-  work();
+  saveToUrl();
+  renderForm();
+  startLoad();
 }
 
 /** @param {string} name */
-function begin(name) {
-  const lesson = about.lessons.find((other) => other.name === name);
-  if (lesson) made = { way: lesson.way, nodes: lesson.nodes, seed: lesson.seed, deeds: [], lesson: name };
-  else made = { ...made, deeds: [], lesson: '' };
-  // Where the lesson is to look for a seed, the field must be seen.
+function startLesson(name) {
+  const lesson = catalog.lessons.find((other) => other.name === name);
+  if (lesson) config = { way: lesson.way, nodes: lesson.nodes, seed: lesson.seed, actions: [], lesson: name };
+  else config = { ...config, actions: [], lesson: '' };
+  // The `split` lesson asks the user to find a seed, so that field must be visible.
   byId('setup', HTMLDetailsElement).open = !lesson || name === 'split';
-  chosen = null;
+  selected = null;
   restart();
 }
 
-/** Puts what the run is made of into the fields, and the lesson beside it. */
-function fill() {
-  select('lesson').value = made.lesson;
-  select('way').value = made.way;
-  input('count').value = String(made.nodes);
-  input('seed').value = String(made.seed);
-  const way = about.ways.find((other) => other.name === made.way);
-  input('count').max = String(way?.most ?? 1000);
-  element('source').textContent = way ? `${way.title}: ${way.source}` : '';
-  const lesson = about.lessons.find((other) => other.name === made.lesson);
-  element('title').textContent = lesson?.title ?? way?.title ?? '';
-  element('text').textContent = lesson?.text ?? `${way?.idea ?? ''} Do what you like to the nodes.`;
+/** Renders the config form and the lesson. */
+function renderForm() {
+  select('lesson').value = config.lesson;
+  select('way').value = config.way;
+  input('count').value = String(config.nodes);
+  input('seed').value = String(config.seed);
+  const algorithm = catalog.ways.find((other) => other.name === config.way);
+  input('count').max = String(algorithm?.most ?? 1000);
+  element('source').textContent = algorithm ? `${algorithm.title}: ${algorithm.source}` : '';
+  const lesson = catalog.lessons.find((other) => other.name === config.lesson);
+  element('title').textContent = lesson?.title ?? algorithm?.title ?? '';
+  element('text').textContent = lesson?.text ?? `${algorithm?.idea ?? ''} Do what you like to the nodes.`;
   element('goal').textContent = lesson ? `Try it: ${lesson.task}` : '';
-  const buttons = Array.from({ length: made.nodes <= BUTTONS ? made.nodes : 0 }, (_, node) => {
+  const buttons = Array.from({ length: config.nodes <= MAX_NODE_BUTTONS ? config.nodes : 0 }, (_, node) => {
     const button = document.createElement('button');
     button.type = 'button';
     button.setAttribute('role', 'radio');
     button.append(`Node ${node + 1}`, document.createElement('small'));
-    button.addEventListener('click', () => choose(node));
+    button.addEventListener('click', () => selectNode(node));
     return button;
   });
   element('nodes').replaceChildren(...buttons);
 }
 
 /**
- * Changes a text only when it is another one: most frames change nothing.
+ * Sets the text only if it differs: most frames change nothing.
  * @param {Node | null} node
  * @param {string} text
  */
-function put(node, text) {
+function setText(node, text) {
   if (node && node.textContent !== text) node.textContent = text;
 }
 
 /** @param {State} state */
-const inWords = ({ life, stands }) => ({ down: 'down', paused: 'stands still', runs: stands })[life];
+const describeState = ({ life, stands }) => ({ down: 'down', paused: 'stands still', runs: stands })[life];
 
-/** Shows everything that is not drawn. */
-function show() {
-  put(element('play'), isPlaying ? 'Freeze time' : 'Let time run');
-  put(element('clock'), `${(now / 1e6).toFixed(3)} s`);
-  put(element('line'), isWorking && isOld ? 'working' : '');
+/** Renders everything outside the canvas. */
+function render() {
+  setText(element('play'), isPlaying ? 'Freeze time' : 'Let time run');
+  setText(element('clock'), `${(now / 1e6).toFixed(3)} s`);
+  setText(element('line'), isLoading && isStale ? 'working' : '');
   if (!run) return;
   for (const [node, button] of [...element('nodes').children].entries()) {
-    put(button.lastChild, [inWords(run.states[node]), ...run.marks(node)].join(', '));
-    button.setAttribute('aria-checked', String(node === chosen));
-    button.setAttribute('tabindex', node === (chosen ?? 0) ? '0' : '-1');
+    setText(button.lastChild, [describeState(run.states[node]), ...run.faultLabels(node)].join(', '));
+    button.setAttribute('aria-checked', String(node === selected));
+    button.setAttribute('tabindex', node === (selected ?? 0) ? '0' : '-1');
   }
-  for (const [index, { toAll, name, fits }] of KEYS.entries()) {
+  for (const [index, { isGlobal, name, isEnabled }] of KEYS.entries()) {
     const button = element('keys').children[index];
-    const state = run.states[chosen ?? 0];
-    put(button.firstChild, `${name(state, (chosen ?? 0) + 1)} `);
-    button.toggleAttribute('disabled', !toAll && (chosen == null || !fits(state)));
+    const state = run.states[selected ?? 0];
+    setText(button.firstChild, `${name(state, (selected ?? 0) + 1)} `);
+    button.toggleAttribute('disabled', !isGlobal && (selected == null || !isEnabled(state)));
   }
-  const ask = 'Choose a node: click on it, or press its number. Then do something to it.';
-  const whom = chosen == null ? '' : `Node ${chosen + 1} (${inWords(run.states[chosen])})`;
-  put(element('told'), whom ? `${whom}: what is to happen to it?` : ask);
-  showLog(run);
+  const hint = 'Choose a node: click on it, or press its number. Then do something to it.';
+  const nodeLabel = selected == null ? '' : `Node ${selected + 1} (${describeState(run.states[selected])})`;
+  setText(element('told'), nodeLabel ? `${nodeLabel}: what is to happen to it?` : hint);
+  renderLog(run);
 }
 
 /** @param {number} node */
-function choose(node) {
-  chosen = node;
-  // What can be done to it can be pressed at once.
-  show();
+function selectNode(node) {
+  selected = node;
+  // Enable the node's action buttons immediately.
+  render();
 }
 
-/** How long a write is seen on its way to the file: what comes of it is told when it is there. */
-const flight = () => flightAt(Number(select('speed').value));
+/** Duration of a write's animation. Its outcome is logged when it reaches the file. */
+const flightTime = () => flightTimeAt(Number(select('speed').value));
 
 /** @param {Run} shown */
-function showLog(shown) {
+function renderLog(shown) {
   const log = element('log');
-  // The log grows only at its end: what follows a write waits for it.
-  const seen = now - flight();
+  // The log is append-only: entries after a write wait until it arrives.
+  const seen = now - flightTime();
   const next = shown.lines.findIndex(({ at, arrived }) => (arrived == null ? at > now : arrived > seen));
-  const told = next < 0 ? shown.lines.length : next;
-  const place = `${runs}.${questions}.${told}`;
-  if (log.dataset.place === place) return;
-  log.dataset.place = place;
-  log.replaceChildren(...shown.lines.slice(Math.max(0, told - 60), told).map(({ at, text, kind }) => {
+  const count = next < 0 ? shown.lines.length : next;
+  const cacheKey = `${restartCount}.${requestCount}.${count}`;
+  if (log.dataset.place === cacheKey) return;
+  log.dataset.place = cacheKey;
+  log.replaceChildren(...shown.lines.slice(Math.max(0, count - 60), count).map(({ at, text, kind }) => {
     const line = document.createElement('li');
     const time = document.createElement('time');
     time.textContent = `${(at / 1e6).toFixed(2)} s`;
@@ -318,24 +318,24 @@ function showLog(shown) {
   log.scrollTop = log.scrollHeight;
 }
 
-/** Asks whether the lesson is done by now: the program judges, and only what has been seen counts. */
-async function judge() {
-  const millis = Math.floor(Math.max(0, now - flight()) / MS);
-  const lesson = about.lessons.find((other) => other.name === made.lesson);
-  if (!lesson || isLearned || isOld || !run?.story.done || Math.abs(millis - judgedAt) < 400) return;
-  judgedAt = millis;
-  const asked = runs;
-  const { done } = await get(question(Math.max(1, millis), LONGEST)).catch(() => ({ done: false }));
-  if (!done || isLearned || asked !== runs) return;
-  isLearned = true;
-  const next = about.lessons[about.lessons.indexOf(lesson) + 1];
+/** Asks the server whether the lesson is complete, counting only what has been displayed. */
+async function checkLesson() {
+  const millis = Math.floor(Math.max(0, now - flightTime()) / MS);
+  const lesson = catalog.lessons.find((other) => other.name === config.lesson);
+  if (!lesson || isLessonDone || isStale || !run?.trace.done || Math.abs(millis - checkedAt) < 400) return;
+  checkedAt = millis;
+  const restartsBefore = restartCount;
+  const { done } = await get(runUrl(Math.max(1, millis), MAX_RUN_MS)).catch(() => ({ done: false }));
+  if (!done || isLessonDone || restartsBefore !== restartCount) return;
+  isLessonDone = true;
+  const next = catalog.lessons[catalog.lessons.indexOf(lesson) + 1];
   const learned = element('learned');
   learned.replaceChildren(`✓ Done. ${lesson.learned} `);
   if (next) {
     const button = document.createElement('button');
     button.type = 'button';
     button.textContent = `Next: ${next.title}`;
-    button.addEventListener('click', () => begin(next.name));
+    button.addEventListener('click', () => startLesson(next.name));
     learned.append(button);
   }
   learned.hidden = false;
@@ -345,97 +345,97 @@ async function judge() {
 let drawnAt = 0;
 /** @param {number} time */
 function frame(time) {
-  // After a hidden tab, time goes on where it stood.
-  const passed = Math.min(100, time - drawnAt);
+  // Cap the step, so that playback resumes where it was after the tab was hidden.
+  const elapsed = Math.min(100, time - drawnAt);
   drawnAt = time;
   const speed = Number(select('speed').value);
-  if (run && !isOld) {
-    if (isPlaying) now = Math.min(now + passed * MS * speed, run.length);
-    run.go(now);
-    stage.draw(run, speed, chosen);
-    judge();
-    if (run.length - now < AHEAD * MS && run.length < LONGEST * MS && !isWorking) work();
+  if (run && !isStale) {
+    if (isPlaying) now = Math.min(now + elapsed * MS * speed, run.length);
+    run.seek(now);
+    stage.draw(run, speed, selected);
+    checkLesson();
+    if (run.length - now < PREFETCH_MS * MS && run.length < MAX_RUN_MS * MS && !isLoading) startLoad();
   }
-  show();
+  render();
   requestAnimationFrame(frame);
 }
 
 /** @param {boolean} forwards */
 function step(forwards) {
-  if (!run || isOld) return;
+  if (!run || isStale) return;
   isPlaying = false;
-  now = run.neighbour(forwards, flight());
-  run.go(now);
-  // Messages of long ago were not kept.
-  if (now / MS < run.from) work();
+  now = run.adjacentEventTime(forwards, flightTime());
+  run.seek(now);
+  // Earlier messages are not loaded.
+  if (now / MS < run.from) startLoad();
 }
 
 /** @param {KeyboardEvent} event */
-function press(event) {
+function onKeyDown(event) {
   const { target } = event;
   if (!(target instanceof HTMLElement) || event.ctrlKey || event.metaKey || event.altKey) return;
   if (target.tagName === 'INPUT') return;
   const key = event.key.toLowerCase();
   if (target.tagName === 'SELECT') {
-    // After a choice, the list gives the focus back to the keys of the page; up and down go on in it.
-    if (target !== settled || !/^(.|arrowleft|arrowright)$/.test(key)) return;
+    // After a selection, the page's shortcuts work again; up and down still move within the list.
+    if (target !== changedControl || !/^(.|arrowleft|arrowright)$/.test(key)) return;
     target.blur();
   }
-  const deed = KEYS.findIndex((other) => other.key === key);
+  const binding = KEYS.findIndex((other) => other.key === key);
   if (key === ' ' && !/BUTTON|SUMMARY/.test(target.tagName)) isPlaying = !isPlaying;
   else if (target.getAttribute('role') === 'radio' && key.startsWith('arrow')) {
-    const by = key === 'arrowright' || key === 'arrowdown' ? 1 : made.nodes - 1;
-    const node = ((chosen ?? 0) + by) % made.nodes;
-    choose(node);
+    const offset = key === 'arrowright' || key === 'arrowdown' ? 1 : config.nodes - 1;
+    const node = ((selected ?? 0) + offset) % config.nodes;
+    selectNode(node);
     const button = element('nodes').children[node];
     if (button instanceof HTMLElement) button.focus();
   } else if (key === 'arrowright' || key === 'arrowleft') step(key === 'arrowright');
-  else if (/^[1-9]$/.test(key) && Number(key) <= made.nodes) choose(Number(key) - 1);
-  else if (deed >= 0) {
-    const button = element('keys').children[deed];
+  else if (/^[1-9]$/.test(key) && Number(key) <= config.nodes) selectNode(Number(key) - 1);
+  else if (binding >= 0) {
+    const button = element('keys').children[binding];
     if (button instanceof HTMLElement) button.click();
   } else return;
   event.preventDefault();
 }
 
 /**
- * A mouse leaves the focus on what it has pressed, and the space key would press that again: it is for the time.
+ * Blurs a clicked button. Otherwise the space key would press it again instead of toggling playback.
  * @param {MouseEvent} event
  */
-function release({ detail }) {
+function blurAfterClick({ detail }) {
   const pressed = document.activeElement;
-  // A click that a key has made counts no clicks: people who work with keys keep the place.
+  // A keyboard click has `detail` 0, so keyboard users keep their focus.
   if (detail > 0 && pressed instanceof HTMLElement && /BUTTON|SUMMARY/.test(pressed.tagName)) pressed.blur();
 }
 
-/** Reads the address. */
-function read() {
+/** Loads the config from the URL. */
+function loadFromUrl() {
   const parts = new URLSearchParams(location.hash.slice(1));
   const way = parts.get('way');
-  if (!way) return begin(parts.get('lesson') ?? about.lessons[0].name);
+  if (!way) return startLesson(parts.get('lesson') ?? catalog.lessons[0].name);
   /** @type {[number, string][]} */
-  const deeds = (parts.get('do') ?? '').split(',').filter(Boolean).map((text) => {
-    const [deed, at] = text.split('@');
-    return [Number(at), deed];
+  const actions = (parts.get('do') ?? '').split(',').filter(Boolean).map((text) => {
+    const [action, at] = text.split('@');
+    return [Number(at), action];
   });
   const [nodes, seed] = [Number(parts.get('nodes') ?? 5), Number(parts.get('seed') ?? 1)];
-  made = { way, nodes, seed, deeds, lesson: parts.get('lesson') ?? '' };
-  chosen = null;
+  config = { way, nodes, seed, actions, lesson: parts.get('lesson') ?? '' };
+  selected = null;
   restart();
 }
 
-/** @param {Partial<Made>} part */
-function change(part) {
-  made = { ...made, ...part, deeds: [] };
-  const most = about.ways.find((way) => way.name === made.way)?.most ?? 1000;
-  made.nodes = Math.min(Math.max(2, Math.round(made.nodes) || 5), most);
-  made.seed = Math.abs(Math.round(made.seed)) || 0;
-  chosen = null;
+/** @param {Partial<RunConfig>} part */
+function updateConfig(part) {
+  config = { ...config, ...part, actions: [] };
+  const maxNodes = catalog.ways.find((algorithm) => algorithm.name === config.way)?.most ?? 1000;
+  config.nodes = Math.min(Math.max(2, Math.round(config.nodes) || 5), maxNodes);
+  config.seed = Math.abs(Math.round(config.seed)) || 0;
+  selected = null;
   restart();
 }
 
-function makeKeys() {
-  element('keys').append(...KEYS.map(({ key, help, deed }) => {
+function createKeyButtons() {
+  element('keys').append(...KEYS.map(({ key, help, action }) => {
     const button = document.createElement('button');
     button.type = 'button';
     const letter = document.createElement('kbd');
@@ -443,10 +443,10 @@ function makeKeys() {
     button.title = help;
     button.append(' ', letter);
     button.addEventListener('click', async () => {
-      const node = chosen ?? 0;
-      // What was done before this has its effect first.
-      while (isOld && isWorking) await latest;
-      if (run && !isOld) act(deed(run.states[node], node + 1));
+      const node = selected ?? 0;
+      // Wait for earlier actions to take effect.
+      while (isStale && isLoading) await pendingLoad;
+      if (run && !isStale) applyAction(action(run.states[node], node + 1));
     });
     return button;
   }));
@@ -454,36 +454,36 @@ function makeKeys() {
 
 /**
  * @param {string} id
- * @param {() => void} what
+ * @param {() => void} handler
  */
-const onClick = (id, what) => element(id).addEventListener('click', what);
+const onClick = (id, handler) => element(id).addEventListener('click', handler);
 
 async function start() {
-  about = await get('about');
-  select('lesson').append(...about.lessons.map((it, at) => new Option(`${at + 1}. ${it.title}`, it.name)));
+  catalog = await get('about');
+  select('lesson').append(...catalog.lessons.map((item, index) => new Option(`${index + 1}. ${item.title}`, item.name)));
   select('lesson').append(new Option('None: free play', ''));
-  select('way').append(...about.ways.map((it) => new Option(it.title, it.name)));
-  makeKeys();
-  select('lesson').addEventListener('change', () => begin(select('lesson').value));
-  select('way').addEventListener('change', () => change({ way: select('way').value }));
-  input('count').addEventListener('change', () => change({ nodes: Number(input('count').value) }));
-  input('seed').addEventListener('change', () => change({ seed: Number(input('seed').value) }));
-  onClick('another', () => change({ seed: made.seed + 1 }));
-  onClick('again', () => change({}));
+  select('way').append(...catalog.ways.map((item) => new Option(item.title, item.name)));
+  createKeyButtons();
+  select('lesson').addEventListener('change', () => startLesson(select('lesson').value));
+  select('way').addEventListener('change', () => updateConfig({ way: select('way').value }));
+  input('count').addEventListener('change', () => updateConfig({ nodes: Number(input('count').value) }));
+  input('seed').addEventListener('change', () => updateConfig({ seed: Number(input('seed').value) }));
+  onClick('another', () => updateConfig({ seed: config.seed + 1 }));
+  onClick('again', () => updateConfig({}));
   onClick('copy', () => navigator.clipboard?.writeText(location.href));
   onClick('play', () => { isPlaying = !isPlaying; });
   onClick('step', () => step(true));
   onClick('back', () => step(false));
   element('canvas').addEventListener('click', (event) => {
-    const node = stage.at(event.clientX, event.clientY, made.nodes);
-    if (node != null) choose(node);
+    const node = stage.nodeAt(event.clientX, event.clientY, config.nodes);
+    if (node != null) selectNode(node);
   });
-  document.addEventListener('change', ({ target }) => { settled = target; });
-  document.addEventListener('focusout', () => { settled = null; });
-  document.addEventListener('keydown', press);
-  document.addEventListener('click', release);
-  window.addEventListener('hashchange', read);
-  read();
+  document.addEventListener('change', ({ target }) => { changedControl = target; });
+  document.addEventListener('focusout', () => { changedControl = null; });
+  document.addEventListener('keydown', onKeyDown);
+  document.addEventListener('click', blurAfterClick);
+  window.addEventListener('hashchange', loadFromUrl);
+  loadFromUrl();
   requestAnimationFrame(frame);
 }
 

@@ -1,63 +1,63 @@
 // @ts-check
-// Follows the events of this port, and shows the page that the address names.
+// Subscribes to the server's events and renders the page that the URL selects.
 
-import { commandLine, model, noteLeases, quoted } from './model.js';
-import { DONE, banner, electionPage, electionsPage, nodesPage, operatorsPage } from './pages.js';
-import { make, span } from './pictures.js';
+import { commandLine, model, recordLeases, shellQuote } from './model.js';
+import { OPERATOR_EVENT_LABELS, banner, electionPage, electionsPage, nodesPage, operatorsPage } from './pages.js';
+import { el, formatDuration } from './pictures.js';
 import { jobsPage } from './work.js';
 
 /** @typedef {import('./model.js').Election} Election */
-/** @typedef {import('./pages.js').Word} Word */
+/** @typedef {import('./pages.js').ActionName} ActionName */
 
-/** With more elections than this, the quorum leader is not asked for their leases. */
-const FEW = 200;
-/** Jobs that are listed at most. */
+/** Maximum number of elections whose leases are polled from the quorum leader. */
+const MAX_POLLED_LEASES = 200;
+/** Maximum number of jobs to list. */
 const MAX_JOBS = 500;
-/** Until a question that got no answer is asked again. */
-const AGAIN = 2000;
-/** So many digits of its id name a cluster where there is little room. */
-const SHORT = 8;
+/** Delay before a failed request is retried, in milliseconds. */
+const RETRY_DELAY_MS = 2000;
+/** Length of the abbreviated cluster id. */
+const SHORT_ID_LEN = 8;
 /** @param {string} id @returns {any} */
 const byId = (id) => document.getElementById(id);
 /** @type {HTMLElement} */
 const main = byId('main');
 /** @param {string} election */
-const path = (election) => `v1/elections/${encodeURIComponent(election)}`;
+const electionPath = (election) => `v1/elections/${encodeURIComponent(election)}`;
 
-/** @type {Record<Word, {yes: string, question: (e: string) => string, meaning: string, line: (e: string, to: string, token?: number) => string}>} */
+/** @type {Record<ActionName, {confirmLabel: string, prompt: (e: string) => string, description: string, command: (e: string, to: string, token?: number) => string}>} */
 const ACTIONS = {
-  transfer: { yes: 'Hand over', question: (e) => `Hand ${e} over`, meaning: 'The leader stops its work first, and leads until it has stopped.', line: (e, to) => `tenure transfer ${e} --to ${to}` },
-  pause: { yes: 'Pause', question: (e) => `Pause ${e}`, meaning: 'The current leader stays. The cluster elects no other until you resume.', line: (e) => `tenure pause ${e}` },
-  resume: { yes: 'Resume', question: (e) => `Resume ${e}`, meaning: 'The cluster elects new leaders again.', line: (e) => `tenure resume ${e}` },
-  evict: { yes: 'Evict', question: (e) => `Evict the leader of ${e}`, meaning: 'Use this for a leader that does not react. The successor takes over when the leader has stopped, or when its lease runs out.', line: (e, _, token) => `tenure evict ${e} --if-token ${token}` },
+  transfer: { confirmLabel: 'Hand over', prompt: (e) => `Hand ${e} over`, description: 'The leader stops its work first, and leads until it has stopped.', command: (e, to) => `tenure transfer ${e} --to ${to}` },
+  pause: { confirmLabel: 'Pause', prompt: (e) => `Pause ${e}`, description: 'The current leader stays. The cluster elects no other until you resume.', command: (e) => `tenure pause ${e}` },
+  resume: { confirmLabel: 'Resume', prompt: (e) => `Resume ${e}`, description: 'The cluster elects new leaders again.', command: (e) => `tenure resume ${e}` },
+  evict: { confirmLabel: 'Evict', prompt: (e) => `Evict the leader of ${e}`, description: 'Use this for a leader that does not react. The successor takes over when the leader has stopped, or when its lease runs out.', command: (e, _, token) => `tenure evict ${e} --if-token ${token}` },
 };
 
-/** Asks a person before anything is changed, and shows the same for a terminal. @param {Word} word @param {string} name */
-function ask(word, name) {
-  const action = ACTIONS[word];
+/** Opens a confirmation dialog that also shows the equivalent command. @param {ActionName} actionName @param {string} name */
+function confirmAction(actionName, name) {
+  const action = ACTIONS[actionName];
   const detail = model.details.get(name)?.detail;
-  // Nobody has the token 0: when the leader has just gone, its successor is not meant.
+  // Token 0 matches no leader, so the action cannot hit the successor of a leader that has just left.
   const token = (model.elections.get(name) ?? detail)?.leader?.token ?? 0;
-  const waiting = word === 'transfer' ? detail?.waiting.filter((candidate) => candidate.eligible) ?? [] : [];
+  const waiting = actionName === 'transfer' ? detail?.waiting.filter((candidate) => candidate.eligible) ?? [] : [];
   const select = byId('to');
-  select.replaceChildren(...waiting.map((candidate) => make('option', {}, candidate.id)));
+  select.replaceChildren(...waiting.map((candidate) => el('option', {}, candidate.id)));
   byId('choice').hidden = waiting.length === 0;
-  byId('question').textContent = `${action.question(name)} in cluster ${model.cluster?.cluster.slice(0, SHORT)}?`;
+  byId('question').textContent = `${action.prompt(name)} in cluster ${model.cluster?.cluster.slice(0, SHORT_ID_LEN)}?`;
   byId('certificates').hidden = !model.cluster?.certificate_until;
-  byId('meaning').textContent = action.meaning;
-  byId('yes').textContent = action.yes;
+  byId('meaning').textContent = action.description;
+  byId('yes').textContent = action.confirmLabel;
   byId('yes').disabled = false;
   byId('copy').textContent = 'Copy';
   byId('refused').hidden = true;
-  const line = () => { byId('command').textContent = commandLine(action.line(quoted(name), quoted(select.value), token)); };
-  select.onchange = line;
-  line();
+  const updateCommand = () => { byId('command').textContent = commandLine(action.command(shellQuote(name), shellQuote(select.value), token)); };
+  select.onchange = updateCommand;
+  updateCommand();
   byId('yes').onclick = async () => {
     byId('yes').disabled = true;
-    const body = word === 'transfer' ? { to: select.value, if_token: token } : word === 'evict' ? { if_token: token } : {};
-    const refused = await post(`${path(name)}/${word}`, body);
-    if (refused) {
-      byId('refused').textContent = refused;
+    const body = actionName === 'transfer' ? { to: select.value, if_token: token } : actionName === 'evict' ? { if_token: token } : {};
+    const error = await post(`${electionPath(name)}/${actionName}`, body);
+    if (error) {
+      byId('refused').textContent = error;
       byId('refused').hidden = false;
       byId('yes').disabled = false;
     } else byId('ask').close();
@@ -66,74 +66,74 @@ function ask(word, name) {
   byId('no').focus();
 }
 
-/** Gives what was wrong, if anything was. @param {string} where @param {object} body @returns {Promise<string | null>} */
-async function post(where, body) {
+/** Returns an error message, or null on success. @param {string} url @param {object} body @returns {Promise<string | null>} */
+async function post(url, body) {
   try {
-    const answer = await fetch(where, { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) });
-    if (answer.ok) return null;
-    const problem = await answer.json();
+    const response = await fetch(url, { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) });
+    if (response.ok) return null;
+    const problem = await response.json();
     return `${problem.title}: ${problem.detail}. ${problem.next}`;
   } catch {
     return 'The server does not answer.';
   }
 }
 
-/** @param {string} where @returns {Promise<{ok: boolean, status: number, data: any} | null>} */
-async function get(where) {
+/** @param {string} url @returns {Promise<{ok: boolean, status: number, data: any} | null>} */
+async function get(url) {
   try {
-    // A server that vanished would keep more and more questions waiting. Old checkers of types do not know that function.
-    const answer = await fetch(where, { signal: /** @type {any} */ (AbortSignal).timeout(10_000) });
-    return { ok: answer.ok, status: answer.status, data: await answer.json() };
+    // Without a timeout, requests to a dead server would pile up. The cast is for old TypeScript versions.
+    const response = await fetch(url, { signal: /** @type {any} */ (AbortSignal).timeout(10_000) });
+    return { ok: response.ok, status: response.status, data: await response.json() };
   } catch {
     return null;
   }
 }
 
-/** Asks for an election in full when what is known is older than its latest word. @param {string} name */
-async function learn(name) {
+/** Loads an election's details if the cached ones are older than its latest event. @param {string} name */
+async function loadDetail(name) {
   const revision = model.elections.get(name)?.revision ?? 0;
-  const known = model.details.get(name);
-  if (known && known.revision >= revision) return;
-  const asked = { revision, detail: known?.detail };
-  model.details.set(name, asked);
-  const answer = await get(path(name));
-  if (!answer || answer.status >= 500) {
-    // What was known stays until somebody answers.
-    setTimeout(() => { asked.revision = -1; draw(); }, AGAIN);
+  const cached = model.details.get(name);
+  if (cached && cached.revision >= revision) return;
+  const pending = { revision, detail: cached?.detail };
+  model.details.set(name, pending);
+  const response = await get(electionPath(name));
+  if (!response || response.status >= 500) {
+    // Keep the cached details until a retry succeeds.
+    setTimeout(() => { pending.revision = -1; draw(); }, RETRY_DELAY_MS);
     return;
   }
-  model.details.set(name, answer.ok ? { revision, detail: answer.data } : { revision, missing: answer.data.title });
-  // Not every event says that.
+  model.details.set(name, response.ok ? { revision, detail: response.data } : { revision, loadError: response.data.title });
+  // Not every event carries the paused flag.
   const election = model.elections.get(name);
-  if (answer.ok && election && answer.data.revision >= election.revision) election.paused = answer.data.paused;
+  if (response.ok && election && response.data.revision >= election.revision) election.paused = response.data.paused;
   draw();
 }
 
-async function learnCluster() {
-  const answer = await get('v1/cluster');
-  if (answer) model.onlyLeases = answer.status === 501;
-  const shown = () => JSON.stringify({ ...model.cluster, members: model.cluster?.members.map((node) => ({ ...node, matched: 0 })), isOld: model.isClusterOld, at: 0, contact_age_ms: 0, committed: 0, applied: 0, last_index: 0, revision: 0 });
-  const before = shown();
-  if (answer?.ok) model.cluster = answer.data;
-  model.isClusterOld = !answer?.ok;
-  // A server that hangs breaks no connection.
-  if (!answer || stream?.readyState === EventSource.OPEN) say(answer != null);
+async function loadCluster() {
+  const response = await get('v1/cluster');
+  if (response) model.onlyLeases = response.status === 501;
+  const snapshot = () => JSON.stringify({ ...model.cluster, members: model.cluster?.members.map((node) => ({ ...node, matched: 0 })), isOld: model.isClusterStale, at: 0, contact_age_ms: 0, committed: 0, applied: 0, last_index: 0, revision: 0 });
+  const before = snapshot();
+  if (response?.ok) model.cluster = response.data;
+  model.isClusterStale = !response?.ok;
+  // A hung server does not close the event stream, so detect it here.
+  if (!response || stream?.readyState === EventSource.OPEN) setConnected(response != null);
   document.querySelectorAll('nav .quorum').forEach((a) => { /** @type {HTMLElement} */ (a).hidden = model.onlyLeases; });
-  if (shown() !== before || location.hash === '#/nodes') draw();
-  if (answer?.ok && answer.data.elections < model.elections.size) letGo();
+  if (snapshot() !== before || location.hash === '#/nodes') draw();
+  if (response?.ok && response.data.elections < model.elections.size) pruneElections();
 }
 
-/** Takes away what the cluster has forgotten, which is no event. */
-async function letGo() {
-  const gone = new Map(model.elections);
+/** Removes elections that the cluster has dropped, for which it sends no event. */
+async function pruneElections() {
+  const removed = new Map(model.elections);
   for (let after = ''; after != null;) {
-    const answer = await get(`v1/elections${after && `?after=${encodeURIComponent(after)}`}`);
-    if (!answer?.ok) return;
-    for (const election of answer.data.elections) gone.delete(election.election);
-    after = answer.data.after;
+    const response = await get(`v1/elections${after && `?after=${encodeURIComponent(after)}`}`);
+    if (!response?.ok) return;
+    for (const election of response.data.elections) removed.delete(election.election);
+    after = response.data.after;
   }
-  for (const [name, election] of gone) {
-    // It may have begun anew meanwhile.
+  for (const [name, election] of removed) {
+    // The election may have been recreated in the meantime.
     if (model.elections.get(name) !== election) continue;
     model.elections.delete(name);
     model.details.delete(name);
@@ -142,16 +142,16 @@ async function letGo() {
 }
 
 /** Only the quorum leader knows how long each lease lasts. */
-async function learnLeases() {
+async function loadLeases() {
   const [, page, name] = location.hash.split('/');
   if (model.onlyLeases || page && page !== 'election') return;
-  const isFew = model.elections.size <= FEW;
-  if (!isFew && !name) return;
-  const answer = await get(`v1/elections?from=leader&limit=${isFew ? FEW : 1}&prefix=${isFew ? '' : name}`);
-  const shown = () => JSON.stringify([...model.leases].map(([election, { token, low }]) => [election, token, low?.left]));
-  const before = shown();
-  noteLeases(answer?.ok ? answer.data.elections : []);
-  if (shown() !== before) draw();
+  const pollAll = model.elections.size <= MAX_POLLED_LEASES;
+  if (!pollAll && !name) return;
+  const response = await get(`v1/elections?from=leader&limit=${pollAll ? MAX_POLLED_LEASES : 1}&prefix=${pollAll ? '' : name}`);
+  const snapshot = () => JSON.stringify([...model.leases].map(([election, { token, low }]) => [election, token, low?.left]));
+  const before = snapshot();
+  recordLeases(response?.ok ? response.data.elections : []);
+  if (snapshot() !== before) draw();
 }
 
 let isLoadingWork = false;
@@ -167,185 +167,185 @@ async function loadWork() {
   const list = jobs?.ok ? jobs.data.jobs : [];
   if (page === 'election' && jobs?.data.more) list.push(...(await get(`v1/jobs?prefix=${name}`))?.data.jobs ?? []);
   isLoadingWork = false;
-  // Without a connection the whole page is greyed out, and says how old it is.
+  // While disconnected, the whole page is greyed out and shows its age.
   if (!jobs) return;
   const before = snapshot();
   model.jobs = new Map(list.map((job) => [job.election, job]));
   model.hasMoreJobs = Boolean(jobs.data.more);
   model.jobsError = jobs.ok ? null : `The state of the jobs is not known: ${jobs.data.detail}`;
   model.services = new Map(services?.ok ? services.data.services.map((/** @type {any} */ service) => [service.election, service.work]) : []);
-  for (const known of model.runs.keys()) if (!model.jobs.has(known)) model.runs.delete(known);
+  for (const election of model.runs.keys()) if (!model.jobs.has(election)) model.runs.delete(election);
   if (snapshot() !== before) draw();
 }
 
 /** Loads the runs of a job if its last run has changed. @param {string} name */
 async function loadRuns(name) {
   const last = model.jobs.get(name)?.last_run;
-  const known = model.runs.get(name);
+  const cached = model.runs.get(name);
   if (!last) return;
   const version = `${last.token} ${last.result}`;
-  if (known?.version === version) {
-    // A run in progress grows.
-    known.runs = known.runs.map((run) => (run.token === last.token ? last : run));
+  if (cached?.version === version) {
+    // Update the duration of a run in progress.
+    cached.runs = cached.runs.map((run) => (run.token === last.token ? last : run));
     return;
   }
-  const entry = { version, runs: known?.runs ?? [] };
+  const entry = { version, runs: cached?.runs ?? [] };
   model.runs.set(name, entry);
   const response = await get(`v1/jobs/${encodeURIComponent(name)}`);
   if (response?.ok) {
     entry.runs = response.data.runs ?? [];
     draw();
-  } else setTimeout(() => { entry.version = ''; }, AGAIN);
+  } else setTimeout(() => { entry.version = ''; }, RETRY_DELAY_MS);
 }
 
-async function learnOperators() {
-  const answer = await get('v1/operators');
-  if (answer?.ok) model.operators = { since: answer.data.since, done: answer.data.done.reverse() };
+async function loadOperators() {
+  const response = await get('v1/operators');
+  if (response?.ok) model.operators = { since: response.data.since, done: response.data.done.reverse() };
   draw();
 }
 
-/** When and where the latest tenure ended: a successor that was ready is elected in the same instant. */
+/** Time and election of the latest `ended` event. A ready successor is elected with the same timestamp. */
 let lastEnd = '';
 
-/** Changes of leaders. The banner tells of the quorum. @type {Record<string, (event: Election) => string>} */
-const NEWS = {
-  elected: (event) => `${event.leader?.id} leads ${event.election}${event.gap_ms != null && lastEnd === `${event.at} ${event.election}` ? `: ${event.previous?.id} ${event.reason}, and the failover took ${event.gap_ms ? span(event.gap_ms) : '< 1 ms'}` : ''}`,
+/** Messages for leader changes. Quorum problems go in the banner. @type {Record<string, (event: Election) => string>} */
+const EVENT_MESSAGES = {
+  elected: (event) => `${event.leader?.id} leads ${event.election}${event.gap_ms != null && lastEnd === `${event.at} ${event.election}` ? `: ${event.previous?.id} ${event.reason}, and the failover took ${event.gap_ms ? formatDuration(event.gap_ms) : '< 1 ms'}` : ''}`,
   ended: (event) => `${event.previous?.id} no longer leads ${event.election}: ${event.reason}`,
 };
 
-/** What follows is all there is, and perhaps another process tells it, of another cluster. */
-function beginAnew() {
+/** Resets the state before a full snapshot, which may come from another process or cluster. */
+function resync() {
   model.elections.clear();
-  for (const known of model.details.values()) known.revision = -1;
-  learnOperators();
+  for (const cached of model.details.values()) cached.revision = -1;
+  loadOperators();
 }
 
 /** @param {Election} event */
-function hear(event) {
-  if (event.event === 'resync') return beginAnew();
-  const word = event.event ?? '';
+function onEvent(event) {
+  if (event.event === 'resync') return resync();
+  const type = event.event ?? '';
   const before = model.elections.get(event.election);
-  // What is kept from before comes again: it changes nothing.
+  // Ignore replayed events.
   if (before && event.revision < before.revision) return undefined;
-  if (DONE[word]) learnOperators();
-  if (word === 'ended') lastEnd = `${event.at} ${event.election}`;
-  const paused = event.paused ?? { paused: true, resumed: false }[word] ?? before?.paused ?? false;
-  const told = before && before.leader?.token !== event.leader?.token ? Date.now() : before?.told ?? 0;
-  model.elections.set(event.election, { ...event, paused, told });
-  if (before && NEWS[word]) byId('news').textContent = `${new Date(event.at).toLocaleTimeString()}  ${NEWS[word](event)}`;
+  if (OPERATOR_EVENT_LABELS[type]) loadOperators();
+  if (type === 'ended') lastEnd = `${event.at} ${event.election}`;
+  const paused = event.paused ?? { paused: true, resumed: false }[type] ?? before?.paused ?? false;
+  const changedAt = before && before.leader?.token !== event.leader?.token ? Date.now() : before?.changedAt ?? 0;
+  model.elections.set(event.election, { ...event, paused, changedAt });
+  if (before && EVENT_MESSAGES[type]) byId('news').textContent = `${new Date(event.at).toLocaleTimeString()}  ${EVENT_MESSAGES[type](event)}`;
   return draw();
 }
 
-const wishes = { learn, loadRuns, ask, draw };
+const callbacks = { loadDetail, loadRuns, confirmAction, draw };
 
 /** @returns {any[]} */
-function present() {
+function renderPage() {
   const [, page, name] = location.hash.split('/');
-  if (page === 'election') return electionPage(decodeURIComponent(name ?? ''), wishes);
+  if (page === 'election') return electionPage(decodeURIComponent(name ?? ''), callbacks);
   if (page === 'jobs') return jobsPage(loadRuns);
   if (page === 'nodes') return nodesPage();
-  return page === 'operators' ? operatorsPage() : electionsPage(wishes);
+  return page === 'operators' ? operatorsPage() : electionsPage(callbacks);
 }
 
-let planned = false;
-/** How long the last drawing took: a page with much on it is drawn less often. */
-let took = 0;
-/** Draws once for all that came together. What is the same stays, with whatever is selected or typed there. */
+let isDrawScheduled = false;
+/** Duration of the last render, used to throttle large pages. */
+let lastDrawMs = 0;
+/** Schedules one render for a batch of changes. Unchanged elements are kept, with their selection and input. */
 function draw() {
-  if (planned) return;
-  planned = true;
+  if (isDrawScheduled) return;
+  isDrawScheduled = true;
   setTimeout(() => requestAnimationFrame(() => {
-    planned = false;
-    const begun = performance.now();
-    const next = present().flat().filter(Boolean);
-    next.forEach((element, place) => {
-      const old = main.children[place];
+    isDrawScheduled = false;
+    const start = performance.now();
+    const next = renderPage().flat().filter(Boolean);
+    next.forEach((element, index) => {
+      const old = main.children[index];
       if (!old) main.append(element);
-      // A field keeps what is typed into it; only the count behind it is new.
+      // Keep the filter input and its text; replace only the count after it.
       else if (old.querySelector('#filter') && element.querySelector('#filter')) old.lastElementChild?.replaceWith(element.lastElementChild);
-      else if (!old.isEqualNode(element)) replace(old, element);
+      else if (!old.isEqualNode(element)) replaceKeepingFocus(old, element);
     });
     while (main.children.length > next.length) main.lastElementChild?.remove();
     const [, page, name] = location.hash.split('/');
     for (const a of /** @type {NodeListOf<HTMLAnchorElement>} */ (document.querySelectorAll('nav a'))) {
-      const isHere = a.hash === (page === 'election' ? '#/' : location.hash || '#/');
-      if (isHere) a.setAttribute('aria-current', 'page');
+      const isCurrent = a.hash === (page === 'election' ? '#/' : location.hash || '#/');
+      if (isCurrent) a.setAttribute('aria-current', 'page');
       else a.removeAttribute('aria-current');
     }
     drawFrame(page === 'election' ? decodeURIComponent(name ?? '') : null);
-    took = performance.now() - begun;
-  }), took > 20 ? took * 4 : 0);
+    lastDrawMs = performance.now() - start;
+  }), lastDrawMs > 20 ? lastDrawMs * 4 : 0);
 }
 
-/** What surrounds every page: the cluster's name, and what is ill in the cluster. @param {string | null} election */
+/** Renders the parts common to all pages: the cluster name, the title and the banner. @param {string | null} election */
 function drawFrame(election) {
-  const [cluster, trouble, warning] = [model.cluster, banner(), byId('warning')];
+  const [cluster, problem, warning] = [model.cluster, banner(), byId('warning')];
   byId('cluster').textContent = cluster ? `cluster ${cluster.cluster}, node ${cluster.node}` : location.host;
   const isFailing = [...model.jobs.values(), ...model.services.values()].some((work) => work.problem);
-  const sign = trouble ? `${trouble.what[0]} ` : isFailing ? '▲ ' : '';
-  document.title = `${sign}${election ? `${election} – ` : ''}Tenure ${cluster?.cluster.slice(0, SHORT) ?? location.host}`;
-  main.classList.toggle('old', model.lostAt != null || model.isClusterOld && location.hash === '#/nodes');
-  warning.hidden = !trouble;
-  warning.className = trouble?.kind ?? '';
-  const text = make('p', {}, make('strong', {}, trouble?.what), ' ', trouble?.next ?? []);
-  // A screen reader reads an alert anew whenever it is replaced.
+  const symbol = problem ? `${problem.headline[0]} ` : isFailing ? '▲ ' : '';
+  document.title = `${symbol}${election ? `${election} – ` : ''}Tenure ${cluster?.cluster.slice(0, SHORT_ID_LEN) ?? location.host}`;
+  main.classList.toggle('old', model.disconnectedAt != null || model.isClusterStale && location.hash === '#/nodes');
+  warning.hidden = !problem;
+  warning.className = problem?.kind ?? '';
+  const text = el('p', {}, el('strong', {}, problem?.headline), ' ', problem?.next ?? []);
+  // Screen readers announce an alert again whenever it is replaced.
   if (!text.isEqualNode(warning.firstChild)) warning.replaceChildren(text);
 }
 
-/** Keeps the focus of people who walk through the page by keys. @param {Element} old @param {Element} next */
-function replace(old, next) {
+/** Replaces an element and preserves keyboard focus. @param {Element} old @param {Element} next */
+function replaceKeepingFocus(old, next) {
   const focusable = 'a, button, input';
-  const place = [...old.querySelectorAll(focusable)].indexOf(/** @type {Element} */ (document.activeElement));
+  const index = [...old.querySelectorAll(focusable)].indexOf(/** @type {Element} */ (document.activeElement));
   old.replaceWith(next);
-  if (place >= 0) /** @type {HTMLElement | undefined} */ (next.querySelectorAll(focusable)[place])?.focus({ preventScroll: true });
+  if (index >= 0) /** @type {HTMLElement | undefined} */ (next.querySelectorAll(focusable)[index])?.focus({ preventScroll: true });
 }
 
-/** @param {boolean} isLive */
-function say(isLive) {
-  byId('line').textContent = isLive ? '● connected' : '○ not connected';
-  if (isLive === (model.lostAt == null)) return;
-  model.lostAt = isLive ? null : Date.now();
+/** @param {boolean} isConnected */
+function setConnected(isConnected) {
+  byId('line').textContent = isConnected ? '● connected' : '○ not connected';
+  if (isConnected === (model.disconnectedAt == null)) return;
+  model.disconnectedAt = isConnected ? null : Date.now();
   draw();
 }
 
 /** @type {EventSource | null} */
 let stream = null;
 
-/** All tabs of a browser share six connections: only a page that is looked at keeps one. */
-function listen() {
+/** All tabs share six connections per host, so only a visible page keeps its stream open. */
+function updateStream() {
   if (document.hidden) {
     stream?.close();
     stream = null;
-  } else if (!stream || stream.readyState === EventSource.CLOSED) follow();
+  } else if (!stream || stream.readyState === EventSource.CLOSED) openStream();
 }
 
-function follow() {
+function openStream() {
   const events = new EventSource('v1/events');
   stream = events;
   let isNew = true;
   events.onopen = () => {
-    // One that comes back goes on where it was, or hears that it cannot.
-    if (isNew) beginAnew();
+    // A reconnected stream resumes where it left off, or receives a `resync` event.
+    if (isNew) resync();
     isNew = false;
-    say(true);
+    setConnected(true);
   };
   events.onerror = () => {
-    say(false);
-    // A browser tries again by itself, unless it was refused.
-    if (events.readyState === EventSource.CLOSED) setTimeout(listen, AGAIN);
+    setConnected(false);
+    // The browser reconnects automatically unless the server rejected the request.
+    if (events.readyState === EventSource.CLOSED) setTimeout(updateStream, RETRY_DELAY_MS);
   };
-  events.onmessage = (message) => hear(JSON.parse(message.data));
+  events.onmessage = (message) => onEvent(JSON.parse(message.data));
 }
 
 document.addEventListener('visibilitychange', () => {
-  listen();
-  if (!document.hidden) learnCluster();
+  updateStream();
+  if (!document.hidden) loadCluster();
 });
 addEventListener('hashchange', () => {
   main.replaceChildren();
   draw();
   main.focus();
-  learnLeases();
+  loadLeases();
   loadWork();
 });
 addEventListener('keydown', (event) => {
@@ -356,24 +356,24 @@ addEventListener('keydown', (event) => {
   }
 });
 byId('copy').onclick = async () => {
-  // Without encryption a page may not copy by itself, except on the machine itself.
+  // The clipboard API is available only over HTTPS or on localhost.
   if (navigator.clipboard) await navigator.clipboard.writeText(byId('command').textContent);
   else getSelection()?.selectAllChildren(byId('command'));
   byId('copy').textContent = navigator.clipboard ? 'Copied' : 'Ctrl + C';
 };
 setInterval(() => {
-  if (model.lostAt != null) return;
+  if (model.disconnectedAt != null) return;
   for (const element of /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll('[data-since]'))) {
-    element.textContent = span(Math.max(0, Date.now() - Date.parse(element.dataset.since ?? '')));
+    element.textContent = formatDuration(Math.max(0, Date.now() - Date.parse(element.dataset.since ?? '')));
   }
 }, 1000);
-// The pictures of the past move on, unless the reader has selected some text to copy.
-setInterval(() => { if (model.lostAt == null && getSelection()?.isCollapsed) draw(); }, 5000);
-setInterval(() => { if (!document.hidden) learnCluster(); }, 2000);
-setInterval(() => { if (!document.hidden) learnLeases(); }, 1000);
+// Advance the timelines, unless the user has selected text.
+setInterval(() => { if (model.disconnectedAt == null && getSelection()?.isCollapsed) draw(); }, 5000);
+setInterval(() => { if (!document.hidden) loadCluster(); }, 2000);
+setInterval(() => { if (!document.hidden) loadLeases(); }, 1000);
 setInterval(() => { if (!document.hidden) loadWork(); }, 2000);
-learnCluster().then(loadWork);
-learnOperators();
-learnLeases();
-listen();
+loadCluster().then(loadWork);
+loadOperators();
+loadLeases();
+updateStream();
 draw();

@@ -1,30 +1,30 @@
 // @ts-check
-// Pieces of the pages. What the server says is put into them as text and never as markup.
+// UI components. Server data is always inserted as text, never as markup.
 
 import { leaseOf } from './model.js';
 
-/** @typedef {import('./model.js').Past} Past */
+/** @typedef {import('./model.js').PastTenure} PastTenure */
 /** @typedef {import('./model.js').Detail} Detail */
-/** @typedef {Past & {from: number, to: number, failover: number, gap: number}} Tenure */
-/** @typedef {Node | string | number | false | null | undefined} Piece */
+/** @typedef {PastTenure & {from: number, to: number, failover: number, gap: number}} Tenure */
+/** @typedef {Node | string | number | false | null | undefined} Child */
 
 const DAY = 24 * 3600 * 1000;
-/** A shorter failover is no trouble worth a colour. */
-const SEEN = 1000;
-/** What the list can show of the past. @type {[number, string][]} */
+/** Shorter failovers are not highlighted. */
+const MIN_HIGHLIGHTED_FAILOVER_MS = 1000;
+/** Time ranges available for the list's timelines. @type {[number, string][]} */
 const WINDOWS = [[60_000, 'minute'], [300_000, '5 minutes'], [900_000, '15 minutes'], [3_600_000, 'hour'], [DAY / 4, '6 hours'], [DAY, '24 hours']];
-const DRAWN = new Set(['svg', 'rect', 'title']);
+const SVG_TAGS = new Set(['svg', 'rect', 'title']);
 
 /**
- * An element with attributes, and children that are elements or text.
+ * Creates an element with attributes and children (elements or text).
  *
  * @param {string} tag
  * @param {Record<string, any>} [attributes]
- * @param {(Piece | Piece[])[]} children
+ * @param {(Child | Child[])[]} children
  * @returns {HTMLElement}
  */
-export function make(tag, attributes = {}, ...children) {
-  const element = /** @type {HTMLElement} */ (DRAWN.has(tag) ? document.createElementNS('http://www.w3.org/2000/svg', tag) : document.createElement(tag));
+export function el(tag, attributes = {}, ...children) {
+  const element = /** @type {HTMLElement} */ (SVG_TAGS.has(tag) ? document.createElementNS('http://www.w3.org/2000/svg', tag) : document.createElement(tag));
   for (const [name, value] of Object.entries(attributes)) {
     if (name.startsWith('on')) element.addEventListener(name.slice(2), value);
     else if (value !== false && value != null) element.setAttribute(name, value === true ? '' : String(value));
@@ -36,100 +36,100 @@ export function make(tag, attributes = {}, ...children) {
 }
 
 /** @param {string} election */
-export const link = (election) => `#/election/${encodeURIComponent(election)}`;
+export const electionUrl = (election) => `#/election/${encodeURIComponent(election)}`;
 
-/** A labelled figure. @param {string} name @param {(Piece | Piece[])[]} value */
-export const fact = (name, ...value) => make('div', {}, make('dt', {}, name), make('dd', {}, ...value));
+/** A labelled statistic. @param {string} name @param {(Child | Child[])[]} value */
+export const stat = (name, ...value) => el('div', {}, el('dt', {}, name), el('dd', {}, ...value));
 
 /** `85 ms`, `3.9 s`, `4m 12s`, `3d 4h`. @param {number | null | undefined} ms */
-export function span(ms) {
+export function formatDuration(ms) {
   if (ms == null) return '–';
   if (ms < 1000) return `${Math.round(ms)} ms`;
   const s = ms / 1000;
   if (s < 60) return `${s < 10 ? s.toFixed(1) : Math.floor(s)} s`;
-  const pair = (/** @type {number} */ big, /** @type {string} */ a, /** @type {number} */ small, /** @type {string} */ b) =>
-    `${Math.floor(s / big)}${a} ${Math.floor((s % big) / small)}${b}`;
+  const pair = (/** @type {number} */ major, /** @type {string} */ a, /** @type {number} */ minor, /** @type {string} */ b) =>
+    `${Math.floor(s / major)}${a} ${Math.floor((s % major) / minor)}${b}`;
   if (s < 3600) return pair(60, 'm', 1, 's');
   return s < 86400 ? pair(3600, 'h', 60, 'm') : pair(86400, 'd', 3600, 'h');
 }
 
-/** Time since then, which goes on by itself. @param {string} at */
-export const since = (at) => make('span', { 'data-since': at, title: at }, span(Math.max(0, Date.now() - Date.parse(at))));
+/** The time elapsed since `at`, updated every second. @param {string} at */
+export const elapsed = (at) => el('span', { 'data-since': at, title: at }, formatDuration(Math.max(0, Date.now() - Date.parse(at))));
 
-/** A time of the last hours, or with its date. @param {string} at */
-export function clock(at) {
-  const then = new Date(at);
-  const text = Date.now() - then.getTime() < DAY / 2 ? then.toLocaleTimeString() : then.toLocaleString();
-  return make('time', { datetime: at, title: at }, text);
+/** A timestamp, with the date if it is more than 12 hours old. @param {string} at */
+export function timestamp(at) {
+  const date = new Date(at);
+  const text = Date.now() - date.getTime() < DAY / 2 ? date.toLocaleTimeString() : date.toLocaleString();
+  return el('time', { datetime: at, title: at }, text);
 }
 
 /** Whether the leader renews in time. @param {import('./model.js').Election} election */
-export function lease(election) {
+export function leaseStatus(election) {
   if (!election.leader) return '–';
-  const [known, length] = [leaseOf(election), span(election.leader.ttl_ms)];
-  if (known?.low) return make('span', { class: 'bad' }, `▲ late: down to ${span(known.low.left)} of ${length}`);
-  return make('span', { class: 'quiet', title: `The lease lasts ${length}` }, known ? 'renewed in time' : length);
+  const [reported, ttl] = [leaseOf(election), formatDuration(election.leader.ttl_ms)];
+  if (reported?.low) return el('span', { class: 'bad' }, `▲ late: down to ${formatDuration(reported.low.left)} of ${ttl}`);
+  return el('span', { class: 'quiet', title: `The lease lasts ${ttl}` }, reported ? 'renewed in time' : ttl);
 }
 
 /**
- * A table, whose cells say on a narrow screen which column they are from.
+ * A table whose cells show their column header on narrow screens.
  *
- * @param {(string | [string, string])[]} heads each with the class of its column, if it has one
- * @param {{cells: (Piece | Piece[])[], kind?: string}[]} rows
+ * @param {(string | [string, string])[]} headers each with an optional CSS class for its column
+ * @param {{cells: (Child | Child[])[], kind?: string}[]} rows
  * @param {string} [kind]
  */
-export function table(heads, rows, kind) {
-  const columns = heads.map((head) => (typeof head === 'string' ? [head, null] : head));
-  const cells = (/** @type {(Piece | Piece[])[]} */ all) => all.map((cell, at) => {
+export function table(headers, rows, kind) {
+  const columns = headers.map((header) => (typeof header === 'string' ? [header, null] : header));
+  const cells = (/** @type {(Child | Child[])[]} */ values) => values.map((cell, index) => {
     const isEmpty = cell === '' || cell === '–' || cell == null || cell === false;
-    const title = columns[at][1] === 'name' && typeof cell === 'string' ? cell : null;
-    return make('td', { title, 'data-head': columns[at][0], class: [columns[at][1], isEmpty && 'empty'].filter(Boolean).join(' ') || null }, cell);
+    const title = columns[index][1] === 'name' && typeof cell === 'string' ? cell : null;
+    return el('td', { title, 'data-head': columns[index][0], class: [columns[index][1], isEmpty && 'empty'].filter(Boolean).join(' ') || null }, cell);
   });
-  return make('table', { class: kind },
-    make('thead', {}, make('tr', {}, columns.map(([head, name]) => make('th', { scope: 'col', class: name }, head)))),
-    make('tbody', {}, rows.map((row) => make('tr', { class: row.kind }, cells(row.cells)))));
+  return el('table', { class: kind },
+    el('thead', {}, el('tr', {}, columns.map(([header, name]) => el('th', { scope: 'col', class: name }, header)))),
+    el('tbody', {}, rows.map((row) => el('tr', { class: row.kind }, cells(row.cells)))));
 }
 
 /**
- * Tenures with their beginning and end, and the failover that followed each. A failover begins at the former leader's last
- * sign of life. Where no candidate was ready to follow, there was none.
+ * Tenures with their start, end and following failover. A failover starts at the previous leader's last
+ * sign of life. A gap in which no candidate was ready is not a failover.
  *
  * @param {Detail} detail
  * @returns {Tenure[]}
  */
 function tenuresOf(detail) {
   const leader = detail.leader;
-  /** @type {Past[]} */
-  const present = leader ? [{ id: leader.id, token: leader.token, started: leader.since, ended: null, reason: null, gap_ms: detail.gap_ms, idle_ms: detail.idle_ms }] : [];
-  const all = [...detail.history, ...present];
-  return all.map((tenure, place) => {
+  /** @type {PastTenure[]} */
+  const current = leader ? [{ id: leader.id, token: leader.token, started: leader.since, ended: null, reason: null, gap_ms: detail.gap_ms, idle_ms: detail.idle_ms }] : [];
+  const all = [...detail.history, ...current];
+  return all.map((tenure, index) => {
     const from = Date.parse(tenure.started);
-    const next = all[place + 1];
+    const next = all[index + 1];
     const to = tenure.ended ? Date.parse(tenure.led_until ?? tenure.ended) : Date.now();
     const gap = next?.gap_ms ?? 0;
     return { ...tenure, from, to: Math.max(from, to), gap, failover: next?.idle_ms === 0 ? gap : 0 };
   });
 }
 
-/** What came before a tenure. @param {Past} tenure */
-export const gapBefore = ({ gap_ms: gap, idle_ms: idle }) => (idle ? make('span', { class: 'quiet', title: 'No candidate was ready to lead' }, `idle ${span(idle)}`) : span(gap));
+/** The gap or idle time before a tenure. @param {PastTenure} tenure */
+export const gapBefore = ({ gap_ms: gap, idle_ms: idle }) => (idle ? el('span', { class: 'quiet', title: 'No candidate was ready to lead' }, `idle ${formatDuration(idle)}`) : formatDuration(gap));
 
 /**
- * Bars in a line, from `begin` until now.
+ * A timeline of bars from `begin` until now.
  *
  * @param {{kind: string, from: number, to: number, title: string}[]} bars
  * @param {number} begin
- * @param {string} text what it shows, for people who do not see it
+ * @param {string} label the label for screen readers
  */
-function strip(bars, begin, text) {
+function timeline(bars, begin, label) {
   const now = Date.now();
-  const at = (/** @type {number} */ time) => 1000 * Math.min(1, Math.max(0, (time - begin) / Math.max(1, now - begin)));
-  const seen = bars.filter((bar) => bar.to >= begin).map(({ kind, from, to, title }) => {
-    const width = Math.max(6, at(to) - at(from) - (kind === 'gap' || to >= now ? 0 : 4));
-    // What has just begun is seen, too.
-    return make('rect', { class: kind, x: Math.min(at(from), 1000 - width).toFixed(1), y: 0, height: 10, width: width.toFixed(1) }, make('title', {}, title));
+  const toX = (/** @type {number} */ time) => 1000 * Math.min(1, Math.max(0, (time - begin) / Math.max(1, now - begin)));
+  const rects = bars.filter((bar) => bar.to >= begin).map(({ kind, from, to, title }) => {
+    const width = Math.max(6, toX(to) - toX(from) - (kind === 'gap' || to >= now ? 0 : 4));
+    // Shift a bar that has just started to the left, so that it is visible.
+    return el('rect', { class: kind, x: Math.min(toX(from), 1000 - width).toFixed(1), y: 0, height: 10, width: width.toFixed(1) }, el('title', {}, title));
   });
-  return make('svg', { class: 'strip', viewBox: '0 0 1000 10', preserveAspectRatio: 'none', role: 'img', 'aria-label': text }, seen);
+  return el('svg', { class: 'strip', viewBox: '0 0 1000 10', preserveAspectRatio: 'none', role: 'img', 'aria-label': label }, rects);
 }
 
 /** @param {Tenure} tenure */
@@ -137,34 +137,34 @@ const ledBar = (tenure) => ({
   kind: 'led',
   from: tenure.from,
   to: tenure.to,
-  title: `${tenure.id} led for ${span(tenure.to - tenure.from)} with token ${tenure.token}${tenure.reason ? `: ${tenure.reason}` : ''}`,
+  title: `${tenure.id} led for ${formatDuration(tenure.to - tenure.from)} with token ${tenure.token}${tenure.reason ? `: ${tenure.reason}` : ''}`,
 });
 
 /** When the gap after a tenure began. @param {Tenure} tenure */
 const gapStart = (tenure) => tenure.to + (tenure.unknown_ms ?? 0);
 
 /** @param {Tenure[]} tenures */
-const gapBars = (tenures) => tenures.filter((tenure) => tenure.failover >= SEEN)
-  .map((tenure) => ({ kind: 'gap', from: gapStart(tenure), to: gapStart(tenure) + tenure.failover, title: `the failover took ${span(tenure.failover)}` }));
+const gapBars = (tenures) => tenures.filter((tenure) => tenure.failover >= MIN_HIGHLIGHTED_FAILOVER_MS)
+  .map((tenure) => ({ kind: 'gap', from: gapStart(tenure), to: gapStart(tenure) + tenure.failover, title: `the failover took ${formatDuration(tenure.failover)}` }));
 
-/** Time that no node witnessed. @param {Tenure[]} tenures */
+/** Bars for periods that no node observed. @param {Tenure[]} tenures */
 const unknownBars = (tenures) => tenures.filter((tenure) => tenure.unknown_ms)
-  .map((tenure) => ({ kind: 'unknown', from: tenure.to, to: gapStart(tenure), title: `unknown for ${span(tenure.unknown_ms)}: no node witnessed this time` }));
+  .map((tenure) => ({ kind: 'unknown', from: tenure.to, to: gapStart(tenure), title: `unknown for ${formatDuration(tenure.unknown_ms)}: no node witnessed this time` }));
 
-/** The tenures that reach into the time since `begin`, with what followed them. @param {Detail} detail @param {number} begin */
+/** The tenures that, including the following gap, extend past `begin`. @param {Detail} detail @param {number} begin */
 const tenuresSince = (detail, begin) => tenuresOf(detail).filter((tenure) => gapStart(tenure) + tenure.gap >= begin);
 
-/** The shortest stretch of the past that shows all there is of these elections, at most a day. @param {Detail[]} details */
+/** The shortest time range that covers the history of these elections, at most a day. @param {Detail[]} details */
 export function windowFor(details) {
   const first = Math.min(...details.map((detail) => tenuresOf(detail)[0]?.from ?? Infinity));
   const [length, name] = WINDOWS.find(([ms]) => Date.now() - first <= ms) ?? WINDOWS[WINDOWS.length - 1];
   return { begin: Date.now() - length, name: `Last ${name}` };
 }
 
-/** The past of an election in one line. @param {Detail} detail @param {{begin: number, name: string}} window */
-export function past(detail, { begin, name }) {
+/** The history of an election as one timeline. @param {Detail} detail @param {{begin: number, name: string}} window */
+export function historyTimeline(detail, { begin, name }) {
   const tenures = tenuresSince(detail, begin);
-  return strip([...tenures.map(ledBar), ...unknownBars(tenures), ...gapBars(tenures)], begin, `${name}: ${tenures.length} tenures`);
+  return timeline([...tenures.map(ledBar), ...unknownBars(tenures), ...gapBars(tenures)], begin, `${name}: ${tenures.length} tenures`);
 }
 
 /**
@@ -187,65 +187,65 @@ export function longestGap(details, begin) {
   if (!gaps.length) return '–';
   const longest = Math.max(...gaps);
   if (longest === Infinity) return 'unknown';
-  return longest > 0 ? span(longest) : '< 1 ms';
+  return longest > 0 ? formatDuration(longest) : '< 1 ms';
 }
 
-/** Who led when: a line for each candidate, over what is kept, at most a day. @param {Detail} detail */
+/** A Gantt chart of the retained history, with one row per candidate, covering at most a day. @param {Detail} detail */
 export function gantt(detail) {
   const tenures = tenuresOf(detail);
   if (!tenures.length) return [];
   const begin = Math.max(Date.now() - DAY, tenures[0].from);
-  const late = tenuresSince(detail, begin);
-  const rows = [...new Set(late.map((tenure) => tenure.id))].sort().map((id) => {
-    const own = late.filter((tenure) => tenure.id === id);
+  const recent = tenuresSince(detail, begin);
+  const rows = [...new Set(recent.map((tenure) => tenure.id))].sort().map((id) => {
+    const own = recent.filter((tenure) => tenure.id === id);
     const led = own.reduce((sum, tenure) => sum + Math.max(0, tenure.to - Math.max(begin, tenure.from)), 0);
-    return { cells: /** @type {Piece[]} */ ([id, span(led), strip(own.map(ledBar), begin, `${id} led ${own.length} times, ${span(led)} together`)]) };
+    return { cells: /** @type {Child[]} */ ([id, formatDuration(led), timeline(own.map(ledBar), begin, `${id} led ${own.length} times, ${formatDuration(led)} together`)]) };
   });
-  for (const [name, bars] of Object.entries({ failovers: gapBars(late), unknown: unknownBars(late) })) {
-    const total = span(bars.reduce((sum, bar) => sum + bar.to - bar.from, 0));
-    if (bars.length) rows.push({ cells: [make('em', {}, name), total, strip(bars, begin, `${name}: ${total} in total`)] });
+  for (const [name, bars] of Object.entries({ failovers: gapBars(recent), unknown: unknownBars(recent) })) {
+    const total = formatDuration(bars.reduce((sum, bar) => sum + bar.to - bar.from, 0));
+    if (bars.length) rows.push({ cells: [el('em', {}, name), total, timeline(bars, begin, `${name}: ${total} in total`)] });
   }
   const [now, time] = [Date.now(), (/** @type {number} */ at) => new Date(at).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', second: now - begin < 600_000 ? '2-digit' : undefined })];
-  const axis = make('div', { class: 'axis', 'aria-hidden': 'true' }, [0, 1, 2, 3].map((part) => make('span', {}, time(begin + part * (now - begin) / 4))), make('span', {}, 'now'));
+  const axis = el('div', { class: 'axis', 'aria-hidden': 'true' }, [0, 1, 2, 3].map((part) => el('span', {}, time(begin + part * (now - begin) / 4))), el('span', {}, 'now'));
   rows.push({ cells: ['', '', axis] });
-  return [make('h2', {}, `Who led in the last ${now - begin < DAY - 1000 ? span(now - begin) : '24 hours'}`), table([['Candidate', 'name'], ['In total', 'short'], ['', 'wide']], rows, 'gantt')];
+  return [el('h2', {}, `Who led in the last ${now - begin < DAY - 1000 ? formatDuration(now - begin) : '24 hours'}`), table([['Candidate', 'name'], ['In total', 'short'], ['', 'wide']], rows, 'gantt')];
 }
 
 /** @type {['noticed_ms' | 'quorum_led_ms' | 'granted_ms' | 'told_ms', string][]} */
 const STEPS = [['noticed_ms', 'Saw the death'], ['quorum_led_ms', 'New quorum leader'], ['granted_ms', 'Granted'], ['told_ms', 'Told the new leader']];
 
-/** Where the time of the latest failovers went. @param {Detail} detail */
-export function steps(detail) {
+/** A breakdown of the latest failovers by step. @param {Detail} detail */
+export function failoverSteps(detail) {
   const names = new Map(tenuresOf(detail).filter((tenure) => tenure.idle_ms === 0).map((tenure) => [tenure.token, tenure.id]));
   const timings = detail.timings.filter((timing) => names.has(timing.token)).reverse().slice(0, 10);
   // One scale for all rows, so that their bars can be compared.
-  const whole = Math.max(...timings.flatMap((timing) => STEPS.map(([step]) => timing[step] ?? 0))) || 1;
+  const scale = Math.max(...timings.flatMap((timing) => STEPS.map(([step]) => timing[step] ?? 0))) || 1;
   const rows = timings.map((timing) => {
     let before = 0;
-    const bars = STEPS.flatMap(([step, word], place) => {
+    const bars = STEPS.flatMap(([step, label], index) => {
       const after = timing[step];
       if (after == null) return [];
       const [from, to] = [before, Math.max(before, after)];
       before = to;
-      const width = Math.max(2, 1000 * (to - from) / whole);
-      return [make('rect', { class: `s${place}`, x: 1000 * from / whole, y: 0, height: 10, width }, make('title', {}, `${word}: after ${precise(after)}`))];
+      const width = Math.max(2, 1000 * (to - from) / scale);
+      return [el('rect', { class: `s${index}`, x: 1000 * from / scale, y: 0, height: 10, width }, el('title', {}, `${label}: after ${formatPrecise(after)}`))];
     });
-    const picture = make('svg', { class: 'strip', viewBox: '0 0 1000 10', preserveAspectRatio: 'none', 'aria-hidden': 'true' }, bars);
-    return { cells: [names.get(timing.token) ?? '', timing.token, ...STEPS.map(([step]) => precise(timing[step])), picture] };
+    const chart = el('svg', { class: 'strip', viewBox: '0 0 1000 10', preserveAspectRatio: 'none', 'aria-hidden': 'true' }, bars);
+    return { cells: [names.get(timing.token) ?? '', timing.token, ...STEPS.map(([step]) => formatPrecise(timing[step])), chart] };
   });
   if (!rows.length) return [];
   /** @type {[string, string][]} */
-  const heads = [['Leader', 'name'], ['Token', 'short'], ...STEPS.map(([, word], place) => /** @type {[string, string]} */ ([word, `short key s${place}`])), ['', 'wide']];
-  return [make('h2', {}, 'Where the time of the latest failovers went'), table(heads, rows, 'steps'),
-    make('p', { class: 'quiet' }, 'This node counts from the former leader’s last sign of life.')];
+  const headers = [['Leader', 'name'], ['Token', 'short'], ...STEPS.map(([, label], index) => /** @type {[string, string]} */ ([label, `short key s${index}`])), ['', 'wide']];
+  return [el('h2', {}, 'Where the time of the latest failovers went'), table(headers, rows, 'steps'),
+    el('p', { class: 'quiet' }, 'This node counts from the former leader’s last sign of life.')];
 }
 
-const precise = (/** @type {number | null} */ ms) => (ms == null ? '–' : ms < 10 ? `${ms.toFixed(1)} ms` : span(ms));
+const formatPrecise = (/** @type {number | null} */ ms) => (ms == null ? '–' : ms < 10 ? `${ms.toFixed(1)} ms` : formatDuration(ms));
 
-/** Who hears whom: a cut shows as a pattern. @param {import('./model.js').Member[]} voters */
-export function matrix(voters) {
+/** The connectivity matrix, in which a network partition shows as a pattern. @param {import('./model.js').Member[]} voters */
+export function connectivityMatrix(voters) {
   if (voters.length < 2) return [];
-  const mark = (/** @type {string} */ sign, /** @type {string} */ text, /** @type {string} */ kind) => make('span', { class: kind, role: 'img', 'aria-label': text, title: text }, sign);
+  const mark = (/** @type {string} */ symbol, /** @type {string} */ text, /** @type {string} */ kind) => el('span', { class: kind, role: 'img', 'aria-label': text, title: text }, symbol);
   const cell = (/** @type {import('./model.js').Member} */ row, /** @type {import('./model.js').Member} */ column) => {
     if (row === column) return '';
     if (!row.hears) return mark('?', `${row.node} has not reported lately whether it hears ${column.node}`, 'quiet');
@@ -253,6 +253,6 @@ export function matrix(voters) {
   };
   const rows = voters.map((row) => ({ cells: [row.node, ...voters.map((column) => cell(row, column))] }));
   /** @type {[string, string][]} */
-  const heads = [['hears', 'name'], ...voters.map((voter) => /** @type {[string, string]} */ ([voter.node, 'mark']))];
-  return [make('h2', {}, 'Who hears whom'), table(heads, rows, 'matrix'), make('p', { class: 'quiet' }, '● hears   ✕ does not   ? has not reported lately')];
+  const headers = [['hears', 'name'], ...voters.map((voter) => /** @type {[string, string]} */ ([voter.node, 'mark']))];
+  return [el('h2', {}, 'Who hears whom'), table(headers, rows, 'matrix'), el('p', { class: 'quiet' }, '● hears   ✕ does not   ? has not reported lately')];
 }
