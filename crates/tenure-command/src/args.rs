@@ -229,7 +229,7 @@ mod tests {
         let ms = Duration::from_millis;
         assert_eq!(lease("5s").map(bounds), Ok(ms(5000)..=ms(5000)));
         assert_eq!(lease("300ms..5s").map(bounds), Ok(ms(300)..=ms(5000)));
-        for (bad, expected) in [("5s..300ms", "longer"), ("1ms..1s", "10ms"), ("1s..", "a number")]
+        for (bad, expected) in [("5s..300ms", "exceed"), ("1ms..1s", "10ms"), ("1s..", "a number")]
         {
             let error = lease(bad).unwrap_err();
             assert!(error.contains(expected), "{bad}: {error}");

@@ -28,7 +28,7 @@ pub enum NameError {
         max: usize,
     },
     /// The name contains a character outside the allowed set.
-    #[error("{what} {name:?} holds {character:?}: allowed {}", allowed(what))]
+    #[error("{what} {name:?} contains {character:?}: {}", allowed(what))]
     Character {
         /// Which kind of name.
         what: &'static str,
@@ -44,8 +44,8 @@ const VALUE: &str = "value";
 
 fn allowed(what: &str) -> &'static str {
     match what {
-        VALUE => "is any text on one line, without control characters",
-        _ => "are letters, digits and . _ : / @ -",
+        VALUE => "use a single line of text without control characters",
+        _ => "use only letters, digits and . _ : / @ -",
     }
 }
 
@@ -249,7 +249,7 @@ mod tests {
         assert!(NodeName::new("x".repeat(64)).is_err());
         assert!(ElectionName::new("billing/nightly@eu-1").is_ok());
         let error = alloc::format!("{}", Value::new("line\nbreak").unwrap_err());
-        assert!(error.contains("any text on one line"), "{error}");
+        assert!(error.contains("a single line of text"), "{error}");
         assert!(Value::new("").is_ok());
     }
 

@@ -3,6 +3,9 @@
 //!
 //! It uses a small client of its own. The messages are hand-written to avoid a dependency on
 //! `protoc`, and every call has a deadline and fails over to the next member.
+//!
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 
 mod claims;
 mod client;
@@ -184,8 +187,9 @@ fn capabilities(min_ttl: Duration) -> Capabilities {
         ttl_step: Duration::from_secs(1),
         expired_by: String::from("the monotonic clock of etcd's leader"),
         one_holder: Guarantee::If(String::from(
-            "no leader of etcd stalls for more than an election timeout and goes on as if it \
-             still led (etcd issue 15247), and nobody else writes below the prefix",
+            "no leader of etcd stalls for more than an election timeout and then acts as if it \
+             were still the leader (etcd issue 15247), and no other client writes under the \
+             prefix",
         )),
         monotonic_token: Guarantee::If(String::from(
             "etcd is not restored from a backup, and no majority of its members loses its disks",

@@ -79,12 +79,12 @@ impl EtcdConfig {
                 ("cert", Some(_)) => certificate = Some(value),
                 ("key", Some(_)) => key = Some(value),
                 ("ca" | "cert" | "key", None) => {
-                    return Err(format!("{name}= goes with etcds://, not etcd://"));
+                    return Err(format!("{name}= requires etcds://, not etcd://"));
                 }
                 _ => {
                     return Err(format!(
-                        "there is no setting {name:?}; known are prefix, and ca, cert and key (files, \
-                         with etcds)"
+                        "there is no setting {name:?}; the settings are prefix, and ca, cert and \
+                         key (files, with etcds)"
                     ));
                 }
             }
@@ -92,7 +92,7 @@ impl EtcdConfig {
         match (certificate, key, &mut self.tls) {
             (Some(certificate), Some(key), Some(tls)) => tls.identity = Some((certificate, key)),
             (None, None, _) => {}
-            _ => return Err(String::from("cert= and key= are given together or not at all")),
+            _ => return Err(String::from("cert= and key= must be given together")),
         }
         Ok(())
     }
@@ -150,7 +150,7 @@ mod tests {
             ("etcd://u:secret@h/,b/jobs", "?prefix="),
             ("etcd://h/,", "?prefix="),
             ("etcd://u:secret@h?ttl=5", "no setting \"ttl\""),
-            ("etcd://u:secret@h?ca=/x", "goes with etcds"),
+            ("etcd://u:secret@h?ca=/x", "requires etcds"),
             ("etcds://u:secret@h?cert=/x", "given together"),
             ("etcd://u:secret@h?prefix=", "prefix is empty"),
         ] {

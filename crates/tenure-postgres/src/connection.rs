@@ -218,7 +218,7 @@ impl Dialer {
                 Err(error) if error::chain(&error).contains("password missing") => {
                     let file = self.settings.stored_password(endpoint).err().unwrap_or_default();
                     return Err(self.unusable(format!(
-                        "it wants a password, but neither the URL nor PGPASSWORD has one, and {file}"
+                        "it requires a password, but neither the URL nor PGPASSWORD has one, and {file}"
                     )));
                 }
                 Err(error) => return Err(error::connect_error(&error, self.label.clone())),

@@ -95,8 +95,7 @@ pub(crate) fn connect_error(error: &Error, store: String) -> ConnectError {
             "bytes remaining on stream",
         ];
         if protocol_errors.iter().any(|pattern| why.contains(pattern)) {
-            let why =
-                format!("what answers there is not PostgreSQL ({why}); check the host and port");
+            let why = format!("the server is not PostgreSQL ({why}); check the host and port");
             return ConnectError::Unusable { store, why };
         }
         if mentions_tls(&why) && !is_disconnect(error) {

@@ -28,9 +28,9 @@ pub(crate) fn capabilities(server: &ServerInfo, push: NotifySupport) -> Capabili
             "{setting} on the server: a crash of its host can forget leases that were granted"
         )),
         None => Guarantee::If(String::from(
-            "nobody sets the server's clock forward while a lease is held (a candidate that \
-             was waiting already is safe even then), nobody deletes rows, and after a failover \
-             the old primary no longer serves clients",
+            "the server's clock is not set forward while a lease is held (a candidate that was \
+             waiting already is safe even then), no rows are deleted, and after a failover the \
+             old primary no longer serves clients",
         )),
     };
     let standby = if server.synchronous {

@@ -255,7 +255,7 @@ async fn check_format(
         Some(FORMAT_VERSION) => Ok(()),
         Some(other) => Err(dialer.unusable(format!(
             "the tables have format {other}, this version of Tenure knows {FORMAT_VERSION}: all \
-             processes must use versions that agree"
+             processes must use compatible versions"
         ))),
         None => Err(dialer.unusable(format!(
             "the only row of {lineage} is gone, so it is not known whether leases were lost. Once \

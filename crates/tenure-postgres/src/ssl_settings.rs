@@ -108,7 +108,7 @@ impl SslParameters {
         let identity = self.cert.or(default_cert).zip(self.key.or(default_key));
         if is_given && identity.is_none() {
             return Err(String::from(
-                "sslcert= and sslkey= (or PGSSLCERT and PGSSLKEY) are given together or not at all",
+                "sslcert= and sslkey= (or PGSSLCERT and PGSSLKEY) must be given together",
             ));
         }
         Ok(SslSettings {

@@ -97,9 +97,7 @@ fn roots(roots: &Roots) -> Result<(RootCertStore, Vec<CertificateDer<'static>>),
     };
     let (added, _) = store.add_parsable_certificates(found.iter().cloned());
     match added {
-        0 => {
-            Err(format!("{source}: no certificate of a CA was found, so no server can be trusted"))
-        }
+        0 => Err(format!("{source}: no CA certificate was found, so no server can be trusted")),
         _ => Ok((store, found)),
     }
 }

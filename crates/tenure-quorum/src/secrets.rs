@@ -21,7 +21,7 @@ fn exposure(path: &Path) -> Option<(&'static str, &'static str)> {
         return None;
     }
     match (path.is_dir(), allows(&path, 0o002)) {
-        (true, true) => Some(("write into", "700")),
+        (true, true) => Some(("write to", "700")),
         (false, true) => Some(("change", "600")),
         (false, false) if allows(&path, 0o004) => Some(("read", "600")),
         _ => None,

@@ -16,14 +16,14 @@ pub(crate) fn for_deployment(
     has_pubsub: bool,
 ) -> Capabilities {
     let common = format!(
-        "no candidate has a lease of more than {max_ttl:?} (longest= in the URL of all of them: for so \
-         long nobody is elected once Redis may have lost its data), its wall clock is not set \
-         forward while a lease runs, nobody deletes or evicts single keys of it"
+        "no candidate has a lease of more than {max_ttl:?} (longest= in every candidate's URL: no \
+         leader is elected for that long after Redis may have lost its data), its wall clock is \
+         not set forward during a lease, no individual keys are deleted or evicted"
     );
     let specific = match deployment {
         Deployment::Server(_) => {
             "and there is one Redis at this address: a cut-off primary beside a promoted replica \
-             would elect a second leader (redis+sentinel:// closes that)"
+             would elect a second leader (redis+sentinel:// prevents that)"
         }
         Deployment::Cluster(_) => {
             "and every candidate names these nodes: then a failover is safe although Redis \
@@ -33,8 +33,8 @@ pub(crate) fn for_deployment(
         // It elects no leader for one TTL, and grants from the old primary are rejected once a
         // majority of the sentinels names the new one. WAIT would add nothing.
         Deployment::Sentinels { .. } => {
-            "and every candidate comes through these sentinels: then a failover is safe although \
-             Redis replicates asynchronously"
+            "and every candidate connects through these sentinels: then a failover is safe \
+             although Redis replicates asynchronously"
         }
     };
     Capabilities {

@@ -63,7 +63,7 @@ const KNOWN_ERRORS: [(&str, FailureKind, bool, &str); 15] = [
         FailureKind::Rejected,
         false,
         "too few replicas are in contact with Redis (-NOREPLICAS, min-replicas-to-write), so it \
-         takes no writes. Bring a replica back",
+         rejects writes. Bring a replica back",
     ),
     (
         "MASTERDOWN",
@@ -90,7 +90,7 @@ const KNOWN_ERRORS: [(&str, FailureKind, bool, &str); 15] = [
         "NOAUTH",
         FailureKind::Unusable,
         false,
-        "Redis wants a password (-NOAUTH). Give it in the URL: redis://user:password@host:port",
+        "Redis requires a password (-NOAUTH). Give it in the URL: redis://user:password@host:port",
     ),
     (
         "WRONGPASS",
@@ -103,16 +103,16 @@ const KNOWN_ERRORS: [(&str, FailureKind, bool, &str); 15] = [
         "NOPERM",
         FailureKind::Unusable,
         false,
-        "this user may not do what is needed (-NOPERM). It needs: ACL SETUSER name on >password \
-         ~{tenure}:* &{tenure}:* +@read +@write +@scripting +@pubsub +@connection +info +time, \
-         where prefix=NAME replaces {tenure} with {NAME}",
+        "this user lacks the required permissions (-NOPERM). It needs: ACL SETUSER name on \
+         >password ~{tenure}:* &{tenure}:* +@read +@write +@scripting +@pubsub +@connection +info \
+         +time, where prefix=NAME replaces {tenure} with {NAME}",
     ),
     (
         "DENIED",
         FailureKind::Unusable,
         false,
-        "Redis is in protected mode (-DENIED) and answers only to its own machine. Set a \
-         password, or bind it to an address of its own",
+        "Redis is in protected mode (-DENIED) and accepts only local connections. Set a password, \
+         or bind it to an address of its own",
     ),
 ];
 
@@ -184,8 +184,8 @@ pub(crate) fn classify(error: &RedisError) -> (Failure, bool) {
         // Strip the command's arguments, which may include a whole script.
         let message = message.split(", with args").next().unwrap_or_default();
         let why = format!(
-            "a command that elections need is renamed or switched off there (rename-command): \
-             {message}. Restore it, or use a Redis that has all of them"
+            "a command that elections need is renamed or disabled on this server \
+             (rename-command): {message}. Restore it, or use a Redis that has all of them"
         );
         return (Failure::unusable(why), false);
     }

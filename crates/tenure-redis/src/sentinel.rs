@@ -118,7 +118,7 @@ impl Sentinels {
         if reports.is_empty() {
             return Err(errors
                 .pop()
-                .unwrap_or_else(|| Failure::no_response("no sentinel answers")));
+                .unwrap_or_else(|| Failure::no_response("no sentinel responded")));
         }
         let found = merge_reports(&reports)?;
         let mut known = self.known();
@@ -252,7 +252,7 @@ fn infer_id(listed: &Peers, others: &Peers, sentinel: &Address) -> Result<String
     let missing: BTreeSet<_> = listed.keys().filter(|id| !others.contains_key(*id)).collect();
     let is_at_address = |id: &&&String| listed.get(**id) == Some(sentinel);
     match missing.len() {
-        0 => Ok(String::from("the one that answers")),
+        0 => Ok(String::from("the one that responded")),
         1 => Ok(missing.into_iter().next().cloned().unwrap_or_default()),
         _ => missing.iter().find(is_at_address).map(|id| (*id).clone()).ok_or_else(|| {
             Failure::no_response(format!(
@@ -292,7 +292,7 @@ impl Tally {
         let named =
             self.votes_by_primary.iter().map(|(address, votes)| format!("{votes} name {address}"));
         let named: Vec<_> =
-            named.chain([format!("{} are silent", self.unresponsive.len())]).collect();
+            named.chain([format!("{} did not respond", self.unresponsive.len())]).collect();
         let why = format!(
             "no majority of the {} sentinels names one primary ({}). Retrying",
             self.total,
@@ -303,8 +303,8 @@ impl Tally {
         } else {
             // Sentinels never forget each other by themselves.
             format!(
-                "{why}. Silent: {}; if those were replaced, let each of the others forget them, one \
-                 after another: SENTINEL RESET {name}",
+                "{why}. Not responding: {}; if those were replaced, let each of the others forget \
+                 them, one after another: SENTINEL RESET {name}",
                 self.unresponsive.join(", ")
             )
         }
@@ -336,7 +336,7 @@ mod tests {
             assert_eq!(split.add(&voter, response), None, "two of four are no majority");
         }
         let why = split.describe_failure("m");
-        assert!(why.contains("2 name h:1, 2 name h:2, 0 are silent"), "{why}");
+        assert!(why.contains("2 name h:1, 2 name h:2, 0 did not respond"), "{why}");
         assert_eq!(Tally::new(1).add(&voter, at(1)), at(1));
     }
 

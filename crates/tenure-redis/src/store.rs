@@ -342,7 +342,7 @@ fn millis(duration: Duration) -> u64 {
 /// The error during the grace period. The message is constant so that it is reported only once.
 fn grace_period_error(conn: &Connection) -> StoreError {
     let why = format!(
-        "Redis at {} was started, promoted or flushed lately: it elects no leader until the \
+        "Redis at {} was started, promoted or flushed recently: it elects no leader until the \
          longest lease (longest=) is over, because a leader whose record it lost may still act",
         conn.address
     );

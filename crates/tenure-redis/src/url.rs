@@ -181,7 +181,7 @@ impl RedisConfig {
                 }
                 ("prefix", _) => {
                     return Err(String::from(
-                        "a prefix has letters, digits and . _ - only, for example prefix=billing",
+                        "a prefix may contain only letters, digits and . _ -, for example prefix=billing",
                     ));
                 }
                 ("longest", _) => {
@@ -219,8 +219,8 @@ impl RedisConfig {
                 // Do not echo the value: it may be a misplaced secret.
                 _ => {
                     return Err(format!(
-                        "there is no setting {name:?}; known are prefix, longest, db, ca, cert, key, \
-                         sentinel_user, sentinel_password, require"
+                        "there is no setting {name:?}; the settings are prefix, longest, db, ca, \
+                         cert, key, sentinel_user, sentinel_password, require"
                     ));
                 }
             }
@@ -228,13 +228,13 @@ impl RedisConfig {
         match (cert, key, &mut self.tls) {
             (Some(cert), Some(key), Some(tls)) => tls.identity = Some((cert, key)),
             (None, None, _) => {}
-            _ => return Err(String::from("cert= and key= are given together or not at all")),
+            _ => return Err(String::from("cert= and key= must be given together")),
         }
         self.sentinel_login = match (sentinel_user, sentinel_password) {
             (user, Some(password)) => Some(Login { user, password, is_one_word: false }),
             (None, None) => None,
             (Some(_), None) => {
-                return Err(String::from("sentinel_user= goes with sentinel_password="));
+                return Err(String::from("sentinel_user= requires sentinel_password="));
             }
         };
         Ok(())

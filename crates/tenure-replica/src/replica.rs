@@ -58,7 +58,7 @@ pub struct Replica {
     ledger: Ledger,
     /// Entries that are committed but not applied yet.
     to_apply: VecDeque<Entry>,
-    /// How many more changes may be applied before the shell drains the outputs. This lets
+    /// How many more changes may be applied before the caller drains the outputs. This lets
     /// notifications and replication proceed while a large backlog is applied.
     apply_budget: u64,
     /// The voters of the last applied membership, cached because every frame needs them.
@@ -187,10 +187,10 @@ impl Replica {
         Ok(replica)
     }
 
-    /// Queues a client request without processing it. To batch many requests, queue them all and
-    /// then pass [`Input::Tick`].
-    pub fn ask(&mut self, client: u64, number: u64, ask: ReplicaRequest, now: Now) {
-        self.on_request(Waiter { client, number }, ask, now);
+    /// Enqueues a client request without processing it. `number` is the request ID that the
+    /// response will carry. To batch many requests, enqueue them all and then pass [`Input::Tick`].
+    pub fn ask(&mut self, client: u64, number: u64, request: ReplicaRequest, now: Now) {
+        self.on_request(Waiter { client, number }, request, now);
     }
 
     /// Handles one input. Time must be monotonic.
@@ -290,11 +290,11 @@ impl Replica {
 
     // Clients
 
-    fn on_request(&mut self, waiter: Waiter, ask: ReplicaRequest, now: Now) {
-        match ask {
+    fn on_request(&mut self, waiter: Waiter, client_request: ReplicaRequest, now: Now) {
+        match client_request {
             ReplicaRequest::Wish(request, write) => {
-                // The node that first got this request may have been removed by it before
-                // responding.
+                // A retried membership change may already be applied: it may have removed the node
+                // that first received it, before that node could respond.
                 let cached_outcome = || self.ledger.answered(request);
                 if let Some(outcome) =
                     matches!(write, WriteRequest::Member(_)).then(cached_outcome).flatten()
@@ -319,7 +319,7 @@ impl Replica {
                         .reply(waiter, ReplicaResponse::Outcome(Outcome::NotTransacted(refusal)));
                 }
                 if !self.requests.add(request, waiter, now.wall, write, now.moment) {
-                    let reason = String::from("this node has too many requests under way");
+                    let reason = String::from("this node has too many requests in progress");
                     self.reply(waiter, ReplicaResponse::Unavailable { why: reason });
                 }
             }
@@ -370,8 +370,8 @@ impl Replica {
         if self.was_stalled(now.moment) {
             self.adaptive_timeout
                 .woke_late(now.moment.since(self.next_tick.max(self.next_deadline())));
-            // Frames that arrived during the stall are still unread, so the gap proves nothing.
-            // Count only one tick, and read them first.
+            // Frames that arrived during the stall are still unread, so the silence does not mean
+            // that a peer is down. Count only one tick, so that they are read before any timeout.
             self.next_tick = now.moment;
             self.adaptive_timeout.reset_leader_contact();
         }
@@ -518,8 +518,8 @@ impl Replica {
         let own = NodeInfo::new(self.config.location.clone(), self.config.speaks);
         let all = relays.iter().chain([(&self.config.id, &own)]);
         let all = all.filter(|(id, _)| known.get(**id).is_some());
-        let (moved, others): (Vec<_>, Vec<_>) = all.partition(|(id, presence)| {
-            known.get(**id).is_some_and(|member| !presence.location().is_of(member))
+        let (moved, others): (Vec<_>, Vec<_>) = all.partition(|(id, info)| {
+            known.get(**id).is_some_and(|member| !info.location().is_of(member))
         });
         let moved = moved.into_iter().take(MAX_LOCATIONS_PER_REPORT);
         let mut updates: BTreeMap<_, _> = moved.map(|(id, info)| (*id, info.clone())).collect();

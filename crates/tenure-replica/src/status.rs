@@ -8,15 +8,15 @@ use tenure_core::{NodeId, NodeName, ledger::Versions};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RaftRole {
-    /// Orders the log.
+    /// The Raft leader: appends entries and replicates them.
     Leader,
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks for votes.
+    /// Is requesting votes in an election.
     Candidate,
-    /// Asks whether it would get votes.
+    /// Is in Raft's pre-vote phase: checks that it could win before it increments its term.
     PreCandidate,
-    /// Receives the log without a vote.
+    /// A non-voting member that replicates the log.
     Learner,
     /// Has no log. Only used for nodes that are not replicas.
     #[serde(rename = "member")]
@@ -27,8 +27,8 @@ pub enum RaftRole {
 #[must_use]
 pub fn removal_message(name: &NodeName) -> String {
     format!(
-        "{name} was removed from the cluster; its data directory is of no more use. To bring this \
-         host back: `tenure node --join` with an empty one"
+        "{name} was removed from the cluster; its data directory can no longer be used. To bring \
+         this host back: `tenure node --join` with an empty one"
     )
 }
 
@@ -59,16 +59,17 @@ pub struct PeerStatus {
     pub id: NodeId,
     /// Whether a frame from it arrived recently.
     pub reachable: bool,
-    /// Its match index. Only set on the quorum leader.
+    /// The peer's match index (Raft's `matchIndex`). Only set on the quorum leader.
     pub matched: Option<u64>,
-    /// The cluster versions that it recently reported as supported. Only set on the quorum leader,
-    /// and only while an upgrade is pending.
+    /// Supported versions: the range of cluster versions that the peer last reported. Only set on
+    /// the quorum leader, and only while an upgrade is pending.
     #[serde(default)]
     pub speaks: Option<Versions>,
-    /// The progress of a snapshot that is being sent to it. Only set on the quorum leader.
+    /// The progress of a snapshot that is being sent to the peer. Only set on the quorum leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotProgress>,
-    /// The voters that it recently reported hearing. Only exchanged between voters.
+    /// Reachable voters: those that the peer recently received frames from, by its own report. Only
+    /// exchanged between voters.
     #[serde(default)]
     pub hears: Option<Vec<NodeId>>,
 }
@@ -82,13 +83,13 @@ pub struct Status {
     pub role: RaftRole,
     /// The node's term.
     pub term: u64,
-    /// The quorum leader, as far as it knows.
+    /// The quorum leader, as far as this node knows.
     pub leader: Option<NodeId>,
-    /// Highest index known to be committed.
+    /// The commit index: the highest index known to be committed.
     pub committed: u64,
-    /// Highest index applied here.
+    /// The applied index (Raft's `lastApplied`).
     pub applied: u64,
-    /// Index of the last entry here.
+    /// The index of the last entry in this node's log.
     pub last_index: u64,
     /// Time since a quorum last confirmed this node's state. `None` if that never happened.
     pub contact_age: Option<Duration>,
@@ -102,15 +103,15 @@ pub struct Status {
     #[serde(default)]
     pub heartbeat: Option<Duration>,
     /// The version of the cluster.
-    #[serde(default = "first")]
+    #[serde(default = "default_version")]
     pub version: u16,
-    /// The cluster versions that it supports.
+    /// Supported versions: the range of cluster versions that this node can run.
     #[serde(default)]
     pub speaks: Versions,
     /// The other nodes.
     pub peers: Vec<PeerStatus>,
 }
 
-fn first() -> u16 {
+fn default_version() -> u16 {
     Versions::FIRST.least
 }

@@ -77,14 +77,14 @@ async fn negotiate_timeout(server: &str, millis: i32) -> Result<Duration, Handsh
     if stream.read_exact(&mut length).await.is_err() {
         // A server without a quorum closes the connection during the handshake.
         let why = format!(
-            "{server}: it hangs up on clients; either its ensemble has no quorum, or this address has \
-             as many connections as it allows (maxClientCnxns, 60; each process has two), or \
-             something other than ZooKeeper, or ZooKeeper with TLS only, listens there"
+            "{server}: it closes client connections; either its ensemble has no quorum, or this \
+             address has as many connections as it allows (maxClientCnxns, 60; each process has \
+             two), or something other than ZooKeeper, or ZooKeeper with TLS only, listens there"
         );
         return Err(HandshakeError::Unavailable(why));
     }
     let not_zookeeper =
-        || HandshakeError::NotZooKeeper(format!("{server}: what answers there is not ZooKeeper"));
+        || HandshakeError::NotZooKeeper(format!("{server}: the server is not ZooKeeper"));
     let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
     if length != CONNECT_RESPONSE_LEN && length != CONNECT_RESPONSE_LEN + 1 {
         return Err(not_zookeeper());

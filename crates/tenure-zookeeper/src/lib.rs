@@ -1,5 +1,8 @@
 //! The ZooKeeper backend. See `docs/stores/zookeeper.md` for its guarantees and
 //! `internals/stores.md` for the data layout.
+//!
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 
 mod claims;
 mod ensemble;
@@ -172,11 +175,11 @@ fn capabilities(limits: &SessionLimits, tick: Duration) -> Capabilities {
         ttl_step: Duration::from_millis(1),
         expired_by: String::from(if limits.standalone { standalone_clock } else { leader_clock }),
         one_holder: if limits.standalone {
-            Guarantee::If(String::from("nobody deletes nodes by hand"))
+            Guarantee::If(String::from("no nodes are deleted manually"))
         } else {
             Guarantee::If(String::from(
-                "followers report to their leader every half tick, as they are built to, and \
-                 nobody deletes nodes by hand",
+                "followers report to their leader every half tick, as designed, and no nodes are \
+                 deleted manually",
             ))
         },
         monotonic_token: Guarantee::If(String::from(

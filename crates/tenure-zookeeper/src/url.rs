@@ -1,4 +1,4 @@
-//! `zk://user:password@host:port,host:port/path`.
+//! Parses ZooKeeper URLs: `zk://user:password@host:port,host:port/path`.
 
 use core::time::Duration;
 
@@ -14,7 +14,7 @@ pub(crate) struct ZooKeeperConfig {
     pub(crate) servers: Vec<String>,
     /// `user:password` for the `digest` auth scheme.
     pub(crate) login: Option<String>,
-    /// The root of all of Tenure's nodes.
+    /// The root path (chroot) of all of Tenure's znodes.
     pub(crate) base: String,
     /// The servers' `tickTime`, for when it cannot be inferred from their session limits.
     pub(crate) tick: Option<Duration>,
@@ -22,13 +22,15 @@ pub(crate) struct ZooKeeperConfig {
 
 impl core::fmt::Debug for ZooKeeperConfig {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Target").field("servers", &self.servers).finish_non_exhaustive()
+        f.debug_struct("ZooKeeperConfig").field("servers", &self.servers).finish_non_exhaustive()
     }
 }
 
 impl ZooKeeperConfig {
+    /// Parses and validates a URL.
+    ///
     /// # Errors
-    /// [`ConnectError::Url`], without the password.
+    /// [`ConnectError::Url`] if it is invalid. The message never contains the password.
     pub(crate) fn parse(url: &StoreUrl) -> Result<Self, ConnectError> {
         let invalid = |why: &str| {
             url.refused(format!("{why}, for example zk://10.0.0.1:2181,10.0.0.2:2181/jobs"))
@@ -37,7 +39,7 @@ impl ZooKeeperConfig {
         let path = parts.path.trim_end_matches('/');
         let base = if path.is_empty() { DEFAULT_BASE.to_owned() } else { format!("/{path}") };
         if base.split('/').skip(1).any(|part| matches!(part, "" | "." | "..")) {
-            return Err(invalid("no node has that path"));
+            return Err(invalid("the path is not a valid znode path"));
         }
         let login = parts.login.map(|login| match login.password {
             Some(password) if !login.user.is_empty() && !password.expose().is_empty() => {
@@ -54,7 +56,11 @@ impl ZooKeeperConfig {
                 Some(Ok(millis)) if millis > 0 => {
                     tick = Some(Duration::from_millis(u64::from(millis)));
                 }
-                _ => return Err(invalid("tick= needs the servers' tickTime as 2000ms")),
+                _ => {
+                    return Err(invalid(
+                        "tick= must be the servers' tickTime in milliseconds, such as 2000ms",
+                    ));
+                }
             }
         }
         let servers = parts.hosts.iter().map(|host| host.at(DEFAULT_PORT)).collect();
@@ -89,11 +95,11 @@ mod tests {
 
     #[test]
     fn parses_full_url() {
-        let target = parsed("zk://u:p%40w@h1:1,[::1],h3/a/b/?tick=200ms");
-        assert_eq!(target.servers, ["h1:1", "[::1]:2181", "h3:2181"]);
-        assert_eq!(target.login.as_deref(), Some("u:p@w"));
-        assert_eq!(target.base, "/a/b");
-        assert_eq!(target.tick, Some(Duration::from_millis(200)));
+        let config = parsed("zk://u:p%40w@h1:1,[::1],h3/a/b/?tick=200ms");
+        assert_eq!(config.servers, ["h1:1", "[::1]:2181", "h3:2181"]);
+        assert_eq!(config.login.as_deref(), Some("u:p@w"));
+        assert_eq!(config.base, "/a/b");
+        assert_eq!(config.tick, Some(Duration::from_millis(200)));
         assert_eq!(parsed("zk://h").base, "/tenure");
         assert_eq!(parsed("zookeeper://h/").base, "/tenure");
     }
@@ -115,9 +121,9 @@ mod tests {
             ("zk://u:secret@", "where its password ends"),
             ("zk://u:secret@h:0", "where its password ends"),
             ("zk://secret@h", "user:password"),
-            ("zk://u:secret@h/a//b", "no node has that path"),
-            ("zk://u:secret@h/jobs,zk://i/jobs", "no node has that path"),
-            ("zk://u:secret@h?tick=2", "tickTime as 2000ms"),
+            ("zk://u:secret@h/a//b", "not a valid znode path"),
+            ("zk://u:secret@h/jobs,zk://i/jobs", "not a valid znode path"),
+            ("zk://u:secret@h?tick=2", "tickTime in milliseconds"),
             ("zk://u:secret@h?ttl=2", "only setting"),
         ] {
             let error = ZooKeeperConfig::parse(&StoreUrl::from(url)).unwrap_err().to_string();

@@ -122,7 +122,7 @@ impl Elector {
 
 /// Blocking version of [`crate::Election`].
 #[derive(Debug, Clone)]
-#[must_use = "it does nothing by itself"]
+#[must_use = "this value does nothing unless it is used"]
 pub struct Election(crate::Election);
 
 impl Election {
@@ -172,7 +172,7 @@ impl Election {
 
 /// Blocking version of [`crate::Candidate`].
 #[derive(Debug, Clone)]
-#[must_use = "a campaign begins with `start` or `run`"]
+#[must_use = "call `start` or `run` to start the campaign"]
 pub struct Candidate(crate::Candidate);
 
 impl Candidate {
@@ -235,7 +235,7 @@ impl Candidate {
 
 /// Blocking version of [`crate::Runner`].
 #[derive(Debug, Clone)]
-#[must_use = "a campaign begins with `run`"]
+#[must_use = "call `run` to start the campaign"]
 pub struct Runner<H>(crate::Runner<H>);
 
 impl<H> Runner<H> {
@@ -255,7 +255,7 @@ impl<H> Runner<H> {
 
 /// Blocking version of [`crate::Campaign`]. Dropping it withdraws.
 #[derive(Debug)]
-#[must_use = "dropping it withdraws: wait for `elected`"]
+#[must_use = "dropping the campaign withdraws the candidate: wait for `elected`"]
 pub struct Campaign(crate::Campaign);
 
 impl Campaign {

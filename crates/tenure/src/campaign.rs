@@ -21,7 +21,7 @@ const LOG_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// This process's campaign for one election. Dropping it withdraws.
 #[derive(Debug)]
-#[must_use = "dropping it withdraws: wait for `elected`"]
+#[must_use = "dropping the campaign withdraws the candidate: wait for `elected`"]
 pub struct Campaign {
     elector: Elector,
     id: u64,

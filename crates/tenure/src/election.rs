@@ -17,7 +17,7 @@ use crate::{
 
 /// A handle for one election. Cheap to clone.
 #[derive(Debug, Clone)]
-#[must_use = "it does nothing by itself"]
+#[must_use = "this value does nothing unless it is used"]
 pub struct Election {
     elector: Elector,
     name: String,
@@ -88,7 +88,7 @@ impl Election {
         let election = self.name.parse()?;
         let to = to.map(str::parse).transpose()?;
         self.run_admin_command(
-            "a hand-over by request",
+            "handover on request",
             Command::Reserve { election, to, if_token: None },
         )
         .await
@@ -104,7 +104,7 @@ impl Election {
     pub async fn ask_handover_if(&self, token: Token) -> Result<Token, Error> {
         let command =
             Command::Reserve { election: self.name.parse()?, to: None, if_token: Some(token) };
-        self.run_admin_command("a hand-over by request", command).await
+        self.run_admin_command("handover on request", command).await
     }
 
     /// The permissions that a candidate would lack. Only Kubernetes reports any.
@@ -218,7 +218,7 @@ fn store_error(backend: &dyn Backend, error: StoreError) -> Error {
 
 /// A configured candidate that has not started its campaign yet.
 #[derive(Debug, Clone)]
-#[must_use = "a campaign begins with `start` or `run`"]
+#[must_use = "call `start` or `run` to start the campaign"]
 pub struct Candidate {
     pub(crate) elector: Elector,
     election: String,

@@ -39,7 +39,7 @@ pub enum Error {
     #[error("refused: {0}")]
     Refused(Refusal),
     /// The TTL is below the store's minimum. Nothing was sent.
-    #[error("{store} cannot keep a lease of {given:?}: the shortest is {shortest:?}")]
+    #[error("{store} does not support a lease of {given:?}: the minimum is {shortest:?}")]
     TtlTooShort {
         /// The store.
         store: String,
@@ -66,8 +66,9 @@ pub enum Error {
     /// A different cluster responds at these addresses, and it did not replace the known one
     /// through `tenure cluster recover` or `restore`. Both would elect leaders. No lease is held.
     #[error(
-        "{at} was cluster {known} before and is cluster {found} now; if the first one goes on elsewhere, both \
-         elect leaders. If the new one is meant, name it once in the URL: ?cluster={found}"
+        "{at} was cluster {known} before and is cluster {found} now; if the old cluster is still \
+         running elsewhere, both elect leaders. To use the new one, name it once in the URL: \
+         ?cluster={found}"
     )]
     OtherCluster {
         /// The addresses.

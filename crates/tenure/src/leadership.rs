@@ -40,7 +40,7 @@ pub struct Lost {
 
 /// The result of trying to take a slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[must_use = "the work of a slot that another tenure took is not this leader's to do"]
+#[must_use = "do not run the job if an earlier leader has already taken the slot"]
 pub enum Taken {
     /// This leader took the slot, and must do its work.
     Ours,
@@ -315,7 +315,7 @@ impl Lead {
 /// It dereferences to [`Lead`], which can be cloned for other tasks.
 #[derive(Debug)]
 #[doc(alias("lock", "lease", "guard"))]
-#[must_use = "dropping it gives leadership up: keep it while work may run"]
+#[must_use = "dropping it resigns leadership: hold it while work may run"]
 pub struct Leadership {
     lead: Lead,
     /// The requested successor.

@@ -175,11 +175,11 @@ impl LeaseWorker {
             #[cfg(has = "client")]
             StoreHandle::Quorum(client) => match client.connected() {
                 Some(node) => format!(
-                    "no quorum: node {} is reached, and no majority of the voters answers through it",
+                    "no quorum: node {} is reachable, but cannot reach a majority of the voters",
                     node.name
                 ),
                 None if self.is_on_node => String::from(
-                    "no quorum: no majority of the voters answers through the node of this process",
+                    "no quorum: the node in this process cannot reach a majority of the voters",
                 ),
                 None => format!("no quorum: {}", client.why_lost()),
             },

@@ -27,9 +27,8 @@ pub(crate) fn wall_time() -> WallTime {
 /// Generates the unique id under which an elector opens sessions.
 pub(crate) fn random_incarnation() -> io::Result<Incarnation> {
     let random = getrandom::u64();
-    let random = random.map_err(|error| {
-        io::Error::other(format!("the system gives no random numbers: {error}"))
-    })?;
+    let random =
+        random.map_err(|error| io::Error::other(format!("cannot read random numbers: {error}")))?;
     Ok(Incarnation::from_random(random))
 }
 

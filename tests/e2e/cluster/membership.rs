@@ -152,11 +152,7 @@ fn removing_live_voter_is_refused_if_quorum_would_be_lost() {
     let other = cluster.another(&[&leader.id, &dead]);
     cluster.kill(&dead);
     let refused = cluster.tenure(&format!("cluster remove {other} --yes")).run().expect(4);
-    refused.assert_error(&[
-        "no quorum",
-        &format!("Nothing is heard from {dead}"),
-        "remove it first",
-    ]);
+    refused.assert_error(&["no quorum", &format!("No response from {dead}"), "remove it first"]);
     assert_eq!(cluster.members().len(), 3);
     remove(&cluster, &dead);
     cluster.mark_removed(&other);
@@ -223,7 +219,7 @@ fn a_voter_with_an_emptied_directory_is_refused() {
     assert_eq!(code, 7, "{stderr}");
     // Either check may fire first: the peers know its directory id, and the quorum leader knows its
     // log.
-    let reasons = ["another data directory", "lost acknowledged entries"];
+    let reasons = ["different data directory", "lost acknowledged entries"];
     assert!(reasons.iter().any(|reason| stderr.contains(reason)), "{stderr}");
     for word in ["must not vote", "with an empty", "node --join"] {
         assert!(stderr.contains(word), "{word:?} is not in {stderr:?}");

@@ -156,7 +156,7 @@ fn operator_can_promote_and_swap_voters() {
 fn existing_voter_cannot_replace_another_and_quorum_leader_transfers_by_name() {
     let cluster = ClusterSpec::new(3).without_candidates().start();
     let refused = cluster.tenure("cluster promote n3 --instead-of n1").run().expect(4);
-    refused.assert_error(&["n1 keeps its vote", "n3 votes already", "cluster remove n1"]);
+    refused.assert_error(&["n1 keeps its vote", "n3 is already a voter", "cluster remove n1"]);
     assert_eq!(counts(&status(&cluster)), [3]);
     let next = cluster.another(&[&cluster.raft_leader()]);
     cluster.tenure(&format!("cluster transfer {next}")).ok();

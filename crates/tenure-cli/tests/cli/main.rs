@@ -131,8 +131,8 @@ fn usage_errors_match_snapshots() {
 
 /// Which stores are known depends on the features of the build.
 fn without_stores(text: &str) -> String {
-    let line = |line: &str| match line.split_once("known are: ") {
-        Some((before, _)) => format!("{before}known are: STORES"),
+    let line = |line: &str| match line.split_once("supported schemes: ") {
+        Some((before, _)) => format!("{before}supported schemes: STORES"),
         None => line.to_owned(),
     };
     text.lines().map(line).collect::<Vec<_>>().join("\n")

@@ -103,8 +103,8 @@ impl Capabilities {
             }
             _ => {
                 return Err(alloc::format!(
-                    "there is no guarantee {name:?}: one-holder, monotonic-token, push, queue \
-                     and transfer can be required"
+                    "there is no guarantee {name:?}: expected one-holder, monotonic-token, push, \
+                     queue or transfer"
                 ));
             }
         };

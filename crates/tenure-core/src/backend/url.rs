@@ -263,14 +263,14 @@ impl StoreUrl {
     pub fn check(&self) -> Result<(), ConnectError> {
         if let Some(invalid) = self.invalid_char() {
             let name = match invalid {
-                '\r' => "a carriage return (\\r, as files with Windows line ends have it)",
-                '\n' => "a line end (\\n)",
+                '\r' => "a carriage return (\\r, from Windows line endings)",
+                '\n' => "a newline (\\n)",
                 '\t' => "a tab",
-                '\0' => "a zero byte",
+                '\0' => "a NUL byte",
                 _ => "a control character",
             };
             let code = u32::from(invalid);
-            return Err(self.refused(format!("it holds {name}, U+{code:04X}; take it out")));
+            return Err(self.refused(format!("it contains {name}, U+{code:04X}; remove it")));
         }
         if matches!(self.scheme(), "" | "tenure") && self.0.contains('@') {
             let reason = "there is an @ in it: a quorum of Tenure nodes (tenure://HOST:PORT) has no \
@@ -289,11 +289,11 @@ impl StoreUrl {
         self.check()?;
         let Some(split) = self.split() else {
             return Err(self.refused(if self.0.contains('@') {
-                format!("it is not certain where its password ends: {ENCODING_HINT}")
+                format!("it is unclear where its password ends: {ENCODING_HINT}")
             } else {
                 format!(
-                    "behind :// it needs HOST or HOST:PORT (IPv6 as [::1]:PORT), several with \
-                     commas; and if a password is there, {ENCODING_HINT}, and @HOST follows it"
+                    "expected HOST or HOST:PORT after :// (IPv6 as [::1]:PORT), separated by \
+                     commas; if there is a password, {ENCODING_HINT}, and @HOST follows it"
                 )
             }));
         };
@@ -308,7 +308,7 @@ impl StoreUrl {
                 Some(invalid) => {
                     let code = u32::from(invalid);
                     Err(self
-                        .refused(format!("it holds an encoded control character, U+{code:04X}")))
+                        .refused(format!("it contains an encoded control character, U+{code:04X}")))
                 }
             }
         };

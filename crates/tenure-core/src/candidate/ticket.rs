@@ -50,7 +50,7 @@ impl FromStr for Ticket {
             let ttl = Ttl::try_from(parts.next()??).ok()?;
             (parts.next().is_none() && !session.is_lease()).then_some(Self { session, token, ttl })
         };
-        parse().ok_or("no check has given this key")
+        parse().ok_or("this key was not issued by a check")
     }
 }
 

@@ -68,8 +68,8 @@ impl Command {
             return Ok(());
         }
         let why = format!(
-            "this needs version {needed} of the cluster, which has version {version}: it is raised as \
-             soon as all nodes run a program that speaks it (tenure cluster status)"
+            "this needs version {needed} of the cluster, which has version {version}: the version \
+             is raised as soon as all nodes run a build that supports it (tenure cluster status)"
         );
         Err(Refusal::Later { why })
     }

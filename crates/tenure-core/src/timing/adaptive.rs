@@ -48,7 +48,7 @@ pub struct TtlRange {
 
 /// The lower bound is greater than the upper bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a ttl from {shortest} to {longest}: the first must not be the longer one")]
+#[error("a ttl from {shortest} to {longest}: the minimum must not exceed the maximum")]
 pub struct TtlRangeError {
     /// The lower bound as given.
     pub shortest: Ttl,

@@ -12,7 +12,7 @@ pub(super) fn check(
 ) -> Result<(), &'static str> {
     let may_act_for = |other| client_process.is_none_or(|own| own == other);
     if !may_act_for(process) {
-        return Err("the request names another process than the one that sends it");
+        return Err("the request names a process other than its sender");
     }
     match write {
         WriteRequest::Command(command) if command.is_internal() => {
@@ -26,7 +26,7 @@ pub(super) fn check(
             _ => Ok(()),
         },
         WriteRequest::Member(MemberRequest::Promote { .. } | MemberRequest::Enrol { .. }) => {
-            Err("only the quorum itself gives votes")
+            Err("only the quorum itself may promote voters")
         }
         WriteRequest::Member(_) => Ok(()),
     }

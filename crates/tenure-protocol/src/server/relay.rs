@@ -41,7 +41,7 @@ use unsubscribes::PendingUnsubscribes;
 
 /// Enough for two hundred processes that each have a full window of campaigns in flight.
 const MAX_PENDING: usize = 16_384;
-const TOO_MANY_REQUESTS: &str = "this node has too many requests under way";
+const TOO_MANY_REQUESTS: &str = "this node has too many requests in progress";
 /// The relay cannot tell yet whether the cluster supports a write. It must not refuse it, because
 /// another node may have accepted it already.
 const VERSION_UNKNOWN: &str = "no voter has reported the cluster version yet";
@@ -194,7 +194,7 @@ impl<O: FrameSink> Relay<O> {
         match message {
             ClientRequest::Ping => self.respond(client, number, Reply::Pong),
             ClientRequest::KeepAlive { .. } | ClientRequest::Died { .. } => {
-                let reason = String::from("a node without a log serves processes, not nodes");
+                let reason = String::from("a relay serves only clients, not other nodes");
                 self.respond(client, number, Reply::Denied { why: reason });
             }
             ClientRequest::View { election } if self.cache.can_serve(&election) => {

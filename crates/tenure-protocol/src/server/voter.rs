@@ -182,7 +182,7 @@ impl<O: FrameSink> Voter<O> {
                 replica.handle(Input::Died { process, observed }, now);
                 Reply::Accepted
             }
-            ClientRequest::Died { .. } => denied("only a node may prove deaths"),
+            ClientRequest::Died { .. } => denied("only a node may report a process as dead"),
             ClientRequest::Subscribe { elections, prefix, interest } => {
                 self.on_subscribe(reader, client, &elections, prefix, interest)
             }

@@ -62,7 +62,9 @@ impl RequestSender {
                 let packet = Packet::new(&frame, MAX_CLIENT_FRAME).map_err(|error| {
                     let why = match error {
                         FrameError::Oversized { length, max } => {
-                            format!("this has {length} bytes, at most {max} can be sent at once")
+                            format!(
+                                "the request has {length} bytes, at most {max} can be sent at once"
+                            )
                         }
                         error => error.to_string(),
                     };

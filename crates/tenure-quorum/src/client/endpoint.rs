@@ -102,8 +102,8 @@ fn parse_query(query: &str) -> Result<(Option<Files>, Option<ClusterId>), String
             }
             _ => {
                 return Err(format!(
-                    "there is no setting {name:?}; known are cluster, and certs (a directory), or ca, \
-                     cert and key (files)"
+                    "there is no setting {name:?}; the settings are cluster, and certs (a \
+                     directory), or ca, cert and key (files)"
                 ));
             }
         };
@@ -123,7 +123,7 @@ fn parse_cluster_id(text: &str) -> Result<ClusterId, String> {
     let number = u64::from_str_radix(text, 16).ok().filter(|_| is_hex);
     number.map(ClusterId::new).ok_or_else(|| {
         format!(
-            "cluster={text} names no cluster: it takes the 16 digits that tenure cluster status shows"
+            "cluster={text} is not a cluster id: expected the 16 digits that tenure cluster status shows"
         )
     })
 }
@@ -152,7 +152,7 @@ pub fn parse_url(url: &str) -> Result<Vec<Endpoint>, ClientError> {
     };
     if list.contains('@') {
         return Err(invalid(String::from(
-            "there is an @ in it: a quorum has no users and passwords",
+            "it contains an @, but a quorum has no users or passwords",
         )));
     }
     let list = list.strip_suffix('/').unwrap_or(list);
@@ -173,7 +173,7 @@ fn parse_endpoint(address: &str) -> Result<Endpoint, String> {
     let bracketed = host.starts_with('[') && host.ends_with(']');
     if host.is_empty() || (host.contains(':') && !bracketed) {
         let hint = "an IPv6 address needs brackets: [::1]:7001";
-        return Err(format!("the address {address:?} has no host that can be used ({hint})"));
+        return Err(format!("the address {address:?} has no valid host ({hint})"));
     }
     match port.parse::<u16>() {
         Ok(port) if port > 0 => Ok(Endpoint::Tcp(address.to_owned())),
@@ -209,7 +209,7 @@ mod tests {
             ("tenure://a", "no port"),
             ("tenure://a:0", "not a number from 1"),
             ("tenure://a:70000", "not a number from 1"),
-            ("tenure://:7001", "no host"),
+            ("tenure://:7001", "no valid host"),
             ("tenure://::1:7001", "brackets"),
             ("tenure://a:1 ,b:2", "contains ' '"),
             ("tenure+unix://node.sock", "full path"),

@@ -410,7 +410,7 @@ impl Engine {
             self.is_outage_reported = true;
             let timeout = self.idle.base_timeout;
             let reason = self.shared.last_error();
-            self.watches.report_outage(&format!("no node was heard for {timeout:?}: {reason}"));
+            self.watches.report_outage(&format!("no node has responded for {timeout:?}: {reason}"));
         }
     }
 

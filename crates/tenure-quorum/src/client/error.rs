@@ -66,14 +66,14 @@ pub enum ClientError {
         why: String,
     },
     /// No quorum responded in time to a request that changes nothing.
-    #[error("no quorum answered: {why}")]
+    #[error("no quorum is available: {why}")]
     Unavailable {
         /// The reason.
         why: String,
     },
     /// The request was sent but timed out. It may have been applied, or may still be. Check the
     /// state, or retry with the same request id.
-    #[error("the outcome is unknown: no answer within {within:?} ({why})")]
+    #[error("the outcome is unknown: no response within {within:?} ({why})")]
     Unknown {
         /// The timeout.
         within: Duration,

@@ -32,7 +32,7 @@ impl Caller {
         timeout: Duration,
         responder: oneshot::Sender<Result<Reply, ClientError>>,
     ) -> Self {
-        let last_error = String::from("the node did not answer");
+        let last_error = String::from("the node did not respond");
         Self { timeout, deadline: Instant::now() + timeout, sent: 0, last_error, responder }
     }
 

@@ -40,8 +40,8 @@ pub(super) fn other_replicas(view: ClusterView, me: &NodeName) -> Vec<KnownPeer>
 /// The stop reason for a node whose cluster lost its quorum and was replaced.
 pub(super) fn replaced_message(name: &NodeName, by: ClusterId) -> String {
     format!(
-        "the cluster of {name} lost its quorum and goes on as cluster {by}. To bring this host back: \
-         `tenure node --join` with an empty data directory"
+        "the cluster of {name} lost its quorum and now runs as cluster {by}. To bring this host \
+         back: `tenure node --join` with an empty data directory"
     )
 }
 
@@ -74,8 +74,9 @@ pub(super) async fn discover(
         if last_warned.is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL) {
             last_warned = Some(Instant::now());
             tracing::warn!(
-                "{name} has no log yet, and waits for one of {} to say where the other nodes are; it \
-                 goes on asking ({last_error}). If the cluster was never founded, all founders need --peers",
+                "{name} has no log yet, and is waiting for one of {} to report the addresses of \
+                 the other nodes; still retrying ({last_error}). If the cluster was never \
+                 founded, all founders need --peers",
                 contacts.join(", ")
             );
         }
@@ -145,8 +146,9 @@ fn check_membership(me: &Identity, view: ClusterView) -> DiscoveryResult {
     let own = view.members.iter().find(|member| member.id == me.node);
     match own.map(|member| member.role) {
         Some(Role::Voter) => Err(format!(
-            "{name} is a voter and has no log. What it has promised is lost, so it must not vote under \
-             its old id: start it with an empty data directory and `tenure node --join`"
+            "{name} is a voter and has no log. Its votes and acknowledged entries are lost, so it \
+             must not vote under its old id: start it with an empty data directory and `tenure \
+             node --join`"
         )),
         Some(_) => Ok(other_replicas(view, name)),
         None => Err(tenure_replica::removal_message(name)),

@@ -192,7 +192,7 @@ impl Driver {
         }
         let reason = self.stop.flatten();
         if let Some(reason) = &reason {
-            tracing::error!(target: "tenure_quorum::stops", %reason, "the node stops");
+            tracing::error!(target: "tenure_quorum::stops", %reason, "the node is stopping");
         }
         self.notifier.notify(Notice::Stopped { why: reason });
         // Freeing two gigabytes takes seconds, and clients fail over only after this returns.

@@ -58,8 +58,8 @@ pub enum NodeError {
     },
     /// The node's address has changed, and it has no usable address to advertise.
     #[error(
-        "the cluster knows {name} at {known}, where this is not, and {address} is no address at which \
-         others could reach it"
+        "the cluster knows {name} at {known}, which is not this node's address, and other nodes \
+         cannot reach it at {address}"
     )]
     Moved {
         /// This node.
@@ -102,5 +102,5 @@ pub enum NodeError {
 /// Generates a random id for a cluster or a data directory.
 pub(super) fn random_id() -> Result<u64, NodeError> {
     getrandom::u64()
-        .map_err(|error| NodeError::Config(format!("cannot get random numbers: {error}")))
+        .map_err(|error| NodeError::Config(format!("cannot read random numbers: {error}")))
 }

@@ -84,8 +84,8 @@ async fn probe_founder(name: NodeName, address: String, options: ClientOptions) 
             // The others may return, and leases that they granted may still be valid.
             Ok(view) if view.status.last_index > INITIAL_INDEX => {
                 return Some(format!(
-                    "{0} is running and still has the cluster's log. Start the others again, or `tenure cluster \
-                     recover` on the machine of {0} if they are gone for good",
+                    "{0} is running and still has the cluster's log. Start the others again, or \
+                     `tenure cluster recover` on the machine of {0} if they are permanently gone",
                     view.node
                 ));
             }
@@ -94,8 +94,8 @@ async fn probe_founder(name: NodeName, address: String, options: ClientOptions) 
                 ..
             }) => {
                 return Some(format!(
-                    "{address} has founded cluster {ours} in its place already. Let {name} join that \
-                     (`tenure node --join {address}`)"
+                    "{address} has already founded a replacement, cluster {ours}. Let {name} join \
+                     it (`tenure node --join {address}`)"
                 ));
             }
             // Another waiting founder, no node at all, or a node of another cluster.
@@ -106,8 +106,8 @@ async fn probe_founder(name: NodeName, address: String, options: ClientOptions) 
             ) => {}
             Err(error) => {
                 return Some(format!(
-                    "{address} is running but does not report whether it has a quorum ({error}). Fix that, or stop \
-                     it if it is of no use"
+                    "{address} is running but does not report whether it has a quorum ({error}). \
+                     Fix that, or stop it if it is not needed"
                 ));
             }
         }

@@ -66,7 +66,7 @@ impl Founder {
         if view.revision.get() == 0 {
             return if is_peer {
                 ClusterCheck::Warn(format!(
-                    "{node} waits for other founders than {name} does: give both the same --peers and --cluster"
+                    "{node} expects different founders than {name} does: give both the same --peers and --cluster"
                 ))
             } else {
                 ClusterCheck::Continue
@@ -81,9 +81,9 @@ impl Founder {
             view.members.iter().find(|member| member.name == *name || member.address == *address);
         match known {
             Some(member) => ClusterCheck::Stop(format!(
-                "{node} knows {0} as a node of cluster {cluster}, which goes on without it, and its data \
-                 directory was empty: a second cluster here would elect leaders beside those of the first. To \
-                 bring it back: `{join}` with an empty data directory",
+                "{node} knows {0} as a node of cluster {cluster}, which keeps running without it, \
+                 but its data directory was empty: a second cluster here would elect duplicate \
+                 leaders. To bring it back: `{join}` with an empty data directory",
                 member.name
             )),
             None if is_peer => ClusterCheck::Warn(format!(

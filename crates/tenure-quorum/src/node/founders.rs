@@ -112,8 +112,8 @@ pub(super) fn reconcile_with_directory(
         );
     } else {
         tracing::warn!(
-            "{} goes on in cluster {found}, as its data directory says. That cluster does not know {}, though \
-             --peers does: a node that is new there is started with --join",
+            "{} stays in cluster {found}, as its data directory says. That cluster does not know \
+             {}, though --peers does: start new nodes with --join",
             config.name,
             unknown.join(", ")
         );

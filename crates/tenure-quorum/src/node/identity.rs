@@ -142,7 +142,7 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<StartupState, Node
                     } else if listener.address().ip().is_unspecified() {
                         return Err(NodeError::Moved { name: config.name, known, address });
                     } else {
-                        tracing::info!(%known, %address, "this node has moved, and tells the others");
+                        tracing::info!(%known, %address, "this node has moved; notifying the other nodes");
                     }
                 }
                 // With contacts, ask them instead: they may know that the cluster exists and that
@@ -243,8 +243,8 @@ fn validate(config: &NodeConfig) -> Result<(), NodeError> {
     let max = config.election_timeout;
     if let Some(min) = config.election_timeout_least.filter(|min| *min > max) {
         return Err(NodeError::Config(format!(
-            "an election timeout between {min:?} and {max:?}: the first must not be the longer \
-             one"
+            "an election timeout between {min:?} and {max:?}: the minimum must not exceed the \
+             maximum"
         )));
     }
     if let Start::Found { peers, .. } = &config.start {

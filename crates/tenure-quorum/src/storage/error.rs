@@ -23,7 +23,7 @@ pub enum StorageError {
         "the data directory {} is in use by another process ({}): stop that one first, or give \
          this node a directory of its own",
         path.display(),
-        pid.map_or_else(|| "pid not known".to_owned(), |pid| format!("pid {pid}"))
+        pid.map_or_else(|| "pid unknown".to_owned(), |pid| format!("pid {pid}"))
     )]
     Locked {
         /// The data directory.
@@ -33,9 +33,10 @@ pub enum StorageError {
     },
     /// The operator pointed a node at the data of another cluster. Nothing was touched.
     #[error(
-        "the data directory {} belongs to cluster {found}, and what is given means another one ({expected}): to keep \
-         its data, start the node with its former --peers and --cluster, and let new nodes --join it; \
-         to join another cluster or found a new one, give an empty directory with --data-dir",
+        "the data directory {} belongs to cluster {found}, but the options specify a different \
+         one ({expected}): to keep its data, start the node with its former --peers and \
+         --cluster, and let new nodes --join it; to join another cluster or found a new one, give \
+         an empty directory with --data-dir",
         path.display()
     )]
     OtherCluster {
@@ -149,9 +150,9 @@ pub enum StorageError {
     /// The disk corrupted the file, or it was edited. Acknowledged votes or entries may be lost.
     /// The files are left untouched.
     #[error(
-        "{} is damaged at byte {offset}: {reason}. An interrupted write does not leave this \
-         behind, so what this node promised may be lost and it must not vote again under its \
-         id: start {node} with an empty data directory and `tenure node --join`",
+        "{} is damaged at byte {offset}: {reason}. An interrupted write cannot cause this, so \
+         this node's votes and acknowledged entries may be lost and it must not vote again under \
+         its id: start {node} with an empty data directory and `tenure node --join`",
         file.display()
     )]
     Corrupt {

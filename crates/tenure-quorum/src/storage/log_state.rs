@@ -65,7 +65,7 @@ impl LogState {
     /// afterwards.
     pub(super) fn apply(&mut self, record: &Record<'_>) -> Result<(), String> {
         match record {
-            Record::Head(_) => return Err("a head inside a file".to_owned()),
+            Record::Head(_) => return Err("a head record in the middle of a file".to_owned()),
             Record::HardState(hard_state) => self.hard_state = *hard_state,
             Record::Snapshot { id, replaces_log } => self.apply_snapshot(*id, *replaces_log)?,
             Record::Entries(entries) => self.append(entries)?,

@@ -146,7 +146,7 @@ impl Drop for Storage {
 pub(super) fn read(dir: &NodeDir, id: SnapshotId) -> Result<Snapshot, StorageError> {
     let name = numbered_name(SNAPSHOT_PREFIX, id.index);
     if !dir.list()?.contains(&name) {
-        return Err(dir.corrupt(&name, 0, "the log mentions it, and it is gone"));
+        return Err(dir.corrupt(&name, 0, "the log refers to it, but it is missing"));
     }
     let bytes = dir.read(&name)?;
     let body =

@@ -36,6 +36,7 @@ pub(crate) fn format_time(time: WallTime) -> String {
 }
 
 fn unsupported(path: &Path) -> TlsError {
-    let why = "this build reads no certificates: build the crate tenure with its feature tls";
+    let why =
+        "this build does not support certificates: build the crate tenure with its feature tls";
     TlsError::File { path: path.to_owned(), why: why.into() }
 }

@@ -54,7 +54,8 @@ impl fmt::Display for Bearer {
 /// The fields of a certificate that Tenure uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificate {
-    /// The bearer; `None` for a CA certificate, or one that was not issued for Tenure.
+    /// The subject: the node or client that the certificate identifies. `None` for a CA
+    /// certificate, or one that was not issued for Tenure.
     pub bearer: Option<Bearer>,
     /// The subject, for display.
     pub subject: String,

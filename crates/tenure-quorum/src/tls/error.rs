@@ -19,7 +19,7 @@ pub enum TlsError {
     #[error("{0}")]
     Unreadable(String),
     /// The peer presented no certificate.
-    #[error("it shows no certificate")]
+    #[error("it presented no certificate")]
     NoCertificate,
     /// The certificate comes from a CA that is not trusted here.
     #[error("its certificate was issued by a CA that is not trusted here")]
@@ -31,7 +31,9 @@ pub enum TlsError {
         until: String,
     },
     /// The certificate is not valid yet, or a clock is wrong.
-    #[error("its certificate is valid from {from} on, which is later than now by this clock")]
+    #[error(
+        "its certificate is not valid until {from}, which is in the future by this machine's clock"
+    )]
     NotYetValid {
         /// The start of the validity period.
         from: String,
@@ -41,8 +43,8 @@ pub enum TlsError {
     NotForNodes,
     /// The certificate names neither a node nor a client.
     #[error(
-        "its certificate does not say who it is: it needs the alternative name \
-         URI:tenure:node:NAME or URI:tenure:client:NAME"
+        "its certificate contains no identity: it needs the alternative name URI:tenure:node:NAME \
+         or URI:tenure:client:NAME"
     )]
     Nameless,
     /// The peer rejected this end's certificate.
@@ -50,8 +52,8 @@ pub enum TlsError {
     Distrusted(String),
     /// The peer does not speak TLS.
     #[error(
-        "it answers without encryption: if it is a Tenure node, start it with --certs, too, or give \
-         none here"
+        "it responds without encryption: if it is a Tenure node, start it with --certs, too, or \
+         give none here"
     )]
     Plain,
     /// Any other TLS failure.

@@ -258,7 +258,7 @@ impl CredentialState {
             }
             Ok(trust) => {
                 let until = trust::format_time(trust.own.until);
-                tracing::info!(%until, "new certificates are in force");
+                tracing::info!(%until, "loaded new certificates");
                 current.trust = Arc::new(trust);
                 self.generation.fetch_add(1, Ordering::Release);
                 self.reloaded.notify_waiters();

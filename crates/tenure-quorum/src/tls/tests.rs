@@ -147,20 +147,22 @@ fn invalid_files_are_rejected_without_leaking_their_contents() {
     assert!(load_error(Files { key: other.key, ..good.clone() }).contains("is not the key of"));
     // Mixed up: a key where a certificate should be.
     let mixed = load_error(Files { cert: good.key.clone(), ..good.clone() });
-    assert!(mixed.contains("holds no certificate") && !mixed.contains("PRIVATE"), "{mixed}");
+    assert!(mixed.contains("contains no certificate") && !mixed.contains("PRIVATE"), "{mixed}");
     let nameless = CertSpec { uri: String::from("https://n1"), ..node("n1") };
-    assert!(load_error(ca.issue("x", &nameless)).contains("does not say who it is"));
+    assert!(load_error(ca.issue("x", &nameless)).contains("contains no identity"));
     let expired = CertSpec { from: -2 * DAY, until: -DAY, ..node("n1") };
     assert!(load_error(ca.issue("x", &expired)).contains("expired at"));
     let early = CertSpec { from: DAY, until: 2 * DAY, ..node("n1") };
-    assert!(load_error(ca.issue("x", &early)).contains("valid from"));
+    assert!(load_error(ca.issue("x", &early)).contains("not valid until"));
     let elsewhere = Files { ca: Ca::new("two").file(), ..good };
     // That CA's directory was removed when it was dropped.
     assert!(load_error(elsewhere).contains("ca.crt: cannot be read"));
 
     let two = Ca::new("two");
     let foreign = Files { ca: two.file(), ..ca.issue("n1", &node("n1")) };
-    assert!(matches!(check(&foreign), Err(TlsError::File { why, .. }) if why.contains("no CA in")));
+    assert!(
+        matches!(check(&foreign), Err(TlsError::File { why, .. }) if why.contains("by a CA in"))
+    );
 }
 
 /// Regression: such a list was loaded, and no new client could connect.

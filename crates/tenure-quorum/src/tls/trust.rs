@@ -98,7 +98,7 @@ impl TlsConfig {
         result.map_err(|error| TlsError::File {
             path: files.cert.clone(),
             why: match error {
-                TlsError::OtherCa => format!("was issued by no CA in {}", files.ca.display()),
+                TlsError::OtherCa => format!("was not issued by a CA in {}", files.ca.display()),
                 error => error.to_string(),
             },
         })
@@ -133,7 +133,7 @@ fn load_roots(path: &Path) -> Result<RootCertStore, TlsError> {
             .map_err(|error| file_error(format!("a CA cannot be used: {error}")))?;
     }
     if roots.is_empty() {
-        return Err(file_error(String::from("there is no certificate of a CA in it")));
+        return Err(file_error(String::from("it contains no CA certificate")));
     }
     fit_into_handshake(roots.roots.iter().map(|root| root.subject.len())).map_err(file_error)?;
     Ok(roots)

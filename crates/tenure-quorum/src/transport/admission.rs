@@ -139,7 +139,7 @@ pub(crate) fn authorize_request(bearer: &Bearer, request: &ClientRequest) -> Res
     if *bearer == Bearer::Node(name.clone()) {
         return Ok(());
     }
-    Err(format!("node {name} joins with a certificate of its own, and this is that of {bearer}"))
+    Err(format!("node {name} must join with its own certificate, but this one belongs to {bearer}"))
 }
 
 /// Checks whether another local user may send this request; the error suggests an alternative.

@@ -85,7 +85,7 @@ pub(crate) enum DialError {
     Protocol(u16),
     #[error("{0}")]
     Untrusted(TlsError),
-    #[error("it says that it is node {claimed}, and shows the certificate of {certified}")]
+    #[error("it claims to be node {claimed}, but presented the certificate of {certified}")]
     Impostor { claimed: NodeName, certified: Bearer },
 }
 
@@ -157,7 +157,10 @@ pub(crate) async fn dial(
         }
         // From a third container, the path may lead to a different node.
         Ok(_) => {
-            tracing::debug!(socket, "the unix socket is answered by another process: not used");
+            tracing::debug!(
+                socket,
+                "another process is listening on the unix socket: not using it"
+            );
             Ok(first)
         }
         Err(error) => {

@@ -71,5 +71,5 @@ pub fn random_u64() -> io::Result<u64> {
 }
 
 fn rng_error(error: getrandom::Error) -> io::Error {
-    io::Error::other(format!("the system gives no random numbers: {error}"))
+    io::Error::other(format!("cannot read random numbers: {error}"))
 }

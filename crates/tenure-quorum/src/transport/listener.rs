@@ -53,7 +53,9 @@ pub enum BindError {
         source: io::Error,
     },
     /// Another process is listening on the Unix socket.
-    #[error("another process answers on the socket file {path}: is this node running already?")]
+    #[error(
+        "another process is listening on the socket file {path}: is this node running already?"
+    )]
     InUse {
         /// The file.
         path: PathBuf,
@@ -164,8 +166,8 @@ impl LocalListener {
         if temp_path.len() > MAX_SOCKET_PATH {
             tracing::warn!(
                 path = %path.display(), length = temp_path.len(), max = MAX_SOCKET_PATH,
-                "the path of the socket file is too long: local processes connect over TCP, \
-                 and their death is found by lease only"
+                "the path of the socket file is too long: local processes connect over TCP, and \
+                 their death is detected only by lease expiry"
             );
             return Ok(None);
         }

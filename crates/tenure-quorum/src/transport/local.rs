@@ -1,4 +1,4 @@
-//! In-process clients, which exchange the same frames over channels.
+//! In-process clients, which exchange the same frames as network clients, but over channels.
 
 use std::{
     pin::pin,
@@ -28,8 +28,9 @@ pub struct LocalNodeEnd {
     frames: mpsc::Sender<NodeFrame>,
 }
 
-/// Creates a connection between a client and a node in one process. `process` is the node's
-/// incarnation, so the other nodes treat the node's death as the client's too.
+/// Creates a connection between a client and a node in one process. `process` identifies this
+/// run of the process. Both ends share it, so when the other nodes detect that the node has died,
+/// they also close the client's sessions.
 #[must_use]
 pub fn local_pair(process: Incarnation) -> (LocalClient, LocalNodeEnd) {
     let (requests, requests_rx) = mpsc::channel(REQUEST_QUEUE_LEN);

@@ -91,7 +91,7 @@ pub use crate::compat::transport::*;
 pub struct LocalClient {
     /// The process that the client and the node share.
     pub process: Incarnation,
-    /// Requests to the node.
+    /// The request channel to the node.
     pub questions: mpsc::Sender<ClientFrame>,
     /// Frames from the node. Closed when the node stops, or drops this client for not reading.
     pub frames: mpsc::Receiver<NodeFrame>,

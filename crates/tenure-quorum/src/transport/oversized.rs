@@ -9,8 +9,8 @@ pub(super) fn fallback_frame(frame: &NodeFrame, length: u32, max: u32) -> Option
     match frame {
         NodeFrame::Answer { number, reply } => {
             let why = format!(
-                "the answer would have {length} bytes, at most {max} are allowed: ask for less at \
-                 once"
+                "the response would have {length} bytes, at most {max} are allowed: ask for less \
+                 at once"
             );
             let reply = match reply {
                 // The write was applied. On a retry, the ledger returns a short form of the

@@ -1,10 +1,11 @@
 //! TLS over a socket, with the same non-blocking read and write calls as a plain one.
 //!
-//! rustls does no I/O itself, and two rules keep it in step with the socket. *Decrypted data is
-//! returned before the socket is read again*, so a reader never waits while a message is buffered
-//! in the session. *A write is only reported as complete once all of it has been sent*: until then
-//! the last byte is left out of the count, so the writer calls again and no ciphertext is stranded
-//! in the session.
+//! rustls does no I/O itself, and buffers data in both directions. Two rules keep data from getting
+//! stuck in those buffers:
+//!
+//! - A read returns buffered plaintext before it reads from the socket again.
+//! - A write that leaves ciphertext unsent reports one byte fewer than rustls accepted. The caller
+//!   therefore retries with that byte; the retry flushes the ciphertext and skips the byte.
 
 use std::{
     io::{self, BufRead, IoSlice, Read, Write},
@@ -44,7 +45,7 @@ struct Session {
     /// The credentials generation against which the peer was last verified.
     generation: u64,
     peer_expiry: WallTime,
-    /// The first byte of the next write has already been passed to rustls.
+    /// Whether the next write must skip its first byte, which rustls already has (see module docs).
     first_byte_consumed: bool,
 }
 
@@ -56,12 +57,12 @@ impl TlsConn {
         Self { socket, session, peer_certificate, cert_expiry }
     }
 
-    /// The peer's certificate, which always has a bearer; `None` before the handshake.
+    /// The peer's certificate, which always names a node or client; `None` before the handshake.
     pub(super) fn peer_certificate(&self) -> Option<&Certificate> {
         self.peer_certificate.get().map(Box::as_ref)
     }
 
-    /// When the first of the two certificates expires. Only known on the dialling side.
+    /// The earlier of the local and the peer certificate's expiry times. Only set on the client side.
     pub(super) fn cert_expiry(&self) -> Option<WallTime> {
         self.cert_expiry.get().copied()
     }
@@ -281,8 +282,8 @@ impl Session {
             return Ok(());
         }
         let Some(chain) = self.tls.peer_certificates() else { return Ok(()) };
-        let is_node = matches!(self.tls, Connection::Client(_));
-        self.credentials.current().check(chain, is_node, now)?;
+        let peer_is_node = matches!(self.tls, Connection::Client(_));
+        self.credentials.current().check(chain, peer_is_node, now)?;
         self.generation = generation;
         Ok(())
     }
@@ -294,12 +295,12 @@ struct NonBlockingSocket<'a>(&'a TcpStream);
 impl Read for NonBlockingSocket<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut count = 0;
-        // As for a plain connection, a short read drained the socket, so clear tokio's readiness
-        // now.
+        // A short read means that the socket is drained. Returning `WouldBlock` from the closure
+        // clears tokio's readiness flag, which saves a system call; the data is still returned.
         let read = self.0.try_io(Interest::READABLE, || {
             count = self.0.try_read(buffer)?;
-            let is_empty = (1..buffer.len()).contains(&count);
-            if is_empty { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+            let is_drained = (1..buffer.len()).contains(&count);
+            if is_drained { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
         });
         match read {
             Err(error) if count == 0 => Err(error),

@@ -215,6 +215,6 @@ impl ClientSender {
     }
 
     fn record_slow_client(&self) {
-        self.refusals.record(Reason::SlowClient, "a client", &"it does not read what it is sent");
+        self.refusals.record(Reason::SlowClient, "a client", &"it is not reading its responses");
     }
 }

@@ -128,8 +128,8 @@ pub enum Rejected {
     /// No common version. If a node is too old for the cluster, `ours` is the cluster version; this
     /// variant is reused so that older binaries can decode it.
     #[error(
-        "version {theirs} is not spoken here, where version {ours} is needed: run the newer tenure on \
-         both sides"
+        "version {theirs} is not supported by this node, which requires version {ours}: run the \
+         newer tenure on both sides"
     )]
     Protocol {
         /// The version that the node requires.
@@ -165,7 +165,7 @@ pub enum Rejected {
     },
     /// The node's data directory id differs from the one on record.
     #[error(
-        "node {id} came back with another data directory: a voter that lost its disk must not \
+        "node {id} came back with a different data directory: a voter that lost its disk must not \
          vote under its old id. Start {name} with an empty one and `tenure node --join`"
     )]
     Directory {
@@ -175,7 +175,7 @@ pub enum Rejected {
         name: NodeName,
     },
     /// The dialled node is a relay. Nodes must connect to a node that keeps the log.
-    #[error("{name} keeps no log: nodes must ask a voter")]
+    #[error("{name} keeps no log: nodes must connect to a voter")]
     NoLog {
         /// The node that was dialled.
         name: NodeName,
@@ -190,7 +190,7 @@ pub enum Rejected {
     #[error("this node was started without certificates: its connections are not encrypted")]
     Encrypted,
     /// The certificate names another bearer.
-    #[error("the certificate shown is that of {certified}, and cannot speak as {claimed}")]
+    #[error("the presented certificate belongs to {certified}, and cannot authenticate {claimed}")]
     Bearer {
         /// The bearer in the certificate.
         certified: String,

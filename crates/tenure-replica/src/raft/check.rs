@@ -46,8 +46,8 @@ pub(crate) enum StepError {
     /// **This node is at fault.** Its log is shorter than what it acknowledged, so its disk lost
     /// entries. It must stop and rejoin under a new ID.
     #[error(
-        "node {leader} knows entries up to {confirmed} to be stored here, but the log ends at \
-         {last}: this node's disk has lost acknowledged entries"
+        "node {leader} has recorded that this node stored entries up to {confirmed}, but the log \
+         ends at {last}: this node's disk has lost acknowledged entries"
     )]
     LogLost {
         /// The leader that reported it.
@@ -117,7 +117,7 @@ impl Receiver {
             MessageKind::Append => check_entries(m),
             MessageKind::Snapshot => match &m.snapshot {
                 Some(snapshot) if snapshot.term <= m.term => check_snapshot(snapshot),
-                _ => Err("its snapshot is of a later term"),
+                _ => Err("its snapshot is from a later term"),
             },
             MessageKind::AppendResponse => self.check_append_response(m),
             MessageKind::Vote | MessageKind::PreVote => {
@@ -152,7 +152,7 @@ fn check_entries(m: &RaftMessage) -> Result<(), &'static str> {
     }
     check_contiguous(&m.entries, m.index, m.log_term)?;
     if m.entries.last().is_some_and(|last| last.term > m.term) || m.log_term > m.term {
-        return Err("its entries are of a later term");
+        return Err("its entries are from a later term");
     }
     Ok(())
 }
@@ -169,7 +169,7 @@ pub(super) fn check_contiguous(
             return Err("its entries are not contiguous");
         }
         if entry.term < previous.1 {
-            return Err("the terms of its entries go back");
+            return Err("the terms of its entries decrease");
         }
         previous = (entry.index, entry.term);
     }
@@ -179,10 +179,10 @@ pub(super) fn check_contiguous(
 /// Checks that the library can restore the snapshot.
 pub(super) fn check_snapshot(snapshot: &Snapshot) -> Result<(), &'static str> {
     if snapshot.index == 0 || snapshot.index > MAX_INDEX_OR_TERM {
-        return Err("its snapshot is at no position");
+        return Err("its snapshot has an invalid index");
     }
     if snapshot.term == 0 || snapshot.term > MAX_INDEX_OR_TERM {
-        return Err("its snapshot is of no term");
+        return Err("its snapshot has an invalid term");
     }
     check_membership(&snapshot.membership.voters, &snapshot.membership.learners)
 }

@@ -23,7 +23,7 @@ pub(crate) enum ProposeError {
     #[error("too many proposals are waiting to be committed")]
     Overloaded,
     /// Only one membership change may be pending. Retry shortly.
-    #[error("another membership change is under way")]
+    #[error("another membership change is in progress")]
     ChangePending,
     /// The change is invalid for the current membership.
     #[error("the membership change does not fit the current membership")]
@@ -123,7 +123,7 @@ impl Consensus {
         match outcome {
             Ok(()) => Ok(()),
             Err(::raft::Error::StepPeerNotFound) => Err(StepError::NotMember(from)),
-            Err(_) => Err(StepError::Malformed { from, problem: "the library refused it" }),
+            Err(_) => Err(StepError::Malformed { from, problem: "the Raft library rejected it" }),
         }
     }
 

@@ -105,7 +105,7 @@ impl Consensus {
         };
         if self.node.apply_conf_change(&change.to_library()).is_err() {
             // `apply_to` rejects everything that the library rejects.
-            debug_assert!(false, "the library refused {change:?} in {before:?}");
+            debug_assert!(false, "the Raft library rejected {change:?} in {before:?}");
             return before;
         }
         self.membership_ahead = true;

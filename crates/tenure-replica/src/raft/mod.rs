@@ -187,7 +187,7 @@ impl Consensus {
                 Some(bootstrap_snapshot(config.id, bootstrap)?)
             }
             Some(_) if restored.snapshot.is_none() => {
-                let problem = "a node that waited to join is told to found a cluster";
+                let problem = "a node that was waiting to join cannot found a cluster";
                 return Err(ConsensusError::Corrupt { problem });
             }
             _ => None,

@@ -155,9 +155,10 @@ impl Replica {
         let member = self.ledger.members().get(id);
         let name = member.map_or_else(|| id.to_string(), |member| member.name.to_string());
         let reason = format!(
-            "{name} had another data directory when this cluster was founded. Its votes and \
+            "{name} had a different data directory when this cluster was founded. Its votes and \
              log are lost, so it must not vote under its old id: start it with an empty data \
-             directory and `tenure node --join`. If most nodes have lost theirs, begin with `tenure cluster recover` on one that has not"
+             directory and `tenure node --join`. If most nodes have lost theirs, begin with \
+             `tenure cluster recover` on one that has not"
         );
         self.outputs.push_back(Output::Stop { why: reason, outside: true });
     }

@@ -96,10 +96,10 @@ impl Replica {
         }
         let name = self.name_of(self.config.id);
         let reason = format!(
-            "the log of {name} has diverged from the quorum leader's at or before index {index}, as \
-             happens when any node's data directory is put back from a snapshot or a copy. Start \
-             {name} with an empty data directory and `tenure node --join`; if most nodes stop like \
-             this, run `tenure cluster recover` on one of them"
+            "the log of {name} has diverged from the quorum leader's at or before index {index}, \
+             as happens when any node's data directory is restored from a snapshot or a copy. \
+             Start {name} with an empty data directory and `tenure node --join`; if most nodes \
+             stop like this, run `tenure cluster recover` on one of them"
         );
         self.divergence.state = State::Diverged(Some(reason));
         self.to_apply.clear();

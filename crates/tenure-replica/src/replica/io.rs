@@ -58,7 +58,7 @@ pub enum Input {
     Persisted(u64),
     /// The result of [`Output::Encode`].
     Encoded(Snapshot),
-    /// The result of [`Output::Open`].
+    /// A decoded snapshot: the result of [`Output::Open`].
     Opened(Box<DecodedSnapshot>),
     /// The relays connected to this node, with what each advertises. Pass it soon after every
     /// change.
@@ -94,9 +94,10 @@ impl Input {
 /// [`Replica::ledger`](crate::Replica::ledger).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplicaRequest {
-    /// A write request.
+    /// A write request (a Raft proposal), with the ID that deduplicates its retries.
     Wish(RequestId, WriteRequest),
-    /// Renews these sessions. With no sessions, only confirms that this node's state is current.
+    /// A read-index request that also renews these sessions (a keep-alive). With no sessions, it
+    /// only confirms that this node's state is current.
     Confirm(Vec<SessionId>),
     /// Transfers Raft leadership to this node, or to the best candidate.
     TransferQuorum(Option<NodeId>),

@@ -20,13 +20,14 @@ impl Replica {
         let missing: Vec<_> = self.founders.missing().map(|id| self.name_of(id)).collect();
         if self.founders.is_waiting() && missing.is_empty() {
             return String::from(
-                "this node listens for others that may know this node, then it begins alone",
+                "this node is waiting in case an existing cluster contacts it, and will then start alone",
             );
         }
         if self.founders.is_waiting() {
             return format!(
-                "the cluster is founded when all its founders have said that they are new; not heard yet: \
-                 {}. One that is gone for good can be left out: `tenure node --founders-missing`",
+                "the cluster is founded once all its founders have confirmed that they are new; \
+                 still waiting for: {}. To leave out a founder that is permanently gone: `tenure \
+                 node --founders-missing`",
                 missing.join(", ")
             );
         }
@@ -51,7 +52,7 @@ impl Replica {
         if self.contact.is_behind() {
             return String::from("this node is still catching up with the others");
         }
-        String::from("no quorum leader yet: an election is under way")
+        String::from("no quorum leader yet: an election is in progress")
     }
 
     pub(super) fn name_of(&self, id: NodeId) -> String {

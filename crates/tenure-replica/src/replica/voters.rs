@@ -224,7 +224,7 @@ impl Replica {
             self.check_spread(id, other)?;
         }
         match (member.role, stage) {
-            (Role::Voter, _) => return refuse(format!("{name} votes already")),
+            (Role::Voter, _) => return refuse(format!("{name} is already a voter")),
             // Voters report their relays once a second, so a new leader may not have a report yet,
             // nor one for a new member.
             (Role::Relay, None) if self.config.replace_after.is_some() => {
@@ -240,7 +240,7 @@ impl Replica {
             (Role::Learner, None) => return refuse(format!("{name} is not responding")),
         }
         if let Some((_, other)) = members.iter().find(|(_, member)| member.retiring) {
-            let reason = format!("{} is still giving its vote up", other.name);
+            let reason = format!("{} is still being demoted", other.name);
             return Err(Refusal::Later { why: reason });
         }
         let instead_of = match instead_of {
@@ -286,7 +286,7 @@ impl Replica {
         let unresponsive = unresponsive.iter().map(name).collect::<Vec<_>>().join(" and ");
         let reason = format!(
             "without {} there would be no quorum: of the {all} voters that remain, {needed} are \
-             needed and {} would answer. Nothing is heard from {unresponsive}: start it again, or \
+             needed and {} would respond. No response from {unresponsive}: start it again, or \
              remove it first (tenure cluster remove)",
             name(&id),
             live.len(),
@@ -316,7 +316,7 @@ impl Replica {
         if is_running {
             let name = &member.name;
             let reason =
-                format!("a node named {name} is a member already (id {previous}), and it runs");
+                format!("a node named {name} is a member already (id {previous}), and is running");
             return Some(Err(Refusal::Member { why: reason }));
         }
         if now.moment.since(since) < timeout {
@@ -351,11 +351,11 @@ impl Replica {
         let demoted = name(demoted).unwrap_or_default();
         let detail = match spread::majority_zone(&after) {
             Some((zone, votes)) => format!("zone {zone} would have {votes} of {}", after.len()),
-            None => String::from("losing one zone would lose more of them than now"),
+            None => String::from("losing one zone would lose more votes than it does now"),
         };
         let reason = format!(
-            "with {promoted} instead of {demoted} the votes would be spread worse: {detail}. Name a \
-             voter of the same zone as {promoted}"
+            "with {promoted} instead of {demoted} the votes would be spread less evenly: \
+             {detail}. Choose a voter in the same zone as {promoted}"
         );
         Err(Refusal::Member { why: reason })
     }

@@ -11,7 +11,7 @@ const DUPLICATE_ID_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A [`Candidate`] with a hook that is called after each loss. See [`Candidate::on_lost`].
 #[derive(Debug, Clone)]
-#[must_use = "a campaign begins with `run`"]
+#[must_use = "call `run` to start the campaign"]
 pub struct Runner<H> {
     candidate: Candidate,
     /// Without a hook, an error after a loss is logged.

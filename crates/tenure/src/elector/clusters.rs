@@ -214,7 +214,7 @@ impl ClusterCache {
             return Error::OtherCluster { at: addresses, known, found };
         }
         let hint =
-            self.file.map(|file| format!("; if a new one is meant, remove {}", file.display()));
+            self.file.map(|file| format!("; to use a new cluster, remove {}", file.display()));
         let reason = format!(
             "no node at {addresses} reports the founding id {known}: they are still catching up, or belong to \
              a new cluster with the same peers{}",

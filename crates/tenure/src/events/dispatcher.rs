@@ -194,8 +194,8 @@ fn message(kind: &EventKind) -> String {
              dropped, unless Candidate::on_lost takes it"
         ),
         EventKind::Replaced { by } => format!(
-            "is replaced by {by}: one elector has one campaign for an election, so each candidate \
-             needs an elector of its own"
+            "is replaced by {by}: an elector runs one campaign per election, so each candidate \
+             needs its own elector"
         ),
         EventKind::Refused(refusal) => format!("is refused: {refusal}"),
         EventKind::Unanswered { why: reason } => reason.clone(),
@@ -209,7 +209,7 @@ fn describe_loss(loss: Loss) -> &'static str {
         Loss::Expired => "the lease expired before a renewal was acknowledged",
         Loss::SessionGone => "the store has ended the session",
         Loss::Evicted => "an operator has evicted the leader",
-        Loss::Ended => "the store says that the tenure is over",
-        Loss::Resigned => "the leader gave it up",
+        Loss::Ended => "the store reports that the tenure has ended",
+        Loss::Resigned => "the leader resigned",
     }
 }

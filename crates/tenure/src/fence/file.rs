@@ -57,7 +57,7 @@ pub struct FileGate {
 
 /// A guard that blocks newer tokens in all processes.
 #[derive(Debug)]
-#[must_use = "newer tokens are kept out while it exists: keep it until the effect is done"]
+#[must_use = "the guard blocks newer tokens: hold it until the write is complete"]
 pub struct FilePass<'a> {
     mark: &'a FileMark,
     file: Option<File>,
@@ -200,7 +200,7 @@ impl FileMark {
         }
         let (header, rest) = text.split_at(HEADER.len());
         if header != HEADER.as_bytes() {
-            return Err(self.error(&"that file is not a fence; name another one"));
+            return Err(self.error(&"the file is not a fence file; use another path"));
         }
         let entries = [parse_entry(&rest[..ENTRY_LEN]), parse_entry(&rest[ENTRY_LEN..])];
         // A crash can tear one entry but not both: one is only written while the other is durable.
@@ -246,8 +246,8 @@ impl FileMark {
                 }
                 Err(Errno::EAGAIN | Errno::EACCES) => {
                     let error = self.error(&format!(
-                        "another process has kept it for {}: an effect under an older token is \
-                         still under way, or its process is paused",
+                        "another process has held the lock for {}: a write with an older token is \
+                         still in progress, or that process is paused",
                         Span(self.lock_timeout)
                     ));
                     return Err(io::Error::new(io::ErrorKind::TimedOut, error));

@@ -69,7 +69,7 @@ struct GateState {
 /// A guard that blocks newer tokens, so that a newer leader cannot overtake the operation it
 /// protects. Do not hold it across an `.await`: waiters block their threads.
 #[derive(Debug)]
-#[must_use = "newer tokens are kept out while it exists: keep it until the effect is done"]
+#[must_use = "the guard blocks newer tokens: hold it until the write is complete"]
 pub struct Pass<'a> {
     gate: &'a Gate,
     /// Makes the pass `!Send`, like a mutex guard.

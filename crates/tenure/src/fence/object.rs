@@ -85,7 +85,7 @@ pub enum NotWritten<E> {
     Fenced(#[from] Fenced),
     /// The store failed, and the object may or may not have been written. Writing the same content
     /// again is safe.
-    #[error("whether {key} was written is not known: {error}")]
+    #[error("it is not known whether {key} was written: {error}")]
     Store {
         /// The object's key.
         key: String,
@@ -96,7 +96,7 @@ pub enum NotWritten<E> {
     #[error("{0} has no token in its first line, so it is not overwritten; move it away first")]
     Foreign(String),
     /// No random number was available for the write id.
-    #[error("nothing was written: the system gives no random numbers: {0}")]
+    #[error("nothing was written: cannot read random numbers: {0}")]
     Unnamed(String),
     /// Concurrent writes caused a conflict on every attempt.
     #[error("{0} kept being modified concurrently; nothing was written")]

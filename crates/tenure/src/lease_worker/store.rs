@@ -175,7 +175,7 @@ impl StoreConnection {
                 let already_reported = self.refused.insert(kind, why.clone()).as_ref() == Some(why);
                 // Reads and acquisitions are often refused for the same reason.
                 if !already_reported && self.refusals.borrow().as_ref() != Some(why) {
-                    let what = "the store refuses; this process keeps asking";
+                    let what = "the store refused the request; retrying";
                     tracing::warn!(target: "tenure::refusals", %why, "{what}");
                     self.refusals.send_replace(Some(why.clone()));
                 }

@@ -53,7 +53,7 @@ impl Elector {
 
 /// A set of numbered elections that are distributed over the live participants.
 #[derive(Debug, Clone)]
-#[must_use = "it does nothing by itself"]
+#[must_use = "this value does nothing unless it is used"]
 pub struct Family {
     elector: Elector,
     name: String,
@@ -126,7 +126,7 @@ impl Family {
 
 /// A configured participant of a [`Family`] that has not started yet.
 #[derive(Debug, Clone)]
-#[must_use = "a participant takes its share with `run`"]
+#[must_use = "call `run` to start the participant"]
 pub struct Participant {
     family: Family,
     id: CandidateId,

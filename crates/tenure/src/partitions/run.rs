@@ -156,8 +156,8 @@ where
                 let family = &self.shares.participant.family;
                 tracing::warn!(
                     family = family.name,
-                    "{other} divides it into {count} partitions, and this participant into {}: it waits \
-                     until the last of the others has gone",
+                    "{other} divides it into {count} partitions, but this participant into {}: \
+                     waiting until all the others have left",
                     family.count
                 );
             }

@@ -120,7 +120,7 @@ pub(super) fn connect(
 ) -> Result<(Arc<dyn Backend>, MemStoreHandle), ConnectError> {
     let name = connect.url.expose().trim_start_matches("mem://");
     if name.contains('?') {
-        let reason = String::from("a store in memory has no settings, for example mem://jobs");
+        let reason = String::from("an in-memory store has no settings, for example mem://jobs");
         return Err(connect.url.refused(reason));
     }
     let mut stores = STORES.lock().unwrap_or_else(PoisonError::into_inner);

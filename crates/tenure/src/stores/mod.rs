@@ -87,8 +87,8 @@ async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
         Some("client") => Err(ConnectError::Url {
             what: format!("{scheme}://..."),
             why: String::from(
-                "this build has no client of a quorum: build the library with its feature client, \
-                 or with tls if the nodes have certificates",
+                "this build has no quorum client: build the library with its feature client, or \
+                 with tls if the nodes have certificates",
             ),
         }),
         Some(feature) => Err(ConnectError::Url {
@@ -101,12 +101,12 @@ async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
         None if scheme.is_empty() => Err(ConnectError::Url {
             // Do not echo the URL: it may contain secrets.
             what: String::from("this URL"),
-            why: format!("it has no scheme; known are: {}", supported_urls()),
+            why: format!("it has no scheme; supported schemes: {}", supported_urls()),
         }),
         None => Err(ConnectError::Url {
             what: format!("{scheme}://..."),
             why: format!(
-                "there is no store of that kind in this build; known are: {}",
+                "there is no store of that kind in this build; supported schemes: {}",
                 supported_urls()
             ),
         }),

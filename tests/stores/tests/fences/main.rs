@@ -326,6 +326,6 @@ fn file_gate_is_released_when_holder_dies() {
     old.kill().expect("a process");
     old.wait().expect("an end");
     let error = blocked.expect_err("a newer token beside an effect under way");
-    assert!(error.to_string().contains("under way"), "{error}");
+    assert!(error.to_string().contains("in progress"), "{error}");
     gate.admit(tenure::Token::new(2)).expect("nobody is in the way");
 }

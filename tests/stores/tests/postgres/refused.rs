@@ -126,7 +126,7 @@ async fn authentication_failures_are_diagnosed() {
     assert!(!failure.1.contains("wrong"), "the password is leaked: {}", failure.1);
     // Regression: a missing password was treated as a timeout, and the client retried forever.
     let failure = connect_error(&server.url().replace("postgres@", "guarded@")).await;
-    assert_error(&failure, false, &["wants a password", "PGPASSWORD"]);
+    assert_error(&failure, false, &["requires a password", "PGPASSWORD"]);
     // Read the password from a file, as psql does.
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("pgpass");

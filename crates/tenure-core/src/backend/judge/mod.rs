@@ -176,10 +176,11 @@ impl<T> ExpiryTracker<T> {
             let lease_duration = Span(*lease_duration);
             let own_ttl = bid.ttl;
             let reason = format!(
-                "{id} of another elector holds {} for {lease_duration} at a time. client-go before 1.27 \
-                 takes a Lease after its own time, whatever the Lease states, and would lead beside \
-                 a holder with a ttl of {own_ttl}. Give a ttl of at most {max_ttl}; until then this \
-                 process contends only when such candidates have gone",
+                "{id} of another elector holds {} for {lease_duration} at a time. client-go \
+                 before 1.27 takes over a Lease after its own lease duration, ignoring the one in \
+                 the Lease, and would lead at the same time as a holder with a ttl of {own_ttl}. \
+                 Use a ttl of at most {max_ttl}; until then this process contends only when such \
+                 candidates have gone",
                 bid.election
             );
             return Err(StoreError::Refused { why: reason });

@@ -155,8 +155,8 @@ impl StoreAdapter {
             Command::Transfer { session, election, token, to } => {
                 self.release(request, session, election, token, Some(to), now);
             }
-            Command::Retime { .. } => self.refuse(request, unsupported("a lease that adapts")),
-            Command::Stand { .. } => self.refuse(request, unsupported("a change of standing")),
+            Command::Retime { .. } => self.refuse(request, unsupported("an adaptive lease")),
+            Command::Stand { .. } => self.refuse(request, unsupported("updating a candidate")),
             // Taken directly, see `Backend::take`.
             Command::Take { .. } => self.refuse(request, unsupported("a slot as a command")),
             Command::Report { .. } => self.refuse(request, unsupported("a report as a command")),
@@ -425,7 +425,7 @@ impl StoreAdapter {
         let reason = match (&self.last_error, entry.reported_at()) {
             (Some((at, error)), reported) if Some(*at) >= reported => error,
             (_, Some(_)) => "the store has not responded for a whole lease",
-            (_, None) => "the store has not answered yet",
+            (_, None) => "the store has not responded yet",
         };
         entry.reported_unknown = true;
         let update = entry.unknown(election, reason, now);

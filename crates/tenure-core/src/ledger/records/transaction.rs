@@ -13,13 +13,13 @@ use crate::{ElectionName, Revision, SessionId, Token};
 /// An atomic if-then-else over records, like etcd's `Txn`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// The conditions, evaluated before any operation.
+    /// The conditions (etcd's `compare`), evaluated before any operation.
     #[serde(default)]
     pub conditions: Vec<Condition>,
-    /// Executed if all conditions hold.
+    /// Executed if all conditions hold (etcd's `success`).
     #[serde(default)]
     pub then: Vec<Operation>,
-    /// Executed if any condition fails.
+    /// Executed if any condition fails (etcd's `failure`).
     #[serde(default)]
     pub otherwise: Vec<Operation>,
 }
@@ -45,17 +45,17 @@ impl Transaction {
     /// [`RecordRefusal::TooManySteps`] if there are more than [`MAX_STEPS`] conditions, including
     /// nested ones.
     pub fn check_conditions(&self) -> Result<(), RecordRefusal> {
-        if self.conditions() > MAX_STEPS {
+        if self.condition_count() > MAX_STEPS {
             Err(RecordRefusal::TooManySteps { max: MAX_STEPS as u64 })
         } else {
             Ok(())
         }
     }
 
-    fn conditions(&self) -> usize {
+    fn condition_count(&self) -> usize {
         let steps = self.then.iter().chain(&self.otherwise);
         let nested = steps.map(|step| match step {
-            Operation::Within(transaction) => transaction.conditions(),
+            Operation::Within(transaction) => transaction.condition_count(),
             _ => 0,
         });
         self.conditions.len() + nested.sum::<usize>()
@@ -111,33 +111,33 @@ pub enum Condition {
         /// The key range. A missing record has revision and version 0 and no session; every
         /// comparison of its value fails.
         keys: KeyRange,
-        /// What each record is compared with.
+        /// The comparison target: the property to compare and the value to compare it with.
         with: Property,
         /// The comparison operator, with the record's property on the left.
         is: Relation,
     },
-    /// This token is the election's current one.
+    /// A fencing check: this token is the election's current one.
     Leads {
         /// The election.
         election: ElectionName,
-        /// The tenure.
+        /// The fencing token.
         token: Token,
     },
 }
 
-/// One property of a record.
+/// A record property and a value to compare it with (etcd's `Compare.target`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Property {
     /// The number of writes since the record was created.
     Version(u64),
-    /// The revision at which the record was created.
+    /// The revision at which the record was created (etcd's `create_revision`).
     Created(Revision),
-    /// The revision at which the record was last written.
+    /// The revision at which the record was last written (etcd's `mod_revision`).
     Changed(Revision),
     /// The record's value.
     Value(Blob),
-    /// The session that the record is bound to.
+    /// The session that the record is bound to (etcd's `lease`).
     Session(Option<SessionId>),
 }
 
@@ -145,13 +145,13 @@ pub enum Property {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Relation {
-    /// The first is equal to the second.
+    /// Equal (`==`).
     Equal,
-    /// The first differs from the second.
+    /// Not equal (`!=`).
     Different,
-    /// The first is greater than the second.
+    /// Greater than (`>`).
     Greater,
-    /// The first is less than the second.
+    /// Less than (`<`).
     Less,
 }
 
@@ -200,7 +200,7 @@ pub enum Operation {
     Delete {
         /// The key range.
         keys: KeyRange,
-        /// Whether to return the deleted records.
+        /// Whether to return the deleted records (etcd's `prev_kv`).
         #[serde(default)]
         tell: bool,
     },
@@ -213,11 +213,11 @@ pub enum Operation {
 pub struct Put {
     /// The record's key.
     pub key: Blob,
-    /// The new value; none leaves the value as it is, and so requires that the record exists.
+    /// The new value. `None` keeps the current value (etcd's `ignore_value`); the record must exist.
     pub value: Option<Blob>,
     /// The session to bind the record to.
     pub session: SessionBinding,
-    /// Whether to return the previous record.
+    /// Whether to return the previous record (etcd's `prev_kv`).
     #[serde(default)]
     pub tell: bool,
 }
@@ -226,16 +226,16 @@ pub struct Put {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionBinding {
-    /// The record stays until it is deleted.
+    /// No session: the record stays until it is deleted.
     #[default]
     Nothing,
     /// The record is deleted when this session ends.
     To(SessionId),
-    /// Keeps the current binding. The record must exist.
+    /// Keeps the current binding (etcd's `ignore_lease`). The record must exist.
     AsBefore,
 }
 
-/// The outcome of an applied transaction.
+/// The response to an applied transaction (etcd's `TxnResponse`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transacted {
     /// The ledger revision after the transaction.
@@ -247,9 +247,9 @@ pub struct Transacted {
 /// The results of a transaction's operations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionResult {
-    /// Whether all conditions held.
+    /// Whether all conditions held (etcd's `succeeded`).
     pub held: bool,
-    /// One result per operation.
+    /// One result per executed operation (etcd's `responses`).
     pub steps: Vec<OperationResult>,
 }
 
@@ -261,14 +261,14 @@ pub enum OperationResult {
     Read(QueryResult),
     /// A record was written.
     Put {
-        /// The previous record, if requested.
+        /// The previous record, if requested (etcd's `prev_kv`).
         before: Option<Entry>,
     },
     /// Records were deleted.
     Deleted {
         /// The number of deleted records.
         count: u64,
-        /// The deleted records, if requested.
+        /// The deleted records, if requested (etcd's `prev_kvs`).
         before: Vec<Entry>,
     },
     /// The result of a nested transaction.
@@ -315,19 +315,19 @@ pub enum RecordRefusal {
         /// The limit.
         max: u64,
     },
-    /// A put that keeps the current value or session found no record.
+    /// Key not found: a put that keeps the current value or session found no record.
     #[error("there is no record {key:?}")]
     Absent {
         /// The key of the missing record.
         key: Blob,
     },
-    /// Two operations write the same record.
+    /// Duplicate key: two operations write the same record.
     #[error("the transaction writes {key:?} twice")]
     Twice {
         /// The key that is written twice.
         key: Blob,
     },
-    /// The transaction has too many steps.
+    /// The transaction has too many operations or conditions, or is nested too deeply.
     #[error("the transaction has more than {max} steps")]
     TooManySteps {
         /// Steps allowed.
@@ -340,14 +340,14 @@ pub enum RecordRefusal {
         session: SessionId,
     },
     /// The record is a leader record, which clients cannot change.
-    #[error("{key:?} says who leads an election: it ends when the leader resigns")]
+    #[error("{key:?} is an election's leader record: it is deleted when the leader resigns")]
     Leads {
         /// The record's key.
         key: Blob,
     },
-    /// The request is older than the deduplication cache, so it may have been applied already.
+    /// Stale request: it is older than the deduplication cache, so it may have been applied already.
     #[error(
-        "this request was overtaken by later ones of the same process: it may have been carried out long ago"
+        "this request was superseded by later requests from the same process: it may already have been applied"
     )]
     Overtaken,
 }

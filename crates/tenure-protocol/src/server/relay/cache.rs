@@ -191,8 +191,8 @@ impl ElectionCache {
 
     pub(super) fn unknown_reason(&self) -> String {
         match &self.disconnect_reason {
-            None => String::from("the voter that this node asks has no quorum behind it"),
-            Some(reason) => format!("no voter is reached: {reason}"),
+            None => String::from("this node's upstream voter has no quorum"),
+            Some(reason) => format!("no voter is reachable: {reason}"),
         }
     }
 

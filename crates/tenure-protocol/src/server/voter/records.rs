@@ -113,8 +113,8 @@ pub(super) fn read(replica: &Replica, request: &RecordsRequest) -> Reply {
                 let bytes = found.bytes();
                 if bytes > MAX_RESPONSE_BYTES {
                     let reason = format!(
-                        "the answer would have {bytes} bytes, at most {MAX_RESPONSE_BYTES} are allowed: ask \
-                         for fewer records at once"
+                        "the response would have {bytes} bytes, at most {MAX_RESPONSE_BYTES} are \
+                         allowed: ask for fewer records at once"
                     );
                     return Reply::Denied { why: reason };
                 }

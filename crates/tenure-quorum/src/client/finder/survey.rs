@@ -261,8 +261,8 @@ impl ClusterIds {
                 ClusterMatch::Unique(majority)
             }
             _ => ClusterMatch::Conflict(format!(
-                "{first} belongs to cluster {first_id}, and {second} to cluster {second_id}: two clusters are \
-                 two leaders. Name the nodes of one of them, or say which one is meant: \
+                "{first} belongs to cluster {first_id}, and {second} to cluster {second_id}: two \
+                 clusters would elect two leaders. List the nodes of only one, or select one: \
                  ?cluster={first_id}"
             )),
         }

@@ -186,7 +186,7 @@ async fn watch_reports_outage_and_recovery() {
     for _ in 0..2 {
         let push = next_push(&mut watch).await;
         assert_eq!(push.sighting.view, View::Unknown);
-        assert!(push.sighting.reason.as_ref().unwrap().contains("no node was heard"));
+        assert!(push.sighting.reason.as_ref().unwrap().contains("no node has responded"));
         assert!(push.mono_ns > stopped, "it was learned after the node was gone");
         unknown.insert(push.election.to_string(), push.sighting);
     }

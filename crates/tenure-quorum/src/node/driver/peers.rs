@@ -316,11 +316,13 @@ impl Driver {
         if self.peers.rejected.get(&by) != Some(reason) {
             match reason {
                 // The log promotes a relay shortly before the relay itself finds out.
-                Rejected::NoLog { .. } => tracing::debug!(%by, %reason, "a node refuses this one"),
+                Rejected::NoLog { .. } => {
+                    tracing::debug!(%by, %reason, "a peer rejected this node");
+                }
                 Rejected::Cluster { replaced: false, .. } if self.is_unconfirmed_founder() => {}
                 // Logged when the node stops.
                 _ if fatal.is_some() => {}
-                _ => tracing::warn!(%by, why = %reason, "a node refuses this one"),
+                _ => tracing::warn!(%by, why = %reason, "a peer rejected this node"),
             }
             self.peers.rejected.insert(by, reason.clone());
         }

@@ -39,20 +39,20 @@ impl TlsError {
 fn describe_alert(alert: AlertDescription, own: &Certificate) -> String {
     match alert {
         AlertDescription::CertificateRequired => {
-            String::from("it wants to see a certificate, and this end has shown none")
+            String::from("it requires a certificate, but this process presented none")
         }
         AlertDescription::UnknownCA => format!(
-            "it does not trust the CA that issued the certificate of this end ({}): both ends need \
+            "it does not trust the CA that issued this process's certificate ({}): both ends need \
              each other's CA in their ca.crt",
             own.issuer
         ),
         AlertDescription::CertificateExpired => format!(
-            "by its clock the certificate of this end is not valid now: it is from {} until {}",
+            "by its clock, this process's certificate is not valid now: it is valid from {} until {}",
             format_time(own.from),
             format_time(own.until)
         ),
         AlertDescription::UnsupportedCertificate => {
-            String::from("the certificate of this end is not valid for this purpose")
+            String::from("this process's certificate is not valid for this purpose")
         }
         alert => format!("it refuses the connection ({alert:?})"),
     }

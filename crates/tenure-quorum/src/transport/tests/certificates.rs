@@ -88,7 +88,7 @@ async fn each_invalid_certificate_is_rejected_with_its_own_reason() {
 
     let anonymous = ca.credentials(&client("ci")).anonymous();
     let error = refusal(&rig, anonymous, &hello, Reason::NoCertificate).await;
-    assert!(error.contains("wants to see a certificate"), "{error}");
+    assert!(error.contains("requires a certificate"), "{error}");
 
     let foreign = Files { ca: ca.file(), ..other.issue("ci", &client("ci")) };
     let foreign = Credentials::load(foreign).unwrap();
@@ -106,7 +106,7 @@ async fn each_invalid_certificate_is_rejected_with_its_own_reason() {
     let error = refusal(&rig, ca.credentials(&client("n1")), &as_node, Reason::Bearer).await;
     assert!(error.contains("client n1") && error.contains("node n1"), "{error}");
     let error = refusal(&rig, ca.credentials(&node("n3")), &as_node, Reason::Bearer).await;
-    assert!(error.contains("node n3, and cannot speak as node n1"), "{error}");
+    assert!(error.contains("node n3, and cannot authenticate node n1"), "{error}");
     // A node sends its own name with another node's id; the ledger detects the mismatch.
     let borrowed = node_hello("n3", 1);
     let error = refusal(&rig, ca.credentials(&node("n3")), &borrowed, Reason::Bearer).await;

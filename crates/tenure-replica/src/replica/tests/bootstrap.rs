@@ -38,7 +38,7 @@ fn majority_with_lost_disks_does_not_bootstrap_again() {
     assert_eq!(cluster.leader(), None, "the third was not heard yet");
     let reason = cluster.replicas[&id(1)].unavailable_reason(cluster.now);
     assert!(
-        reason.contains("not heard yet: n3.") && reason.contains("--founders-missing"),
+        reason.contains("still waiting for: n3.") && reason.contains("--founders-missing"),
         "{reason}"
     );
     cluster.start_founder(3, 13);
@@ -95,7 +95,7 @@ fn sole_founder_waits_before_bootstrapping() {
     cluster.run(2900);
     assert!(cluster.leader().is_none() && cluster.founded.is_empty());
     let reason = cluster.replicas[&id(1)].unavailable_reason(cluster.now);
-    assert!(reason.contains("may know this node"), "{reason}");
+    assert!(reason.contains("will then start alone"), "{reason}");
     cluster.run(200);
     assert_eq!(cluster.leader(), Some(id(1)));
     assert_eq!(cluster.founded[&id(1)], BTreeMap::from([(id(1), 1)]));

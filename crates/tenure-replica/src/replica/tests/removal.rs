@@ -39,7 +39,7 @@ fn removal_that_would_break_quorum_is_rejected() {
         assert_eq!(
             refusal.to_string(),
             "without n2 there would be no quorum: of the 2 voters that remain, 2 are needed and \
-             1 would answer. Nothing is heard from n3: start it again, or remove it first (tenure \
+             1 would respond. No response from n3: start it again, or remove it first (tenure \
              cluster remove)"
         );
         assert_eq!(voters(&cluster), [1, 2, 3]);
@@ -139,7 +139,7 @@ fn joining_node_replaces_its_namesake_only_if_that_is_down() {
     else {
         panic!("{:?}", cluster.responses.last())
     };
-    assert!(refusal.to_string().contains("and it runs"), "{refusal}");
+    assert!(refusal.to_string().contains("and is running"), "{refusal}");
     cluster.partitioned.insert(id(3));
     cluster.run(1000);
     cluster.change(joins(34));

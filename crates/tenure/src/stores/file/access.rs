@@ -147,7 +147,7 @@ pub(super) fn store_error(path: &Path, error: &io::Error) -> StoreError {
             String::from("Free some space there: until then no candidate can be elected")
         }
         io::ErrorKind::ReadOnlyFilesystem => {
-            String::from("Name a directory on a file system that can be written to")
+            String::from("Use a directory on a writable file system")
         }
         _ if error.raw_os_error() == Some(libc::ELOOP) => {
             String::from("It is a symbolic link, which is not followed: delete it")
@@ -155,8 +155,8 @@ pub(super) fn store_error(path: &Path, error: &io::Error) -> StoreError {
         _ if error.raw_os_error().is_some_and(|code| TRANSIENT_ERRNOS.contains(&code)) => {
             return StoreError::Unavailable { why: format!("{}: {error}", path.display()) };
         }
-        io::ErrorKind::NotFound => format!("Make {} again", parent_dir(path).display()),
-        _ => String::from("See what is wrong with it, or name another directory"),
+        io::ErrorKind::NotFound => format!("Recreate {}", parent_dir(path).display()),
+        _ => String::from("Check that path, or use another directory"),
     };
     StoreError::Refused { why: format!("{}: {error}. {advice}", path.display()) }
 }
@@ -169,19 +169,19 @@ fn permission_advice(path: &Path) -> String {
         let owner = owner(path).unwrap_or_default();
         return format!(
             "{0} is sticky, so only user {owner} can replace that file, and this is user {uid}: \
-             chmod -t {0}, or name a directory for each user",
+             chmod -t {0}, or use a separate directory for each user",
             directory.display()
         );
     }
     match owner(path) {
         Some(owner) if owner != uid => format!(
-            "It belongs to user {owner}, and this is user {uid}: let that one share it (chmod \
-             a+rw {}), or name another directory",
+            "It belongs to user {owner}, and this is user {uid}: ask the owner to share it (chmod \
+             a+rw {}), or use another directory",
             path.display()
         ),
         _ => format!(
-            "User {uid} may not write to {0}: let its owner allow that (chmod), or name another \
-             directory",
+            "User {uid} may not write to {0}: ask its owner for write access (chmod), or use \
+             another directory",
             directory.display()
         ),
     }
@@ -267,12 +267,12 @@ mod tests {
             (libc::EPERM, "chmod"),
             (libc::ENOSPC, "Free some space"),
             (libc::EDQUOT, "Free some space"),
-            (libc::EROFS, "Name a directory"),
+            (libc::EROFS, "Use a directory"),
             // Regression: these were treated as transient, so a candidate waited forever.
-            (libc::ENOENT, "Make /nowhere again"),
+            (libc::ENOENT, "Recreate /nowhere"),
             (libc::ENAMETOOLONG, "another directory"),
             (libc::ENOTDIR, "another directory"),
-            (libc::EIO, "See what is wrong"),
+            (libc::EIO, "Check that path"),
         ] {
             let StoreError::Refused { why: reason } =
                 store_error(path, &io::Error::from_raw_os_error(code))

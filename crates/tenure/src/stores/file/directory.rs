@@ -59,7 +59,7 @@ pub(super) struct Directory {
 impl Directory {
     pub(super) fn open(path: PathBuf, legacy: Vec<PathBuf>) -> Result<Self, String> {
         let describe = |error: io::Error| {
-            format!("{error}. Name a directory that this user may write to, or make one")
+            format!("{error}. Use a directory that this user can write to, or create one")
         };
         fs::create_dir_all(&path).map_err(describe)?;
         // Probe for write access now, rather than failing at the first grant.
