@@ -36,7 +36,7 @@ use tenure_lab::{
         ("tenure lab compare --faults all --seeds 20 --json", "everything, for a program"),
         ("tenure lab compare --svg faults.svg", "as a picture, too"),
     ],
-    &[(Exit::Yes, "compared"), (Exit::Usage, "the command line makes no sense")],
+    &[(Exit::Yes, "compared"), (Exit::Usage, "invalid command line")],
 ))]
 pub(crate) struct CompareArgs {
     /// Numbers of nodes, from 2 to 1000

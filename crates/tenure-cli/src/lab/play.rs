@@ -24,7 +24,7 @@ use tenure_lab::{Algorithm, RunConfig, TimedAction, Trace, WriteOutcome, picture
         ("tenure lab play --do pause.leader@3000,wake.same@7000", "a leader that slept"),
         ("tenure lab play --way bully --do cut.1-leader@3000 --svg two.svg", "two leaders, as a picture"),
     ],
-    &[(Exit::Yes, "played"), (Exit::Usage, "the command line makes no sense")],
+    &[(Exit::Yes, "played"), (Exit::Usage, "invalid command line")],
 ))]
 pub(crate) struct PlayArgs {
     /// Which election: bully, ring, ephemeral, raft, adaptive, lease or fence
