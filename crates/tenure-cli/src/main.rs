@@ -1,4 +1,5 @@
-//! The `tenure` command line. This crate is glue: the election logic lives in the libraries.
+//! The `tenure` binary: its commands, the terminal UIs, the lab's page and the fencing proxy. The
+//! election logic is in the libraries.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod cli;

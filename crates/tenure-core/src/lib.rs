@@ -11,6 +11,9 @@
 //! **Invariant:** nothing in this crate reads a clock, generates random numbers or does I/O. Times
 //! and ids are arguments, and effects are returned as values. The crate is `no_std` so that the
 //! compiler enforces this.
+//!
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 #![no_std]
 
 extern crate alloc;

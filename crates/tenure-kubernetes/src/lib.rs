@@ -4,6 +4,9 @@
 //! The API server does not expire leases: [`tenure_core::backend::judge`] decides every read and
 //! write, and this crate executes them. It has its own client, because kube-rs makes every program
 //! that links it choose a Kubernetes version.
+//!
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 
 mod api;
 mod clock;

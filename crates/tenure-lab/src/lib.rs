@@ -11,6 +11,9 @@
 //!
 //! **Invariant:** this crate uses no clock, no randomness and no I/O. The same setup gives a
 //! byte-identical trace, in the terminal and in the browser.
+//!
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 
 mod action;
 mod algorithms;

@@ -1,6 +1,9 @@
 //! Sockets, disk and clocks around a Tenure replica, and the client of a quorum.
 //!
 //! Without the `node` feature only the client is built, and without `tls` it rejects certificates.
+//!
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 // The client shares its modules with the node, and uses only a part of each.
 #![cfg_attr(not(feature = "node"), allow(dead_code))]
 

@@ -3,6 +3,9 @@
 //!
 //! Each state transition is one Lua script (`scripts/`). Commands share one multiplexed connection,
 //! and hints use a second one.
+//!
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 
 mod capabilities;
 mod cluster;

@@ -7,6 +7,9 @@
 //! **Invariant:** neither this crate nor its dependencies use a clock, randomness, sockets, files
 //! or an async runtime: time and seeds are arguments, effects are values. The same seed and inputs
 //! produce byte-identical outputs.
+//!
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 // Without the `replica` feature, the remaining modules are only partly used.
 #![cfg_attr(not(feature = "replica"), allow(dead_code))]
 

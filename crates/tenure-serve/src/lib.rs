@@ -1,6 +1,9 @@
 //! Servers for third-party programs: the etcd v3 API, HTTP and Prometheus metrics.
 //!
 //! Each server is an ordinary client of its node; the node's event loop is unaware of it.
+//!
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 
 mod compat;
 pub mod etcd;

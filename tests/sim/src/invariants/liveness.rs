@@ -1,6 +1,6 @@
 //! Once faults stop, each election with a live candidate gets a leader within the reported bound,
-//! every live node shows that leader, and it does not change. Source: promise 4; TigerBeetle's
-//! liveness mode.
+//! every live node shows that leader, and it does not change. Source: docs/how-it-works.md;
+//! TigerBeetle's liveness mode.
 
 use super::FirstViolation;
 

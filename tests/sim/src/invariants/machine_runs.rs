@@ -1,6 +1,6 @@
 //! A replica starts from any state that its own disk may hold, never stops unprompted, and does not
-//! busy-loop on its timer. Source: the safety rule "anything else stops the node with an
-//! explanation"; no injected fault falls under that rule.
+//! busy-loop on its timer. A node may stop on damage that it cannot repair, but no injected fault
+//! causes such damage.
 
 use super::FirstViolation;
 

@@ -1,5 +1,5 @@
-//! A holder gives up its tenure only after its work has stopped. Source: the safety rule "never
-//! resign before the work has stopped"; client-go #139991.
+//! A holder gives up its tenure only after its work has stopped. Source: docs/safety.md, step 9;
+//! client-go #139991.
 
 use tenure_core::{ElectionName, Token, ledger::EndReason};
 
