@@ -44,7 +44,7 @@ fn resign_stops_the_work_and_hands_over(server: &Kubernetes) {
     let first = start("a");
     let token = first.wait_for("elected").number("token");
     let mut second = start("b");
-    second.wait_for("waiting");
+    second.wait_for("standby");
 
     resign(&format!("--if-token {}", token + 1)).assert_error(&["token"]);
     let lease = server.get(&format!("{LEASES}/api")).unwrap();
