@@ -1,8 +1,8 @@
-//! The one error of the driver: what went wrong, why, and what to do next.
+//! The error type of xtask: what went wrong, why, and what to do next.
 
 use std::fmt;
 
-/// A failure as it is told to the person at the terminal.
+/// An error message for the terminal.
 #[derive(Debug)]
 pub struct Failure {
     what: String,
@@ -10,16 +10,16 @@ pub struct Failure {
     next: String,
 }
 
-/// What every fallible function of the driver returns.
+/// The result type of xtask.
 pub type Outcome<T = ()> = Result<T, Failure>;
 
 impl Failure {
-    /// Builds a failure from the three things its reader wants to know.
+    /// Builds a failure from its summary, cause and suggested next step.
     pub fn new(what: impl Into<String>, why: impl fmt::Display, next: impl Into<String>) -> Self {
         Self { what: what.into(), why: why.to_string(), next: next.into() }
     }
 
-    /// The first two parts on one line, for a report that goes on.
+    /// The summary and the cause on one line.
     pub fn brief(&self) -> String {
         format!("{}: {}", self.what, self.why.lines().next().unwrap_or_default())
     }

@@ -1,5 +1,4 @@
-//! Drives the workspace: `cargo xtask test`, `cargo xtask tidy`, `cargo xtask bench failover`. It
-//! builds and runs the other packages.
+//! The workspace's task runner: `cargo xtask test`, `cargo xtask tidy`, `cargo xtask bench`.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod bench;
@@ -23,19 +22,19 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Formatting, lints, docs, tidiness, unit, property and end-to-end tests
+    /// Run one tier of checks, or all that this machine supports
     Test(test::TestArgs),
     /// Install the servers and tools that the tests need, without running any test
     Setup,
-    /// The rules of the repository alone
+    /// Check the repository's rules
     Tidy(tidy::TidyArgs),
-    /// Upgrade an earlier release and go back, while it works
+    /// Test a rolling upgrade from an earlier release, and the rollback
     Released(released::ReleasedArgs),
-    /// Simulated clusters, many seeds or one
+    /// Run the simulator, with many seeds or one
     Sim(sim::SimArgs),
-    /// What is shipped: packages, an image for containers, files for Kubernetes
+    /// Build the packages, the container image and the Kubernetes manifests
     Dist(dist::DistArgs),
-    /// Measurements
+    /// Run a benchmark
     Bench(bench::BenchArgs),
 }
 

@@ -19,32 +19,32 @@ pub(crate) struct SimArgs {
     /// Replay one seed with a readable trace
     #[arg(long, conflicts_with_all = ["seeds", "minutes"])]
     seed: Option<u64>,
-    /// Hunt for this long
+    /// Run seeds for this many minutes
     #[arg(long)]
     minutes: Option<u64>,
-    /// Plant each known bug and see whether it is caught
+    /// Inject each known bug and check that it is caught
     #[arg(long)]
     mutants: bool,
-    /// Plant this bug
+    /// Inject this bug
     #[arg(long)]
     mutant: Option<String>,
     /// Only over this modelled store (an unknown name lists them)
     #[arg(long)]
     store: Option<String>,
-    /// Report for programs
+    /// Print JSON
     #[arg(long)]
     json: bool,
-    /// No trace in a replay
+    /// Omit the trace in a replay
     #[arg(long)]
     quiet: bool,
-    /// No hunt: healthy clusters with so many sessions, and what grows with them, for example
+    /// Measure how fault-free clusters scale with these numbers of sessions, for example
     /// 1000,10000,100000
     #[arg(long, conflicts_with_all = ["seeds", "minutes", "seed", "mutants"])]
     sessions: Option<String>,
-    /// So many elections on each of these numbers of sessions, and not half as many as sessions
+    /// Numbers of elections for each number of sessions [default: half the sessions]
     #[arg(long, requires = "sessions")]
     elections: Option<String>,
-    /// Threads that share the seeds
+    /// Number of worker threads
     #[arg(long, default_value_t = 2)]
     threads: u64,
 }
@@ -59,7 +59,7 @@ pub(crate) fn run(args: &SimArgs) -> Outcome {
             cargo.args(["--elections", elections]);
         }
         cargo.args(args.json.then_some("--json"));
-        return ended(&mut cargo);
+        return run_to_completion(&mut cargo);
     }
     let numbers = [
         ("--seeds", args.seeds),
@@ -84,17 +84,17 @@ pub(crate) fn run(args: &SimArgs) -> Outcome {
             cargo.args([name, value]);
         }
     }
-    ended(&mut cargo)
+    run_to_completion(&mut cargo)
 }
 
-fn ended(cargo: &mut Command) -> Outcome {
+fn run_to_completion(cargo: &mut Command) -> Outcome {
     let status = cargo.current_dir(install::workspace()).status();
     match status {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(Failure::new(
             "the simulation failed",
-            format!("it ended with {status}"),
-            "see its words above; a seed that it names is replayed by: cargo xtask sim --seed N",
+            format!("it exited with {status}"),
+            "see its output above; to replay a failed seed, run: cargo xtask sim --seed N",
         )),
         Err(error) => Err(Failure::new("the simulation did not run", error, "see cargo's output")),
     }

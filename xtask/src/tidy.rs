@@ -4,6 +4,8 @@
 //! workspace's crates, is rewritten by `cargo xtask tidy --write-edges`.
 
 mod pages;
+mod safety;
+mod words;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,18 +18,17 @@ use serde_json::Value;
 use xtask::failure::{Failure, Outcome};
 use xtask::install;
 
-/// The longest a source file may get.
-const LONGEST_FILE: usize = 600;
-/// The most crates that the library builds for a program that only contends at a quorum.
-const CLIENT_CRATES: usize = 50;
+/// Maximum length of a source file.
+const MAX_FILE_LINES: usize = 600;
+/// Maximum number of crates that the library builds with only the `client` feature.
+const MAX_CLIENT_CRATES: usize = 50;
 /// The recorded edges between the workspace's crates.
 const EDGES: &str = "xtask/crate-edges.txt";
-/// The only place `Cargo.lock` may take a crate from, in two pieces so that
-/// the rule on host names holds for this file too.
+/// The only source allowed in `Cargo.lock`, split so that this file passes the host name rule.
 const SOURCE: [&str; 2] = ["registry+https://github.com/rust-lang/crates", ".io-index"];
-/// Where each feature gates its own code only, so that features cannot matter to each other.
+/// In this directory, no `cfg` may depend on more than one feature.
 const FACADE: &str = "crates/tenure/src";
-/// Words that have no place in a tracked file, in pieces for the same reason.
+/// Registry hosts that no tracked file may name, split like [`SOURCE`].
 const HOSTS: [[&str; 2]; 14] = [
     ["crates", ".io"],
     ["docs", ".rs"],
@@ -44,16 +45,16 @@ const HOSTS: [[&str; 2]; 14] = [
     ["rubygems", ".org"],
     ["proxy.golang", ".org"],
 ];
-/// Beginnings of paths that exist on one machine only.
+/// Prefixes of machine-specific paths.
 const PATHS: [[&str; 2]; 5] =
     [["/wo", "rk/"], ["/ro", "ot/"], ["/ho", "me/"], ["/Us", "ers/"], ["bash", "_jobs"]];
-/// How a crate takes the lints of the workspace.
+/// The manifest section that inherits the workspace's lints.
 const LINTS: &str = "[lints]\nworkspace = true\n";
-/// What unfinished or silenced code looks like.
+/// Markers of unfinished code and disabled tests.
 const UNFINISHED: [[&str; 2]; 3] = [["to", "do!"], ["unimpl", "emented!"], ["#[ig", "nore"]];
-/// How a measurement ends that is run by name: it is not a test that was switched off.
+/// The `ignore` reason of a measurement that is run by name, which is allowed.
 const MEASURED: &str = " = \"takes minutes\"]";
-/// What the pure crates may not reach: runtimes, the system and chance.
+/// Forbidden dependencies of the pure crates: runtimes, system calls and randomness.
 const IMPURE: [&str; 14] = [
     "async-std",
     "fastrand",
@@ -74,12 +75,12 @@ const IMPURE: [&str; 14] = [
 /// Options of `cargo xtask tidy`.
 #[derive(Args)]
 pub(crate) struct TidyArgs {
-    /// Record the present edges between the workspace's crates
+    /// Record the current edges between the workspace's crates
     #[arg(long)]
     write_edges: bool,
 }
 
-/// Runs every rule and prints what breaks one.
+/// Runs every rule and prints the violations.
 pub(crate) fn run(args: &TidyArgs) -> Outcome {
     install::git()?;
     if args.write_edges {
@@ -89,18 +90,17 @@ pub(crate) fn run(args: &TidyArgs) -> Outcome {
         println!("wrote {EDGES}");
     }
     check().map_err(|why| {
-        Failure::new("the repository is not tidy", why, "mend the lines above and try again")
+        Failure::new("the repository is not tidy", why, "fix the lines above and try again")
     })?;
     println!("tidy");
     Ok(())
 }
 
 fn cannot(what: &str, why: &dyn std::fmt::Display) -> Failure {
-    Failure::new(format!("cannot {what}"), why, "mend that, then try again")
+    Failure::new(format!("cannot {what}"), why, "fix that, then try again")
 }
 
-/// Runs every rule; each violation goes to standard output, their number into
-/// the error.
+/// Runs every rule; prints each violation and returns their count as the error.
 ///
 /// # Errors
 /// When a rule is broken or could not be checked.
@@ -124,9 +124,11 @@ fn violations() -> Result<Vec<String>, String> {
     for file in tracked(&root)?.into_iter().filter(|file| root.join(file).exists()) {
         let text = fs::read_to_string(root.join(&file)).unwrap_or_default();
         found.extend(file_rules(&file, &text));
+        found.extend(words::rules(&file, &text));
         files.insert(file, text);
     }
     found.extend(pages::rules(&files));
+    found.extend(safety::rules(&files));
     found.extend(licences(&root));
     let metadata = metadata()?;
     found.extend(crate_licences(&metadata));
@@ -141,10 +143,11 @@ fn violations() -> Result<Vec<String>, String> {
     }
     let client = dependencies(&root, "tenure", &["--no-default-features", "--features=client"])?;
     let crates: BTreeSet<_> = client.lines().map(|line| line.trim_end_matches(" (*)")).collect();
-    if crates.len() > CLIENT_CRATES {
+    if crates.len() > MAX_CLIENT_CRATES {
         let count = crates.len();
-        found
-            .push(format!("the feature client builds {count} crates, {CLIENT_CRATES} are allowed"));
+        found.push(format!(
+            "the feature client builds {count} crates, {MAX_CLIENT_CRATES} are allowed"
+        ));
     }
     Ok(found)
 }
@@ -169,40 +172,46 @@ fn file_rules(file: &Path, text: &str) -> Vec<String> {
     let mut found = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let at = format!("{name}:{}", index + 1);
-        for word in spelled(&HOSTS).filter(|word| line.contains(word)) {
+        for word in joined(&HOSTS).filter(|word| line.contains(word)) {
             found.push(format!("{at}: names the host {word}"));
         }
-        for word in spelled(&PATHS).filter(|word| line.contains(word)) {
-            found.push(format!("{at}: names a path of one machine ({word})"));
+        for word in joined(&PATHS).filter(|word| starts_a_path(line, word)) {
+            found.push(format!("{at}: contains a machine-specific path ({word})"));
         }
         if file.starts_with(FACADE) && mixes_features(line) {
             found.push(format!(
-                "{at}: asks for more than one feature, or for the lack of one, or not by \
-                 `has = \"NAME\"`; the check of the mixes relies on that nothing does"
+                "{at}: a feature condition must be a single `has = \"NAME\"`, because the \
+                 feature checks do not test combinations"
             ));
         }
         if leaves_its_crate(file, line) {
-            found.push(format!("{at}: takes a text from outside its crate: its package lacks it"));
+            found.push(format!("{at}: includes a file that is not in the crate's package"));
         }
         let source = source && !line.ends_with(MEASURED);
-        for word in spelled(&UNFINISHED).filter(|word| source && line.contains(word)) {
+        for word in joined(&UNFINISHED).filter(|word| source && line.contains(word)) {
             found.push(format!("{at}: contains {word}"));
         }
     }
     if file.ends_with("Cargo.toml") && text.contains("[package]") && !text.contains(LINTS) {
-        found.push(format!("{name}: does not take the workspace's lints, which forbid `unsafe`"));
+        found
+            .push(format!("{name}: does not inherit the workspace's lints, which forbid `unsafe`"));
     }
     if source && !text.starts_with("//!") {
-        found.push(format!("{name}:1: does not begin with `//!` and what the file is for"));
+        found.push(format!("{name}:1: does not begin with a `//!` module comment"));
     }
     let lines = text.lines().count();
-    if source && lines > LONGEST_FILE {
-        found.push(format!("{name}: {lines} lines, {LONGEST_FILE} are allowed; split it"));
+    if source && lines > MAX_FILE_LINES {
+        found.push(format!("{name}: {lines} lines, {MAX_FILE_LINES} are allowed; split it"));
     }
     found
 }
 
-/// Whether a line's condition is more than one feature that is on. The library's `build.rs` names
+/// Whether `prefix` occurs in the line other than in the middle of a relative path.
+fn starts_a_path(line: &str, prefix: &str) -> bool {
+    line.match_indices(prefix).any(|(index, _)| !line[..index].ends_with(char::is_alphanumeric))
+}
+
+/// Whether a `cfg` is anything but a single enabled feature. The library's `build.rs` names
 /// its features `has`.
 fn mixes_features(line: &str) -> bool {
     let condition = line.contains("cfg(") || line.contains("cfg!(");
@@ -210,13 +219,13 @@ fn mixes_features(line: &str) -> bool {
     condition && (line.contains("feature") || line.contains("has = ") && !single)
 }
 
-/// Whether a line takes a text from further up than the folder of its crate, `crates/NAME`.
+/// Whether a line includes a file from outside its crate's directory, `crates/NAME`.
 fn leaves_its_crate(file: &Path, line: &str) -> bool {
     let Some((_, path)) = line.split_once("include_str!(\"") else { return false };
     let up = path.split('/').take_while(|part| *part == "..").count();
     let parts: Vec<_> = file.iter().collect();
-    parts.first().is_some_and(|it| *it == "crates")
-        && parts.get(2).is_some_and(|it| *it == "src")
+    parts.first().is_some_and(|part| *part == "crates")
+        && parts.get(2).is_some_and(|part| *part == "src")
         && up + 3 > parts.len()
 }
 
@@ -230,7 +239,7 @@ fn lock_rules(name: &str, text: &str) -> Vec<String> {
         .collect()
 }
 
-fn spelled(words: &[[&str; 2]]) -> impl Iterator<Item = String> {
+fn joined(words: &[[&str; 2]]) -> impl Iterator<Item = String> {
     words.iter().map(|pieces| pieces.concat())
 }
 
@@ -275,16 +284,16 @@ fn edge_rules(present: &str, recorded: Option<&str>) -> Vec<String> {
     let Some(recorded) = recorded else {
         return vec![format!("{EDGES}: missing (cargo xtask tidy --write-edges)")];
     };
-    let is: BTreeSet<&str> = present.lines().collect();
-    let was: BTreeSet<&str> = recorded.lines().collect();
-    let added = is.difference(&was).map(|edge| format!("{EDGES}: new edge {edge}"));
-    let gone = was.difference(&is).map(|edge| format!("{EDGES}: edge is gone: {edge}"));
+    let current: BTreeSet<&str> = present.lines().collect();
+    let expected: BTreeSet<&str> = recorded.lines().collect();
+    let added = current.difference(&expected).map(|edge| format!("{EDGES}: new edge {edge}"));
+    let gone = expected.difference(&current).map(|edge| format!("{EDGES}: edge is gone: {edge}"));
     let mut found: Vec<String> = added.chain(gone).collect();
     if found.is_empty() && recorded != present {
         found.push(format!("{EDGES}: not sorted"));
     }
     if !found.is_empty() {
-        found.push(format!("{EDGES}: if that is meant, cargo xtask tidy --write-edges"));
+        found.push(format!("{EDGES}: if that is intended, run cargo xtask tidy --write-edges"));
     }
     found
 }
@@ -319,26 +328,26 @@ fn purity(package: &str, tree: &str) -> Vec<String> {
 }
 
 fn output(command: &mut Command) -> Result<String, String> {
-    let said = command.output().map_err(|error| error.to_string()).and_then(|output| {
+    let result = command.output().map_err(|error| error.to_string()).and_then(|output| {
         if output.status.success() {
             String::from_utf8(output.stdout).map_err(|error| error.to_string())
         } else {
             Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
         }
     });
-    said.map_err(|why| format!("{} failed: {why}", command.get_program().to_string_lossy()))
+    result.map_err(|why| format!("{} failed: {why}", command.get_program().to_string_lossy()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn broken(file: &str, text: &str) -> usize {
+    fn count_violations(file: &str, text: &str) -> usize {
         file_rules(Path::new(file), text).len()
     }
 
     #[test]
-    fn no_code_of_the_library_asks_for_two_features() {
+    fn library_cfg_depends_on_one_feature_only() {
         for (cfg, rules) in [
             ("#[cfg(has = \"redis\")]", 0),
             ("#[cfg(feature = \"redis\")]", 1),
@@ -347,60 +356,77 @@ mod tests {
             ("if cfg!(not(has = \"quorum\")) {}", 1),
         ] {
             let text = format!("//! Fine.\n{cfg}\n");
-            assert_eq!(broken("crates/tenure/src/a.rs", &text), rules, "{cfg}");
-            assert_eq!(broken("crates/tenure-cli/src/a.rs", &text), 0, "{cfg}");
+            assert_eq!(count_violations("crates/tenure/src/a.rs", &text), rules, "{cfg}");
+            assert_eq!(count_violations("crates/tenure-cli/src/a.rs", &text), 0, "{cfg}");
         }
     }
 
     #[test]
-    fn a_crate_is_whole_without_the_rest_of_the_repository() {
+    fn crate_includes_no_file_outside_its_directory() {
         for (path, rules) in [("../sql/a.sql", 0), ("a.txt", 0), ("../../../monitoring/a.yml", 1)] {
             let text = format!("//! Fine.\nconst A: &str = include_str!(\"{path}\");\n");
-            assert_eq!(broken("crates/a/src/b.rs", &text), rules, "{path}");
-            assert_eq!(broken("crates/a/tests/b.rs", &text), 0, "{path}");
+            assert_eq!(count_violations("crates/a/src/b.rs", &text), rules, "{path}");
+            assert_eq!(count_violations("crates/a/tests/b.rs", &text), 0, "{path}");
         }
     }
 
     #[test]
     fn a_clean_file_breaks_no_rule() {
-        assert_eq!(broken("a.rs", "//! Fine.\nfn main() {}\n"), 0);
-        assert_eq!(broken("a.md", "# Fine\n"), 0);
+        assert_eq!(count_violations("a.rs", "//! Fine.\nfn main() {}\n"), 0);
+        assert_eq!(count_violations("a.md", "# Fine\n"), 0);
     }
 
     #[test]
     fn hosts_and_machine_paths_are_found_in_any_text() {
-        for word in spelled(&HOSTS).chain(spelled(&PATHS)) {
-            assert!(broken("a.md", &format!("see {word}x")) >= 1, "{word}");
+        for word in joined(&HOSTS).chain(joined(&PATHS)) {
+            assert!(count_violations("a.md", &format!("see {word}x")) >= 1, "{word}");
         }
+    }
+
+    #[test]
+    fn relative_paths_are_not_machine_specific() {
+        assert_eq!(count_violations("a.md", &format!("`core{}job.rs`", PATHS[0].concat())), 0);
     }
 
     #[test]
     fn unfinished_code_is_found_in_sources_only() {
-        for word in spelled(&UNFINISHED) {
-            assert_eq!(broken("a.rs", &format!("//! A.\n{word}")), 1, "{word}");
-            assert_eq!(broken("a.md", &word), 0, "{word}");
+        for word in joined(&UNFINISHED) {
+            assert_eq!(count_violations("a.rs", &format!("//! A.\n{word}")), 1, "{word}");
+            assert_eq!(count_violations("a.md", &word), 0, "{word}");
         }
     }
 
     #[test]
-    fn a_source_says_what_it_is_for_and_stays_short() {
-        assert_eq!(broken("a.rs", "fn main() {}\n"), 1);
-        assert_eq!(broken("a.rs", &format!("//! A.\n{}", "\n".repeat(LONGEST_FILE - 1))), 0);
-        assert_eq!(broken("a.rs", &format!("//! A.\n{}", "\n".repeat(LONGEST_FILE))), 1);
+    fn source_needs_module_comment_and_has_max_length() {
+        assert_eq!(count_violations("a.rs", "fn main() {}\n"), 1);
+        assert_eq!(
+            count_violations("a.rs", &format!("//! A.\n{}", "\n".repeat(MAX_FILE_LINES - 1))),
+            0
+        );
+        assert_eq!(
+            count_violations("a.rs", &format!("//! A.\n{}", "\n".repeat(MAX_FILE_LINES))),
+            1
+        );
     }
 
     #[test]
-    fn every_crate_takes_the_lints_of_the_workspace() {
-        assert_eq!(broken("a/Cargo.toml", "[package]\nname = \"a\"\n"), 1);
-        assert_eq!(broken("a/Cargo.toml", &format!("[package]\nname = \"a\"\n\n{LINTS}")), 0);
-        assert_eq!(broken("Cargo.toml", "[workspace]\n"), 0);
+    fn every_crate_inherits_workspace_lints() {
+        assert_eq!(count_violations("a/Cargo.toml", "[package]\nname = \"a\"\n"), 1);
+        assert_eq!(
+            count_violations("a/Cargo.toml", &format!("[package]\nname = \"a\"\n\n{LINTS}")),
+            0
+        );
+        assert_eq!(count_violations("Cargo.toml", "[workspace]\n"), 0);
     }
 
     #[test]
     fn the_lock_file_names_one_source() {
         let good = format!("source = \"{}\"\n", SOURCE.concat());
-        assert_eq!(broken("Cargo.lock", &good), 0);
-        assert_eq!(broken("Cargo.lock", "source = \"registry+https://mirror.example/\"\n"), 1);
+        assert_eq!(count_violations("Cargo.lock", &good), 0);
+        assert_eq!(
+            count_violations("Cargo.lock", "source = \"registry+https://mirror.example/\"\n"),
+            1
+        );
     }
 
     #[test]

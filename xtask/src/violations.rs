@@ -64,7 +64,7 @@ mod tests {
     "#;
 
     #[test]
-    fn a_retry_forgives_a_timeout_but_not_a_planted_violation() {
+    fn retry_hides_timeout_but_not_safety_violation() {
         let dir = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
             let path = dir.path().join(path);

@@ -114,8 +114,7 @@ fn metrics_require_password_but_probes_do_not() {
 #[test]
 fn other_local_user_can_campaign_but_not_modify_foreign_leases() {
     if !rustix::process::geteuid().is_root() {
-        eprintln!("SKIPPED: only root can ask as another user");
-        return;
+        return crate::support::skip_test("only root can send requests as another user");
     }
     let cluster = ClusterSpec::new(1).without_candidates().with_args("--etcd=127.0.0.1:0").start();
     let port = etcd_addr(&cluster, "n1");

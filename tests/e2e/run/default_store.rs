@@ -95,8 +95,7 @@ fn hidden_home_directory_fails_instead_of_using_another_store() {
     let output = command.env_remove("TENURE_URL").output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
     if stderr.contains("unshare") || stderr.contains("mount:") {
-        println!("skipped: no namespaces here: {stderr}");
-        return;
+        return crate::support::skip_test(&format!("user namespaces are unavailable: {stderr}"));
     }
     assert_eq!((output.status.code(), &*output.stdout), (Some(125), &b""[..]), "{stderr}");
     assert!(stderr.contains("would lead") && stderr.contains("--url file:///"), "{stderr}");

@@ -159,8 +159,7 @@ fn runs_without_pidfd_or_inotify_and_in_pid_namespace() {
     assert!(code == Some(0) && printed.contains("ran"), "without pidfd_open: {code:?} {printed}");
     let namespaces = Command::new("unshare").args(["-Ur", "true"]).status();
     if !namespaces.is_ok_and(|status| status.success()) {
-        println!("the rest is skipped: no namespaces here");
-        return;
+        return crate::support::skip_test("its second half needs user namespaces");
     }
     let none = "echo 0 >/proc/sys/user/max_inotify_instances; exec \"$@\"";
     let launcher = ["unshare", "-Ur", "sh", "-c", none, "sh"];
@@ -240,8 +239,7 @@ fn wrapper_waits_for_store_that_starts_later() {
     let event =
         journal.wait(0, "a first event", |line| ["unanswered", "exiting"].contains(&&*line.event));
     if first.process.stderr().contains("without redis") {
-        println!("skipped: this build has no store that comes later");
-        return;
+        return crate::support::skip_test("this build of tenure has no Redis support");
     }
     assert_eq!(event.event, "unanswered", "{}", first.process.stderr());
     let mut server = Command::new("redis-server")

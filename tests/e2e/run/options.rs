@@ -301,8 +301,7 @@ fn verbose_reports_renewals_and_renewal_failures() {
 #[test]
 fn unkillable_command_raises_safety_alarm() {
     if !rustix::process::geteuid().is_root() {
-        // Only root can set up a command that runs as root.
-        return;
+        return crate::support::skip_test("only root can set up a command that runs as root");
     }
     let mut cluster = cluster();
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Whether what was made works, as far as that can be tried here.
+//! Smoke tests of the release artifacts, as far as this machine allows.
 
 use std::{
     fs,
@@ -12,137 +12,150 @@ use xtask::{
     install,
 };
 
-use super::{made, output, ran, tree::SETTINGS, write};
+use super::{output, run_checked, tree::SETTINGS, with_path, write};
 
-/// What systemd calls "OK", times ten.
+/// The maximum exposure score of `systemd-analyze security`, times ten.
 const EXPOSURE: &str = "--threshold=25";
 
-/// Runs the program where there is nothing else, as any user and with nothing to write to.
-pub(super) fn alone(program: &Path, out: &Path) -> Outcome {
+/// Runs the program in an empty root directory.
+pub(super) fn empty_root(program: &Path, out: &Path) -> Outcome {
     println!("==> the program in an empty root");
     let root = out.join("empty");
-    made(&root, fs::create_dir_all(&root))?;
-    made(&root, fs::copy(program, root.join("tenure")))?;
+    with_path(&root, fs::create_dir_all(&root))?;
+    with_path(&root, fs::copy(program, root.join("tenure")))?;
     write(&root.join("etc/hosts"), "127.0.0.1 node\n")?;
-    let there = |words: &[&str]| {
+    let in_root = |args: &[&str]| {
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--fork", "--pid", "--net", "--root"]).arg(&root);
-        command.arg("/tenure").args(words);
+        command.arg("/tenure").args(args);
         command
     };
-    let said = output(&mut there(&["version"]))?;
-    // Nobody listens there, but the name must be known: nodes in Kubernetes find each other by
-    // their names, and a program that is linked statically may know none.
-    let asked = there(&["leader", "x", "--timeout", "1s", "--url", "tenure://node:7400"]).output();
-    let answer = String::from_utf8_lossy(&made(&root, asked)?.stderr).into_owned();
-    if !answer.contains("cannot connect") {
-        return Err(Failure::new("it finds no host by its name", answer, "link it otherwise"));
+    let stdout = output(&mut in_root(&["version"]))?;
+    // Nothing listens there, but the name must resolve: nodes in Kubernetes find each other by
+    // name, and static linking can break name resolution.
+    let result =
+        in_root(&["leader", "x", "--timeout", "1s", "--url", "tenure://node:7400"]).output();
+    let stderr = String::from_utf8_lossy(&with_path(&root, result)?.stderr).into_owned();
+    if !stderr.contains("cannot connect") {
+        return Err(Failure::new(
+            "the binary cannot resolve host names",
+            stderr,
+            "check how it is linked",
+        ));
     }
-    made(&root, fs::remove_dir_all(&root))?;
-    let said = String::from_utf8_lossy(&said).into_owned();
-    if said.contains(super::version()) {
+    with_path(&root, fs::remove_dir_all(&root))?;
+    let stdout = String::from_utf8_lossy(&stdout).into_owned();
+    if stdout.contains(super::version()) {
         Ok(())
     } else {
-        Err(Failure::new("it is another version", said, "build it again"))
+        Err(Failure::new("the binary has the wrong version", stdout, "build it again"))
     }
 }
 
-/// Unpacks the archive as its users do. On most systems `/lib` and others are links, and tar puts a folder
-/// of that name into the place of such a link: nothing would run there any more.
+/// Unpacks the archive as its users do. On most systems `/lib` and others are links, and tar would replace
+/// such a link with a directory of the same name, which breaks the system.
 pub(super) fn unpacked(archive: &Path, out: &Path) -> Outcome {
     println!("==> the archive, unpacked over a system");
     let root = out.join("system");
-    let own = "TENURE_ID=mine\n";
+    let local_settings = "TENURE_ID=mine\n";
     let links = ["bin", "lib", "lib64", "sbin"].map(|name| root.join(name));
     for link in &links {
         let folder = Path::new("usr").join(link.file_name().unwrap_or_default());
-        made(link, fs::create_dir_all(root.join(&folder)))?;
-        made(link, symlink(folder, link))?;
+        with_path(link, fs::create_dir_all(root.join(&folder)))?;
+        with_path(link, symlink(folder, link))?;
     }
-    write(&root.join(SETTINGS), own)?;
-    ran(Command::new("tar").arg("--extract").arg("--file").arg(archive).arg("-C").arg(&root))?;
-    let is_open = |folder: &str| {
-        let about = fs::metadata(root.join(folder));
-        about.is_ok_and(|about| about.permissions().mode() & 0o777 == 0o755)
+    write(&root.join(SETTINGS), local_settings)?;
+    run_checked(
+        Command::new("tar").arg("--extract").arg("--file").arg(archive).arg("-C").arg(&root),
+    )?;
+    let is_readable = |folder: &str| {
+        let metadata = fs::metadata(root.join(folder));
+        metadata.is_ok_and(|metadata| metadata.permissions().mode() & 0o777 == 0o755)
     };
-    let is_whole = links.iter().all(|link| link.is_symlink())
-        && ["etc", "usr"].into_iter().all(is_open)
-        && fs::read_to_string(root.join(SETTINGS)).is_ok_and(|text| text == own)
+    let is_intact = links.iter().all(|link| link.is_symlink())
+        && ["etc", "usr"].into_iter().all(is_readable)
+        && fs::read_to_string(root.join(SETTINGS)).is_ok_and(|text| text == local_settings)
         && root.join("usr/bin/tenure").exists();
-    made(&root, fs::remove_dir_all(&root))?;
-    if is_whole {
+    with_path(&root, fs::remove_dir_all(&root))?;
+    if is_intact {
         Ok(())
     } else {
         Err(Failure::new(
             "the archive breaks the system that it is unpacked over",
-            "a link to a folder, the right to read one, or settings that somebody wrote are gone",
-            "look at what is in it: tar --list",
+            "it replaced a symlink, a directory's permissions or the local settings",
+            "inspect its contents: tar --list",
         ))
     }
 }
 
-/// Runs what is in the image as an engine for containers does.
-pub(super) fn contained(root: &Path) -> Outcome {
+/// Runs the image's contents as a container engine would.
+pub(super) fn container(root: &Path) -> Outcome {
     if !rustix::process::geteuid().is_root() {
-        println!("    not done, because it needs root: the image as process 1 of a container");
+        println!("    skipped, because it needs root: the image as process 1 of a container");
         return Ok(());
     }
     println!("==> the image as process 1 of a container, read-only, under any user");
-    ran(Command::new(install::workspace().join("packaging/container/try.sh")).arg(root))
+    run_checked(Command::new(install::workspace().join("packaging/container/try.sh")).arg(root))
 }
 
-/// Lets systemd judge what its units may do.
+/// Checks the sandboxing of the systemd units.
 pub(super) fn units() -> Outcome {
     if install::find("systemd-analyze").is_none() {
-        println!("    not done, because systemd-analyze is missing: a look at the units");
+        println!(
+            "    skipped, because systemd-analyze is missing: the security check of the units"
+        );
         return Ok(());
     }
-    println!("==> the units, as systemd judges them");
+    println!("==> the security check of the systemd units");
     for unit in ["tenure-node.service", "tenure-run@.service", "tenure-address@.service"] {
         let file = install::workspace().join("packaging/systemd").join(unit);
         let mut security = Command::new("systemd-analyze");
-        ran(security.args(["security", "--offline=yes", "--no-pager", EXPOSURE]).arg(file))?;
+        run_checked(
+            security.args(["security", "--offline=yes", "--no-pager", EXPOSURE]).arg(file),
+        )?;
     }
     Ok(())
 }
 
-/// Compares the files for Kubernetes with the schemas that it publishes, of the oldest release that
-/// counts and of the newest.
+/// Validates the Kubernetes manifests against the schemas of the oldest supported release and of
+/// the latest.
 pub(super) fn kubernetes() -> Outcome {
-    const JUDGE: &str = "\
-import sys, kubernetes_validate as judge, yaml
+    const VALIDATE: &str = "\
+import sys, kubernetes_validate as validator, yaml
 for name in sys.argv[1:]:
     for part in yaml.safe_load_all(open(name)):
-        for version in ['1.29.0', judge.latest_version()]:
-            judge.validate(part, version, strict=True)";
+        for version in ['1.29.0', validator.latest_version()]:
+            validator.validate(part, version, strict=True)";
     let modules = install::kubernetes()?;
-    println!("==> the files for Kubernetes, by its schemas");
+    println!("==> validating the Kubernetes manifests");
     let files = ["quorum", "worker", "recover", "lease", "sidecar", "init-container", "cronjob"];
     let files =
         files.map(|file| install::workspace().join(format!("packaging/kubernetes/{file}.yaml")));
-    ran(Command::new("python3").env("PYTHONPATH", modules).args(["-c", JUDGE]).args(files))
+    run_checked(
+        Command::new("python3").env("PYTHONPATH", modules).args(["-c", VALIDATE]).args(files),
+    )
 }
 
 /// Installs the package on a bare Debian, uses it, and removes it.
 pub(super) fn debian(package: &Path) -> Outcome {
-    let groups = fs::read_to_string("/proc/mounts").unwrap_or_default();
+    let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     let root = rustix::process::geteuid().is_root();
-    if !root || !groups.lines().any(|line| line.split(' ').nth(2) == Some("cgroup2")) {
+    if !root || !mounts.lines().any(|line| line.split(' ').nth(2) == Some("cgroup2")) {
         println!(
-            "    not done, because it needs root and control groups: the package on a bare Debian"
+            "    skipped, because it needs root and control groups: the package on a bare Debian"
         );
         return Ok(());
     }
     install::debootstrap()?;
     println!("==> the package on a bare Debian, whose systemd runs its services");
-    let kept = install::target().join("debian");
+    let cache = install::target().join("debian");
     let mut command = Command::new(install::workspace().join("packaging/debian/try.sh"));
-    command.arg(package).arg(kept).env_remove("TENURE_URL");
+    command.arg(package).arg(cache).env_remove("TENURE_URL");
     let status = command.status();
     match status {
         Ok(status) if status.success() => Ok(()),
         _ => Err(Failure::new(
-            "the package does not do what it should",
+            "the package test failed",
             "see above",
             format!("run it alone: packaging/debian/try.sh {} DIRECTORY", package.display()),
         )),

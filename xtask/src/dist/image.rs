@@ -1,4 +1,4 @@
-//! An image for containers: the program with its licences, and nothing else, as an OCI image layout.
+//! The container image, as an OCI image layout: only the binary and its licences.
 
 use std::{
     fs,
@@ -10,29 +10,30 @@ use std::{
 use serde_json::{Value, json};
 use xtask::failure::Outcome;
 
-use super::{check, made, output, parts, ran, tree::tar, version, write};
+use super::{check, output, run_checked, sbom, tree::tar, version, with_path, write};
 
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
 pub(super) fn make(program: &Path, out: &Path) -> Outcome<PathBuf> {
-    println!("==> the image for containers");
-    let (image, root) = (out.join("image"), out.join("image-root"));
+    println!("==> the container image");
+    let image = out.join("image");
+    let root = out.join("image-root");
     let tenure = root.join("tenure");
-    write(&tenure, made(program, fs::read(program))?)?;
-    made(&tenure, fs::set_permissions(&tenure, fs::Permissions::from_mode(0o755)))?;
-    parts::write_all(&root.join(parts::PLACE))?;
-    // Any user may be told to write there: a container's own is not known here.
+    write(&tenure, with_path(program, fs::read(program))?)?;
+    with_path(&tenure, fs::set_permissions(&tenure, fs::Permissions::from_mode(0o755)))?;
+    sbom::write_all(&root.join(sbom::DOC_DIR))?;
+    // World-writable, because the container may run as any user.
     for dir in ["tmp", "data"] {
         let dir = root.join(dir);
-        made(&dir, fs::create_dir_all(&dir))?;
-        made(&dir, fs::set_permissions(&dir, fs::Permissions::from_mode(0o1777)))?;
+        with_path(&dir, fs::create_dir_all(&dir))?;
+        with_path(&dir, fs::set_permissions(&dir, fs::Permissions::from_mode(0o1777)))?;
     }
-    check::contained(&root)?;
+    check::container(&root)?;
     let layer = out.join("layer.tar");
-    ran(tar(&root).arg("--file").arg(&layer).arg("."))?;
-    let layer = blob(&image, LAYER, &made(&layer, fs::read(&layer))?)?;
+    run_checked(tar(&root).arg("--file").arg(&layer).arg("."))?;
+    let layer = blob(&image, LAYER, &with_path(&layer, fs::read(&layer))?)?;
     let config = json!({
         "architecture": "amd64",
         "os": "linux",
@@ -63,23 +64,23 @@ pub(super) fn make(program: &Path, out: &Path) -> Outcome<PathBuf> {
     write(&image.join("index.json"), index.to_string())?;
     write(&image.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
     let file = out.join(format!("tenure-{}-image.tar", version()));
-    ran(tar(&image).arg("--file").arg(&file).arg("."))?;
-    for left in [image, root] {
-        made(&left, fs::remove_dir_all(&left))?;
+    run_checked(tar(&image).arg("--file").arg(&file).arg("."))?;
+    for dir in [image, root] {
+        with_path(&dir, fs::remove_dir_all(&dir))?;
     }
     let layer = out.join("layer.tar");
-    made(&layer, fs::remove_file(&layer))?;
+    with_path(&layer, fs::remove_file(&layer))?;
     Ok(file)
 }
 
-/// Keeps something under the name that its content gives it, and gives what others call it.
+/// Stores a blob under its digest and returns its descriptor.
 fn blob(image: &Path, kind: &str, bytes: &[u8]) -> Outcome<Value> {
-    let draft = image.join("draft");
-    write(&draft, bytes)?;
-    let sum = output(Command::new("sha256sum").arg(&draft))?;
+    let temp = image.join("draft");
+    write(&temp, bytes)?;
+    let sum = output(Command::new("sha256sum").arg(&temp))?;
     let sum = String::from_utf8_lossy(&sum).split_whitespace().next().unwrap_or("").to_owned();
-    let place = image.join("blobs/sha256").join(&sum);
-    write(&place, bytes)?;
-    made(&draft, fs::remove_file(&draft))?;
+    let path = image.join("blobs/sha256").join(&sum);
+    write(&path, bytes)?;
+    with_path(&temp, fs::remove_file(&temp))?;
     Ok(json!({ "mediaType": kind, "digest": format!("sha256:{sum}"), "size": bytes.len() }))
 }

@@ -9,19 +9,19 @@ use std::{
 
 use xtask::{failure::Outcome, install};
 
-use super::{check, made, output, parts, ran, version, write};
+use super::{check, output, run_checked, sbom, version, with_path, write};
 
-/// What the service of a node is told.
+/// The environment file of the node service.
 pub(super) const SETTINGS: &str = "etc/default/tenure-node";
 
-/// Lays out the program with everything that belongs to it.
+/// Stages the binary and its supporting files.
 pub(super) fn make(program: &Path, stage: &Path) -> Outcome {
     println!("==> manual pages, completions, units, licences");
     let tenure = stage.join("usr/bin/tenure");
-    write(&tenure, made(program, fs::read(program))?)?;
-    made(&tenure, fs::set_permissions(&tenure, fs::Permissions::from_mode(0o755)))?;
+    write(&tenure, with_path(program, fs::read(program))?)?;
+    with_path(&tenure, fs::set_permissions(&tenure, fs::Permissions::from_mode(0o755)))?;
     let pages = stage.join("usr/share/man/man1");
-    ran(Command::new(&tenure).args(["man", "--quiet", "--dir"]).arg(&pages))?;
+    run_checked(Command::new(&tenure).args(["man", "--quiet", "--dir"]).arg(&pages))?;
     for (shell, file) in [
         ("bash", "usr/share/bash-completion/completions/tenure"),
         ("zsh", "usr/share/zsh/vendor-completions/_tenure"),
@@ -30,37 +30,37 @@ pub(super) fn make(program: &Path, stage: &Path) -> Outcome {
         let text = output(Command::new(&tenure).args(["completions", shell]))?;
         write(&stage.join(file), text)?;
     }
-    copied("packaging/systemd", &stage.join("usr/lib/systemd/system"))?;
+    copy_dir("packaging/systemd", &stage.join("usr/lib/systemd/system"))?;
     let defaults = install::workspace().join("packaging/debian/tenure-node.default");
-    write(&stage.join(SETTINGS), made(&defaults, fs::read(&defaults))?)?;
+    write(&stage.join(SETTINGS), with_path(&defaults, fs::read(&defaults))?)?;
     for kind in ["run", "address"] {
         let dir = stage.join("etc/tenure").join(kind);
-        made(&dir, fs::create_dir_all(&dir))?;
+        with_path(&dir, fs::create_dir_all(&dir))?;
     }
-    parts::write_all(&stage.join(parts::PLACE))
+    sbom::write_all(&stage.join(sbom::DOC_DIR))
 }
 
 /// Copies the files of one folder of the repository.
-pub(super) fn copied(folder: &str, to: &Path) -> Outcome<PathBuf> {
+pub(super) fn copy_dir(folder: &str, to: &Path) -> Outcome<PathBuf> {
     let from = install::workspace().join(folder);
-    for file in made(&from, fs::read_dir(&from))?.flatten() {
-        write(&to.join(file.file_name()), made(&from, fs::read(file.path()))?)?;
+    for file in with_path(&from, fs::read_dir(&from))?.flatten() {
+        write(&to.join(file.file_name()), with_path(&from, fs::read(file.path()))?)?;
     }
     Ok(to.to_owned())
 }
 
-/// All of it in one file, for systems without a package of their own. Nothing there keeps settings that
-/// were changed, so there are none.
+/// Builds a tarball for systems without a native package. It omits the settings file, because tar
+/// would overwrite local changes.
 pub(super) fn archive(stage: &Path, out: &Path) -> Outcome<PathBuf> {
     let file = out.join(format!("tenure-{}-linux-x86_64.tar.gz", version()));
     let mut tar = tar(stage);
     tar.args(["--exclude", SETTINGS, "--gzip", "--file"]).arg(&file).args(["etc", "usr"]);
-    ran(&mut tar)?;
+    run_checked(&mut tar)?;
     check::unpacked(&file, out)?;
     Ok(file)
 }
 
-/// Packs a folder so that the same files always give the same bytes.
+/// A `tar` command with reproducible output.
 pub(super) fn tar(folder: &Path) -> Command {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--sort=name", "--mtime=@0", "--owner=0", "--group=0"]);

@@ -2,10 +2,9 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::{OTHERS, find, workspace};
+use super::{OTHERS, find, modified, workspace};
 use crate::failure::{Failure, Outcome};
 
 pub(super) const VERSION: &str = "1.34.3";
@@ -58,13 +57,12 @@ fn from_conda_forge(name: &str, packages: &[String], programs: &[&str]) -> Outco
 pub(super) fn client_go() -> Outcome {
     let source = workspace().join("tests/stores/client-go");
     let program = workspace().join(OTHERS.dir).join("client-go");
-    let changed = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
-    if ["main.go", "go.mod"].iter().all(|file| changed(&program) > changed(&source.join(file))) {
+    if ["main.go", "go.mod"].iter().all(|file| modified(&program) > modified(&source.join(file))) {
         return Ok(());
     }
     println!("    building {}: it shares a Lease with the tests", program.display());
     let mut go = Command::new("go");
-    // Unoptimised, it is built in half the time.
+    // Disabling optimisation halves the build time.
     go.args([
         "build",
         "-buildvcs=false",
@@ -77,8 +75,8 @@ pub(super) fn client_go() -> Outcome {
         return Ok(());
     }
     Err(Failure::new(
-        "the candidate of client-go cannot be built",
+        "cannot build the client-go candidate",
         "go failed; see above",
-        "it needs Go 1.24 or later, or 1.21, which fetches that: put one on the PATH, then try again",
+        "put Go 1.21 or later on the PATH (it downloads 1.24 if necessary), then try again",
     ))
 }

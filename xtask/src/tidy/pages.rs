@@ -1,12 +1,12 @@
-//! The rules for pages: the manual stays short, and every link and pointer leads somewhere.
+//! Rules for Markdown pages: the manual's size limit, and no broken links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-/// The most words of README and `docs/` together, as `wc -w` counts them.
-const MOST_WORDS: usize = 21_000;
-/// The most pages of the same.
-const MOST_PAGES: usize = 30;
+/// Maximum number of words in README and `docs/` together, as `wc -w` counts them.
+const MAX_WORDS: usize = 21_000;
+/// Maximum number of pages in the manual.
+const MAX_PAGES: usize = 30;
 /// Folders whose pages are named by their full path in code, messages and packages.
 const FOLDERS: [&str; 2] = ["docs/", "internals/"];
 
@@ -18,12 +18,12 @@ pub(super) fn rules(files: &Files) -> Vec<String> {
     for (file, text) in files {
         let folder = file.parent().unwrap_or(Path::new(""));
         let linked = links(text).into_iter().filter(|_| is_page(file)).map(|link| (folder, link));
-        let named = pointers(text).map(|pointer| (Path::new(""), pointer));
+        let named = mentioned_pages(text).map(|page| (Path::new(""), page));
         for (from, link) in linked.chain(named).collect::<BTreeSet<_>>() {
             let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if path.is_empty() { file.clone() } else { resolved(from, path) };
-            if !leads_somewhere(files, &target, anchor) {
-                found.push(format!("{}: {link} leads nowhere", file.display()));
+            if !target_exists(files, &target, anchor) {
+                found.push(format!("{}: broken link to {link}", file.display()));
             }
         }
     }
@@ -38,14 +38,14 @@ fn budget(files: &Files) -> Vec<String> {
     let in_manual = |file: &Path| file == Path::new("README.md") || file.starts_with("docs");
     let manual = || files.iter().filter(|(file, _)| is_page(file) && in_manual(file));
     let words = manual().map(|(_, text)| text.split_whitespace().count()).sum();
-    [("words", words, MOST_WORDS), ("pages", manual().count(), MOST_PAGES)]
+    [("words", words, MAX_WORDS), ("pages", manual().count(), MAX_PAGES)]
         .into_iter()
-        .filter(|(_, count, most)| count > most)
-        .map(|(what, count, most)| format!("the manual has {count} {what}; {most} are allowed"))
+        .filter(|(_, count, max)| count > max)
+        .map(|(what, count, max)| format!("the manual has {count} {what}; {max} are allowed"))
         .collect()
 }
 
-/// The parts of a page outside its blocks of code.
+/// The parts of a page outside its code blocks.
 fn prose(page: &str) -> impl Iterator<Item = &str> {
     page.split("```").step_by(2)
 }
@@ -53,13 +53,13 @@ fn prose(page: &str) -> impl Iterator<Item = &str> {
 /// The targets of a page's links into this repository.
 fn links(page: &str) -> Vec<&str> {
     let targets = prose(page).flat_map(|text| text.split("](").skip(1));
-    targets.filter_map(|rest| rest.split(')').next()).filter(|it| !it.contains("://")).collect()
+    targets.filter_map(|rest| rest.split(')').next()).filter(|url| !url.contains("://")).collect()
 }
 
 /// Pages that a text names by their path. A name in capitals stands for any page.
-fn pointers(text: &str) -> impl Iterator<Item = &str> {
-    let in_path = |it: char| it.is_ascii_alphanumeric() || "/-_.#".contains(it);
-    text.split(move |it| !in_path(it))
+fn mentioned_pages(text: &str) -> impl Iterator<Item = &str> {
+    let in_path = |c: char| c.is_ascii_alphanumeric() || "/-_.#".contains(c);
+    text.split(move |c| !in_path(c))
         .map(|word| word.trim_start_matches(['.', '/']).trim_end_matches('.'))
         .filter(|word| FOLDERS.iter().any(|folder| word.starts_with(folder)))
         .filter(|word| word.contains(".md") && !word.contains(char::is_uppercase))
@@ -77,7 +77,7 @@ fn resolved(folder: &Path, path: &str) -> PathBuf {
     target
 }
 
-fn leads_somewhere(files: &Files, target: &Path, anchor: &str) -> bool {
+fn target_exists(files: &Files, target: &Path, anchor: &str) -> bool {
     match files.get(target) {
         Some(text) => anchor.is_empty() || anchors(text).any(|known| known == anchor),
         None => files.keys().any(|file| file.starts_with(target)),
@@ -89,7 +89,7 @@ fn anchors(page: &str) -> impl Iterator<Item = String> {
     let headings = prose(page).flat_map(str::lines).filter(|line| line.starts_with('#'));
     headings.map(|heading| {
         let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-        title.chars().filter(|it| it.is_alphanumeric() || "-_".contains(*it)).collect()
+        title.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
     })
 }
 
@@ -100,7 +100,7 @@ mod tests {
     /// Not spelled out, or this file would point at pages that do not exist.
     const DOCS: &str = FOLDERS[0];
 
-    fn broken(file: &str, text: &str) -> usize {
+    fn count_violations(file: &str, text: &str) -> usize {
         let page = "# A\n\n## 1. Tenure's `run`\n\n```\n# comment\n```\n";
         let files = [(format!("{DOCS}a.md"), page), (file.to_owned(), text)];
         rules(&files.into_iter().map(|(file, text)| (file.into(), text.into())).collect()).len()
@@ -110,25 +110,29 @@ mod tests {
     fn links_lead_to_files_folders_and_headings() {
         let page = format!("{DOCS}stores/b.md");
         for good in ["../a.md", "../a.md#1-tenures-run", "#b", "../", "https://example.org/x"] {
-            assert_eq!(broken(&page, &format!("# B\n[x]({good})")), 0, "{good}");
+            assert_eq!(count_violations(&page, &format!("# B\n[x]({good})")), 0, "{good}");
         }
         for bad in ["a.md", "../a.md#comment", "#a", "../../../a.md"] {
-            assert_eq!(broken(&page, &format!("# B\n[x]({bad})")), 1, "{bad}");
+            assert_eq!(count_violations(&page, &format!("# B\n[x]({bad})")), 1, "{bad}");
         }
     }
 
     #[test]
     fn messages_and_comments_name_pages_that_exist() {
         for (page, rules) in [("a.md", 0), ("NAME.md", 0), ("b.md", 1), ("a.md#b", 1)] {
-            assert_eq!(broken("a.rs", &format!("\"see {DOCS}{page}.\"")), rules, "{page}");
+            assert_eq!(
+                count_violations("a.rs", &format!("\"see {DOCS}{page}.\"")),
+                rules,
+                "{page}"
+            );
         }
     }
 
     #[test]
     fn the_manual_has_a_budget() {
-        let words = "word ".repeat(MOST_WORDS);
-        assert_eq!(broken("README.md", &words), 1);
-        assert_eq!(broken(&format!("{DOCS}stores/b.md"), &words), 1);
-        assert_eq!(broken("CHANGELOG.md", &words), 0);
+        let words = "word ".repeat(MAX_WORDS);
+        assert_eq!(count_violations("README.md", &words), 1);
+        assert_eq!(count_violations(&format!("{DOCS}stores/b.md"), &words), 1);
+        assert_eq!(count_violations("CHANGELOG.md", &words), 0);
     }
 }

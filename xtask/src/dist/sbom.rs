@@ -1,4 +1,4 @@
-//! What the program is made of, and under which licences.
+//! The software bill of materials, and the licences of all components.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,10 +16,10 @@ use xtask::{
 
 use super::{output, write};
 
-/// Where that is installed.
-pub(super) const PLACE: &str = "usr/share/doc/tenure";
+/// The installation directory of these files.
+pub(super) const DOC_DIR: &str = "usr/share/doc/tenure";
 
-/// Writes our licences, the list of parts (CycloneDX), and the texts of their licences.
+/// Writes our licences, the list of components (CycloneDX), and the texts of their licences.
 pub(super) fn write_all(dir: &Path) -> Outcome {
     let root = install::workspace();
     let mut copyright = String::from(
@@ -29,11 +29,11 @@ pub(super) fn write_all(dir: &Path) -> Outcome {
          source of Tenure, `cargo xtask dist` links the program with another version of it.\n",
     );
     for file in ["LICENSE-MIT", "LICENSE-APACHE"] {
-        let text = super::made(&root, fs::read_to_string(root.join(file)))?;
+        let text = super::with_path(&root, fs::read_to_string(root.join(file)))?;
         let _ = write!(copyright, "\n\n{text}");
     }
     write(&dir.join("copyright"), copyright)?;
-    let parts: Vec<_> = linked()?.into_iter().chain(beneath()?).collect();
+    let parts: Vec<_> = linked()?.into_iter().chain(system_libraries()?).collect();
     let components: Vec<_> = parts.iter().map(component).collect();
     let list = json!({
         "bomFormat": "CycloneDX",
@@ -66,18 +66,18 @@ fn linked() -> Outcome<Vec<Value>> {
     let known: Value = serde_json::from_slice(&known)
         .map_err(|error| Failure::new("cannot read cargo's metadata", error, "report this"))?;
     let is_linked = |part: &&Value| {
-        // What has no source is ours.
-        part["source"].is_string() && names.contains(&(word(part, "name"), word(part, "version")))
+        // Workspace members have no source.
+        part["source"].is_string() && names.contains(&(field(part, "name"), field(part, "version")))
     };
     let all = known["packages"].as_array().into_iter().flatten();
     Ok(all.filter(is_linked).cloned().collect())
 }
 
-/// What the linker adds, of which cargo knows nothing.
-fn beneath() -> Outcome<[Value; 2]> {
+/// Statically linked libraries that cargo does not list.
+fn system_libraries() -> Outcome<[Value; 2]> {
     let version = |command: &mut Command| -> Outcome<String> {
-        let said = String::from_utf8_lossy(&output(command)?).into_owned();
-        Ok(said.split_whitespace().nth(1).unwrap_or_default().to_owned())
+        let stdout = String::from_utf8_lossy(&output(command)?).into_owned();
+        Ok(stdout.split_whitespace().nth(1).unwrap_or_default().to_owned())
     };
     let terms = Path::new("/usr/share/common-licenses/LGPL-2.1");
     let mut rustc = Command::new("rustc");
@@ -87,7 +87,7 @@ fn beneath() -> Outcome<[Value; 2]> {
             "name": "glibc",
             "version": version(Command::new("getconf").arg("GNU_LIBC_VERSION"))?,
             "license": "LGPL-2.1-or-later",
-            "text": super::made(terms, fs::read_to_string(terms))?,
+            "text": super::with_path(terms, fs::read_to_string(terms))?,
         }),
         json!({
             "name": "rust-std",
@@ -98,25 +98,25 @@ fn beneath() -> Outcome<[Value; 2]> {
     ])
 }
 
-fn word<'a>(part: &'a Value, key: &str) -> &'a str {
+fn field<'a>(part: &'a Value, key: &str) -> &'a str {
     part[key].as_str().unwrap_or_default()
 }
 
-/// Older packages have a slash where the list wants a word.
-fn terms(part: &Value) -> String {
-    word(part, "license").replace(" / ", "/").replace('/', " OR ")
+/// The SPDX expression. Older packages write `/` for `OR`.
+fn spdx(part: &Value) -> String {
+    field(part, "license").replace(" / ", "/").replace('/', " OR ")
 }
 
 fn component(part: &Value) -> Value {
-    let name = word(part, "name");
-    let version = word(part, "version");
+    let name = field(part, "name");
+    let version = field(part, "version");
     let kind = if part["source"].is_string() { "cargo" } else { "generic" };
     json!({
         "type": "library",
         "name": name,
         "version": version,
         "purl": format!("pkg:{kind}/{name}@{version}"),
-        "licenses": [{ "expression": terms(part) }],
+        "licenses": [{ "expression": spdx(part) }],
     })
 }
 
@@ -125,20 +125,20 @@ fn licences(parts: &[Value]) -> String {
     let mut texts: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut without = String::new();
     for part in parts {
-        let whose = format!("{} {}", word(part, "name"), word(part, "version"));
-        let own = own_texts(part);
+        let names = format!("{} {}", field(part, "name"), field(part, "version"));
+        let own = licence_texts(part);
         if own.is_empty() {
             let authors = part["authors"].as_array().into_iter().flatten();
             let authors: Vec<_> = authors.filter_map(Value::as_str).collect();
-            let _ = writeln!(without, "{whose}: {} ({})", terms(part), authors.join(", "));
+            let _ = writeln!(without, "{names}: {} ({})", spdx(part), authors.join(", "));
         }
         for text in own {
-            texts.entry(text).or_default().push(whose.clone());
+            texts.entry(text).or_default().push(names.clone());
         }
     }
     let mut all = String::new();
-    for (text, whose) in texts {
-        let _ = write!(all, "{}\n\n{text}\n\n{}\n\n", whose.join(", "), "-".repeat(72));
+    for (text, names) in texts {
+        let _ = write!(all, "{}\n\n{text}\n\n{}\n\n", names.join(", "), "-".repeat(72));
     }
     let _ = write!(
         all,
@@ -148,11 +148,11 @@ fn licences(parts: &[Value]) -> String {
     all
 }
 
-fn own_texts(part: &Value) -> Vec<String> {
+fn licence_texts(part: &Value) -> Vec<String> {
     if let Some(text) = part["text"].as_str() {
         return vec![text.trim().to_owned()];
     }
-    let files = Path::new(word(part, "manifest_path")).parent().map(fs::read_dir);
+    let files = Path::new(field(part, "manifest_path")).parent().map(fs::read_dir);
     let files = files.into_iter().flatten().flatten().flatten();
     let files = files.filter(|file| {
         let name = file.file_name().to_string_lossy().to_uppercase();
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_part_has_its_terms_in_words_that_the_list_knows() {
+    fn licences_are_listed_as_spdx_expressions() {
         let old = json!({
             "name": "old", "version": "1.0.0", "license": "MIT/Apache-2.0", "authors": ["A. Uthor"],
         });
