@@ -43,7 +43,7 @@ pub(crate) enum Claim {
 }
 
 impl Route {
-    /// Parses `COMM_PATH` or `/PREFIX=NAME`.
+    /// Parses `NAME` or `/PREFIX=NAME`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let (prefix, name) = match text.split_once('=') {
             Some((prefix, name)) => (prefix, name),

@@ -44,7 +44,7 @@ pub(crate) enum ConnectTarget {
     NodeWithFallback(LocalClient, Vec<Endpoint>, ClientOptions),
     Store {
         connect: Connect,
-        /// Opens a custom store. If `Idle`, the URL selects the store.
+        /// Opens a custom store. If `None`, the URL selects the store.
         opener: Option<StoreOpener>,
         /// The death of this process proves that its work has stopped.
         local_proof: bool,
