@@ -19,8 +19,8 @@ rules:
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], resourceNames: [web-leader], verbs: [get, update, delete]}
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [create]}
   - {apiGroups: [""], resources: [services], resourceNames: [web], verbs: [get]}
-  # Only for --label. This lets the pod change every pod of the namespace: remove both if you need no label.
-  - {apiGroups: [""], resources: [pods], verbs: [get, list, patch]}
+  # Only for --label. This lets the pod change every pod of the namespace.
+  #- {apiGroups: [""], resources: [pods], verbs: [get, list, patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -70,8 +70,8 @@ spec:
             # Contend only while the program is healthy; http://127.0.0.1:8080/healthz works too. Without --check, the
             # port of --service must accept connections at POD_IP.
             - --check=tcp://127.0.0.1:8080
-            # For `kubectl logs -l role=leader`.
-            - --label=role=leader
+            # For `kubectl logs -l role=leader`. Also enable the last rule of the Role.
+            #- --label=role=leader
             # IPv4 and IPv6. If the kernel has no IPv6, use 0.0.0.0.
             - --http-probes=[::]:4040
           env:

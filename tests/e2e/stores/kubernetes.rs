@@ -178,7 +178,9 @@ fn deploy(
     journal: &Arc<Journal>,
 ) -> [(Process, HttpClient); 2] {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging/kubernetes").join(file);
-    server.kubectl("apply --validate=strict -f -", &fs::read_to_string(file).unwrap()).unwrap();
+    // With the optional lines, which are shipped as comments.
+    let manifest = fs::read_to_string(file).unwrap().replace("#- ", "- ");
+    server.kubectl("apply --validate=strict -f -", &manifest).unwrap();
     let deployment =
         server.get(&format!("/apis/apps/v1/namespaces/default/deployments/{name}")).unwrap();
     let spec = &deployment["spec"]["template"]["spec"];
