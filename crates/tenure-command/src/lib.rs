@@ -1,5 +1,5 @@
 //! Shared code of all `tenure` commands: global flags, output, error reporting, and [target
-//! resolution](place).
+//! resolution](targets).
 //!
 //! This crate is internal to the `tenure` binary and has no stable API.
 

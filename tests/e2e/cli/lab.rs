@@ -285,9 +285,9 @@ fn invalid_parameters_are_rejected_with_a_reason() {
         ("nodes=1", "from 2 to 1000"),
         ("way=raft&nodes=51", "from 2 to 50"),
         ("length=600001", "600000"),
-        ("do=eat.1@5", "no deed"),
+        ("do=eat.1@5", "not a valid action"),
         ("seed=-1", "seed"),
-        ("do=kill.1@99999999999999999999", "no deed"),
+        ("do=kill.1@99999999999999999999", "not a valid action"),
     ] {
         let page = lab.web.get(&format!("/run?{query}"));
         assert!(page.text.contains(word), "{query}: {page:?}");

@@ -1,6 +1,6 @@
 // Leads an election until it is stopped, and prints each change. As "watcher", prints the election's events.
 
-import { campaign, observe } from '../../../../../clients/tenure.mjs';
+import { campaign, observe } from '../../../clients/tenure.mjs';
 
 const [url, name] = process.argv.slice(2);
 let stop = false;

@@ -148,7 +148,7 @@ fn founders_missing_works_on_directory_of_waiting_founder() {
     founders.journal.wait(0, "a cluster of one", |line| line.event == "quorum_leader");
     // The second founder is also waiting, and must exit instead of waiting forever.
     assert_ne!(second.exit_code(), 0);
-    assert!(second.stderr().contains("continues as cluster"), "{}", second.stderr());
+    assert!(second.stderr().contains("now runs as cluster"), "{}", second.stderr());
 }
 
 /// If both honoured the flag, each would found its own cluster.

@@ -51,6 +51,8 @@ fn minority_reports_leader_as_unknown() {
 #[test]
 fn nothing_acknowledged_is_lost_when_all_nodes_die() {
     let mut cluster = ClusterSpec::new(3).start();
+    // A new cluster records outages from the moment that it has a founding id.
+    cluster.founding_id();
     cluster.add_node("n4");
     cluster.start_node("n4");
     cluster.wait_for_role("n4", "voter");

@@ -68,7 +68,7 @@ fn recovery_from_one_node_locks_out_old_majority() {
     for old in ["n1", "n2"] {
         let (code, printed) = cluster.wait_for_exit(old);
         assert!(
-            code != 0 && printed.contains("lost its quorum and continues as cluster"),
+            code != 0 && printed.contains("lost its quorum and now runs as cluster"),
             "{printed}"
         );
         let again = tenure(&recover.replace("/n3", &format!("/{old}"))).run().expect(4);
@@ -129,7 +129,7 @@ fn recover_is_refused_while_cluster_is_running() {
     let dir = cluster.data_dir("n3");
     let recover = format!("cluster recover {} --longest-lease 1s --yes", data_dir_flag(&dir));
     // The other nodes do not respond to a client without a certificate.
-    tenure(&recover).run().expect(4).assert_error(&["n1 lives", "--certs"]);
+    tenure(&recover).run().expect(4).assert_error(&["n1 is running", "--certs"]);
     let certificates = cluster.certificates("n3");
     let certified = || tenure(&recover).arg("--certs").arg(&certificates);
     certified().run().expect(4).assert_error(&["a quorum still exists", "n1, n2"]);
@@ -213,7 +213,7 @@ fn cluster_with_hostnames_is_recovered_only_once() {
     let mark = journal.position();
     let _new = start("c");
     journal.wait(mark, "the new cluster", |line| line.event == "quorum_leader");
-    recover("a").run().expect(4).assert_error(&["recovered already", "c goes on"]);
+    recover("a").run().expect(4).assert_error(&["recovered already", "c continues"]);
 }
 
 #[test]

@@ -422,6 +422,8 @@ fn port_without_quorum_rejects_early_and_releases_its_waiting_candidates() {
 #[test]
 fn single_attempts_are_recorded_as_runs() {
     let cluster = cluster(3);
+    // A new cluster keeps run records from the moment that it has a founding id.
+    cluster.founding_id();
     let web = HttpClient::of(&cluster, "n1");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let elector = runtime.block_on(tenure::Elector::connect(&cluster.url())).unwrap();

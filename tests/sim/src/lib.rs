@@ -7,8 +7,8 @@
 //! - `invariants`: one file per invariant, checked against true time;
 //! - `mutant`: deliberately injected bugs, each of which must be caught;
 //! - `stores`: the contender and the store adapter on modelled lease stores;
-//! - [`run`] and [`run_store`] run one seed, [`hunt`] runs many, and [`Report`] sums them up;
-//! - [`scale`]: measures the cost of a healthy cluster with very many sessions.
+//! - [`run`] and [`run_store`] run one seed, [`run_seeds`] runs many, and [`Report`] sums them up;
+//! - [`run_scale`]: measures the cost of a healthy cluster with very many sessions.
 //!
 //! **Invariant:** a run depends only on its seed, never on the host's clock, thread scheduling or
 //! hash map order. Two runs of one seed have the same event hash.

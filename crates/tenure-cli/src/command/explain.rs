@@ -132,8 +132,9 @@ mod tests {
         121   exit code
           `tenure run` lost or handed over leadership, and
           had to kill the command.
-          next: Let the command end at SIGTERM, or give it
-                longer: --drain-timeout, --stop-timeout.
+          next: Make the command exit on SIGTERM, or give
+                it more time: --drain-timeout,
+                --stop-timeout.
         ");
     }
 }

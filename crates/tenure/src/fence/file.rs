@@ -393,7 +393,7 @@ mod tests {
         new.admit(token(1)).unwrap();
         let new = new.patience(Duration::from_millis(20));
         let error = new.admit(token(2)).unwrap_err();
-        assert!(error.to_string().contains("for 20 ms: an effect"), "{error}");
+        assert!(error.to_string().contains("for 20 ms: a write"), "{error}");
         drop(pass);
         new.admit(token(2)).unwrap();
         assert!(matches!(old.enter(token(1)), Err(NotAdmitted::Fenced(_))));

@@ -95,7 +95,7 @@ fn already_voter(node: &NodeName, other: &NodeName) -> Failure {
     Failure::new(
         Exit::Conflict,
         format!("{other} keeps its vote"),
-        format!("{node} votes already, so it cannot take the place of {other}"),
+        format!("{node} is already a voter, so it cannot take the place of {other}"),
         format!(
             "name a node without a vote, or, to remove {other} permanently: tenure cluster remove \
              {other}"
