@@ -94,6 +94,8 @@ func main() {
 	flag.CommandLine.Parse(os.Args[2:])
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
+	// Finish the work and release, even if the reader of the output has gone.
+	signal.Ignore(syscall.SIGPIPE)
 	emit("started", 0, time.Now())
 
 	results := make(chan error)
