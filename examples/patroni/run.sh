@@ -6,7 +6,7 @@ set -u
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../.." && pwd)
 tenure=${TENURE:-$root/target/release/tenure}
-postgres=${POSTGRES:-$(ls -d /usr/lib/postgresql/*/bin 2>/dev/null | tail -n 1)}
+postgres=${POSTGRES:-$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1)}
 library=${PATRONI:-$root/target/patroni}
 dir=$(mktemp -d /var/tmp/patroni.XXXXXX)
 port=${PORT:-23790}

@@ -49,10 +49,10 @@ signal_host() { # signal, session
 # Each host's session is recorded when it starts; kill all processes in those sessions.
 clean_up() {
     local session pid
-    for session in $(cat "$dir/sessions" 2>/dev/null); do
+    [ ! -f "$dir/sessions" ] || while read -r session; do
         signal_host CONT "$session"
         signal_host KILL "$session"
-    done
+    done <"$dir/sessions"
     for pid in "${servers[@]}"; do
         kill -KILL "$pid" 2>/dev/null
         wait "$pid" 2>/dev/null
@@ -199,7 +199,7 @@ tell() {
     case $story in
     wrapper-paused)
         say "  the wrapper of A stands still, and can stop nothing; its job goes on"
-        kill -STOP $(wrapper_of "$first")
+        wrapper_of "$first" | xargs kill -STOP
         ;;
     host-paused)
         say "  all of A stands still"

@@ -120,7 +120,7 @@ there dpkg --install /two.deb >/dev/null
 after=$(there systemctl show --value --property=MainPID tenure-node)
 [ "$before" != "$after" ] || { echo "the old program goes on"; exit 1; }
 leads_after "$((second - 1))" >/dev/null
-there tenure history job --json | grep -q "\"token\":$first[,}]" || { echo "it forgot token $first"; exit 1; }
+there tenure history job --json | grep -q "\"token\":${first}[,}]" || { echo "it forgot token $first"; exit 1; }
 
 echo "    remove, purge"
 there dpkg --remove tenure >/dev/null

@@ -118,6 +118,13 @@ pub fn cargo_deny() -> Outcome {
     DENY.install()
 }
 
+/// Installs ShellCheck and returns its path. The version is pinned, because each has new warnings.
+pub fn shellcheck() -> Outcome<PathBuf> {
+    let prefix = workspace().join("target/tools/shellcheck");
+    conda::install(&prefix, &["shellcheck=0.11.0"], "the linter of shell scripts")?;
+    Ok(prefix.join("bin/shellcheck"))
+}
+
 /// A cargo command for another Rust version, such as `1.88`: rustup's toolchain if it is installed,
 /// otherwise conda-forge's.
 pub fn cargo_of_version(version: &str) -> Outcome<Command> {

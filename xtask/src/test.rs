@@ -3,6 +3,7 @@
 //! Tests spend most of their time waiting, so the lints run concurrently at idle priority.
 
 mod plan;
+mod shell;
 mod step;
 
 use std::panic::resume_unwind;
@@ -98,7 +99,7 @@ fn install_tools(selection: &mut Selection, in_ci: bool) -> Outcome<(Tools, Vec<
     println!("==> tools");
     selection.require(&[Tier::Lint, Tier::Clients], install::git);
     selection.require(&[Tier::Lint], install::components);
-    let mut tools = Tools { nextest: true, openssl: true, deny: true };
+    let mut tools = Tools { nextest: true, openssl: true, deny: true, shellcheck: true };
     let mut notes = Vec::new();
     let mut need_nextest = vec![Tier::E2e, Tier::Stores, Tier::System, Tier::Compat];
     if in_ci {
@@ -111,23 +112,20 @@ fn install_tools(selection: &mut Selection, in_ci: bool) -> Outcome<(Tools, Vec<
         notes.push(format!("the unit tier used `cargo test`, without retries: {failure}"));
         selection.require(&need_nextest, || Err(failure));
     }
-    if selection.includes_any(&[Tier::Unit])
-        && let Err(failure) = install::openssl()
-    {
-        if in_ci {
-            return Err(failure);
+    let mut is_installed = |result: Outcome, step: &str| match result {
+        Ok(()) => Ok(true),
+        Err(failure) if in_ci => Err(failure),
+        Err(failure) => {
+            notes.push(format!("skipped {step}: {failure}"));
+            Ok(false)
         }
-        tools.openssl = false;
-        notes.push(format!("skipped {}: {failure}", plan::NEEDS_OPENSSL));
+    };
+    if selection.includes_any(&[Tier::Unit]) {
+        tools.openssl = is_installed(install::openssl(), plan::NEEDS_OPENSSL)?;
     }
-    if selection.includes_any(&[Tier::Lint])
-        && let Err(failure) = install::cargo_deny()
-    {
-        if in_ci {
-            return Err(failure);
-        }
-        tools.deny = false;
-        notes.push(format!("skipped `cargo deny`: {failure}"));
+    if selection.includes_any(&[Tier::Lint]) {
+        tools.deny = is_installed(install::cargo_deny(), "`cargo deny`")?;
+        tools.shellcheck = is_installed(install::shellcheck().map(drop), "ShellCheck")?;
     }
     Ok((tools, notes))
 }

@@ -151,7 +151,7 @@ fn violations() -> Result<Vec<String>, String> {
 }
 
 /// Tracked files and new ones that are not ignored.
-fn tracked(root: &Path) -> Result<Vec<PathBuf>, String> {
+pub(crate) fn tracked(root: &Path) -> Result<Vec<PathBuf>, String> {
     let listed = output(
         Command::new("git")
             .args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"])

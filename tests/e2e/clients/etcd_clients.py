@@ -3,11 +3,12 @@
 import asyncio
 import sys
 import threading
-from typing import Any, AsyncIterator
+from collections.abc import AsyncIterator
+from typing import Any
 
 import etcd3
-import etcd_client
 import etcd3gw
+import etcd_client
 
 host, port = sys.argv[1].split(":")
 

@@ -31,6 +31,7 @@ pub(super) struct Tools {
     pub(super) nextest: bool,
     pub(super) openssl: bool,
     pub(super) deny: bool,
+    pub(super) shellcheck: bool,
 }
 
 /// The steps of a run, in order.
@@ -80,6 +81,10 @@ impl Plan {
         if tools.deny {
             let deny = ["deny", "check", "bans", "licenses", "sources"];
             self.before.push(cargo("dependencies", None, &deny));
+        }
+        if tools.shellcheck {
+            let command_line = "target/tools/shellcheck/bin/shellcheck SCRIPT...".into();
+            self.before.push(Step { name: "scripts", command_line, action: Action::Shellcheck });
         }
         let clippy = ["clippy", "--workspace", "--all-targets", jobs, "--", "-D", "warnings"];
         self.background.push(cargo("lint", None, &clippy));
@@ -175,7 +180,7 @@ mod tests {
     use super::*;
 
     const ARGS: TestArgs = TestArgs { tier: None, quick: false, keep_going: false, jobs: 2 };
-    const TOOLS: Tools = Tools { nextest: true, openssl: true, deny: true };
+    const TOOLS: Tools = Tools { nextest: true, openssl: true, deny: true, shellcheck: true };
 
     fn command_lines(steps: &[Step]) -> Vec<&str> {
         steps.iter().map(|step| step.command_line.as_str()).collect()
@@ -188,6 +193,7 @@ mod tests {
             "cargo fmt --all --check",
             "cargo xtask tidy",
             "cargo deny check bans licenses sources",
+            "target/tools/shellcheck/bin/shellcheck SCRIPT...",
             "cargo test --doc --workspace -j2",
             "cargo nextest list --workspace --build-jobs 2",
         ];

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use xtask::{install, violations};
 
+use super::shell;
 use crate::tidy;
 
 /// Hidden from the steps: many tools and libraries change their output when it is set, and a step
@@ -35,6 +36,7 @@ pub(super) enum Action {
     /// Runs the tests, and fails on a safety violation in any attempt.
     Tests(Vec<String>),
     Tidy,
+    Shellcheck,
 }
 
 impl Step {
@@ -44,6 +46,7 @@ impl Step {
         let started = Instant::now();
         let result = match &self.action {
             Action::Tidy => tidy::check(),
+            Action::Shellcheck => shell::shellcheck().and_then(|mut command| status(&mut command)),
             Action::Cargo { args, env } => status(command(args).envs(*env)),
             Action::Tests(args) => {
                 violations::guard(&install::workspace(), || status(&mut command(args)))
