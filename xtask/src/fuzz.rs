@@ -3,6 +3,7 @@
 //! A target is a test named `fuzz_NAME`; see `tests/fuzz`.
 
 use std::fs;
+use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::time::SystemTime;
@@ -25,13 +26,14 @@ const MEMORY_CAP_KIB: u32 = 512 << 10;
 /// Options of `cargo xtask fuzz`.
 #[derive(Args)]
 pub(crate) struct FuzzArgs {
-    /// Run only this target [default: all, at the same time]
-    target: Option<String>,
-    /// How long to run
+    /// Run only these targets [default: all, at the same time]
+    #[arg(value_name = "TARGET")]
+    targets: Vec<String>,
+    /// Minutes of CPU time for each target
     #[arg(long, default_value_t = 10)]
     minutes: u64,
     /// Print and replay the input of one seed
-    #[arg(long, requires = "target", conflicts_with = "minutes")]
+    #[arg(long, requires = "targets", conflicts_with = "minutes")]
     seed: Option<u64>,
 }
 
@@ -55,13 +57,16 @@ pub(crate) fn run(args: &FuzzArgs) -> Outcome {
     }
     targets.sort_by(|left, right| left.name.cmp(&right.name));
     let names: Vec<_> = targets.iter().map(|target| target.name.clone()).collect();
-    targets.retain(|target| args.target.as_ref().is_none_or(|name| *name == target.name));
-    if targets.is_empty() {
-        let next = format!("choose one of {}", names.join(", "));
-        return Err(Failure::new("cannot fuzz", "there is no such target", next));
+    if let Some(unknown) = args.targets.iter().find(|name| !names.contains(name)) {
+        let next = format!("choose from {}", names.join(", "));
+        return Err(Failure::new("cannot fuzz", format!("there is no target {unknown}"), next));
     }
+    targets.retain(|target| args.targets.is_empty() || args.targets.contains(&target.name));
     if args.seed.is_none() {
-        println!("==> fuzzing {} targets for {} minutes", targets.len(), args.minutes);
+        let (count, minutes) = (targets.len(), args.minutes);
+        let cores = thread::available_parallelism().map_or(1, NonZero::get).min(count);
+        let total = minutes.saturating_mul(count as u64).div_ceil(cores.max(1) as u64);
+        println!("==> fuzzing {count} targets, {minutes} CPU minutes each: about {total} minutes");
     }
     let replay_commands: Vec<String> = thread::scope(|scope| {
         let runs: Vec<_> = targets.iter().map(|target| scope.spawn(|| target.run(args))).collect();

@@ -9,7 +9,7 @@
 //! | variable | meaning |
 //! |---|---|
 //! | `TENURE_FUZZ_SEED` | the first seed; without `TENURE_FUZZ_SECONDS`, the only one |
-//! | `TENURE_FUZZ_SECONDS` | how long to run |
+//! | `TENURE_FUZZ_SECONDS` | how much CPU time to use, so that a busy machine does not shorten the run |
 //! | `TENURE_FUZZ_PROGRESS` | a file that holds the current seed, in case the process aborts |
 
 mod message_pack;
@@ -21,7 +21,7 @@ use std::{
     env,
     fs::File,
     io::{Seek, Write},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use rustix::time::ClockId;
@@ -101,16 +101,16 @@ impl<'a> Fuzzer<'a> {
             assert!(parse(&input), "the corpus has an invalid input: {}", input.escape_ascii());
         }
         let first_seed = number_from_env("TENURE_FUZZ_SEED");
-        let deadline = number_from_env("TENURE_FUZZ_SECONDS")
-            .map(|seconds| Instant::now() + Duration::from_secs(seconds));
-        let is_replay = first_seed.is_some() && deadline.is_none();
+        let cpu_budget = number_from_env("TENURE_FUZZ_SECONDS").map(Duration::from_secs);
+        let cpu_used = || cpu_time(ClockId::ThreadCPUTime);
+        let is_replay = first_seed.is_some() && cpu_budget.is_none();
         let max_inputs = if is_replay { 1 } else { self.quick_inputs };
         let mut progress_file = env::var_os("TENURE_FUZZ_PROGRESS")
             .map(|path| File::create(path).expect("the progress file can be created"));
         let watchdog = Watchdog::start();
         let mut input_count = 0;
         let mut parsed_count = 0;
-        while deadline.map_or(input_count < max_inputs, |deadline| Instant::now() < deadline) {
+        while cpu_budget.map_or(input_count < max_inputs, |budget| cpu_used() < budget) {
             let seed = first_seed.unwrap_or(0) + input_count;
             let input = self.generate(seed);
             if is_replay {
@@ -131,7 +131,7 @@ impl<'a> Fuzzer<'a> {
             input_count += 1;
         }
         let percent = parsed_count * 100 / input_count.max(1);
-        let seconds = cpu_time(ClockId::ThreadCPUTime).as_secs_f32();
+        let seconds = cpu_used().as_secs_f32();
         println!("fuzzed {input_count} inputs, {percent} % parsed, {seconds:.1} CPU seconds");
         assert!(is_replay || percent >= MIN_PARSED_PERCENT, "too few inputs were parsed");
     }
