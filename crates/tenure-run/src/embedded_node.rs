@@ -22,8 +22,9 @@ pub(super) async fn supervise(
     client: Client,
     on_voting_change: impl Fn(Result<(), String>),
 ) {
-    // Reuse the process identity: the client's leases belong to this process, across node restarts.
-    let config = NodeConfig { process: Some(client.process()), ..config };
+    // Keep both incarnations across restarts. They differ, so that proof of the node's death does
+    // not end the client's leases while the command's descendants are alive.
+    let config = NodeConfig { process: Some(node.connected(&config.name).incarnation), ..config };
     let mut reported_error = None;
     let mut delay = MIN_RESTART_DELAY;
     loop {
@@ -50,7 +51,7 @@ pub(super) async fn supervise(
                 Err(error) => reason = Some(error.to_string()),
             }
         };
-        client.come_home(node.local_end(), node.connected(&config.name));
+        client.come_home(node.local_end_as(client.process()), node.connected(&config.name));
     }
 }
 

@@ -7,6 +7,7 @@ use std::{
 };
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     DEMO,
@@ -15,7 +16,7 @@ use crate::support::{
     exclusivity,
     journal::Journal,
     ports::free_address,
-    process::{Process, program},
+    process::{PidFd, Process, program},
     tenure,
     wrapper::{FAST_TIMINGS, IGNORES_TERM, OverlapDetector, SLEEPER, Wrapper},
 };
@@ -108,6 +109,31 @@ fn three_wrappers_with_peers_form_their_own_quorum() {
     drop(all);
     detector.wait_all_exited();
     detector.assert_sequential(2);
+}
+
+/// Regression: peers on the same host proved the supervisor's death, so the successor could start
+/// while the front process was still killing the command's descendants.
+#[test]
+fn killed_supervisor_with_embedded_node_keeps_its_lease_until_expiry() {
+    let _permit = ClusterPermit::acquire();
+    let dir = tempfile::Builder::new().prefix("tnr").tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let detector = OverlapDetector::new(dir.path());
+    let [a, b, c] = [(); 3].map(|()| free_address());
+    let all = ["a", "b", "c"].map(|name| {
+        let extra_args = format!("{FAST_TIMINGS} --peers a={a},b={b},c={c} --node-id {name}");
+        Wrapper::spawn(dir.path(), &journal, name, DEMO, &extra_args, &detector.script(SLEEPER))
+    });
+    let is_start = |line: &crate::support::journal::Entry| line.text("text") == "runs";
+    let first = journal.wait(0, "first start", is_start);
+    let leader = all.iter().find(|wrapper| wrapper.process.pid() == first.pid).unwrap();
+    let from = journal.position();
+    PidFd::new(leader.supervisor_pid()).signal(Signal::KILL);
+    journal.wait(from, "second start", is_start);
+    let url = format!("tenure://{a},{b},{c}");
+    let history = tenure(&format!("history {DEMO} --json")).url(&url).ok().json_lines();
+    assert_safe!(history.iter().all(|past| past["reason"] != "died"), "{history:?}");
+    assert!(history.iter().any(|past| past["reason"] == "expired"), "{history:?}");
 }
 
 /// Regression: the message advised restarting the node soon, to restore a vote that it never had.

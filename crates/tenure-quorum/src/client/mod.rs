@@ -322,7 +322,7 @@ impl Client {
         client
     }
 
-    /// Switches back to the in-process node after it was restarted with the same
+    /// Switches back to the in-process node after it was restarted. `local` must be for
     /// [`Client::process`].
     pub fn come_home(&self, local: LocalClient, node: Connected) {
         let _ = self.commands.send(EngineCommand::ReattachLocal(local, node));

@@ -201,7 +201,14 @@ impl Node {
     /// sessions end with this process, whose death other local nodes can prove.
     #[must_use]
     pub fn local_end(&self) -> LocalClient {
-        let (client_end, node_end) = local_pair(self.incarnation);
+        self.local_end_as(self.incarnation)
+    }
+
+    /// Like [`Node::local_end`], for a client with its own incarnation. Proof of this node's death
+    /// does not cover that client, so its sessions last until they expire.
+    #[must_use]
+    pub fn local_end_as(&self, process: Incarnation) -> LocalClient {
+        let (client_end, node_end) = local_pair(process);
         // If the node has stopped, the client notices by itself.
         let _ = self.control.send(NodeCommand::Attach(node_end));
         client_end

@@ -28,9 +28,9 @@ pub struct LocalNodeEnd {
     frames: mpsc::Sender<NodeFrame>,
 }
 
-/// Creates a connection between a client and a node in one process. `process` identifies this
-/// run of the process. Both ends share it, so when the other nodes detect that the node has died,
-/// they also close the client's sessions.
+/// Creates a connection between a client and a node in one process. `process` is the client's
+/// incarnation. If it is also the node's, other nodes that detect the node's death close the
+/// client's sessions.
 #[must_use]
 pub fn local_pair(process: Incarnation) -> (LocalClient, LocalNodeEnd) {
     let (requests, requests_rx) = mpsc::channel(REQUEST_QUEUE_LEN);

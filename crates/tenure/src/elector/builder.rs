@@ -32,7 +32,7 @@ pub struct ElectorBuilder {
     drift: Drift,
     timeout: Duration,
     wait_for_store: bool,
-    local_proof: bool,
+    pub(super) local_proof: bool,
     pub(super) read_only: bool,
     on_thread_start: Option<fn() -> std::io::Result<()>>,
     resume_ticket: Option<Ticket>,
@@ -130,8 +130,8 @@ impl ElectorBuilder {
     /// Whether other processes on this host (a quorum node, or a candidate at the same store) may
     /// treat this process's death as proof that its work has stopped, so that the successor starts
     /// immediately. Default true. Set to false if the work runs in other processes that may outlive
-    /// this one; the successor then waits for the lease to expire. Has no effect on an embedded
-    /// node. Requires Linux 6.5 or later; `file://` always detects a death.
+    /// this one; the successor then waits for the lease to expire. Requires Linux 6.5 or later;
+    /// `file://` always detects a death.
     #[must_use]
     pub fn local_proof(mut self, local_proof: bool) -> Self {
         self.local_proof = local_proof;

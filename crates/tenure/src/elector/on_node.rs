@@ -14,7 +14,7 @@ use tenure_quorum::{
 };
 
 use super::ElectorBuilder;
-use crate::{Elector, Error, lease_worker::ConnectTarget};
+use crate::{Elector, Error, lease_worker::ConnectTarget, system};
 
 /// The incarnations (random process ids) of the nodes that already have an elector. That elector
 /// numbers sessions and requests under the node's incarnation. A second elector would receive the
@@ -28,8 +28,8 @@ fn claimed_incarnations() -> MutexGuard<'static, BTreeSet<Incarnation>> {
 
 impl ElectorBuilder {
     /// Contends through a node in this process, without a socket. Other nodes on this host detect
-    /// this process's death immediately. This applies to a node's first elector; later electors use
-    /// the node's socket and have their own leases.
+    /// this process's death immediately, unless [`ElectorBuilder::local_proof`] is off. This applies
+    /// to a node's first elector; later electors use the node's socket and have their own leases.
     ///
     /// # Errors
     /// As [`ElectorBuilder::connect`].
@@ -49,6 +49,11 @@ impl ElectorBuilder {
     /// # Cancel safety
     /// As [`ElectorBuilder::on_node`].
     pub async fn on_node_or(self, node: &Node, others: Vec<Endpoint>) -> Result<Elector, Error> {
+        if !self.local_proof {
+            // Other nodes can prove the death of the node's incarnation, so use another one.
+            let process = system::random_incarnation().map_err(Error::Thread)?;
+            return self.start_embedded(node.local_end_as(process), node.cluster(), others).await;
+        }
         let local_client = node.local_end();
         let process = local_client.process;
         let is_first = claimed_incarnations().insert(process);
