@@ -103,14 +103,17 @@ impl Lead {
         }
     }
 
-    /// The time until the lease expires unless it is renewed, or `None` if it has expired. After an
-    /// eviction, this is how long the successor still waits for this leader's work to stop.
+    /// The time until the lease expires unless it is renewed, or `None` if it has expired or was
+    /// given up. After an eviction, this is how long the successor still waits for this leader's
+    /// work to stop.
     #[must_use]
     pub fn remaining(&self) -> Option<Duration> {
         // Read the deadline before the status: after a loss, the session may be renewed or
         // replaced.
         let session_deadline = self.shared.lease.deadline();
-        let deadline = match self.tenure.state().status {
+        let TenureState { status, is_released, .. } = self.tenure.state();
+        let deadline = match status {
+            _ if is_released => return None,
             TenureStatus::Leading | TenureStatus::HandoverRequested => session_deadline,
             TenureStatus::Lost(_, deadline) => deadline,
         };

@@ -146,6 +146,17 @@ async fn stalled_thread_is_replaced_after_its_lease() {
     assert!(matches!(with_timeout(first.elected()).await, Err(Error::Left)));
 }
 
+/// Regression: a handle kept reporting the session's lease while another candidate led.
+#[tokio::test]
+async fn released_tenure_has_no_time_remaining() {
+    let one = elector("released").await;
+    let (_campaign, leadership) = become_leader(&one, "one").await;
+    let lead = Lead::clone(&leadership);
+    assert!(lead.remaining().is_some());
+    drop(leadership);
+    assert_eq!(lead.remaining(), None);
+}
+
 /// Regression: 13 of 60 transfers went back to the previous leader.
 #[tokio::test]
 async fn file_store_transfer_does_not_return_to_sender() {
