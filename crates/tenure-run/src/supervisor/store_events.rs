@@ -5,6 +5,7 @@ use tenure_core::{Sighting, View};
 
 use super::{Supervisor, messages};
 use crate::{
+    environment::HookContext,
     ipc::Message,
     machine::{Input, Phase},
     report::Event,
@@ -150,10 +151,9 @@ impl Supervisor {
                 leader_token,
                 is_awaited,
             });
-            self.tenure.observe_leader(leader);
-            self.workload
-                .children
-                .queue_hook(self.hook_context("change", self.tenure.token.is_some()));
+            self.tenure.observe_leader(leader.clone());
+            let context = self.hook_context("change", self.tenure.token.is_some());
+            self.workload.children.queue_hook(HookContext { leader, ..context });
         }
     }
 

@@ -95,16 +95,46 @@ impl TenureState {
         cause: Option<StopCause>,
     ) -> HookContext {
         let other_leader = self.leader.as_ref().filter(|id| is_leader && **id != self.id);
+        // The watch can lag behind the grant.
+        let is_holder = is_leader && self.loss_reason.is_none();
         HookContext {
             event,
             is_leader,
             election: self.election.clone(),
             token: self.token,
-            leader: self.leader.clone(),
+            leader: if is_holder { Some(self.id.clone()) } else { self.leader.clone() },
             previous_leader: other_leader.or(self.previous_leader.as_ref()).cloned(),
             reason: self.loss_reason.or(cause.map(StopCause::as_str)),
             attempt: self.attempt,
             exit_code: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(name: &str) -> CandidateId {
+        CandidateId::new(name).unwrap()
+    }
+
+    /// Regression: a command that started before the watch had seen the grant got no
+    /// `TENURE_LEADER`, or its predecessor.
+    #[test]
+    fn holder_is_the_leader_whatever_the_watch_has_seen() {
+        for observed in [&[Some("old")][..], &[Some("old"), None], &[Some("old"), Some("me")]] {
+            let election = ElectionName::new("e").unwrap();
+            let mut state = TenureState::new(id("me"), election.clone());
+            observed.iter().for_each(|leader| state.observe_leader(leader.map(id)));
+            state.begin(election, Token::new(2), false);
+            let context = state.hook_context("start", true, None);
+            let leaders = (context.leader, context.previous_leader);
+            assert_eq!(leaders, (Some(id("me")), Some(id("old"))), "{observed:?}");
+
+            state.loss_reason = Some("evicted");
+            state.observe_leader(Some(id("new")));
+            assert_eq!(state.hook_context("demote", true, None).leader, Some(id("new")));
         }
     }
 }
