@@ -27,8 +27,7 @@ const DEFAULT_DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum time from the end of a store outage until a renewal succeeds. Nodes first have to
 /// reconnect and elect a quorum leader.
 const DEFAULT_RECOVERY_TIME: Duration = Duration::from_millis(450);
-/// The default TTL is raised in steps of this size when necessary.
-const TTL_STEP: Duration = Duration::from_millis(100);
+const DEFAULT_TTL_STEP: Duration = Duration::from_millis(100);
 /// A renewal may take TTL / `ROUND_TRIP_DIVISOR` to be acknowledged without putting the lease at
 /// risk.
 const ROUND_TRIP_DIVISOR: u32 = 20;
@@ -82,6 +81,8 @@ pub(crate) struct Defaults {
     /// How far `ttl` may be raised to fit the other flags. Beyond it, failover after losing a host
     /// would take surprisingly long.
     max_ttl: Duration,
+    /// `ttl` is raised in steps of this size.
+    ttl_step: Duration,
     /// The command must survive a store outage of this length, whenever it starts.
     min_outage_tolerance: Duration,
     /// From the soft stop to the hard kill when the lease runs out.
@@ -96,6 +97,7 @@ impl Defaults {
     pub(crate) const SERVICE: Self = Self {
         ttl: Ttl::USUAL,
         max_ttl: Duration::from_secs(10),
+        ttl_step: DEFAULT_TTL_STEP,
         min_outage_tolerance: Duration::from_secs(3),
         at_risk_stop_timeout: Duration::from_millis(300),
         recovery_time: DEFAULT_RECOVERY_TIME,
@@ -105,6 +107,7 @@ impl Defaults {
     pub(crate) const JOB: Self = Self {
         ttl: Ttl::OF_JOBS,
         max_ttl: Duration::from_secs(30),
+        ttl_step: DEFAULT_TTL_STEP,
         min_outage_tolerance: Duration::from_secs(10),
         at_risk_stop_timeout: DEFAULT_STOP_TIMEOUT,
         recovery_time: DEFAULT_RECOVERY_TIME,
@@ -121,6 +124,8 @@ impl Defaults {
         Self {
             ttl: self.ttl.max(Ttl::ON_KUBERNETES),
             max_ttl: self.max_ttl.max(Ttl::ON_KUBERNETES.get()),
+            // A Lease counts whole seconds.
+            ttl_step: Duration::from_secs(1),
             min_outage_tolerance: self.min_outage_tolerance.max(Duration::from_secs(5)),
             renewal_mode: RenewalMode::Sequential,
             ..self
@@ -138,7 +143,7 @@ impl Defaults {
             let budget = Budget::for_ttl(*ttl, timing, self);
             budget.outage_tolerance() >= self.min_outage_tolerance && accept(&budget)
         };
-        let durations = (0..).map(|steps| self.ttl.get() + TTL_STEP * steps);
+        let durations = (0..).map(|steps| self.ttl.get() + self.ttl_step * steps);
         let durations = durations.take_while(|length| *length <= self.max_ttl);
         durations.filter_map(|length| Ttl::new(length).ok()).find(is_acceptable).unwrap_or(self.ttl)
     }
@@ -477,6 +482,12 @@ mod tests {
             warning.contains("--ttl 19.") && warning.contains("--drain-timeout 10s"),
             "{warning}"
         );
+    }
+
+    /// Regression: the budget assumed 15.5 s, and the store rounded that up.
+    #[test]
+    fn default_ttl_on_kubernetes_is_in_whole_seconds() {
+        assert_eq!(choose("", Defaults::JOB.on_kubernetes(), |_| true), Ok([16_000, 16_000, 1750]));
     }
 
     #[test]
