@@ -223,3 +223,24 @@ fn hidden_page_closes_event_stream_and_refreshes_when_visible() {
     browser.wait_for_text("❚❚ paused");
     assert!(browser.errors().is_empty(), "{:?}", browser.errors());
 }
+
+/// Regression: until the event stream delivered, the page said that there were no elections.
+#[test]
+fn page_claims_no_elections_only_when_the_server_says_so() {
+    let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
+    let web = HttpClient::of(&cluster, "n1");
+    let mut browser = Browser::open(&web.url("/"));
+    browser.wait_for_text("No elections yet");
+
+    crate::cli::work_views::wait_for_work_reports(&|args| cluster.tenure(args));
+    cluster.tenure("run nightly --once-per v1 -- true").ok();
+    browser.wait_for_text("nightly");
+    let silent_stream = json!({ "source": "window.EventSource = class { close() {} }" });
+    browser.call("Page.addScriptToEvaluateOnNewDocument", &silent_stream);
+    browser.call("Page.reload", &json!({}));
+    browser.wait_until(
+        "document.body?.innerText.includes('Processes') && !document.querySelector('tbody')",
+    );
+    let page = browser.eval("document.body.innerText").to_string();
+    assert!(page.contains("Loading") && !page.contains("No elections yet"), "{page}");
+}

@@ -121,6 +121,15 @@ async function loadCluster() {
   document.querySelectorAll('nav .quorum').forEach((a) => { /** @type {HTMLElement} */ (a).hidden = model.onlyLeases; });
   if (snapshot() !== before || location.hash === '#/nodes') draw();
   if (response?.ok && response.data.elections < model.elections.size) pruneElections();
+  else confirmEmpty();
+}
+
+/** Asks the server whether an empty list is complete. */
+async function confirmEmpty() {
+  const response = model.elections.size ? null : await get('v1/elections?limit=1');
+  const isEmpty = response?.ok === true && response.data.elections.length === 0;
+  if (isEmpty !== model.isEmpty) draw();
+  model.isEmpty = isEmpty;
 }
 
 /** Removes elections that the cluster has dropped, for which it sends no event. */
@@ -139,6 +148,7 @@ async function pruneElections() {
     model.details.delete(name);
   }
   draw();
+  confirmEmpty();
 }
 
 /** Only the quorum leader knows how long each lease lasts. */

@@ -43,6 +43,8 @@
 export const model = {
   /** The latest state of each election, by name. @type {Map<string, Election>} */
   elections: new Map(),
+  /** Whether the server has confirmed that there are no elections. The event stream does not say so. */
+  isEmpty: false,
   /** Cached details, each with the revision at which it was requested. @type {Map<string, {revision: number, detail?: Detail, loadError?: string}>} */
   details: new Map(),
   /** The leases last reported by the quorum leader, each with its recent minimum. @type {Map<string, {token: number, low: {left: number, at: number} | null}>} */

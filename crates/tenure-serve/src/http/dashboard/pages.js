@@ -76,10 +76,11 @@ function summary(all) {
   const [leaderless, idle] = [count((election) => election.view === 'vacant' && election.candidates), count((election) => condition(election) === 'idle')];
   const cluster = model.cluster;
   const failing = count((election) => condition(election) === 'failing');
+  const isKnown = all.length ? all.every((election) => election.view !== 'unknown') : model.isEmpty;
   return el('dl', {},
     failing > 0 && stat('Work failing', el('span', { class: 'bad' }, failing)),
     leaderless > 0 && stat('Waiting for a leader', el('span', { class: 'bad' }, leaderless)),
-    stat('With a leader', count((election) => election.view === 'unknown') ? el('span', { class: 'quiet' }, 'not known') : count((election) => election.leader)),
+    stat('With a leader', isKnown ? count((election) => election.leader) : el('span', { class: 'quiet' }, 'not known')),
     idle > 0 && stat('Idle', el('span', { class: 'quiet' }, idle)),
     cluster && quorumStats(cluster),
     cluster && stat('Processes', clusterValue(cluster.sessions, false)));
@@ -163,7 +164,7 @@ function electionRow(election, window) {
   ] };
 }
 
-/** @param {PageCallbacks} wishes */
+/** @param {PageCallbacks} callbacks */
 export function electionsPage({ loadDetail, loadRuns, draw }) {
   const sortKey = (/** @type {Election} */ election) => CONDITIONS.indexOf(condition(election));
   const all = [...model.elections.values()].sort((a, b) => sortKey(a) - sortKey(b) || (a.election < b.election ? -1 : 1));
@@ -185,14 +186,14 @@ export function electionsPage({ loadDetail, loadRuns, draw }) {
   /** @type {[string, string][]} */
   const headers = [['Election', 'name'], ['Leader', 'name'], ['Work', 'short'], ['Token', 'short'], ['For', 'short'], ['Lease', 'short'], ['Waiting', 'short'], [window.name, 'wide'], ['Longest gap', 'short']];
   const more = found.length > shown.length && el('p', {}, el('button', { onclick: () => { model.rows += 200; draw(); } }, `Show more: ${found.length - shown.length} are left`));
-  const emptyMessage = all.length ? 'No election matches.' : ['No elections yet. This starts one: ', el('code', {}, commandLine('tenure campaign NAME'))];
+  const emptyMessage = all.length ? 'No election matches.' : !model.isEmpty ? 'Loading …' : ['No elections yet. This starts one: ', el('code', {}, commandLine('tenure campaign NAME'))];
   return [el('h1', {}, 'Elections'), summary(all),
     el('div', { class: 'tools' }, search, el('label', {}, problemsCheckbox, ' only those in trouble'),
       el('span', { class: 'quiet' }, (model.filter || model.onlyProblems) && `${found.length} of ${all.length}`)),
     rows.length ? table(headers, rows, 'elections') : el('p', { class: 'quiet' }, emptyMessage), more];
 }
 
-/** @param {string} name @param {PageCallbacks} wishes */
+/** @param {string} name @param {PageCallbacks} callbacks */
 export function electionPage(name, { loadDetail, loadRuns, confirmAction }) {
   loadDetail(name);
   loadRuns(name);
