@@ -51,8 +51,8 @@ impl Keys {
     }
 
     /// The half-open key range of one election's candidacies.
-    pub(crate) fn election_range(&self, election_range: &ElectionName) -> (Vec<u8>, Vec<u8>) {
-        prefix_range(format!("{}{election_range}#", self.0).into_bytes())
+    pub(crate) fn election_range(&self, election: &ElectionName) -> (Vec<u8>, Vec<u8>) {
+        prefix_range(format!("{}{election}#", self.0).into_bytes())
     }
 
     pub(crate) fn candidacy(&self, election: &ElectionName, lease: i64, number: u64) -> Vec<u8> {

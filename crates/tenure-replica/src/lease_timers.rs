@@ -72,7 +72,7 @@ impl LeaseTimers {
         }
         for (name, election) in ledger.all_elections().iter() {
             if let Some(tenure) = election.tenure().filter(|tenure| tenure.revoked.is_some()) {
-                timers.revoke(ledger, name, tenure.session, tenure.token, now);
+                timers.start_eviction_timer(ledger, name, tenure.session, tenure.token, now);
             }
             for ban in election.bans() {
                 timers.start_ban_timer(name, ban, now);
@@ -112,7 +112,7 @@ impl LeaseTimers {
 
     /// Starts the timer that finishes an eviction. The evicted leader's lease stays valid locally
     /// until renewals sent before the eviction expire.
-    fn revoke(
+    fn start_eviction_timer(
         &mut self,
         ledger: &Ledger,
         name: &ElectionName,
@@ -128,10 +128,10 @@ impl LeaseTimers {
         self.queue.insert((deadline, Timer::Eviction(name.clone(), token)));
     }
 
-    fn start_ban_timer(&mut self, election: &ElectionName, start_ban_timer: &Ban, now: Moment) {
+    fn start_ban_timer(&mut self, election: &ElectionName, ban: &Ban, now: Moment) {
         let name = election.clone();
-        let candidate = start_ban_timer.candidate.clone();
-        let expires_at = now + start_ban_timer.length;
+        let candidate = ban.candidate.clone();
+        let expires_at = now + ban.length;
         self.queue.insert((expires_at, Timer::Ban(name.clone(), candidate.clone())));
         self.bans.insert((name, candidate), expires_at);
     }
@@ -150,7 +150,7 @@ impl LeaseTimers {
             EventKind::Revoked { election, token, .. } => {
                 let tenure = ledger.election(election).and_then(|election| election.tenure());
                 if let Some(tenure) = tenure.filter(|tenure| tenure.token == *token) {
-                    self.revoke(ledger, election, tenure.session, *token, now);
+                    self.start_eviction_timer(ledger, election, tenure.session, *token, now);
                 }
             }
             EventKind::Ended { election, candidate, .. } => {

@@ -15,8 +15,6 @@
 
 #[cfg(feature = "replica")]
 mod adaptive_timeout;
-#[cfg(feature = "replica")]
-mod clocks;
 mod codec;
 mod compat;
 #[cfg(feature = "replica")]
@@ -27,6 +25,8 @@ mod dead;
 mod frame;
 #[cfg(feature = "replica")]
 mod leader_contact;
+#[cfg(feature = "replica")]
+mod lease_timers;
 #[cfg(feature = "replica")]
 mod log;
 #[cfg(feature = "replica")]

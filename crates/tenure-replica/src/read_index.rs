@@ -144,7 +144,7 @@ impl PendingReads {
         Self::starting_after(last_number)
     }
 
-    /// The first request gets the number `next + 1`.
+    /// The first request gets the number `last_number + 1`.
     fn starting_after(last_number: u64) -> Self {
         let reads = Vec::new();
         let renewals = Vec::new();

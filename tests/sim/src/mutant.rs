@@ -74,7 +74,7 @@ mutants! {
     /// The successor of an evicted leader does not wait for its lease.
     EvictionAtOnce = "eviction-at-once" by "lease_respected" | "one_holder",
     /// A renewal is acknowledged without notifying the holder that its tenure is revoked.
-    RevocationWithheld = "news-withheld" by "lease_respected" | "one_holder" | "liveness",
+    RevocationWithheld = "revocation-withheld" by "lease_respected" | "one_holder" | "liveness",
     /// A renewal is acknowledged without the updates that the node held back while its view was
     /// unknown.
     RenewsWithoutNotifying = "renewed-untold" by "lease_respected" | "one_holder",
@@ -147,7 +147,7 @@ mutants! {
     FormerPortResigns = "former-port-resigns" by "lease_respected" | "one_holder" | "work_stopped",
     /// A restarted voter claims to have had no contact with a quorum leader for longer than any
     /// lease.
-    ForgetsLeaderContact = "forgets-whom-it-heard" by "lease_respected" | "one_holder",
+    ForgetsLeaderContact = "forgets-leader-contact" by "lease_respected" | "one_holder",
     /// A request whose response was lost is not retried.
     NeverRetries = "never-repeats" by "liveness",
     /// A record is written without its session binding.

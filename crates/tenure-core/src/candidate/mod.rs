@@ -335,7 +335,7 @@ impl Contender {
     /// than the eviction waits.
     pub fn on_renewed(&mut self, session: SessionId, renewal: u64, now: Moment) {
         if self.session_state.is_current(session)
-            && self.session_state.acknowledged(RenewalId(renewal), now)
+            && self.session_state.on_renewal_ack(RenewalId(renewal), now)
         {
             self.on_session_recovered(session);
         }
@@ -355,10 +355,10 @@ impl Contender {
     }
 
     /// Handles an update of an election's state.
-    pub fn on_update(&mut self, election: &ElectionName, on_update: &HolderStatus, now: Moment) {
+    pub fn on_update(&mut self, election: &ElectionName, status: &HolderStatus, now: Moment) {
         let Some((session, deadline)) = self.session_state.validity() else { return };
         let Some(contest) = self.contests.get_mut(election) else { return };
-        let transition = contest.on_update(session, deadline > now, on_update, &mut self.actions);
+        let transition = contest.on_update(session, deadline > now, status, &mut self.actions);
         if contest.phase() == Phase::Leading {
             self.session_state.renew_after_slow_write(now);
         }

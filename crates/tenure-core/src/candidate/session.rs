@@ -224,7 +224,7 @@ impl SessionState {
 
     /// Handles a renewal's acknowledgement. Returns true if it recovers the session from local
     /// expiry.
-    pub(super) fn acknowledged(&mut self, renewal: RenewalId, now: Moment) -> bool {
+    pub(super) fn on_renewal_ack(&mut self, renewal: RenewalId, now: Moment) -> bool {
         let Some(index) = self.in_flight.iter().position(|(id, ..)| *id == renewal) else {
             return false;
         };

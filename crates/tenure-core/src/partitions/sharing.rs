@@ -168,8 +168,8 @@ impl PartitionBalancer {
 
     /// Sets whether this participant holds a seat. Without one it takes no new partitions, but
     /// keeps leading until others take over.
-    pub fn set_seated(&mut self, set_seated: bool) {
-        self.is_seated = set_seated;
+    pub fn set_seated(&mut self, is_seated: bool) {
+        self.is_seated = is_seated;
     }
 
     /// Hands over all partitions now, or releases them if there is no successor.

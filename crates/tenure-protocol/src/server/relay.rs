@@ -462,7 +462,7 @@ impl<O: FrameSink> Relay<O> {
 
     fn on_response(&mut self, number: u64, reply: Reply, now: Moment) {
         if let Some(keepalive) = self.renewals.take_in_flight(number) {
-            return self.on_alive(keepalive, reply, now);
+            return self.on_keepalive_response(keepalive, reply, now);
         }
         if self.last_resubscribe == Some(number) {
             for names in self.cache.take_unconfirmed().chunks(MAX_ELECTIONS_PER_FRAME) {
@@ -493,7 +493,7 @@ impl<O: FrameSink> Relay<O> {
         self.complete(owner, &message, reply);
     }
 
-    fn on_alive(&mut self, keepalive: KeepAlive, reply: Reply, now: Moment) {
+    fn on_keepalive_response(&mut self, keepalive: KeepAlive, reply: Reply, now: Moment) {
         let KeepAlive { sent_at, renewals, .. } = keepalive;
         let Reply::Alive { gone, role, version, .. } = reply else {
             for Renewal { client, number, .. } in renewals {

@@ -14,9 +14,8 @@ use super::{
     Now, Replica, session_close::SessionCloseQueue, version::PeerVersions, voters::VoterState,
 };
 use crate::{
-    ForwardedWrite, MemberRequest, PeerBody, Proposal, WriteRequest,
-    clocks::LeaseTimers,
-    codec,
+    ForwardedWrite, MemberRequest, PeerBody, Proposal, WriteRequest, codec,
+    lease_timers::LeaseTimers,
     proposal::MemberProposal,
     raft::MembershipChange,
     read_index::{ReadIndex, ReadRequest},
@@ -292,7 +291,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn on_confirm(
+    pub(super) fn on_read_index_request(
         &mut self,
         from: NodeId,
         number: u64,

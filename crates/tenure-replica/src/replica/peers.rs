@@ -89,7 +89,9 @@ impl Replica {
                     self.refuse(request, &refusal);
                 }
             }
-            PeerBody::Confirm { number, sessions } => self.on_confirm(from, number, sessions, now),
+            PeerBody::Confirm { number, sessions } => {
+                self.on_read_index_request(from, number, sessions, now)
+            }
             PeerBody::Confirmed { number, index, gone } => {
                 self.reads.on_response(number, index, gone);
             }

@@ -6,7 +6,7 @@
 //! be renewed in time.
 //!
 //! The queue is dropped when the quorum leader changes. Deaths are reported again to the next
-//! leader, which gives all other sessions a full TTL.
+//! leader, which restarts the timers of all other sessions.
 //!
 //! **Invariant:** closing an etcd client's lease is never deferred. Those clients choose lease IDs
 //! and may reuse them, so a late close would hit the new lease.

@@ -282,8 +282,8 @@ impl Cluster {
         self.request(at, ReplicaRequest::Wish(request, write));
     }
 
-    fn change_members(&mut self, change_members: MemberRequest) {
-        self.write(1, WriteRequest::Member(change_members));
+    fn change_members(&mut self, request: MemberRequest) {
+        self.write(1, WriteRequest::Member(request));
         self.run(20);
     }
 

@@ -15,8 +15,8 @@ mod quorum;
 mod scenario;
 
 #[allow(dead_code)]
-#[path = "../../../../crates/tenure-replica/src/clocks.rs"]
-mod clocks;
+#[path = "../../../../crates/tenure-replica/src/lease_timers.rs"]
+mod lease_timers;
 
 #[allow(dead_code, unreachable_pub)]
 #[path = "../../../../crates/tenure-protocol/src/server"]

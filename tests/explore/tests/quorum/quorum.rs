@@ -16,7 +16,7 @@ use tenure_explore::Shared;
 use tenure_protocol::wire::NodeFrame;
 
 use crate::{
-    clocks::LeaseTimers,
+    lease_timers::LeaseTimers,
     scenario::{Bug, DRIFT},
     server::{
         client_registry::{ClientRegistry, FrameSink},

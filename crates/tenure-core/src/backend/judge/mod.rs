@@ -170,7 +170,7 @@ impl<T> ExpiryTracker<T> {
     }
 
     /// The token with which this request may acquire the lease now, or `None` if it must wait.
-    fn grant(&self, request: &Bid, now: Moment) -> Result<Option<Token>, StoreError> {
+    fn acquirable_token(&self, request: &Bid, now: Moment) -> Result<Option<Token>, StoreError> {
         debug_assert!(
             self.lease().is_some(),
             "the operation creates the lease before it acquires it"

@@ -191,9 +191,9 @@ impl CasOperation {
             LeaseRequest::Acquire(acquire) if valid_token(acquire.session).is_some() => {
                 Some(LeaseEdit::Renew)
             }
-            LeaseRequest::Acquire(acquire) => {
-                tracker.grant(acquire, now)?.map(|token| LeaseEdit::Grant(acquire.clone(), token))
-            }
+            LeaseRequest::Acquire(acquire) => tracker
+                .acquirable_token(acquire, now)?
+                .map(|token| LeaseEdit::Grant(acquire.clone(), token)),
             LeaseRequest::Renew(hold, _) => {
                 (valid_token(hold.session) == Some(hold.token)).then_some(LeaseEdit::Renew)
             }

@@ -132,9 +132,9 @@ impl Process {
         }
     }
 
-    pub(crate) fn apply_action(&mut self, apply_action: AppAction, now: u64) {
+    pub(crate) fn apply_action(&mut self, action: AppAction, now: u64) {
         let moment = self.clock.at(now);
-        match apply_action {
+        match action {
             AppAction::Campaign(election) => {
                 let candidate = self.candidate.clone();
                 let value = Value::default();

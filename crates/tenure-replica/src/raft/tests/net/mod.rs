@@ -320,15 +320,14 @@ impl Net {
         outcome
     }
 
-    pub(super) fn change_membership(&mut self, change_membership: MembershipChange) {
+    pub(super) fn change_membership(&mut self, change: MembershipChange) {
         let leader = self.elect();
         self.run_until(5_000 * MS, |net| {
             let c = net.nodes[&leader].consensus.as_ref();
             !c.is_some_and(Consensus::has_pending_membership)
         });
-        let data = rmp_serde::to_vec(&change_membership).expect("encodes");
-        let (_, index) =
-            self.consensus(leader).propose_membership(change_membership, data).expect("leads");
+        let data = rmp_serde::to_vec(&change).expect("encodes");
+        let (_, index) = self.consensus(leader).propose_membership(change, data).expect("leads");
         self.drain(leader);
         self.run_until(5_000 * MS, |net| net.log.contains_key(&index)).expect("committed");
     }
