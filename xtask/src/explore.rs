@@ -5,10 +5,13 @@ use clap::Args;
 use xtask::failure::{Failure, Outcome};
 use xtask::install;
 
-/// Each package with explorations, and its cargo arguments. The exploration of `tenure run` is a
-/// unit test, and optimising all of that crate's dependencies would take longer than it saves.
-const PACKAGES: [(&str, &[&str]); 2] =
-    [("tenure-explore", &["--profile", "sim", "--tests"]), ("tenure-run", &["--lib"])];
+/// Each package with explorations, and the cargo arguments that select them. The exploration of
+/// `tenure run` is a unit test. With `--workspace` it shares the build of the other tests; optimising
+/// all of that crate's dependencies would take longer than it saves.
+const PACKAGES: [(&str, &[&str]); 2] = [
+    ("tenure-explore", &["--package", "tenure-explore", "--profile", "sim", "--tests"]),
+    ("tenure-run", &["--workspace", "--lib"]),
+];
 
 /// How deep to explore; see `--help`.
 #[derive(Args)]
@@ -22,7 +25,7 @@ pub(crate) struct ExploreArgs {
 pub(crate) fn run(args: &ExploreArgs) -> Outcome {
     for (package, cargo_args) in PACKAGES {
         let mut cargo = install::cargo();
-        cargo.args(["test", "--package", package]).args(cargo_args);
+        cargo.arg("test").args(cargo_args);
         cargo.args(["--", "exhaustive", "--skip", "planted", "--nocapture", "--test-threads=1"]);
         cargo.env("TENURE_EXPLORE_FAULTS", args.faults.to_string());
         let status = cargo.current_dir(install::workspace()).status().map_err(|error| {
