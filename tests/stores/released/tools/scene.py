@@ -25,6 +25,11 @@ TTL = "--ttl 60s"
 HAS_LEADER = r'"since":\s*"'
 ELECTION = "{node}/v1/elections/billing"
 
+Version = tuple[int, ...]
+# Added the node's HTTP and etcd ports, settings, backups, checks and the lab.
+V0_1_1 = (0, 1, 1)
+V0_1_2 = (0, 1, 2)
+
 
 def schema_facts(document: Any, schema: Any, path: str) -> Iterator[str]:
     while "$ref" in schema:
@@ -67,16 +72,19 @@ def record_environment(scene: Recorder, file: str) -> None:
     scene.add(file, (f"has {name}" for name in names - {"TENURE_LEADER", "TENURE_PREV_LEADER"}))
 
 
-def start_cluster(scene: Recorder) -> None:
+def start_cluster(scene: Recorder, version: Version) -> None:
     addresses = {f"n{number}": free_address() for number in (1, 2, 3)}
     scene.placeholders["peers"] = ",".join(f"{name}={address}" for name, address in addresses.items())
     scene.placeholders["etcd"] = free_address()
-    etcd = {"n1": "--etcd {etcd}", "n2": "", "n3": ""}
-    nodes = [
-        scene.start("node", f"node --id {name} --data-dir {name} --peers {{peers}} --http 127.0.0.1:0 {etcd[name]}")[1]
-        for name in addresses
-    ]
-    scene.placeholders["node"] = nodes[0].expect("node_started")["http"].removeprefix("http://").rstrip("/")
+    nodes = []
+    for name in addresses:
+        arguments = f"node --id {name} --data-dir {name} --peers {{peers}}"
+        if version >= V0_1_1:
+            arguments += " --http 127.0.0.1:0" + (" --etcd {etcd}" if name == "n1" else "")
+        nodes.append(scene.start("node", arguments)[1])
+    started = nodes[0].expect("node_started")
+    if version >= V0_1_1:
+        scene.placeholders["node"] = started["http"].removeprefix("http://").rstrip("/")
     scene.environment["TENURE_URL"] = "tenure://" + addresses["n1"]
     # Only the quorum leader knows every field, so all requests go to it.
     wait_until("n2 leads the quorum", lambda: scene.succeeds("cluster transfer n2"))
@@ -93,10 +101,10 @@ def backups(scene: Recorder) -> None:
     scene.run("cluster recover --data-dir r1 --moved r1=127.0.0.1:1")
 
 
-def elections(scene: Recorder) -> None:
+def elections(scene: Recorder, version: Version) -> None:
     _, watch = scene.start("watch", "watch billing")
     watch.expect("now")
-    events = scene.stream("GET {node}/v1/events")
+    streams = [watch, scene.stream("GET {node}/v1/events")] if version >= V0_1_1 else [watch]
     campaigns = {}
     for name in "abc":
         campaigns[name] = scene.start("campaign", f"campaign billing --id {name} {TTL}")[1]
@@ -109,7 +117,7 @@ def elections(scene: Recorder) -> None:
     scene.run("evict billing --ban 1h --yes")
     scene.run("leader billing --wait")
     campaigns["c"].expect("lost")
-    for stream in (watch, events):
+    for stream in streams:
         stream.expect("candidate_joined", election="billing", candidates=3)
         # The first leader, and one that has a predecessor.
         stream.expect("elected", election="billing")
@@ -121,11 +129,6 @@ def elections(scene: Recorder) -> None:
         "status",
         "status billing",
         "history billing",
-        "history billing --timing",
-        "check",
-        "check billing",
-        "check billing --standbys 5",
-        "check missing",
         "leader missing",
         "status missing",
         "resign billing --if-token 1",
@@ -134,12 +137,19 @@ def elections(scene: Recorder) -> None:
         "ls --no-such-flag",
     ):
         scene.run(command)
-    for path in ("", "?confirm=1", "?from=leader", "/history", "?unknown=1"):
-        scene.request(f"GET {ELECTION}{path}")
-    scene.stream(f"GET {ELECTION}/events").expect("now")
+    if version >= V0_1_1:
+        scene.run("history billing --timing")
+        for command in ("check", "check billing", "check billing --standbys 5", "check missing"):
+            scene.run(command)
+        for path in ("", "?confirm=1", "?from=leader", "/history", "?unknown=1"):
+            scene.request(f"GET {ELECTION}{path}")
+        scene.stream(f"GET {ELECTION}/events").expect("now")
     scene.run("unban billing c")
     scene.run("pause billing")
     scene.run("resume billing")
+
+
+def http_operations(scene: Recorder) -> None:
     scene.request(f"POST {ELECTION}/transfer", {"if_token": 1}, note="stale token")
     scene.request(f"POST {ELECTION}/transfer", {})
     for operation in ("keep", "pause", "resume", "evict", "forget"):
@@ -147,7 +157,7 @@ def elections(scene: Recorder) -> None:
     scene.request(f"POST {ELECTION}/unban", {"candidate": "c"})
 
 
-def http_candidates(scene: Recorder, version: tuple[int, ...]) -> None:
+def http_candidates(scene: Recorder, version: Version) -> None:
     path = "{node}/v1/elections/web/candidates"
     first = scene.stream(f"PUT {path}/a?ttl_ms=60000&checks=true&value=v&priority=1")
     first.expect("contends")
@@ -160,7 +170,7 @@ def http_candidates(scene: Recorder, version: tuple[int, ...]) -> None:
     scene.wait_for_body("{node}/leader?election=web&id=a", HAS_LEADER)
     scene.request("GET {node}/leader?election=web&id=a")
     scene.request("GET {node}/leader?election=web&id=b")
-    if version >= (0, 1, 2):
+    if version >= V0_1_2:
         scene.request("GET {node}/v1")
         scene.request(f"PUT {path}/c?wait_ms=0")
     scene.request("POST {node}/v1/elections/web/transfer", {"to": "b"})
@@ -170,16 +180,20 @@ def http_candidates(scene: Recorder, version: tuple[int, ...]) -> None:
     second.expect("elected")
 
 
-def jobs(scene: Recorder) -> None:
+def jobs(scene: Recorder, version: Version) -> None:
     scene.run("run job --dry-run", "true")
     scene.run("run job --once-per v2 --events-file job.events", "sh", "-c", "env >job.env")
     scene.run("run job --once-per v2 --events-file job.events", "false")
-    scene.run("run job --once-per v1 --events-file job.events", "true")
+    if version >= V0_1_1:
+        # Version 0.1.0 reported an earlier slot as taken; the changelog lists the change.
+        scene.run("run job --once-per v1 --events-file job.events", "true")
     scene.run("run job --events-file job.events", "sh", "-c", "exit 42")
     scene.run("run job", "sh", "-c", "kill -9 $$")
     scene.run("run job", "./missing")
     scene.run("run job", "./job.env")
-    scene.run("run job --no-such-flag", "true")
+    if version >= V0_1_1:
+        # Version 0.1.0 exited with 2; the changelog lists the change.
+        scene.run("run job --no-such-flag", "true")
     scene.run("run billing --no-wait", "true")
     scene.run("lock job", "true")
     script = "env >temporary && mv temporary partition.env && exec sleep 600"
@@ -188,35 +202,30 @@ def jobs(scene: Recorder) -> None:
     record_environment(scene, "partition.env")
     record_environment(scene, "job.env")
     events = Events(scene, "run", (scene.directory / "job.events").read_bytes().splitlines())
-    for event in (
-        "campaigning",
-        "elected",
-        "child_started",
-        "child_exited",
-        "resigned",
-        "exiting",
-        "slot_taken",
-        "slot_passed",
-    ):
+    for event in ("campaigning", "elected", "child_started", "child_exited", "resigned", "exiting", "slot_taken"):
         events.expect(event)
+    if version >= V0_1_1:
+        events.expect("slot_passed")
     scene.run("forget job --yes")
 
 
-def service(scene: Recorder) -> None:
+def service(scene: Recorder, version: Version) -> None:
     scene.placeholders.update(service=free_address(), api=free_address())
-    arguments = f"run service --id a {TTL} --http {{service}} --listen {{api}} --events-fd 1"
-    arguments += " --on-demote ./hook"
+    arguments = f"run service --id a {TTL} --listen {{api}} --events-fd 1 --on-demote ./hook"
+    if version >= V0_1_1:
+        arguments += " --http {service}"
     (scene.directory / "hook").write_text("#!/bin/sh\nenv >hook.env\n")
     (scene.directory / "hook").chmod(0o700)
     process, events = scene.start("service", arguments, "sleep", "600")
     events.expect("child_started")
-    scene.wait_for_body("{service}/leader", HAS_LEADER)
     scene.wait_for_body("{api}/v1/self", r'"leader":\s*\{')
-    for path in ("leader", "livez", "readyz"):
-        scene.request(f"GET {{service}}/{path}")
     for path in ("", "leader", "standby", "livez", "readyz", "v1/self", "missing"):
         scene.request(f"GET {{api}}/{path}")
-    record_metrics(scene, "GET {service}/metrics")
+    if version >= V0_1_1:
+        scene.wait_for_body("{service}/leader", HAS_LEADER)
+        for path in ("leader", "livez", "readyz"):
+            scene.request(f"GET {{service}}/{path}")
+        record_metrics(scene, "GET {service}/metrics")
     scene.run("evict service --yes")
     for event in ("lost", "demoting", "child_exited", "demoted", "exiting"):
         events.expect(event)
@@ -236,7 +245,7 @@ def settings(scene: Recorder) -> None:
     scene.run("config import http://{etcd} --overwrite")
 
 
-def cluster(scene: Recorder) -> None:
+def node_routes(scene: Recorder) -> None:
     for path in (
         "",
         "v1/elections",
@@ -252,12 +261,17 @@ def cluster(scene: Recorder) -> None:
     scene.open("GET {node}/grafana.json")
     record_metrics(scene, "GET {node}/metrics")
     record_openapi(scene)
+
+
+def cluster(scene: Recorder, version: Version) -> None:
     # The exit code and the values depend on the machine.
     scene.run("doctor", keys_only=True)
     scene.run("cluster promote n2")
-    for command in ("status", "add n4=127.0.0.1:1", "inspect n1", "remove missing --yes", "remove n3 --yes"):
+    for command in ("status", "add n4=127.0.0.1:1", "remove missing --yes", "remove n3 --yes"):
         scene.run(f"cluster {command}")
-    scene.request("POST {node}/v1/cluster/transfer", {"to": "n2"})
+    if version >= V0_1_1:
+        scene.run("cluster inspect n1")
+        scene.request("POST {node}/v1/cluster/transfer", {"to": "n2"})
 
 
 def agent(scene: Recorder) -> None:
@@ -270,10 +284,15 @@ def agent(scene: Recorder) -> None:
         scene.request(f"GET {{agent}}/{path}")
 
 
-def fences(scene: Recorder) -> None:
+def fences(scene: Recorder, version: Version) -> None:
     scene.run("fence verify mark --token 2")
     scene.run("fence verify mark --token 1")
     scene.placeholders.update(proxy=free_address(), status=free_address())
+    if version < V0_1_1:
+        # Only `tenure run` had an HTTP port that can be the upstream.
+        scene.placeholders["node"] = free_address()
+        _, events = scene.start("service", f"run upstream {TTL} --listen {{node}} --events-fd 1", "sleep", "600")
+        events.expect("child_started")
     arguments = "fence proxy --upstream http://{node} --listen {proxy} --status {status} --state marks"
     scene.start("fence proxy", arguments)[1].expect("listening")
     scene.request("GET {proxy}/livez", note="no token")
@@ -284,39 +303,50 @@ def fences(scene: Recorder) -> None:
     record_metrics(scene, "GET {status}/metrics")
 
 
-def local_commands(scene: Recorder) -> None:
-    for command in ("version", "explain token", "certs init", "certs issue n1", "certs show"):
+def local_commands(scene: Recorder, version: Version) -> None:
+    for command in ("version", "certs init", "certs issue n1", "certs show"):
         scene.run(command)
-    scene.run("lab compare --nodes 3 --faults kill --ways lease --seeds 1")
+    if version >= V0_1_1:
+        scene.run("explain token")
+        scene.run("lab compare --nodes 3 --faults kill --ways lease --seeds 1")
     scene.start("campaign on files", "campaign local --url file://{files}")[1].expect("elected")
-    for command in ("leader local", "status local", "ls"):
-        scene.run(command + " --url file://{files}")
+    scene.run("leader local --url file://{files}")
+    if version >= V0_1_1:
+        scene.run("status local --url file://{files}")
+        scene.run("ls --url file://{files}")
     scene.run("leader billing --url tenure+unix://{missing} --timeout 100ms")
 
 
-def dev(scene: Recorder) -> None:
-    process, events = scene.start("dev", "dev --dir dev --nodes 3 --ttl 10s --http 127.0.0.1:0")
+def dev(scene: Recorder, version: Version) -> None:
+    http = "--http 127.0.0.1:0" if version >= V0_1_1 else ""
+    process, events = scene.start("dev", f"dev --dir dev --nodes 3 --ttl 10s {http}")
     events.expect("elected")
     for command in ("status", "resign", "kill leader", "restart", "down"):
         scene.run(f"dev {command} --dir dev")
     scene.add("dev", [f"exit {process.wait()}"])
 
 
-def play(scene: Recorder, version: tuple[int, ...]) -> None:
+def play(scene: Recorder, version: Version) -> None:
     scene.placeholders.update(files=scene.directory / "files", missing=scene.directory / "missing.sock")
-    local_commands(scene)
-    dev(scene)
-    start_cluster(scene)
-    backups(scene)
-    elections(scene)
-    http_candidates(scene, version)
-    jobs(scene)
-    service(scene)
-    settings(scene)
-    fences(scene)
-    if version >= (0, 1, 2):
+    local_commands(scene, version)
+    dev(scene, version)
+    start_cluster(scene, version)
+    if version >= V0_1_1:
+        backups(scene)
+    elections(scene, version)
+    if version >= V0_1_1:
+        http_operations(scene)
+        http_candidates(scene, version)
+    jobs(scene, version)
+    service(scene, version)
+    if version >= V0_1_1:
+        settings(scene)
+    fences(scene, version)
+    if version >= V0_1_2:
         agent(scene)
-    cluster(scene)
+    if version >= V0_1_1:
+        node_routes(scene)
+    cluster(scene, version)
 
 
 def main(program: str, version: str = "999") -> None:
