@@ -90,7 +90,7 @@ impl Replica {
                 }
             }
             PeerBody::Confirm { number, sessions } => {
-                self.on_read_index_request(from, number, sessions, now)
+                self.on_read_index_request(from, number, sessions, now);
             }
             PeerBody::Confirmed { number, index, gone } => {
                 self.reads.on_response(number, index, gone);
