@@ -46,7 +46,7 @@ impl StallMonitor {
             // Without a file, only scheduling stalls are measured.
             let mut file = tempfile::tempfile().ok();
             let mut samples = 0;
-            while !stop_flag.load(SeqCst) {
+            while samples == 0 || !stop_flag.load(SeqCst) {
                 let started = Instant::now();
                 std::thread::sleep(SAMPLE_INTERVAL);
                 samples += 1;
@@ -60,8 +60,11 @@ impl StallMonitor {
         Self { max_stall_ns, stop, thread: Some(thread) }
     }
 
-    fn max_stall(&self) -> Duration {
-        Duration::from_nanos(self.max_stall_ns.load(SeqCst))
+    /// Stops the monitor first, so that a stall that is still in progress counts.
+    fn max_stall(self) -> Duration {
+        let max_stall_ns = Arc::clone(&self.max_stall_ns);
+        drop(self);
+        Duration::from_nanos(max_stall_ns.load(SeqCst))
     }
 }
 
