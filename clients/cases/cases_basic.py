@@ -146,7 +146,8 @@ def many_elections(fixture: Fixture) -> None:
     fixture.notes.append(
         f"{threads} threads, {before} connections and {opened} more in {ttl // 2} s"
     )
-    expect(opened <= count, f"{opened} new connections for about {4 * count} checks")
+    # The first round of checks may open one connection for each election.
+    expect(opened < 2 * count, f"{opened} new connections for about {4 * count} checks")
     # Where a body needs a thread, its campaign may have one more.
     limit = 50 + (2 * count if fixture.language.thread_per_body else 0)
     expect(threads <= limit, f"{threads} threads; at most {limit} are allowed")

@@ -27,6 +27,9 @@ def _worker(directory: str, *args: str) -> tuple[str, ...]:
     return (str(HERE.parent / directory / "worker"), *args)
 
 
+# These run last, one at a time: side by side they overload two cores, and leases expire.
+CPU_BOUND_CASES = {14}
+
 _PYTHON = {"forks": True, "can_block": True, "has_timer": True}
 LANGUAGES = [
     Language("python", _worker("python"), thread_per_body=True, **_PYTHON),
@@ -118,20 +121,23 @@ def main() -> int:
         signal.signal(number, lambda *_: interrupted.set())
 
     counts: Counter[str] = Counter()
-    with ThreadPoolExecutor(options.jobs) as pool:
-        futures = [
-            pool.submit(run_case, case, language, options.program, options.full)
-            for case in cases
-            for language in languages
-            if case.only in (None, language.name)
-        ]
-        for done in as_completed(futures):
-            if interrupted.is_set():
-                pool.shutdown(cancel_futures=True)
-                return 130
-            outcome, text = done.result()
-            counts[outcome] += 1
-            print(text, flush=True)
+    light = [case for case in cases if case.number not in CPU_BOUND_CASES]
+    heavy = [case for case in cases if case.number in CPU_BOUND_CASES]
+    for group, jobs in (light, options.jobs), (heavy, 1):
+        with ThreadPoolExecutor(jobs) as pool:
+            futures = [
+                pool.submit(run_case, case, language, options.program, options.full)
+                for case in group
+                for language in languages
+                if case.only in (None, language.name)
+            ]
+            for done in as_completed(futures):
+                if interrupted.is_set():
+                    pool.shutdown(cancel_futures=True)
+                    return 130
+                outcome, text = done.result()
+                counts[outcome] += 1
+                print(text, flush=True)
     print(f"{counts['passed']} passed, {counts['failed']} failed, {counts['skipped']} skipped")
     return 1 if counts["failed"] else 0
 
