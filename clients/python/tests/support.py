@@ -33,9 +33,13 @@ def until(what: str, found: Callable[[], T | None]) -> T:
 
 
 def free_address() -> str:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{probe.getsockname()[1]}"
+    """The socket stays bound until this process exits, so nobody else is assigned its port."""
+    holder = socket.socket()
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind(("127.0.0.1", 0))
+    port = holder.getsockname()[1]
+    holder.detach()
+    return f"127.0.0.1:{port}"
 
 
 def request_json(url: str, body: dict[str, Any] | None = None) -> Any:

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { type AddressInfo, createServer } from 'node:net';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -38,11 +38,15 @@ export function scratch(t: TestContext): string {
   return dir;
 }
 
+/** An accepted connection keeps the port bound until this process exits, so nobody else is assigned it. */
 export async function freeAddress(): Promise<string> {
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const { port } = server.address() as AddressInfo;
-  await once(server.close(), 'close');
+  connect(port, '127.0.0.1').unref();
+  const [accepted] = (await once(server, 'connection')) as [Socket];
+  accepted.unref();
+  server.close();
   return `127.0.0.1:${port}`;
 }
 

@@ -12,7 +12,7 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let directory = tempfile::tempdir()?;
 //! # let data = directory.path().join("n1");
-//! # let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+//! # let address = String::from("127.0.0.1:0");
 //! let name = NodeName::new("n1")?;
 //! let start = Start::Found { peers: vec![(name.clone(), address.clone())], cluster: None };
 //! let node = Node::start(NodeConfig::new(name, data, address, start)).await?;

@@ -8,13 +8,12 @@ use crate::support::{
     DEMO, TIMEOUT,
     dev::DevCluster,
     etcd::{base64, post},
-    ports::free_ports,
     tenure,
 };
 
 #[test]
 fn etcd_clients_can_use_the_dev_cluster() {
-    let first_port = free_ports(3);
+    let first_port = tenure_testkit::servers::free_ports(3).unwrap();
     let address = |number: u16| format!("127.0.0.1:{}", first_port + number - 1);
     let dev = DevCluster::start(&format!("--nodes 3 --ttl 1s --etcd {first_port}"));
     for number in 1..=3 {

@@ -96,6 +96,28 @@ func (n *Node) StartRelay(t *testing.T) *Node {
 	return startNode(t, "--id", "relay", "--join", n.address)
 }
 
+// reserveAddress returns an address that only a server with SO_REUSEADDR can bind until the test
+// ends. An accepted connection keeps the port bound, so the kernel assigns it to nobody else.
+func reserveAddress(t *testing.T) string {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	client, err := net.Dial("tcp", listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	accepted, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { accepted.Close() })
+	return listener.Addr().String()
+}
+
 func startNode(t *testing.T, flags ...string) *Node {
 	// A node syncs its log, and a disk that others keep busy would stall it for whole leases.
 	dir, err := os.MkdirTemp("/dev/shm", "tenure-go-")
@@ -104,12 +126,7 @@ func startNode(t *testing.T, flags ...string) *Node {
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	// A node prints the HTTP port that the system assigned, but not its peer port.
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	free.Close()
-	node := &Node{address: free.Addr().String()}
+	node := &Node{address: reserveAddress(t)}
 	node.Child = Start(t, nil, append([]string{
 		cmp.Or(os.Getenv("TENURE_PROGRAM"), "tenure"), "node", "--voters", "1", "--data-dir", dir,
 		"--listen", node.address, "--http", "127.0.0.1:0", "--die-with-parent", fmt.Sprint(os.Getpid()),

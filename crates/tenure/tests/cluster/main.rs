@@ -5,8 +5,6 @@ mod close;
 mod events;
 mod runs;
 
-use std::net::TcpListener;
-
 use core::time::Duration;
 use tenure::{Elector, Error, Setting, View};
 use tenure_core::{
@@ -26,9 +24,18 @@ use tenure_quorum::{
 };
 use tenure_replica::WriteRequest;
 
+/// The socket stays bound, so that the kernel assigns its port to nobody else.
+fn free_address() -> String {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    std::mem::forget(socket);
+    address
+}
+
 fn free_addresses(count: usize) -> Vec<String> {
-    let sockets: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    sockets.iter().map(|socket| socket.local_addr().unwrap().to_string()).collect()
+    (0..count).map(|_| free_address()).collect()
 }
 
 async fn start_nodes(count: usize, root: &std::path::Path) -> Vec<Node> {

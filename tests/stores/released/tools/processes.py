@@ -44,8 +44,13 @@ def parse_all(text: str) -> Iterator[Any]:
 
 
 def free_address() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+    """The socket stays bound until this process exits, so nobody else is assigned its port."""
+    holder = socket.socket()
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind(("127.0.0.1", 0))
+    port = holder.getsockname()[1]
+    holder.detach()
+    return f"127.0.0.1:{port}"
 
 
 def wait_until(description: str, condition: Callable[[], object]) -> None:

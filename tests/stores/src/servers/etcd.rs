@@ -10,7 +10,7 @@ use std::{
 
 use rustix::process::{Pid, Signal};
 
-use super::process::{Server, free_port};
+use super::{Server, free_port};
 
 /// Heartbeat interval and election timeout in milliseconds: the lowest values that caused no
 /// spurious elections under load.

@@ -12,7 +12,7 @@ use tenure::fence::{
     object::{Condition, Object, Written},
 };
 
-use super::process::{Server, free_port};
+use super::{Server, free_port};
 use crate::TEST_TIMEOUT;
 
 /// A local Moto server, killed on drop.

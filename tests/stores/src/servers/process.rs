@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io,
-    net::{Ipv4Addr, TcpListener, TcpStream},
+    net::{Ipv4Addr, TcpStream},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
@@ -12,14 +12,6 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::TEST_TIMEOUT;
-
-/// Finds a loopback port that is currently unused.
-///
-/// # Errors
-/// When there is none.
-pub fn free_port() -> io::Result<u16> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
-}
 
 /// A running server, killed on drop. Its output goes to a log file, for diagnosing test failures.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use std::{
 
 use rustix::process::{Pid, Signal};
 
-use super::process::{Server, free_port};
+use super::{Server, free_port};
 
 /// A local Redis server, killed on drop.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    process::{Server, free_port},
+    Server, free_port,
     redis::{Redis, redis_cli},
 };
 use crate::TEST_TIMEOUT;

@@ -11,7 +11,7 @@ use std::{
 
 use rustix::process::{Pid, Signal};
 
-use super::process::{Server, free_port};
+use super::{Server, free_port};
 
 /// The jar from Debian's package. Its manifest lists the rest of the classpath.
 const JAR: &str = "/usr/share/java/zookeeper.jar";

@@ -18,8 +18,14 @@ use crate::{
     wire::Rejected,
 };
 
+/// The socket stays bound, so that the kernel assigns its port to nobody else.
 fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    std::mem::forget(socket);
+    address
 }
 
 async fn start(root: &Path, name: &NodeName, listen: &str, start: Start) -> Node {
