@@ -122,7 +122,10 @@ impl LeaseTimers {
     ) {
         let Some(ttl) = ledger.session(session).map(|session| session.ttl()) else { return };
         if let Some(timer) = self.sessions.get_mut(&session).filter(|_| session.is_lease()) {
+            // Only its expiry ends this tenure. If the lease outlived the tenure, a new quorum leader
+            // would renew it, and its holder would go on acting.
             timer.is_evicted = true;
+            return;
         }
         let deadline = grantor_deadline(now, ttl, self.drift);
         self.queue.insert((deadline, Timer::Eviction(name.clone(), token)));

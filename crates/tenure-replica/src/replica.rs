@@ -10,6 +10,7 @@ mod leader;
 mod pacing;
 mod peers;
 mod report;
+mod revocations;
 mod session_close;
 mod snapshots;
 #[cfg(test)]

@@ -11,7 +11,8 @@ use tenure_core::{
 };
 
 use super::{
-    Now, Replica, session_close::SessionCloseQueue, version::PeerVersions, voters::VoterState,
+    Now, Replica, revocations::Revocations, session_close::SessionCloseQueue,
+    version::PeerVersions, voters::VoterState,
 };
 use crate::{
     ForwardedWrite, MemberRequest, PeerBody, Proposal, WriteRequest, codec,
@@ -47,6 +48,7 @@ pub(super) struct LeaderState {
     /// Encoded client proposals, to be appended as one batch.
     proposals: Vec<(RequestId, Vec<u8>)>,
     uncommitted: UncommittedWrites,
+    revocations: Revocations,
     pub(super) voter_state: VoterState,
     pub(super) peer_versions: PeerVersions,
     /// The outage that this term has ended, until it is proposed.
@@ -127,6 +129,7 @@ impl Replica {
             member_requests: VecDeque::new(),
             proposals: Vec::new(),
             uncommitted: UncommittedWrites::default(),
+            revocations: Revocations::default(),
             voter_state: VoterState::start(now.moment),
             peer_versions: PeerVersions::default(),
         });
@@ -135,18 +138,15 @@ impl Replica {
     /// Runs the quorum leader's pending work.
     pub(super) fn run_leader_tasks(&mut self, now: Now) {
         let Some(leader_state) = &mut self.leader_state else { return };
+        leader_state.revocations.on_applied(self.consensus.applied());
         let mut due = if leader_state.has_applied_own_term {
             leader_state.timers.poll_expired(now.moment)
         } else {
             Vec::new()
         };
         // When many sessions expire together, as after a full restart, close the standbys first, so
-        // that few elections pass from one dead process to the next. Finish evictions last: an
-        // evicted lease must be closed before a successor leads, or a new quorum leader elected
-        // between the two entries would renew it.
-        due.sort_by_cached_key(|command| {
-            (matches!(command, Command::FinishEviction { .. }), self.ends_a_tenure(command))
-        });
+        // that few elections pass from one dead process to the next.
+        due.sort_by_cached_key(|command| self.ends_a_tenure(command));
         let (session_closes, other_commands): (Vec<_>, Vec<_>) =
             due.into_iter().partition(SessionCloseQueue::is_deferrable);
         self.close_sessions(session_closes, now);
@@ -245,14 +245,18 @@ impl Replica {
         let proposals = std::mem::take(&mut leader_state.proposals);
         let (requests, proposals): (Vec<_>, _) = proposals.into_iter().unzip();
         // If this fails, the requesting node retries.
-        if let Ok((_, last_index)) = self.consensus.propose(proposals) {
+        let last_index = self.consensus.propose(proposals).ok().map(|(_, last_index)| last_index);
+        leader_state.revocations.on_proposed(last_index);
+        if let Some(last_index) = last_index {
             leader_state.uncommitted.add(last_index, requests);
         }
     }
 
-    /// Proposes a timer's command, and schedules a retry if that fails.
+    /// Proposes a timer's command, and schedules a retry if it has to wait or is rejected.
     fn propose_or_retry(&mut self, command: Command, now: Now) {
-        if !self.propose(None, now.wall, command.clone())
+        let must_wait =
+            self.leader_state.as_ref().is_some_and(|state| state.revocations.must_wait(&command));
+        if (must_wait || !self.propose(None, now.wall, command.clone()))
             && let Some(leader_state) = &mut self.leader_state
         {
             leader_state.timers.retry_at(command, now.moment + self.config.heartbeat);
@@ -268,7 +272,10 @@ impl Replica {
                 let committed = self.consensus.committed();
                 match proposal.command.check_version(self.ledger.version()) {
                     Ok(()) if leader_state.uncommitted.contains(request, committed) => {}
-                    Ok(()) => leader_state.proposals.push((request, proposal.encode())),
+                    Ok(()) => {
+                        leader_state.revocations.on_queued(&proposal.command);
+                        leader_state.proposals.push((request, proposal.encode()));
+                    }
                     // Unapplied entries may raise the version and include this very request. The
                     // sender will retry.
                     Err(_) if !leader_state.has_applied_own_term => {}

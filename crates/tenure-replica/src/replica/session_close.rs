@@ -8,7 +8,7 @@
 //! The queue is dropped when the quorum leader changes. Deaths are reported again to the next
 //! leader, which restarts the timers of all other sessions.
 //!
-//! **Invariant:** closing an etcd client's lease is never deferred. Those clients choose lease IDs
+//! **Invariant:** closing an etcd client's lease is never throttled. Those clients choose lease IDs
 //! and may reuse them, so a late close would hit the new lease.
 //!
 //! **Invariant:** a session that is queued here is not renewed until the quorum leader changes. Its

@@ -5,6 +5,7 @@ mod handover;
 mod leases;
 mod records;
 mod removal;
+mod revocations;
 mod snapshots;
 mod takeover;
 mod version;

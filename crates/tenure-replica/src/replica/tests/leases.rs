@@ -29,7 +29,7 @@ fn proposed_commands(ledger: Ledger) -> Vec<Command> {
 /// and failed before closing the lease, the next leader renewed the lease. The evicted holder only
 /// sees renewals, so it kept acting as leader.
 #[test]
-fn evicted_lease_is_closed_before_the_eviction_finishes() {
+fn evicted_lease_loses_its_tenure_only_by_expiring() {
     let mut ledger = Ledger::new(Members::founding([(name(1), String::from("a:1"))]));
     let election = ElectionName::new("x").expect("a name of letters");
     let candidate = CandidateId::new("c").expect("a name of letters");
@@ -49,9 +49,7 @@ fn evicted_lease_is_closed_before_the_eviction_finishes() {
     commands.retain(|command| {
         matches!(command, Command::CloseSession { .. } | Command::FinishEviction { .. })
     });
-    let [Command::CloseSession { .. }, Command::FinishEviction { .. }] = &commands[..] else {
-        panic!("{commands:?}")
-    };
+    let [Command::CloseSession { .. }] = &commands[..] else { panic!("{commands:?}") };
 }
 
 /// Regression: all sessions of a dead process were closed at once. The successor's renewals were
