@@ -31,7 +31,7 @@ use crate::support::{
     cluster::ClusterSpec,
     cluster_limit::ClusterPermit,
     command::{CliOutput, tenure},
-    journal::Journal,
+    journal::{Entry, Journal},
     ports::free_address,
     process::{Process, program, run_until_stderr},
 };
@@ -461,10 +461,19 @@ fn node_with_a_diverged_log_exits_and_explains_how_to_rejoin() {
     cluster.kill_all(&[String::from("n1"), String::from("n2")]);
     fs::remove_dir_all(&dir).unwrap();
     fs::rename(&snapshot, &dir).unwrap();
+    let fork_pos = cluster.journal.position();
     for name in ["n2", "n3"] {
         cluster.start_node(name);
     }
     write(&cluster, "kept");
+    // With a higher term, n1 would win an election, and the other two would exit instead.
+    let max_term = |lines: &[Entry]| {
+        lines.iter().filter(|line| line.event == "role").map(|line| line.number("term")).max()
+    };
+    let lost_term = max_term(&cluster.journal.lines()[..fork_pos]);
+    while max_term(&cluster.journal.lines()[fork_pos..]) < lost_term {
+        cluster.move_raft_leader(if cluster.raft_leader() == "n2" { "n3" } else { "n2" });
+    }
     cluster.spawn("n1");
     let (code, stderr) = cluster.wait_for_exit("n1");
     assert!(code == 7 && stderr.contains("has diverged") && stderr.contains("--join"), "{stderr}");

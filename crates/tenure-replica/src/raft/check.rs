@@ -54,8 +54,8 @@ pub(crate) enum StepError {
         /// The current last index of its log.
         last: u64,
     },
-    /// This node and the leader have committed different entries. It must stop.
-    #[error("the leader has committed a different entry at index {index}")]
+    /// The leader lacks an entry that this node has committed. This node must stop.
+    #[error("the leader has a different entry at index {index}")]
     Diverged {
         /// An index at which the terms differ.
         index: u64,

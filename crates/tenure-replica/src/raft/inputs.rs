@@ -118,7 +118,16 @@ impl Consensus {
             self.buffer_early_vote(message);
             return Ok(());
         }
+        let committed = self.committed();
+        // A pre-vote request carries the term after its sender's.
+        let sender_term = message.term - u64::from(message.kind == MessageKind::PreVote);
         let outcome = self.node.step(convert::message_to_raft(message));
+        // The library takes the commit index from a pre-vote without adopting the sender's term.
+        // Adopt it, so that every entry known to be committed was committed in this node's term or
+        // an earlier one.
+        if self.committed() > committed && sender_term > self.node.raft.term {
+            self.node.raft.become_follower(sender_term, ::raft::INVALID_ID);
+        }
         self.override_election_timeout();
         match outcome {
             Ok(()) => Ok(()),
@@ -127,25 +136,25 @@ impl Consensus {
         }
     }
 
-    /// Whether an append follows an entry that both ends have committed, with different terms.
+    /// Whether an append follows an entry that this node has committed with a different term. By
+    /// Leader Completeness, a leader of this node's term or a later one has all such entries.
     fn contradicts_committed(&self, message: &RaftMessage) -> bool {
         let raft = &self.node.raft;
         message.kind == MessageKind::Append
             && message.term >= raft.term
-            && message.index <= message.commit.min(raft.raft_log.committed)
+            && message.index <= raft.raft_log.committed
             // The library returns 0 for an entry that was compacted.
             && raft.raft_log.term(message.index).is_ok_and(|term| term != 0 && term != message.log_term)
     }
 
-    /// Whether a follower reports a commit index beyond the end of this leader's log. Once a leader
-    /// has committed in its term, every committed entry that a follower of that term has is in its log.
+    /// Whether a follower reports a commit index beyond the end of this leader's log, which
+    /// contradicts Leader Completeness too.
     pub(crate) fn is_beyond_log(&self, message: &RaftMessage) -> bool {
         message.kind == MessageKind::AppendResponse
             && !message.reject
             && message.index > self.last_index()
             && message.term == self.node.raft.term
             && self.is_leader()
-            && self.committed_in_term()
     }
 
     /// Whether everything is persisted, including a vote that `ready` has not returned yet. A

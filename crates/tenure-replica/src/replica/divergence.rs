@@ -8,7 +8,8 @@
 //! - a committed entry has a different term at the leader ([`crate::raft::StepError::Diverged`]);
 //! - the leader reports that its log ends before what this node has committed.
 //!
-//! Each check compares only committed entries, so no delay or reordering can trigger it.
+//! Each check concerns only entries that this node has committed, so no delay or reordering can
+//! trigger it. The last two need no commit by the leader, which a fork can prevent.
 
 use tenure_core::{NodeId, ledger::Ledger};
 

@@ -1,6 +1,8 @@
 //! Multi-replica tests. Links and disks have no latency unless a test sets one.
 
+mod apply;
 mod bootstrap;
+mod divergence;
 mod handover;
 mod leases;
 mod records;
@@ -43,6 +45,8 @@ struct Cluster {
     now: Moment,
     heartbeat: Duration,
     replicas: BTreeMap<NodeId, Replica>,
+    /// What each node has written, including writes that are still pending.
+    disks: BTreeMap<NodeId, Restored>,
     /// Nodes that are cut off from all others.
     partitioned: BTreeSet<NodeId>,
     /// Nodes whose connections stay open but that receive nothing.
@@ -93,6 +97,7 @@ impl Cluster {
             now: Moment::from_nanos(1_000_000_000),
             heartbeat,
             replicas: BTreeMap::new(),
+            disks: BTreeMap::new(),
             partitioned: BTreeSet::new(),
             drop_inbound: BTreeSet::new(),
             linked: BTreeSet::new(),
@@ -127,6 +132,11 @@ impl Cluster {
     }
 
     fn start(&mut self, number: u64, founding: Option<Ledger>) {
+        self.start_with_disk(number, Restored::default(), founding);
+    }
+
+    fn start_with_disk(&mut self, number: u64, disk: Restored, founding: Option<Ledger>) {
+        self.disks.insert(id(number), disk.clone());
         let config = Config {
             heartbeat: self.heartbeat,
             election_timeout: self.heartbeat * 10,
@@ -134,8 +144,8 @@ impl Cluster {
         };
         let config = (self.settings)(number, config);
         let now = self.time();
-        let replica = Replica::start(config, Restored::default(), founding, number, now);
-        self.replicas.insert(id(number), replica.expect("an empty disk"));
+        let replica = Replica::start(config, disk, founding, number, now);
+        self.replicas.insert(id(number), replica.expect("a valid disk"));
         self.deliver();
     }
 
@@ -183,6 +193,9 @@ impl Cluster {
                 output.map(|output| (*id, output))
             };
             let Some((at, output)) = ids.iter().find_map(next) else { return };
+            if let Output::Persist(batch) = &output {
+                self.disks.entry(at).or_default().apply(batch.clone());
+            }
             match output {
                 Output::Persist(batch) if self.fsync_latency.is_zero() || !self.is_slow(at) => {
                     self.input(at, Input::Persisted(batch.number));
@@ -520,80 +533,4 @@ fn short_leases_are_renewed_without_waiting_for_a_heartbeat() {
             assert_eq!(waited > 0, should_wait, "a lease of {lease} ms, renewed at node {at}");
         }
     }
-}
-
-/// A single voter with a small apply budget and a hundred `OpenSession` entries to apply.
-fn with_apply_backlog() -> (Replica, Restored, Moment) {
-    let founding = Ledger::new(Members::founding([(name(1), String::from("a:1"))]));
-    let mut disk = Restored::default();
-    let mut moment = Moment::from_nanos(1_000_000_000);
-    let config = Config { changes_at_once: 10, ..Config::new(id(1), 1) };
-    let now = |moment| Now { moment, wall: WallTime::default() };
-    let replica = Replica::start(config, disk.clone(), Some(founding), 1, now(moment));
-    let mut replica = replica.expect("its own disk");
-    while replica.status(moment).leader.is_none() {
-        write_all(&mut replica, &mut disk, moment);
-        moment = replica.next_deadline();
-        replica.handle(Input::Tick, now(moment));
-    }
-    write_all(&mut replica, &mut disk, moment);
-    let process = Incarnation::from_random(99);
-    let ttl = Ttl::try_from(1000).expect("a ttl in range");
-    for number in 1..=100 {
-        let session = SessionId { process, number };
-        let open = WriteRequest::Command(Command::OpenSession { session, ttl, supersedes: None });
-        let number = u64::from(number);
-        replica.ask(
-            1,
-            number,
-            ReplicaRequest::Wish(RequestId { process, number }, open),
-            now(moment),
-        );
-    }
-    replica.handle(Input::Tick, now(moment));
-    let writes = core::iter::from_fn(|| replica.poll());
-    let writes: Vec<_> = writes
-        .filter_map(|output| match output {
-            Output::Persist(batch) => Some(batch.number),
-            _ => None,
-        })
-        .collect();
-    writes.iter().for_each(|number| replica.handle(Input::Persisted(*number), now(moment)));
-    (replica, disk, moment)
-}
-
-/// Regression: the shell passes many inputs before it drains the outputs, and each input got a full
-/// apply budget. The first of a hundred thousand grants was only published, and replication only
-/// resumed, after the last was applied.
-#[test]
-fn outputs_are_drained_before_more_entries_are_applied() {
-    let (mut replica, mut disk, moment) = with_apply_backlog();
-    let now = |moment| Now { moment, wall: WallTime::default() };
-    let opened = |replica: &Replica| replica.ledger().sessions().count();
-    (0..20).for_each(|_| replica.handle(Input::Tick, now(moment)));
-    assert!((1..=10).contains(&opened(&replica)), "{}", opened(&replica));
-    for _ in 0..20 {
-        write_all(&mut replica, &mut disk, moment);
-        replica.handle(Input::Tick, now(moment));
-    }
-    assert_eq!((opened(&replica), replica.has_unapplied_entries()), (100, false));
-}
-
-/// Regression: the response waited for the next input, which could be a heartbeat interval later.
-#[test]
-fn read_completes_as_soon_as_its_index_is_applied() {
-    let (mut replica, _, moment) = with_apply_backlog();
-    let now = Now { moment, wall: WallTime::default() };
-    let read_number = 1000;
-    replica.ask(1, read_number, ReplicaRequest::Confirm(Vec::new()), now);
-    replica.handle(Input::Tick, now);
-    assert!(replica.has_unapplied_entries());
-    let mut has_response = false;
-    while replica.has_unapplied_entries() {
-        replica.handle(Input::Tick, now);
-        while let Some(output) = replica.poll() {
-            has_response |= matches!(output, Output::Reply { number, .. } if number == read_number);
-        }
-    }
-    assert!(has_response);
 }
