@@ -290,7 +290,9 @@ fn verbose_reports_renewals_and_renewal_failures() {
     let quiet = Wrapper::start(&cluster, "w1", "", SLEEPER);
     quiet.wait_for_output("runs");
     quiet.process.request_stop(Signal::TERM);
-    let mut verbose = Wrapper::start(&cluster, "w2", "-v", SLEEPER);
+    // With a shorter lease, the command can be stopped before a renewal counts as overdue.
+    let args = "-v --ttl 3s --stop-timeout 300ms --kill-margin 150ms";
+    let mut verbose = Wrapper::with_args(&cluster, "w2", args, SLEEPER);
     verbose.wait_for("renewed");
     cluster.kill("n1");
     assert!(verbose.wait_for("renew_failed").number("remaining_ms") > 0);

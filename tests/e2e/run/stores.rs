@@ -186,7 +186,9 @@ fn quorum_of_wrappers_survives_handovers() {
         let next = journal.wait(from, &format!("start after hand-over {round}"), is_start).pid;
         assert_ne!(next, leader);
         leader = next;
-        assert!(all.iter_mut().all(|wrapper| wrapper.process.is_running()), "a voter exited");
+        for wrapper in &mut all {
+            assert!(wrapper.process.is_running(), "a voter exited: {}", wrapper.process.stderr());
+        }
     }
     detector.assert_sequential(5);
     // Left alone, the last wrapper loses its tenure or queue position, and reports why it is
