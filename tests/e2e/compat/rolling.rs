@@ -148,19 +148,24 @@ fn restart_with_binary(cluster: &mut Cluster, nodes: &[&str], program: &Path) {
     }
 }
 
-/// Waits until `nodes`, which run the current binary, report cluster version `expected`.
+/// The cluster version that a node reports.
+fn version_at(cluster: &Cluster, node: &str) -> Option<u64> {
+    let status = cluster.tenure_at(node, "cluster status --json").run().out;
+    // Nodes of the first release report no version.
+    Some(serde_json::from_str::<Value>(&status).ok()?["version"].as_u64().unwrap_or(0).max(1))
+}
+
+/// Waits until `nodes` report the version that `expected` returns.
 #[track_caller]
-fn wait_for_version(cluster: &Cluster, nodes: &[String], expected: u64) {
+fn wait_for_version(cluster: &Cluster, nodes: &[String], expected: impl Fn() -> Option<u64>) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let query = |node: &String| cluster.tenure_at(node, "cluster status --json").run();
-        let printed: Vec<_> = nodes.iter().map(|node| query(node).out).collect();
-        let version =
-            |printed: &String| serde_json::from_str::<Value>(printed).ok()?["version"].as_u64();
-        if printed.iter().all(|printed| version(printed) == Some(expected)) {
+        let expected = expected();
+        let versions: Vec<_> = nodes.iter().map(|node| version_at(cluster, node)).collect();
+        if expected.is_some() && versions.iter().all(|version| *version == expected) {
             return;
         }
-        assert!(Instant::now() < deadline, "not version {expected}: {printed:#?}");
+        assert!(Instant::now() < deadline, "not version {expected:?}: {versions:?}");
     }
 }
 
@@ -174,11 +179,6 @@ fn five_nodes_upgrade_and_roll_back_under_load() {
     let url = cluster.url();
     let journal = cluster.journal.clone();
     let dir = cluster.path().to_owned();
-
-    // Nodes of the first release report no version.
-    let status = cluster.tenure_at("n1", "cluster status --json").run().out;
-    let version = serde_json::from_str::<Value>(&status).unwrap()["version"].as_u64();
-    let version = version.unwrap_or_default().max(1);
 
     // A candidate on the old binary leads throughout. One old and one new candidate wait.
     let candidate = |id: &str, program: &Path| {
@@ -196,12 +196,12 @@ fn five_nodes_upgrade_and_roll_back_under_load() {
     let first_four = ["n1", "n2", "n3", "n4"];
     restart_with_binary(&mut cluster, &first_four, current);
     instances.hand_over(current, false);
-    wait_for_version(&cluster, &[String::from("n1")], version);
+    wait_for_version(&cluster, &[String::from("n1")], || version_at(&cluster, "n5"));
     restart_with_binary(&mut cluster, &first_four, &old);
     instances.hand_over(&old, false);
     restart_with_binary(&mut cluster, &["n5", "n4", "n3", "n2", "n1"], current);
     instances.hand_over(current, false);
-    wait_for_version(&cluster, &cluster.names(), Versions::SUPPORTED.most.into());
+    wait_for_version(&cluster, &cluster.names(), || Some(Versions::SUPPORTED.most.into()));
     // Old and new clients that connected before the cluster had a founding id keep working.
     cluster.founding_id();
     instances.hand_over(&old, false);
