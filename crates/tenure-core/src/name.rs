@@ -45,7 +45,7 @@ const VALUE: &str = "value";
 fn allowed_hint(kind: &str) -> &'static str {
     match kind {
         VALUE => "use a single line of text without control characters",
-        _ => "use only letters, digits and . _ : / @ -",
+        _ => "use only ASCII letters, digits and . _ : / @ -",
     }
 }
 

@@ -42,6 +42,9 @@ pub use crate::compat::backend::*;
 /// applied.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
+/// Jobs, each with its run record or the reason why the store cannot read that record.
+pub type RunRecords = Vec<(ElectionName, Result<Vec<u8>, StoreError>)>;
+
 /// A store that can hold elections.
 ///
 /// Operations may run concurrently: a renewal must never wait for another response. Every operation
@@ -115,6 +118,12 @@ pub trait Backend: fmt::Debug + Send + Sync {
         Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
     }
 
+    /// Like [`Backend::take`], but adds the result of a past tenure while the election is vacant.
+    /// Only a store whose `take` checks the holder needs to implement it.
+    fn amend_slot(&self, slot: Slot) -> Answer<'_, Slot> {
+        self.take(slot)
+    }
+
     /// Reads the recorded slot without leading. Returns `None` if no slot was ever claimed.
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
         // Sorts before every other name, so it is recorded only if there is no slot yet.
@@ -131,6 +140,21 @@ pub trait Backend: fmt::Debug + Send + Sync {
         Box::pin(core::future::ready(Ok(None)))
     }
 
+    /// The run records of all jobs with this name prefix, in any order. The default sends a request
+    /// for every election, including locks; a store should enumerate the records themselves.
+    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+        Box::pin(async move {
+            let mut records = Vec::new();
+            for election in self.list(prefix).await? {
+                match self.run_record(election.clone()).await.transpose() {
+                    Some(Err(error @ StoreError::Unavailable { .. })) => return Err(error),
+                    record => records.extend(record.map(|record| (election, record))),
+                }
+            }
+            Ok(records)
+        })
+    }
+
     /// Compare-and-swap: stores `record` durably if the run record is still `expected`, and returns
     /// whether it did. The record outlives the tenure and does not expire.
     fn replace_run_record(
@@ -140,6 +164,13 @@ pub trait Backend: fmt::Debug + Send + Sync {
         _record: String,
     ) -> Answer<'_, bool> {
         let reason = alloc::format!("{} keeps no run records", self.capabilities().store);
+        Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
+    }
+
+    /// Removes the run record if it is still `expected`, and returns whether it did. The caller does
+    /// not hold the election. Its token and slot stay.
+    fn remove_run_record(&self, _election: ElectionName, _expected: Vec<u8>) -> Answer<'_, bool> {
+        let reason = alloc::format!("{} cannot remove run records", self.capabilities().store);
         Box::pin(core::future::ready(Err(StoreError::Refused { why: reason })))
     }
 
@@ -284,7 +315,8 @@ pub enum Change {
 /// Why a store operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// The request could not be sent, or no response arrived. The outcome is unknown.
+    /// The request could not be sent, or no response arrived. The outcome is unknown. Operations on
+    /// slots and run records also report a temporary rejection in this way, so that they are retried.
     #[error("the store is unavailable: {why}")]
     Unavailable {
         /// The reason.
