@@ -27,9 +27,10 @@ mod store;
 use std::sync::Arc;
 
 #[cfg(has = "client")]
-use tenure_core::ledger::Outcome;
+use tenure_core::ledger::{Outcome, Refusal};
 pub use tenure_core::work::{
-    ExitStatus, Job, JobHealth, Run, RunResult, ServiceState, ServiceStatus, Work, WorkReport,
+    Deadline, ExitStatus, Job, JobHealth, Run, RunReason, RunResult, ServiceState, ServiceStatus,
+    Work, WorkReport,
 };
 use tenure_core::{ElectionName, Token, backend::StoreError};
 #[cfg(has = "client")]
@@ -43,7 +44,8 @@ use crate::{
 
 impl Lead {
     /// Reports on the work of this tenure. The result of a run is still accepted after the lease
-    /// was lost. External stores keep only runs, and ignore other reports.
+    /// was lost. External stores keep only runs, and ignore other reports. A cluster with a node of
+    /// 0.1.3 drops the reason of a run, and refuses a backfill.
     ///
     /// # Errors
     /// [`Error::Work`] if the store refused or did not respond. [`Error::Lost`] once the
@@ -85,7 +87,7 @@ impl Elector {
     }
 
     /// All jobs whose name has this prefix, in the order of their names. A job whose record is
-    /// unreadable is listed with that error. At a quorum, each job has only its last two runs.
+    /// unreadable is listed with that error. At a quorum, each job has only two recent runs.
     ///
     /// # Errors
     /// [`Error::Work`] or [`Error::Client`] if the store does not respond or cannot list.
@@ -140,6 +142,7 @@ pub(crate) async fn send_report(
     match store {
         #[cfg(has = "client")]
         StoreHandle::Quorum(client) => match client.report(election, token, report).await {
+            Ok(Outcome::Refused(Refusal::Later { why })) => Err(StoreError::Unavailable { why }),
             Ok(Outcome::Refused(refusal)) => Err(StoreError::Refused { why: refusal.to_string() }),
             Ok(_) => Ok(()),
             Err(ClientError::Refused { why: reason }) => Err(StoreError::Refused { why: reason }),

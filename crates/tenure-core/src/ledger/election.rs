@@ -144,17 +144,25 @@ impl Election {
 
     /// Ranks how important it is that this election has a leader. The maximum while it has
     /// candidates or is paused; otherwise the length of the last tenure, since a long-running
-    /// leader may be missed. `None` if no leader is expected: for a job, a lock, or an election
-    /// last held by an etcd client, whose locks are free most of the time.
+    /// leader may be missed. `None` if [no leader is expected](Self::expects_leader).
     #[must_use]
     pub fn importance(&self) -> Option<Duration> {
         if !self.candidates.is_empty() || self.paused {
             return Some(Duration::MAX);
         }
         let last = self.history().next_back()?;
-        let is_intermittent =
-            self.slot.is_some() || self.was_lease || self.work().is_some_and(Work::is_intermittent);
-        (!is_intermittent).then(|| last.ended.since(last.started))
+        self.expects_leader().then(|| last.ended.since(last.started))
+    }
+
+    /// Whether a vacancy after the latest tenure is a problem. It is none after a job, a lock, or
+    /// an etcd client, whose locks are free most of the time.
+    #[must_use]
+    pub fn expects_leader(&self) -> bool {
+        // Older clients claim slots without recording runs.
+        let is_job = self.slot().is_some_and(|(_, token)| {
+            !self.work().is_some_and(|work| work.has_service_after(token))
+        });
+        !(is_job || self.was_lease || self.work().is_some_and(Work::is_intermittent))
     }
 
     /// The waiting candidates, the next leader first.

@@ -2,9 +2,9 @@
 
 use alloc::{string::String, vec::Vec};
 use core::{fmt, time::Duration};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 
-use super::ExitStatus;
+use super::{ExitStatus, MergeRules};
 use crate::{Token, Value, WallTime};
 
 /// The result of a run.
@@ -57,6 +57,66 @@ impl fmt::Display for RunResult {
     }
 }
 
+/// What a run's [`RunResult`] alone does not say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RunReason {
+    /// The run was told to stop.
+    Interrupted,
+    /// The work never started, and the slot was left free.
+    StartFailed,
+    /// Processes that the work left behind were killed. The run may still have succeeded.
+    LeftoversKilled,
+}
+
+impl fmt::Display for RunReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Interrupted => "interrupted",
+            Self::StartFailed => "start failed",
+            Self::LeftoversKilled => "leftovers killed",
+        })
+    }
+}
+
+/// Skips a reason from a later version, which must not make the record unreadable.
+fn known_reason<'de, D: Deserializer<'de>>(input: D) -> Result<Option<RunReason>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Stored {
+        Known(RunReason),
+        Unknown(IgnoredAny),
+    }
+    Ok(if let Stored::Known(reason) = Stored::deserialize(input)? { Some(reason) } else { None })
+}
+
+/// How a run changes the time within which its job must succeed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Deadline {
+    /// The job keeps its deadline, if it has one.
+    #[default]
+    Unchanged,
+    /// The job is overdue after this long without a success.
+    Every(Duration),
+    /// The job is never overdue.
+    Never,
+}
+
+impl Deadline {
+    /// The new value of [`Job::expect_every`], given the recorded one.
+    #[must_use]
+    pub fn resolve(self, recorded: Option<Duration>) -> Option<Duration> {
+        match self {
+            Self::Unchanged => recorded,
+            Self::Every(period) => Some(period),
+            Self::Never => None,
+        }
+    }
+}
+
 /// One run of a job. A tenure has at most one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -75,6 +135,13 @@ pub struct Run {
     pub ended: Option<WallTime>,
     /// The result.
     pub result: RunResult,
+    /// More about the result. `None` also for a reason that this version does not know.
+    #[serde(default, deserialize_with = "known_reason", skip_serializing_if = "Option::is_none")]
+    pub reason: Option<RunReason>,
+    /// Whether this is a rerun of a slot older than the newest. It does not affect the job's
+    /// health, last success or deadline.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_backfill: bool,
 }
 
 impl Run {
@@ -92,6 +159,8 @@ impl Run {
             started: started_at,
             ended: None,
             result: RunResult::Running,
+            reason: None,
+            is_backfill: false,
         }
     }
 
@@ -105,6 +174,14 @@ impl Run {
     #[must_use]
     pub fn is_for(&self, slot: &str) -> bool {
         self.slot == truncate_text(slot)
+    }
+
+    /// Whether the run claimed the job's slot, and so counts as an attempt at it.
+    #[must_use]
+    pub fn took_slot(&self) -> bool {
+        !self.slot.as_str().is_empty()
+            && !self.is_backfill
+            && self.reason != Some(RunReason::StartFailed)
     }
 
     /// How long the run took, or has taken until `now`. None if its end is unknown.
@@ -161,7 +238,7 @@ pub struct Job {
     last_success: Option<Run>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expect_every: Option<Duration>,
-    /// The start of the first run that was ever recorded.
+    /// The start of the first run that was ever recorded, preferring one that is not a backfill.
     first_started: WallTime,
 }
 
@@ -182,25 +259,31 @@ impl Job {
         &self.runs
     }
 
-    /// The latest run, which may be in progress.
+    /// The latest run, which may be in progress or a backfill.
     #[must_use]
     pub fn last_run(&self) -> Option<&Run> {
         self.runs.last()
     }
 
-    /// The latest run that has a result.
+    /// The latest run that is not a backfill. It decides the job's health.
     #[must_use]
-    pub fn last_finished(&self) -> Option<&Run> {
-        self.runs.iter().rfind(|run| run.result != RunResult::Running)
+    pub fn last_regular_run(&self) -> Option<&Run> {
+        self.runs.iter().rfind(|run| !run.is_backfill)
     }
 
-    /// The latest run that succeeded, however long ago.
+    /// The latest run that has a result and is not a backfill.
+    #[must_use]
+    pub fn last_finished(&self) -> Option<&Run> {
+        self.runs.iter().rfind(|run| run.result != RunResult::Running && !run.is_backfill)
+    }
+
+    /// The latest run that succeeded and is not a backfill, however long ago.
     #[must_use]
     pub fn last_success(&self) -> Option<&Run> {
         self.last_success.as_ref()
     }
 
-    /// The expected time between successes, as the latest run declared it.
+    /// The expected time between successes, as it was last declared.
     #[must_use]
     pub fn expect_every(&self) -> Option<Duration> {
         self.expect_every
@@ -225,12 +308,27 @@ impl Job {
     /// The job's health at `now`.
     #[must_use]
     pub fn health(&self, now: WallTime) -> JobHealth {
-        match self.last_run().map(|run| run.result) {
+        match self.last_regular_run().map(|run| run.result) {
             Some(RunResult::Failed(_) | RunResult::TimedOut | RunResult::Lost) => JobHealth::Failed,
             _ if self.is_overdue(now) => JobHealth::Overdue,
             Some(RunResult::Running) => JobHealth::Running,
             Some(RunResult::Succeeded) | None => JobHealth::Succeeded,
         }
+    }
+
+    /// Whether monitoring must report the job. A pause excuses a missing run, but not a failed one.
+    #[must_use]
+    pub fn needs_attention(&self, is_paused: bool, now: WallTime) -> bool {
+        let health = self.health(now);
+        health.is_problem() && !(is_paused && health == JobHealth::Overdue)
+    }
+
+    /// Whether a truncated list must prefer this job: it is overdue, or its last result is a
+    /// failure. The alert for a failure lasts through the next run, unlike [`JobHealth::Failed`].
+    #[must_use]
+    pub fn may_alert(&self, now: WallTime) -> bool {
+        self.is_overdue(now)
+            || self.last_finished().is_some_and(|run| run.result != RunResult::Succeeded)
     }
 
     /// Records that the tenure with this token has ended. If its run has no result, the run is
@@ -243,13 +341,17 @@ impl Job {
         }
     }
 
-    pub(super) fn record(&mut self, mut run: Run, expect_every: Option<Duration>, max_runs: usize) {
+    pub(super) fn record(&mut self, mut run: Run, deadline: Deadline) {
         // Share the host's text between runs, to save memory.
         if let Some(earlier) = self.runs.iter().find(|earlier| earlier.host == run.host) {
             run.host = earlier.host.clone();
         }
-        if self.last_run().is_none_or(|last| last.token <= run.token) {
-            self.expect_every = expect_every;
+        let last_token = self.last_regular_run().map(|last| last.token);
+        if !run.is_backfill && last_token <= Some(run.token) {
+            self.expect_every = deadline.resolve(self.expect_every);
+            if last_token.is_none() {
+                self.first_started = run.started;
+            }
         }
         let position = self.runs.binary_search_by_key(&run.token, |known| known.token);
         if position.is_ok_and(|index| self.runs[index].result.certainty() >= run.result.certainty())
@@ -257,6 +359,7 @@ impl Job {
             return;
         }
         if run.result == RunResult::Succeeded
+            && !run.is_backfill
             && self.last_success.as_ref().is_none_or(|last| last.token < run.token)
         {
             self.last_success = Some(run.clone());
@@ -270,20 +373,41 @@ impl Job {
         for run in earlier.filter(|run| run.result == RunResult::Running) {
             run.result = RunResult::Lost;
         }
-        self.keep_latest(max_runs);
     }
 
-    /// Drops all but the latest `count` runs.
-    pub(crate) fn keep_latest(&mut self, count: usize) {
-        if self.runs.len() > count {
-            self.runs = self.runs[self.runs.len() - count..].to_vec();
+    /// Drops the oldest runs until `count` are left, or only those that `rules` protect.
+    pub(crate) fn trim(&mut self, count: usize, rules: MergeRules) {
+        if self.runs.len() <= count {
+            return;
         }
+        let is_attempt = |run: &&Run| run.result != RunResult::Running && run.took_slot();
+        let last_attempt = self.runs.iter().rfind(is_attempt);
+        self.runs = match rules {
+            MergeRules::Version4 => self.latest_runs(count, &[]),
+            MergeRules::Current => {
+                self.latest_runs(count, &[self.last_run(), self.last_finished(), last_attempt])
+            }
+        };
+    }
+
+    /// The protected runs, and as many of the latest others as make `count`.
+    fn latest_runs(&self, count: usize, protected: &[Option<&Run>]) -> Vec<Run> {
+        let mut excess = self.runs.len().saturating_sub(count);
+        let mut kept = Vec::with_capacity(self.runs.len() - excess);
+        for run in &self.runs {
+            if excess == 0 || protected.iter().flatten().any(|other| other.token == run.token) {
+                kept.push(run.clone());
+            } else {
+                excess -= 1;
+            }
+        }
+        kept
     }
 
     pub(super) fn summary(&self) -> Self {
-        let first_kept = self.runs.len().saturating_sub(Self::MIN_RUNS);
         Self {
-            runs: self.runs[first_kept..].to_vec(),
+            // Only the last run can be in progress, so one of these is the last regular run.
+            runs: self.latest_runs(Self::MIN_RUNS, &[self.last_run(), self.last_finished()]),
             last_success: self.last_success.clone(),
             ..*self
         }

@@ -14,10 +14,10 @@ mod tests;
 use core::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
-pub use job::{Job, JobHealth, Run, RunResult};
+pub use job::{Deadline, Job, JobHealth, Run, RunReason, RunResult};
 pub use service::{ServiceState, ServiceStatus};
 
-use crate::{Token, WallTime};
+use crate::{Token, Value, WallTime, ledger::Versions};
 
 /// How a process exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,25 +58,81 @@ pub enum WorkReport {
     Run {
         /// The run. Its token identifies it.
         run: Run,
-        /// The job is overdue after this long without a success.
+        /// The job is overdue after this long without a success. `None` leaves the deadline alone,
+        /// except on a cluster below version 5, where it removes it.
         expect_every: Option<Duration>,
     },
     /// The state of a service has changed.
     Service(ServiceStatus),
     /// The election is a lock, so it is normally vacant.
     Lock,
+    /// Like [`WorkReport::Run`], but it can also remove the job's deadline.
+    JobRun {
+        /// The run. Its token identifies it.
+        run: Run,
+        /// The change to the job's deadline. Ignored for a backfill.
+        deadline: Deadline,
+    },
 }
 
 impl WorkReport {
+    /// The run, if the report is about one.
+    #[must_use]
+    pub fn run(&self) -> Option<&Run> {
+        match self {
+            Self::Run { run, .. } | Self::JobRun { run, .. } => Some(run),
+            Self::Service(_) | Self::Lock => None,
+        }
+    }
+
+    /// The lowest cluster version whose nodes can all decode the whole report.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn min_version(&self) -> u16 {
+        let has_new_fields = self.run().is_some_and(|run| run.reason.is_some() || run.is_backfill);
+        if has_new_fields || matches!(self, Self::JobRun { .. }) {
+            Versions::JOB_RUNS
+        } else {
+            Versions::WORK_REPORTS
+        }
+    }
+
+    /// The report for a cluster of version 4, given the job's [`Job::expect_every`] there. The
+    /// reason is dropped. `None` for a backfill, which would count as a regular run.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_version_4(self, recorded: Option<Duration>) -> Option<Self> {
+        let (run, expect_every) = match self {
+            Self::Run { run, expect_every } => (run, expect_every.or(recorded)),
+            Self::JobRun { run, deadline } => (run, deadline.resolve(recorded)),
+            Self::Service(_) | Self::Lock => return Some(self),
+        };
+        // Without its reason, a failed start with a slot would count as an attempt at that slot.
+        let slot = if run.took_slot() { run.slot.clone() } else { Value::default() };
+        let run = Run { slot, reason: None, ..run };
+        (!run.is_backfill).then_some(Self::Run { run, expect_every })
+    }
+
     /// Whether the tenure with this token may send the report, and its texts are within bounds.
     #[must_use]
     pub fn is_valid_for(&self, token: Token) -> bool {
         match self {
-            Self::Run { run, .. } => run.token == token && run.is_within_bounds(),
+            Self::Run { run, .. } | Self::JobRun { run, .. } => {
+                run.token == token && run.is_within_bounds()
+            }
             Self::Service(status) => status.token == token,
             Self::Lock => true,
         }
     }
+}
+
+/// How reports are merged. A log entry must replay as it did under its own cluster version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MergeRules {
+    /// A run without a deadline removes the job's, trimming spares no run, and a name stays a lock
+    /// until a service reports.
+    Version4,
+    Current,
 }
 
 /// Everything that leaders have reported about one election.
@@ -89,19 +145,31 @@ pub struct Work {
     /// The latest report of a service. It may be out of date: see [`Work::current_service`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<ServiceStatus>,
-    /// Whether the election is used as a lock.
+    /// Whether the latest tenure used the election as a lock.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_lock: bool,
 }
 
 impl Work {
-    /// Merges a report. A job keeps at most `max_runs` runs.
+    /// Merges a report. A job keeps at most `max_runs` runs, but always its last run, its
+    /// [last result](Job::last_finished), and the last finished run that [took a slot](Run::took_slot).
     pub fn apply(&mut self, report: WorkReport, max_runs: usize) {
+        self.merge(report, max_runs, MergeRules::Current);
+    }
+
+    pub(crate) fn merge(&mut self, report: WorkReport, max_runs: usize, rules: MergeRules) {
+        let mut record = |run: Run, deadline| {
+            let job = self.job.get_or_insert_with(|| Job::new(run.started));
+            job.record(run, deadline);
+            job.trim(max_runs, rules);
+        };
         match report {
-            WorkReport::Run { run, expect_every } => {
-                let job = self.job.get_or_insert_with(|| Job::new(run.started));
-                job.record(run, expect_every, max_runs);
-            }
+            WorkReport::JobRun { run, deadline } => record(run, deadline),
+            WorkReport::Run { run, expect_every } => match (expect_every, rules) {
+                (Some(period), _) => record(run, Deadline::Every(period)),
+                (None, MergeRules::Current) => record(run, Deadline::Unchanged),
+                (None, MergeRules::Version4) => record(run, Deadline::Never),
+            },
             WorkReport::Service(status) => {
                 if self.service.as_ref().is_none_or(|known| status.is_newer_than(known)) {
                     self.service = Some(status);
@@ -112,10 +180,18 @@ impl Work {
         }
     }
 
-    /// Whether a vacancy is normal: the election is a job or a lock.
+    /// Whether a vacancy is normal: the election was last used for a run or as a lock.
+    ///
+    /// A tenure without a report does not count against a job, because an instance that finds its
+    /// slot taken reports nothing.
     #[must_use]
     pub fn is_intermittent(&self) -> bool {
-        self.is_lock || self.job.is_some()
+        let last_run = self.job.as_ref().and_then(Job::last_run);
+        self.is_lock || last_run.is_some_and(|run| !self.has_service_after(run.token))
+    }
+
+    pub(crate) fn has_service_after(&self, token: Token) -> bool {
+        self.service.as_ref().is_some_and(|status| status.token > token)
     }
 
     /// The state of the service, if it is current. `leader` is the token of the current tenure.
@@ -130,8 +206,8 @@ impl Work {
         })
     }
 
-    /// A shortened copy for listings: of a job's runs, it keeps only the last two and the last
-    /// success.
+    /// A shortened copy for listings: of a job's runs, it keeps only the last success and two
+    /// others, which include the last run and the last result.
     #[must_use]
     pub fn summary(&self) -> Self {
         Self {

@@ -76,6 +76,83 @@ fn health_follows_the_last_run_and_the_time_since_the_last_success() {
     }
 }
 
+fn run(token: u64, result: RunResult) -> Run {
+    report(token, result).run().cloned().expect("a run was reported")
+}
+
+#[test]
+fn deadline_stays_until_a_later_run_changes_it() {
+    let mut work = merged([report(1, FAILED)]);
+    for (token, deadline, expected) in [
+        (2, Deadline::Unchanged, Some(2 * HOUR)),
+        (3, Deadline::Every(HOUR), Some(HOUR)),
+        (4, Deadline::Never, None),
+        (3, Deadline::Every(HOUR), None),
+    ] {
+        work.apply(WorkReport::JobRun { run: run(token, FAILED), deadline }, Job::MAX_RUNS);
+        assert_eq!(work.job.as_ref().and_then(Job::expect_every), expected);
+    }
+}
+
+#[test]
+fn backfills_change_nothing_but_the_list_of_runs() {
+    let state = |work: &Work| {
+        let job = work.job.as_ref().expect("a run was reported");
+        let runs = [job.last_success(), job.last_finished(), job.last_regular_run()];
+        (job.health(hours(3)), job.overdue_at(), runs.map(Option::<&Run>::cloned))
+    };
+    for (regular, backfill) in [(FAILED, RunResult::Succeeded), (RunResult::Succeeded, FAILED)] {
+        let backfill = |token| WorkReport::JobRun {
+            run: Run { is_backfill: true, ..run(token, backfill) },
+            deadline: Deadline::Never,
+        };
+        let expected = state(&merged([report(2, regular)]));
+        let work =
+            merged([backfill(1), report(2, regular)].into_iter().chain((3..50).map(backfill)));
+        assert_eq!(state(&work), expected);
+        assert_eq!(state(&work.summary()), expected);
+    }
+}
+
+#[test]
+fn pause_excuses_only_a_missing_run() {
+    let overdue = job([report(1, RunResult::Succeeded)]);
+    assert!(overdue.needs_attention(false, hours(9)) && !overdue.needs_attention(true, hours(9)));
+    assert!(job([report(1, FAILED)]).needs_attention(true, hours(9)));
+}
+
+#[test]
+fn reason_from_a_later_version_is_skipped() {
+    let mut json = serde_json::to_value(run(1, FAILED)).expect("serializes");
+    assert!(json.get("reason").or(json.get("is_backfill")).is_none(), "{json}");
+    for (reason, expected) in [
+        (serde_json::json!("start_failed"), Some(RunReason::StartFailed)),
+        (serde_json::json!("out_of_memory"), None),
+        (serde_json::json!({ "evicted": { "by": "a" } }), None),
+    ] {
+        json["reason"] = reason;
+        assert_eq!(Run::deserialize(&json).expect("is readable").reason, expected);
+    }
+}
+
+#[test]
+fn report_for_version_4_has_no_new_field_and_keeps_the_deadline() {
+    let run = Run { reason: Some(RunReason::StartFailed), ..run(1, FAILED) };
+    for report in [
+        WorkReport::JobRun { run: run.clone(), deadline: Deadline::Unchanged },
+        WorkReport::Run { run: run.clone(), expect_every: None },
+    ] {
+        assert_eq!(report.min_version(), 5);
+        let report = report.for_version_4(Some(HOUR)).expect("is no backfill");
+        assert_eq!(report.min_version(), 4);
+        assert!(
+            matches!(report, WorkReport::Run { run, expect_every: Some(HOUR) } if !run.took_slot())
+        );
+    }
+    let run = Run { is_backfill: true, ..run };
+    assert_eq!(WorkReport::JobRun { run, deadline: Deadline::Never }.for_version_4(None), None);
+}
+
 #[test]
 fn long_texts_are_cut_at_a_character_boundary() {
     let long = "€".repeat(100);

@@ -39,7 +39,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU16, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -124,8 +124,8 @@ struct ClientState {
     process: Incarnation,
     current: Mutex<CurrentConnection>,
     founding_id: OnceLock<ClusterId>,
-    /// The cluster is known to have the version for work reports.
-    supports_work_reports: AtomicBool,
+    /// The highest cluster version that a node has reported; 0 before the first request for it.
+    cluster_version: AtomicU16,
 }
 
 #[derive(Debug, Default)]
@@ -336,7 +336,7 @@ impl Client {
             process,
             current: Mutex::default(),
             founding_id: OnceLock::new(),
-            supports_work_reports: AtomicBool::new(false),
+            cluster_version: AtomicU16::new(0),
         });
         let (commands, receiver) = mpsc::unbounded_channel();
         (Self { shared, commands, timeout }, receiver)

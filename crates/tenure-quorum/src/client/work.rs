@@ -3,35 +3,48 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use tenure_core::{
-    ElectionName, Token,
+    ElectionName, Token, View,
     ledger::{Command, Outcome, Versions},
     work::WorkReport,
 };
 use tokio::time::{Instant, sleep};
 
 use super::{Client, ClientError};
-use crate::wire::{ClientRequest, ElectionSummary, JobQuery, Reply};
+use crate::wire::{ClientRequest, ClusterView, ElectionSummary, JobQuery, Reply};
 
 /// A new cluster starts at version 1. This is how long to wait for it to raise its version.
 const VERSION_UPGRADE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 impl Client {
-    /// Records a work report for the tenure with this token.
+    /// Records a work report for the tenure with this token. A cluster of version 4 gets the
+    /// closest report that it understands.
     ///
     /// # Errors
-    /// As [`Client::wish`], and [`ClientError::Refused`] if the cluster is too old for reports.
+    /// As [`Client::wish`], and [`ClientError::Refused`] if the cluster is too old for it.
     pub async fn report(
         &self,
         election: ElectionName,
         token: Token,
-        report: WorkReport,
+        mut report: WorkReport,
     ) -> Result<Outcome, ClientError> {
-        if !self.supports_work_reports().await? {
-            let reason = "the cluster keeps no run records until all its nodes are upgraded".into();
-            return Err(ClientError::Refused { why: reason });
+        if let Some(cluster) = self.cluster_below(report.min_version()).await? {
+            if cluster.status.version < Versions::WORK_REPORTS {
+                return Err(version_error(&cluster, "keeps no run records"));
+            }
+            let downgraded = report.for_version_4(self.recorded_deadline(&election).await?);
+            report = downgraded.ok_or_else(|| version_error(&cluster, "records no backfill"))?;
         }
         self.command(Command::Report { election, token, report }).await
+    }
+
+    async fn recorded_deadline(&self, job: &ElectionName) -> Result<Option<Duration>, ClientError> {
+        let summary = self.brief(job).await?.map(|detail| detail.line);
+        // The election has had a tenure, so a node that does not know it is probably behind.
+        let summary = summary.filter(|summary| summary.sighting.view != View::Unknown);
+        let why = format!("the node has no current record of {job}");
+        let summary = summary.ok_or(ClientError::Unavailable { why })?;
+        Ok(summary.work.and_then(|work| work.job?.expect_every()))
     }
 
     /// One page of jobs, and whether any were left out. An older cluster has none.
@@ -39,7 +52,7 @@ impl Client {
     /// # Errors
     /// As [`Client::ask`].
     pub async fn jobs(&self, query: JobQuery) -> Result<(Vec<ElectionSummary>, bool), ClientError> {
-        if !self.supports_work_reports().await? {
+        if self.cluster_below(Versions::WORK_REPORTS).await?.is_some() {
             return Ok((Vec::new(), false));
         }
         match self.ask(ClientRequest::Jobs(query)).await? {
@@ -48,20 +61,37 @@ impl Client {
         }
     }
 
-    /// Whether all nodes understand work reports. An older node closes the connection when it
-    /// cannot decode a request, and the leases of this process depend on that connection.
-    async fn supports_work_reports(&self) -> Result<bool, ClientError> {
+    /// The cluster's state, if its version is below `required`. An older node closes the connection
+    /// when it cannot decode a request, and the leases of this process depend on that connection.
+    async fn cluster_below(&self, required: u16) -> Result<Option<ClusterView>, ClientError> {
         let deadline = Instant::now() + VERSION_UPGRADE_TIMEOUT;
-        while !self.shared.supports_work_reports.load(Ordering::Relaxed) {
-            let status = self.cluster().await?.status;
-            if status.version >= Versions::WORK_REPORTS {
-                self.shared.supports_work_reports.store(true, Ordering::Relaxed);
-            } else if status.version > Versions::FIRST.most || Instant::now() >= deadline {
-                return Ok(false);
-            } else {
-                sleep(POLL_INTERVAL).await;
+        while self.shared.cluster_version.load(Ordering::Relaxed) < required {
+            let cluster = self.cluster().await?;
+            let version = cluster.status.version;
+            self.shared.cluster_version.fetch_max(version, Ordering::Relaxed);
+            if version >= required {
+                break;
             }
+            if version > Versions::FIRST.most || Instant::now() >= deadline {
+                return Ok(Some(cluster));
+            }
+            sleep(POLL_INTERVAL).await;
         }
-        Ok(true)
+        Ok(None)
+    }
+}
+
+/// The error for a cluster whose version is too low. It is temporary if the node may be behind, or
+/// if nothing keeps a new cluster from raising its version.
+fn version_error(cluster: &ClusterView, limitation: &str) -> ClientError {
+    let status = &cluster.status;
+    let is_new = status.version == Versions::FIRST.most
+        && status.speaks.most >= Versions::WORK_REPORTS
+        && status.peers.iter().all(|peer| peer.reachable);
+    let why = format!("the cluster {limitation} until all its nodes are upgraded and running");
+    if is_new || status.leader.is_none() {
+        ClientError::Unavailable { why }
+    } else {
+        ClientError::Refused { why }
     }
 }

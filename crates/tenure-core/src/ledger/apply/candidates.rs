@@ -154,13 +154,18 @@ impl Applier<'_> {
     }
 
     /// Pops the election that has been idle longest. Elections with a claimed slot move to the
-    /// `kept` set and go last, because dropping the slot would let finished work run again.
+    /// `kept` set and go last, because dropping the slot would let finished work run again. So
+    /// do jobs without a slot, whose alerts would end.
     fn pop_oldest_idle(&mut self) -> Option<ElectionName> {
         let keeps_slots = self.ledger.version() >= Versions::KEEPS_SLOTS;
+        let keeps_jobs = self.ledger.version() >= Versions::JOB_RUNS;
         let Ledger { idle, kept, elections, .. } = &mut *self.ledger;
         while let Some(oldest) = idle.pop_first() {
-            let has_slot = elections.get(&oldest.1).is_some_and(|election| election.slot.is_some());
-            if !(keeps_slots && has_slot) {
+            let is_kept = elections.get(&oldest.1).is_some_and(|election| {
+                let is_job = election.work().is_some_and(|work| work.job.is_some());
+                (keeps_slots && election.slot.is_some()) || (keeps_jobs && is_job)
+            });
+            if !is_kept {
                 return Some(oldest.1);
             }
             kept.insert(oldest);
@@ -201,15 +206,19 @@ mod tests {
         Incarnation, WallTime,
         ledger::{Command, Members},
         timing::Ttl,
+        work::{Run, WorkReport},
     };
 
     /// Regression: a migration ran again after 200 000 newer elections had displaced it.
     #[test]
-    fn elections_with_a_slot_are_dropped_last() {
+    fn elections_with_a_slot_or_runs_are_dropped_last() {
         let name = |name: &str| ElectionName::new(name).expect("a valid name");
-        for (version, expected) in
-            [(1, ["done", "a", "b", "more"]), (3, ["a", "b", "done", "more"])]
-        {
+        for (version, expected) in [
+            (1, ["done", "a", "b", "more"]),
+            (3, ["a", "b", "done", "more"]),
+            (4, ["a", "b", "done", "more"]),
+            (5, ["b", "done", "a", "more"]),
+        ] {
             let mut ledger = Ledger::new(Members::default());
             let mut apply = |command| ledger.apply(None, WallTime::default(), command).outcome;
             let session = SessionId { process: Incarnation::from_random(7), number: 1 };
@@ -232,6 +241,11 @@ mod tests {
                 };
                 if ["done", "more"].contains(&election.as_str()) {
                     apply(Command::Take { election: election.clone(), token, slot });
+                }
+                if election.as_str() == "a" {
+                    let run = Run::start("", 1, "host", token, WallTime::default());
+                    let report = WorkReport::Run { run, expect_every: None };
+                    apply(Command::Report { election: election.clone(), token, report });
                 }
                 apply(Command::Resign { session, election: election.clone(), token });
                 apply(Command::Withdraw { session, election });

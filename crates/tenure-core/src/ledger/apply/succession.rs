@@ -10,6 +10,7 @@ use crate::{
         Ban, Candidate, Election, EndReason, Event, EventKind, PastTenure, Session, Tenure,
         copy_on_write::CopyOnWrite,
     },
+    work::MergeRules,
 };
 
 /// Mutable access to one election and the related state, with a single lookup: a closing session
@@ -21,6 +22,7 @@ pub(super) struct ElectionMut<'a> {
     idle_sets: [&'a mut BTreeSet<(Revision, ElectionName)>; 2],
     revision: &'a mut Revision,
     now: WallTime,
+    rules: MergeRules,
     events: &'a mut Vec<Event>,
 }
 
@@ -31,12 +33,13 @@ impl Applier<'_> {
         name: &'a ElectionName,
     ) -> Option<ElectionMut<'a>> {
         let Self { ledger, events } = self;
+        let rules = ledger.merge_rules();
         let election = ledger.elections.get_mut(name)?;
         let sessions = &mut ledger.sessions;
         let idle_sets = [&mut ledger.idle, &mut ledger.kept];
         let revision = &mut ledger.revision;
         let now = ledger.now;
-        Some(ElectionMut { name, election, sessions, idle_sets, revision, now, events })
+        Some(ElectionMut { name, election, sessions, idle_sets, revision, now, rules, events })
     }
 
     /// See [`ElectionMut::end_tenure`].
@@ -184,6 +187,11 @@ impl ElectionMut<'_> {
             "a token is the ledger's highest revision"
         );
         self.election.vacant_since = None;
+        if self.rules == MergeRules::Current
+            && let Some(work) = self.election.work.as_mut().filter(|work| work.is_lock)
+        {
+            work.is_lock = false;
+        }
         self.election.tenure = Some(Tenure {
             token,
             candidate: successor.id,

@@ -3,8 +3,8 @@
 use super::{Applier, CommandResult, limit_refusal};
 use crate::{
     ElectionName, Token,
-    ledger::{Ledger, MAX_RUNS, Outcome, Refusal},
-    work::{Job, Run, Work, WorkReport},
+    ledger::{Ledger, MAX_RUNS, Outcome, Refusal, Versions},
+    work::{Job, MergeRules, Run, Work, WorkReport},
 };
 
 impl Applier<'_> {
@@ -18,6 +18,7 @@ impl Applier<'_> {
     ) -> CommandResult {
         let election = self.election(name)?;
         let current_token = election.token();
+        let latest_token = current_token.or(election.history().next_back().map(|past| past.token));
         let ended_at = election.past_tenure(token).map(|past| past.ended);
         if current_token != Some(token) && ended_at.is_none() {
             return Err(Refusal::NotLeader {
@@ -32,8 +33,13 @@ impl Applier<'_> {
                 Run::MAX_TEXT_LEN,
             ));
         }
+        let rules = self.ledger.merge_rules();
         self.ledger.update_work(name, |work| {
-            work.apply(report, Job::MAX_RUNS);
+            let was_lock = work.is_lock;
+            work.merge(report, Job::MAX_RUNS, rules);
+            if rules == MergeRules::Current && latest_token != Some(token) {
+                work.is_lock = was_lock;
+            }
             if let (Some(job), Some(ended_at)) = (&mut work.job, ended_at) {
                 job.end_tenure(token, Some(ended_at));
             }
@@ -44,6 +50,14 @@ impl Applier<'_> {
 }
 
 impl Ledger {
+    pub(super) fn merge_rules(&self) -> MergeRules {
+        if self.version() >= Versions::JOB_RUNS {
+            MergeRules::Current
+        } else {
+            MergeRules::Version4
+        }
+    }
+
     fn update_work(&mut self, name: &ElectionName, update: impl FnOnce(&mut Work)) {
         let Some(election) = self.elections.get_mut(name) else { return };
         let work = election.work.get_or_insert_default();
@@ -55,11 +69,14 @@ impl Ledger {
     /// Drops the oldest runs until at most `max` are left.
     fn trim_runs(&mut self, max: usize) {
         while let Some(name) = self.runs.next_to_trim(max) {
-            self.update_work(&name, |work| {
-                if let Some(job) = &mut work.job {
-                    job.keep_latest(job.runs().len().saturating_sub(1));
-                }
-            });
+            let job = self.election(&name).and_then(|election| election.work()?.job.clone());
+            let Some(mut job) = job else { continue };
+            let count = job.runs().len();
+            job.trim(count.saturating_sub(1), self.merge_rules());
+            // A job with only protected runs stays out of the index until its next report.
+            if job.runs().len() < count {
+                self.update_work(&name, |work| work.job = Some(job));
+            }
         }
     }
 }
@@ -74,7 +91,7 @@ mod tests {
         Incarnation, SessionId, Value, WallTime,
         ledger::{Command, SessionEnd, Standing},
         timing::Ttl,
-        work::RunResult,
+        work::{RunResult, ServiceState, ServiceStatus},
     };
 
     const NOW: WallTime = WallTime::from_micros(1_000_000);
@@ -103,8 +120,10 @@ mod tests {
     }
 
     fn report(ledger: &mut Ledger, election: &str, run: Run) -> Outcome {
-        let token = run.token;
-        let report = WorkReport::Run { run, expect_every: None };
+        send(ledger, election, run.token, WorkReport::Run { run, expect_every: None })
+    }
+
+    fn send(ledger: &mut Ledger, election: &str, token: Token, report: WorkReport) -> Outcome {
         let command = Command::Report { election: name(election), token, report };
         let applied = ledger.apply(None, NOW, command);
         assert_eq!(applied.events, []);
@@ -120,6 +139,109 @@ mod tests {
         let work = ledger.election(&name(election)).and_then(|election| election.work());
         let runs = work.and_then(|work| work.job.as_ref()).map_or(&[][..], Job::runs);
         runs.iter().map(|run| run.result).collect()
+    }
+
+    fn ledger_at(version: u16) -> Ledger {
+        let mut ledger = Ledger::default();
+        ledger.apply(None, NOW, Command::Member(ledger.members().raise_to(version)));
+        ledger
+    }
+
+    /// Starts and ends a tenure of "job", and returns its run without reporting it.
+    fn past_run(ledger: &mut Ledger) -> Run {
+        let (session, run) = elect(ledger, "job");
+        expire(ledger, session);
+        run
+    }
+
+    fn job(ledger: &Ledger) -> &Job {
+        let election = ledger.election(&name("job"));
+        election.and_then(|election| election.work()?.job.as_ref()).expect("a run was reported")
+    }
+
+    fn service(token: Token) -> WorkReport {
+        let (state, since, last_exit) = (ServiceState::Running, NOW, None);
+        WorkReport::Service(ServiceStatus {
+            token,
+            sequence: 1,
+            state,
+            since,
+            restarts: 0,
+            failures: 0,
+            last_exit,
+        })
+    }
+
+    fn is_watched(ledger: &Ledger) -> bool {
+        ledger.election(&name("job")).is_some_and(|election| election.importance().is_some())
+    }
+
+    #[test]
+    fn deadline_and_last_attempt_survive_manual_runs_from_version_5() {
+        for (version, survives) in [(4, false), (5, true)] {
+            let mut ledger = ledger_at(version);
+            let run = past_run(&mut ledger);
+            let expect_every = Some(Duration::from_secs(60));
+            send(&mut ledger, "job", run.token, WorkReport::Run { run, expect_every });
+            for _ in 0..Job::MAX_RUNS {
+                let run = Run { slot: Value::default(), ..past_run(&mut ledger) };
+                report(&mut ledger, "job", run);
+            }
+            assert_eq!(job(&ledger).expect_every().is_some(), survives);
+            assert_eq!(job(&ledger).runs()[0].took_slot(), survives);
+            assert_eq!(job(&ledger).runs().len(), Job::MAX_RUNS);
+        }
+    }
+
+    #[test]
+    fn global_bound_spares_protected_runs() {
+        let mut ledger = ledger_at(5);
+        for (slot, is_backfill) in
+            [("a", false), ("b", false), ("", false), ("c", true), ("d", true)]
+        {
+            let slot = Value::new(slot).expect("a valid value");
+            let run = Run { slot, is_backfill, ..past_run(&mut ledger) };
+            report(&mut ledger, "job", run);
+        }
+        ledger.trim_runs(0);
+        let slots: Vec<_> = job(&ledger).runs().iter().map(|run| run.slot.as_str()).collect();
+        assert_eq!(slots, ["b", "", "d"]);
+        ledger.apply(None, NOW, Command::Forget { election: name("job") });
+        assert!(ledger.runs.is_empty());
+    }
+
+    #[test]
+    fn lock_report_describes_only_its_own_tenure_from_version_5() {
+        for (version, is_current) in [(4, false), (5, true)] {
+            let mut ledger = ledger_at(version);
+            let first = past_run(&mut ledger).token;
+            send(&mut ledger, "job", first, WorkReport::Lock);
+            assert!(!is_watched(&ledger));
+            let second = past_run(&mut ledger).token;
+            assert_eq!(is_watched(&ledger), is_current);
+            send(&mut ledger, "job", first, WorkReport::Lock);
+            assert_eq!(is_watched(&ledger), is_current, "after a late lock report");
+            let third = past_run(&mut ledger).token;
+            send(&mut ledger, "job", third, WorkReport::Lock);
+            send(&mut ledger, "job", second, service(second));
+            assert_eq!(is_watched(&ledger), !is_current, "after a late service report");
+        }
+    }
+
+    #[test]
+    fn vacancy_after_a_service_is_watched_although_the_name_is_a_job() {
+        let mut ledger = ledger_at(5);
+        for _ in 0..2 {
+            let (session, run) = elect(&mut ledger, "job");
+            let (token, slot) = (run.token, run.slot.clone());
+            ledger.apply(None, NOW, Command::Take { election: name("job"), token, slot });
+            report(&mut ledger, "job", run);
+            expire(&mut ledger, session);
+            let token = past_run(&mut ledger).token;
+            assert!(!is_watched(&ledger), "an instance that skips the slot reports nothing");
+            send(&mut ledger, "job", token, service(token));
+            assert!(is_watched(&ledger));
+        }
     }
 
     #[test]

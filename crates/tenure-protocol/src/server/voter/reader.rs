@@ -1,6 +1,6 @@
 //! Read-only queries of a node's ledger.
 
-use core::time::Duration;
+use core::{cmp::Reverse, time::Duration};
 use tenure_core::{
     ElectionName, Moment, Sighting, View,
     candidate::HolderStatus,
@@ -101,6 +101,7 @@ impl<'a> LedgerReader<'a> {
             matching.select_nth_unstable_by_key(MAX_LIST_LEN, |(name, _)| *name);
             matching.truncate(MAX_LIST_LEN);
         }
+        matching.sort_unstable_by_key(|(name, _)| *name);
         self.list_response(matching, has_more, Work::summary)
     }
 
@@ -119,6 +120,7 @@ impl<'a> LedgerReader<'a> {
             has_more = matching[max].0 == Duration::MAX;
             matching.truncate(max);
         }
+        matching.sort_unstable_by_key(|(importance, name, _)| (Reverse(*importance), *name));
         let matching = matching.into_iter().map(|(_, name, election)| (name, election)).collect();
         self.list_response(matching, has_more, Work::summary)
     }
@@ -131,7 +133,7 @@ impl<'a> LedgerReader<'a> {
         let mut matching: Vec<_> = all
             .filter_map(|(name, election)| {
                 let job = election.work()?.job.as_ref()?;
-                let is_optional = query.limit.is_some() && !job.health(query.now).is_problem();
+                let is_optional = query.limit.is_some() && !job.may_alert(query.now);
                 Some((is_optional, name, election))
             })
             .collect();
@@ -143,6 +145,7 @@ impl<'a> LedgerReader<'a> {
                 .select_nth_unstable_by_key(limit, |(is_optional, name, _)| (*is_optional, *name));
             matching.truncate(limit);
         }
+        matching.sort_unstable_by_key(|(is_optional, name, _)| (*is_optional, *name));
         let matching = matching.into_iter().map(|(_, name, election)| (name, election)).collect();
         self.list_response(
             matching,
@@ -151,14 +154,13 @@ impl<'a> LedgerReader<'a> {
         )
     }
 
-    /// A response with these elections in the order of their names, as many as fit.
+    /// A response with as many of the first elections as fit, in the order of their names.
     fn list_response(
         self,
-        mut matching: Vec<(&ElectionName, &Election)>,
+        matching: Vec<(&ElectionName, &Election)>,
         mut has_more: bool,
         project_work: fn(&Work) -> Work,
     ) -> Reply {
-        matching.sort_unstable_by_key(|(name, _)| *name);
         let mut summaries = Vec::new();
         let mut bytes = 0;
         for (name, election) in matching {
@@ -173,6 +175,7 @@ impl<'a> LedgerReader<'a> {
             }
             summaries.push(summary);
         }
+        summaries.sort_unstable_by(|a, b| a.election.cmp(&b.election));
         Reply::List { lines: summaries, more: has_more }
     }
 
