@@ -1,5 +1,6 @@
 //! The `Backend` implementation for etcd.
 
+mod list;
 mod runs;
 
 use core::{
@@ -9,7 +10,6 @@ use core::{
     time::Duration,
 };
 use std::{
-    collections::BTreeSet,
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -19,7 +19,8 @@ use prost::Message;
 use tenure_core::{
     CandidateId, ElectionName, Revision, SessionId, Token, WallTime,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hints, Hold, Holding, Record, Slot, StoreError,
+        Answer, Backend, Bid, Capabilities, Change, Hints, Hold, Holding, Record, RunRecords, Slot,
+        StoreError,
     },
     timing::Ttl,
 };
@@ -41,8 +42,6 @@ use crate::{
 
 /// Maximum operations per transaction. etcd's default limit is 128.
 const MAX_TXN_OPS: usize = 100;
-/// Maximum keys per response, which keeps it well below the client's 4 MiB limit.
-const PAGE_SIZE: i64 = 5000;
 /// Maximum attempts to update a slot that is being modified concurrently.
 const MAX_CAS_ATTEMPTS: usize = 16;
 /// Maximum number of held tenures (`Hold`) whose keys are verified per renewal.
@@ -355,12 +354,12 @@ impl StoreState {
             .pop())
     }
 
-    /// Writes a key unless it has changed since `previous` was returned by [`Self::get`].
-    async fn put_if_unchanged(
+    /// Writes or deletes a key, unless it has changed since [`Self::get`] returned `previous`.
+    async fn write_if_unchanged(
         &self,
         key: Vec<u8>,
         previous: Option<&KeyValue>,
-        value: String,
+        value: Option<String>,
     ) -> Result<bool, StoreError> {
         let mod_revision = previous.map_or(0, |previous| previous.mod_revision);
         let compare = Compare {
@@ -369,8 +368,11 @@ impl StoreState {
             mod_revision,
             ..Compare::default()
         };
-        let put = PutRequest::new(key, value.into_bytes(), 0);
-        let request = TxnRequest { compare: vec![compare], ..transaction(vec![put.into()]) };
+        let write = match value {
+            Some(value) => PutRequest::new(key, value.into_bytes(), 0).into(),
+            None => delete_op(key),
+        };
+        let request = TxnRequest { compare: vec![compare], ..transaction(vec![write]) };
         let response: Result<TxnResponse, _> = self.client.call(path::TXN, request).await;
         Ok(response.map_err(|error| error.to_store_error())?.succeeded)
     }
@@ -387,44 +389,15 @@ impl StoreState {
             let previous = previous.transpose()?;
             let updated = slot.clone().after(previous.clone());
             if previous.as_ref() == Some(&updated)
-                || self.put_if_unchanged(key.clone(), stored.as_ref(), updated.to_text()).await?
+                || self
+                    .write_if_unchanged(key.clone(), stored.as_ref(), Some(updated.to_text()))
+                    .await?
             {
                 return Ok(updated);
             }
         }
         let reason = format!("another client keeps changing the slots of {}", slot.election);
-        Err(StoreError::Refused { why: reason })
-    }
-
-    /// Lists the elections that have a candidate, a claimed slot or a run record. Others leave no
-    /// keys behind.
-    async fn list(&self, prefix: &str) -> Result<Vec<ElectionName>, StoreError> {
-        let (mut key, range_end) = self.keys.name_prefix_range(prefix);
-        let mut elections = BTreeSet::new();
-        loop {
-            let request = RangeRequest {
-                key: core::mem::take(&mut key),
-                range_end: range_end.clone(),
-                limit: PAGE_SIZE,
-                keys_only: true,
-                ..RangeRequest::default()
-            };
-            let response = self
-                .txn(vec![RequestOp::from(request)])
-                .await
-                .map_err(|error| error.to_store_error())?;
-            let range =
-                response.responses.first().and_then(|response| response.response_range.as_ref());
-            let keys = &range.ok_or_else(unexpected_response)?.kvs;
-            elections.extend(keys.iter().filter_map(|kv| self.keys.election_of(&kv.key)));
-            match keys.last() {
-                Some(last) if i64::try_from(keys.len()).is_ok_and(|count| count >= PAGE_SIZE) => {
-                    // Continue just after the last key.
-                    key.extend(last.key.iter().chain(&[0]));
-                }
-                _ => return Ok(elections.into_iter().collect()),
-            }
-        }
+        Err(StoreError::Unavailable { why: reason })
     }
 
     async fn read_elections(
@@ -544,13 +517,25 @@ impl Backend for Etcd {
         Box::pin(async move { self.shared.run_record(&election).await })
     }
 
+    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+        Box::pin(async move { self.shared.list_run_records(&prefix).await })
+    }
+
     fn replace_run_record(
         &self,
         election: ElectionName,
         expected: Option<Vec<u8>>,
         record: String,
     ) -> Answer<'_, bool> {
-        Box::pin(async move { self.shared.replace_run_record(&election, expected, record).await })
+        Box::pin(
+            async move { self.shared.replace_run_record(&election, expected, Some(record)).await },
+        )
+    }
+
+    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
+        Box::pin(
+            async move { self.shared.replace_run_record(&election, Some(expected), None).await },
+        )
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

@@ -281,9 +281,13 @@ impl Leases {
         }
     }
 
-    /// Lists the elections with the configured prefix. With an empty prefix, the list includes the
-    /// Leases of other election libraries.
-    pub(crate) async fn list(&self) -> Result<Vec<ElectionName>, StoreError> {
+    /// Lists what `select` returns for each election whose name starts with `name_prefix`. If the
+    /// configured prefix is empty, that includes the Leases of other election libraries.
+    pub(crate) async fn list<T>(
+        &self,
+        name_prefix: String,
+        select: fn(ElectionName, &Json) -> Option<T>,
+    ) -> Result<Vec<T>, StoreError> {
         let mut elections = Vec::new();
         let mut cursor = String::new();
         loop {
@@ -293,11 +297,10 @@ impl Leases {
                 return Err(self.api.to_store_error(&response, "list and get on leases"));
             }
             let leases = response.body["items"].as_array().into_iter().flatten();
-            elections.extend(
-                leases.filter_map(|lease| {
-                    names::parse_election(&self.prefix, object::full_name(lease))
-                }),
-            );
+            elections.extend(leases.filter_map(|lease| {
+                let name = names::parse_election(&self.prefix, object::full_name(lease));
+                select(name.filter(|name| name.as_str().starts_with(&name_prefix))?, lease)
+            }));
             match response.body["metadata"]["continue"].as_str() {
                 None | Some("") => return Ok(elections),
                 Some(token) => cursor = utf8_percent_encode(token, NON_ALPHANUMERIC).to_string(),

@@ -10,7 +10,7 @@ use serde_json::json;
 use tenure_core::{
     CandidateId, ElectionName, SessionId, Token,
     backend::{
-        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, Slot, StoreError,
+        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RunRecords, Slot, StoreError,
         judge::{CasOutcome, LeaseRequest},
     },
     timing::{RenewalMode, Ttl},
@@ -268,15 +268,15 @@ impl Backend for Kubernetes {
     }
 
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
-        Box::pin(async move {
-            let mut elections = self.leases.list().await?;
-            elections.retain(|election| election.as_str().starts_with(&prefix));
-            Ok(elections)
-        })
+        Box::pin(self.leases.list(prefix, |election, _| Some(election)))
     }
 
     fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
         Box::pin(self.leases.run_record(election))
+    }
+
+    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+        Box::pin(self.leases.list_run_records(prefix))
     }
 
     fn replace_run_record(
@@ -285,7 +285,11 @@ impl Backend for Kubernetes {
         expected: Option<Vec<u8>>,
         record: String,
     ) -> Answer<'_, bool> {
-        Box::pin(self.leases.replace_run_record(election, expected, record))
+        Box::pin(self.leases.replace_run_record(election, expected, Some(record)))
+    }
+
+    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
+        Box::pin(self.leases.replace_run_record(election, Some(expected), None))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

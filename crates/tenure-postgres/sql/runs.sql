@@ -1,7 +1,9 @@
 -- Replaces a run record if it is unchanged. It is a row of the table of slots, so it needs no further rights.
 -- $1 longest wait for a lock, $2 key, $3 new record, $4 expected record, or NULL if there is none
-WITH here AS MATERIALIZED ({here})
-INSERT INTO {slots} AS before (election, slot, token)
-SELECT $2, $3, 0 FROM here
-ON CONFLICT (election) DO UPDATE SET slot = EXCLUDED.slot WHERE before.slot = $4
-RETURNING 1
+WITH here AS MATERIALIZED ({here}),
+inserted AS (
+    INSERT INTO {slots} (election, slot, token) SELECT $2, $3, 0 FROM here WHERE $4 IS NULL
+    ON CONFLICT (election) DO NOTHING RETURNING 1
+),
+updated AS (UPDATE {slots} SET slot = $3 FROM here WHERE election = $2 AND slot = $4 RETURNING 1)
+SELECT 1 FROM inserted UNION ALL SELECT 1 FROM updated

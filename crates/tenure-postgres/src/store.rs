@@ -22,14 +22,17 @@ use parking_lot::Mutex;
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, Leader, Moment, NameError, Revision, SessionId, Token,
     Value, WallTime,
-    backend::{Answer, Backend, Bid, Capabilities, Change, Hints, Hold, Holding, Slot, StoreError},
+    backend::{
+        Answer, Backend, Bid, Capabilities, Change, Hints, Hold, Holding, RunRecords, Slot,
+        StoreError,
+    },
     timing::Ttl,
 };
 use tokio_postgres::{Row, types::Type};
 
 use crate::{
-    clock_jump::ClockJumpDetector, connection::SqlParam, reconnect::ReconnectingClient,
-    sql::Statements,
+    clock_jump::ClockJumpDetector, connection::SqlParam, error::is_temporary,
+    reconnect::ReconnectingClient, sql::Statements,
 };
 
 /// Elections on PostgreSQL. Renewals use their own connection, so they never queue behind grants.
@@ -294,11 +297,15 @@ impl StoreState {
         self.release(Hold { session, election, token, ttl }, None).await.map(drop)
     }
 
+    async fn has_slots_table(&self) -> Result<bool, StoreError> {
+        self.table_exists(&self.sql.slots_table).await.map_err(|error| self.slots_error(error))
+    }
+
     /// Version 0.1.0 did not create the slots table. Only a leader creates it.
     async fn ensure_slots_table(&self) -> Result<(), StoreError> {
-        if !self.table_exists(&self.sql.slots_table).await? {
+        if !self.has_slots_table().await? {
             let created = self.general_client.query(&self.sql.create_slots, &[]).await;
-            created.map_err(|error| self.with_slots_hint(error))?;
+            created.map_err(|error| self.slots_error(error))?;
         }
         Ok(())
     }
@@ -317,7 +324,7 @@ impl StoreState {
                 ],
             )
             .await
-            .map_err(|error| self.with_slots_hint(error))?;
+            .map_err(|error| self.slots_error(error))?;
         let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
         let name = Value::new(row.get::<_, &str>("slot")).map_err(|error| {
             let why = format!("{} contains an invalid slot: {error}", self.sql.slots_table);
@@ -326,10 +333,12 @@ impl StoreState {
         Ok(Slot { name, token: Token::new(to_unsigned(row.get("token"))), ..slot })
     }
 
-    /// Adds a hint for users whose privileges were granted before the slots table existed.
-    fn with_slots_hint(&self, error: StoreError) -> StoreError {
+    /// Makes a temporary error retryable, and adds a hint for users whose privileges were granted
+    /// before the slots table existed.
+    fn slots_error(&self, error: StoreError) -> StoreError {
         let Statements { slots_table: slots, create_slots, .. } = &*self.sql;
         match error {
+            StoreError::Refused { why } if is_temporary(&why) => StoreError::Unavailable { why },
             StoreError::Refused { why } if why.contains("42501") => StoreError::Refused {
                 why: format!(
                     "{why}. Slots have a table of their own; let the owner of the others run:\n\
@@ -427,6 +436,10 @@ impl Backend for Postgres {
         Box::pin(self.0.run_record(election))
     }
 
+    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+        Box::pin(self.0.list_run_records(prefix))
+    }
+
     fn replace_run_record(
         &self,
         election: ElectionName,
@@ -434,6 +447,10 @@ impl Backend for Postgres {
         record: String,
     ) -> Answer<'_, bool> {
         Box::pin(self.0.replace_run_record(election, expected, record))
+    }
+
+    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
+        Box::pin(self.0.remove_run_record(election, expected))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

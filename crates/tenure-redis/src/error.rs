@@ -223,6 +223,14 @@ pub(crate) fn classify(error: &RedisError) -> (Failure, bool) {
     }
 }
 
+/// Whether the server rejects requests only for now: it is busy or full, or lacks replicas.
+pub(crate) fn is_temporary(error: &RedisError) -> bool {
+    let message = error_text(error);
+    KNOWN_ERRORS
+        .iter()
+        .any(|(code, kind, ..)| *kind == FailureKind::Rejected && has_code(&message, code))
+}
+
 /// Whether the server returns this error only to clients that it has accepted.
 pub(crate) fn implies_authenticated(error: &RedisError) -> bool {
     matches!(error.kind(), ErrorKind::Server(_) | ErrorKind::Extension)

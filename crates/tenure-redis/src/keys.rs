@@ -6,6 +6,11 @@
 
 use tenure_core::ElectionName;
 
+/// The kind of key that holds an election's last token.
+pub(crate) const RECORD: &str = "record:";
+/// The kind of key that holds a job's run record.
+pub(crate) const RUNS: &str = "runs:";
+
 #[derive(Debug, Clone)]
 pub(crate) struct Keys {
     tag: String,
@@ -39,23 +44,23 @@ impl Keys {
 
     /// The key for an election's last token. It never expires.
     pub(crate) fn record(&self, election: &ElectionName) -> String {
-        format!("{}record:{election}", self.tag)
+        format!("{}{RECORD}{election}", self.tag)
     }
 
-    /// The `SCAN` pattern for the records of elections whose names start with `prefix`.
-    pub(crate) fn record_pattern(&self, prefix: &str) -> String {
+    /// The `SCAN` pattern for this kind of key, of elections whose names start with `prefix`.
+    pub(crate) fn pattern(&self, kind: &str, prefix: &str) -> String {
         let is_glob_char = |c: char| matches!(c, '*' | '?' | '[' | ']' | '\\' | '^');
-        let mut pattern = format!("{}record:", self.tag);
+        let mut pattern = format!("{}{kind}", self.tag);
         for c in prefix.chars() {
             pattern.extend(is_glob_char(c).then_some('\\').into_iter().chain([c]));
         }
         pattern + "*"
     }
 
-    /// Extracts the election's name from a record key.
-    pub(crate) fn election_of_record(&self, key: &[u8]) -> Option<ElectionName> {
+    /// Extracts the election's name from a key of this kind.
+    pub(crate) fn election_of(&self, kind: &str, key: &[u8]) -> Option<ElectionName> {
         let key = core::str::from_utf8(key).ok()?.strip_prefix(&self.tag)?;
-        ElectionName::new(key.strip_prefix("record:")?).ok()
+        ElectionName::new(key.strip_prefix(kind)?).ok()
     }
 
     /// The key for an election's last claimed job slot. It never expires.
@@ -65,7 +70,7 @@ impl Keys {
 
     /// The key for a job's run record. It never expires.
     pub(crate) fn runs(&self, election: &ElectionName) -> String {
-        format!("{}runs:{election}", self.tag)
+        format!("{}{RUNS}{election}", self.tag)
     }
 
     /// The key for the candidate for which the election is reserved.
@@ -101,10 +106,10 @@ mod tests {
         assert_eq!(keys.election_of_channel(&Keys::new("x", 4).channel(&election)), None);
         assert_eq!(keys.lease(&election), "{x}:lease:a:b/c");
         assert_eq!(
-            keys.election_of_record(keys.record(&election).as_bytes()),
+            keys.election_of(RECORD, keys.record(&election).as_bytes()),
             Some(election.clone())
         );
-        assert_eq!(keys.election_of_record(keys.lease(&election).as_bytes()), None);
-        assert_eq!(keys.record_pattern("a*"), r"{x}:record:a\**");
+        assert_eq!(keys.election_of(RECORD, keys.lease(&election).as_bytes()), None);
+        assert_eq!(keys.pattern(RECORD, "a*"), r"{x}:record:a\**");
     }
 }

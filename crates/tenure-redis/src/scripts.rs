@@ -24,6 +24,7 @@ pub(crate) struct Scripts {
     pub(crate) read_elections: Script,
     pub(crate) take_slot: Script,
     pub(crate) probe_pubsub: Script,
+    pub(crate) read_run_records: Script,
     pub(crate) run_record: Script,
 }
 
@@ -38,6 +39,7 @@ impl Scripts {
             read_elections: with_prelude!("look.lua"),
             probe_pubsub: Script::new(include_str!("../scripts/pubsub.lua")),
             take_slot: with_prelude!("take.lua"),
+            read_run_records: with_prelude!("read_runs.lua"),
             run_record: with_prelude!("runs.lua"),
         }
     }

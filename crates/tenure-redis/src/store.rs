@@ -13,15 +13,18 @@ use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use tenure_core::{
     CandidateId, ElectionName, SessionId,
-    backend::{Answer, Backend, Bid, Capabilities, Change, Hold, Holding, Slot, StoreError},
+    backend::{
+        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RunRecords, Slot, StoreError,
+    },
     timing::Ttl,
 };
 
 use crate::{
     dial::Connection,
+    error::is_temporary,
     health::{ServerInfo, eviction_error},
     hints::HintStream,
-    keys::Keys,
+    keys::{self, Keys},
     manager::ConnectionManager,
     reply::{self, ElectionState, ScriptReply},
     scripts::Scripts,
@@ -31,6 +34,8 @@ use crate::{
 const RENEW_BATCH_SIZE: usize = 500;
 /// The `COUNT` of each `SCAN`, which bounds how long it blocks Redis.
 const SCAN_COUNT: u32 = 1000;
+/// Maximum run records read per script call.
+const READ_BATCH_SIZE: usize = 256;
 /// Maximum number of tracked sessions. A session is not closed while the work of a lost tenure is
 /// still running; its leases simply expire.
 const MAX_SESSIONS: usize = 8;
@@ -236,12 +241,31 @@ impl RedisStore {
         Ok(())
     }
 
+    /// Runs a script on slots or run records. Only a lasting error counts as a refusal, because
+    /// the caller then gives up on recording a result.
+    async fn run_job_script<T: redis::FromRedisValue>(
+        &self,
+        script: &redis::ScriptInvocation<'_>,
+    ) -> Result<(T, Arc<Connection>), StoreError> {
+        let retryable = |error| match error {
+            StoreError::Refused { why } => StoreError::Unavailable { why },
+            error => error,
+        };
+        let conn = self.manager.wait_connected().await.map_err(retryable)?;
+        match script.invoke_async(&mut conn.connection.clone()).await {
+            Ok(reply) => Ok((reply, conn)),
+            Err(error) if is_temporary(&error) => {
+                Err(retryable(self.manager.on_error(&conn, &error)))
+            }
+            Err(error) => Err(self.manager.on_error(&conn, &error)),
+        }
+    }
+
     async fn take_slot(&self, slot: Slot) -> Result<Slot, StoreError> {
-        let conn = self.manager.wait_connected().await?;
         let mut script = self.scripts.take_slot.prepare_invoke();
         script.key(self.keys.slot(&slot.election));
         script.arg(slot.token.get()).arg(slot.name.as_str());
-        let reply = self.manager.run_script(&conn, &script).await?;
+        let (reply, conn) = self.run_job_script(&script).await?;
         self.manager.confirm(&conn).await?;
         let text = redis::from_redis_value::<String>(reply).ok();
         text.and_then(|text| Slot::from_text(&slot.election, &text)).ok_or_else(|| {
@@ -250,19 +274,33 @@ impl RedisStore {
         })
     }
 
-    /// Calls `runs.lua`, which reads or replaces the run record.
+    /// Calls `runs.lua`, which reads, replaces or removes the run record.
     async fn call_run_record_script<T: redis::FromRedisValue>(
         &self,
         election: ElectionName,
         arguments: Vec<Vec<u8>>,
     ) -> Result<T, StoreError> {
-        let conn = self.manager.wait_connected().await?;
         let mut script = self.scripts.run_record.prepare_invoke();
         script.key(self.keys.runs(&election)).arg(arguments);
-        let reply = self.manager.run_script(&conn, &script).await?;
-        redis::from_redis_value(reply).map_err(|error| StoreError::Refused {
-            why: format!("unexpected reply from Lua script: {error}"),
-        })
+        Ok(self.run_job_script(&script).await?.0)
+    }
+
+    async fn list_run_records(&self, prefix: String) -> Result<RunRecords, StoreError> {
+        let mut records = Vec::new();
+        for names in self.scan(keys::RUNS, prefix).await?.chunks(READ_BATCH_SIZE) {
+            let mut script = self.scripts.read_run_records.prepare_invoke();
+            script.key(names.iter().map(|name| self.keys.runs(name)).collect::<Vec<_>>());
+            let (values, _): (Vec<Option<Vec<u8>>>, _) = self.run_job_script(&script).await?;
+            for (name, value) in names.iter().zip(values) {
+                let record = match value {
+                    Some(value) => Some(Ok(value)),
+                    // `MGET` does not tell a removed key from one of the wrong type.
+                    None => self.run_record(name.clone()).await.transpose(),
+                };
+                records.extend(record.map(|record| (name.clone(), record)));
+            }
+        }
+        Ok(records)
     }
 
     /// Releases whichever of these elections an ended session still holds.
@@ -295,12 +333,12 @@ impl RedisStore {
         }
     }
 
-    /// Redis has no index, so this scans all keys incrementally.
-    async fn list(&self, prefix: String) -> Result<Vec<ElectionName>, StoreError> {
+    /// Lists the elections that have a key of this kind. Redis has no index, so this scans all keys.
+    async fn scan(&self, kind: &str, prefix: String) -> Result<Vec<ElectionName>, StoreError> {
         let conn = self.manager.wait_connected().await?;
         let mut connection = conn.connection.clone();
         let mut elections = BTreeSet::new();
-        let pattern = self.keys.record_pattern(&prefix);
+        let pattern = self.keys.pattern(kind, &prefix);
         let mut cursor = 0_u64;
         loop {
             let mut scan = redis::cmd("SCAN");
@@ -309,7 +347,7 @@ impl RedisStore {
                 .query_async(&mut connection)
                 .await
                 .map_err(|error| self.manager.on_error(&conn, &error))?;
-            elections.extend(keys.iter().filter_map(|key| self.keys.election_of_record(key)));
+            elections.extend(keys.iter().filter_map(|key| self.keys.election_of(kind, key)));
             cursor = next;
             if cursor == 0 {
                 return Ok(elections.into_iter().collect());
@@ -405,11 +443,15 @@ impl Backend for RedisStore {
     }
 
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
-        Box::pin(self.list(prefix))
+        Box::pin(self.scan(keys::RECORD, prefix))
     }
 
     fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
         Box::pin(self.call_run_record_script(election, Vec::new()))
+    }
+
+    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+        Box::pin(self.list_run_records(prefix))
     }
 
     fn replace_run_record(
@@ -420,6 +462,10 @@ impl Backend for RedisStore {
     ) -> Answer<'_, bool> {
         let arguments = [record.into_bytes()].into_iter().chain(expected).collect();
         Box::pin(self.call_run_record_script(election, arguments))
+    }
+
+    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
+        Box::pin(self.call_run_record_script(election, vec![Vec::new(), expected]))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

@@ -1,9 +1,19 @@
 //! Run records: one persistent node for each job.
 
-use tenure_core::{ElectionName, backend::StoreError};
+use futures_util::future::try_join_all;
+use tenure_core::{
+    ElectionName,
+    backend::{RunRecords, StoreError},
+};
 use zookeeper_client::{Client, CreateMode, Error};
 
-use crate::{ensemble::with_retries, store::ZooKeeper};
+use crate::{
+    ensemble::{to_store_error, with_retries},
+    store::ZooKeeper,
+};
+
+/// Maximum number of pipelined reads. ZooKeeper 3.5 has no request that reads several nodes.
+const READ_BATCH_SIZE: usize = 128;
 
 impl ZooKeeper {
     pub(crate) async fn read_runs(
@@ -16,18 +26,39 @@ impl ZooKeeper {
         Ok(stored.map(|(bytes, _)| bytes))
     }
 
+    pub(crate) async fn list_runs(&self, prefix: String) -> Result<RunRecords, StoreError> {
+        let names = self.list(&[self.paths.runs()], &prefix).await?;
+        let client = &self.ensemble.shared_client().await?;
+        let read = |name: ElectionName| async move {
+            match client.get_data(&self.paths.run_record(&name)).await {
+                Ok((bytes, _)) => Ok(Some((name, Ok(bytes)))),
+                Err(Error::NoNode) => Ok(None),
+                Err(error @ Error::NoAuth) => Ok(Some((name, Err(to_store_error(&error, None))))),
+                Err(error) => Err(error),
+            }
+        };
+        let mut records = Vec::new();
+        for names in names.chunks(READ_BATCH_SIZE) {
+            let batch =
+                with_retries!(self.ensemble, None, try_join_all(names.iter().cloned().map(read)))?;
+            records.extend(batch.into_iter().flatten());
+        }
+        Ok(records)
+    }
+
+    /// Replaces the record, or removes it if `record` is `None`.
     pub(crate) async fn replace_runs(
         &self,
         election: ElectionName,
         expected: Option<Vec<u8>>,
-        record: String,
+        record: Option<String>,
     ) -> Result<bool, StoreError> {
         let client = self.ensemble.shared_client().await?;
         let path = self.paths.run_record(&election);
         with_retries!(
             self.ensemble,
             None,
-            self.compare_and_swap(&client, &path, expected.as_ref(), &record)
+            self.compare_and_swap(&client, &path, expected.as_ref(), record.as_deref())
         )
     }
 
@@ -36,13 +67,16 @@ impl ZooKeeper {
         client: &Client,
         path: &str,
         expected: Option<&Vec<u8>>,
-        record: &str,
+        record: Option<&str>,
     ) -> Result<bool, Error> {
-        let write_result = match get(client, path).await? {
-            Some((bytes, version)) if Some(&bytes) == expected => {
+        let write_result = match (get(client, path).await?, record) {
+            (Some((bytes, version)), Some(record)) if Some(&bytes) == expected => {
                 client.set_data(path, record.as_bytes(), Some(version)).await.map(drop)
             }
-            None if expected.is_none() => {
+            (Some((bytes, version)), None) if Some(&bytes) == expected => {
+                client.delete(path, Some(version)).await
+            }
+            (None, Some(record)) if expected.is_none() => {
                 let options = self.ensemble.create_options(CreateMode::Persistent);
                 match client.create(&self.paths.runs(), &[], &options).await {
                     Ok(_) | Err(Error::NodeExists) => {}

@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use tenure_core::{
     CandidateId, ElectionName, SessionId,
-    backend::{Answer, Backend, Bid, Capabilities, Change, Hold, Holding, Slot, StoreError},
+    backend::{
+        Answer, Backend, Bid, Capabilities, Change, Hold, Holding, RunRecords, Slot, StoreError,
+    },
     timing::Ttl,
 };
 use tokio::time::sleep;
@@ -71,14 +73,18 @@ impl ZooKeeper {
         self.followed.lock().contains(election)
     }
 
-    /// Lists the elections that have current or recent candidates, a claimed slot or a run record.
-    async fn list(&self, prefix: &str) -> Result<Vec<ElectionName>, StoreError> {
+    /// Lists the elections that have a node under one of `parents`.
+    pub(crate) async fn list(
+        &self,
+        parents: &[String],
+        prefix: &str,
+    ) -> Result<Vec<ElectionName>, StoreError> {
         let client = self.ensemble.shared_client().await?;
         let mut elections = BTreeSet::new();
-        for parent in [self.paths.elections(), self.paths.slots(), self.paths.runs()] {
+        for parent in parents {
             let nodes = with_retries!(self.ensemble, None, async {
-                client.sync(&parent).await?;
-                match client.list_children(&parent).await {
+                client.sync(parent).await?;
+                match client.list_children(parent).await {
                     Err(Error::NoNode) => Ok(Vec::new()),
                     nodes => nodes,
                 }
@@ -304,11 +310,16 @@ impl Backend for ZooKeeper {
     }
 
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
-        Box::pin(async move { self.list(&prefix).await })
+        let parents = [self.paths.elections(), self.paths.slots(), self.paths.runs()];
+        Box::pin(async move { self.list(&parents, &prefix).await })
     }
 
     fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
         Box::pin(self.read_runs(election))
+    }
+
+    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+        Box::pin(self.list_runs(prefix))
     }
 
     fn replace_run_record(
@@ -317,7 +328,11 @@ impl Backend for ZooKeeper {
         expected: Option<Vec<u8>>,
         record: String,
     ) -> Answer<'_, bool> {
-        Box::pin(self.replace_runs(election, expected, record))
+        Box::pin(self.replace_runs(election, expected, Some(record)))
+    }
+
+    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
+        Box::pin(self.replace_runs(election, Some(expected), None))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

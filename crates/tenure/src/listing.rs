@@ -11,7 +11,7 @@ use tenure_core::{
 use crate::{Elector, Error, lease_worker::StoreHandle};
 
 /// Number of elections to read from an external store in one request.
-const READ_BATCH_SIZE: usize = 256;
+pub(crate) const READ_BATCH_SIZE: usize = 256;
 
 impl Elector {
     /// Returns the last slot taken in this election. Leadership is not required, so a caller can

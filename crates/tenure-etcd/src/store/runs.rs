@@ -12,17 +12,18 @@ impl StoreState {
         Ok(self.get(&self.keys.runs(election)).await?.map(|stored| stored.value))
     }
 
+    /// Replaces the record, or removes it if `record` is `None`.
     pub(super) async fn replace_run_record(
         &self,
         election: &ElectionName,
         expected: Option<Vec<u8>>,
-        record: String,
+        record: Option<String>,
     ) -> Result<bool, StoreError> {
         let key = self.keys.runs(election);
         let stored = self.get(&key).await?;
         if stored.as_ref().map(|stored| &stored.value) != expected.as_ref() {
             return Ok(false);
         }
-        self.put_if_unchanged(key, stored.as_ref(), record).await
+        self.write_if_unchanged(key, stored.as_ref(), record).await
     }
 }

@@ -4,7 +4,7 @@
 use hyper::Method;
 use tenure_core::{
     ElectionName,
-    backend::{StoreError, judge::CasResponse},
+    backend::{RunRecords, StoreError, judge::CasResponse},
 };
 
 use super::{LeaseEntry, Leases};
@@ -15,14 +15,19 @@ impl Leases {
         &self,
         election: ElectionName,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.document(&self.entry(&election)).await?.as_ref().and_then(record_of))
+        Ok(self.document(&self.entry(&election)).await?.as_deref().and_then(record_of))
     }
 
+    pub(crate) async fn list_run_records(&self, prefix: String) -> Result<RunRecords, StoreError> {
+        self.list(prefix, |election, lease| Some((election, Ok(record_of(lease)?)))).await
+    }
+
+    /// Replaces the record, or removes it if `record` is `None`.
     pub(crate) async fn replace_run_record(
         &self,
         election: ElectionName,
         expected: Option<Vec<u8>>,
-        record: String,
+        record: Option<String>,
     ) -> Result<bool, StoreError> {
         let entry = self.entry(&election);
         let document = self.document(&entry).await?.ok_or_else(|| StoreError::Refused {
@@ -32,7 +37,7 @@ impl Leases {
             return Ok(false);
         }
         let mut updated = (*document).clone();
-        object::annotate(&mut updated, RUNS, Some(record));
+        object::annotate(&mut updated, RUNS, record);
         let path = format!("{}/{}", self.path(), entry.name);
         Ok(matches!(
             self.write(&entry, Method::PUT, &path, &updated).await?,
@@ -48,6 +53,6 @@ impl Leases {
     }
 }
 
-fn record_of(lease: &Document) -> Option<Vec<u8>> {
+fn record_of(lease: &serde_json::Value) -> Option<Vec<u8>> {
     object::annotation(lease, RUNS).map(|text| text.as_bytes().to_vec())
 }

@@ -1,23 +1,72 @@
 //! Run records, stored as the row `NAME!runs` of the slots table. Election names cannot contain
 //! `!`.
 
-use tenure_core::{ElectionName, backend::StoreError};
+use tenure_core::{
+    ElectionName,
+    backend::{RunRecords, StoreError},
+};
 use tokio_postgres::types::Type;
 
 use super::StoreState;
+
+/// Maximum number of records in one response.
+const PAGE_SIZE: usize = 1000;
 
 impl StoreState {
     pub(super) async fn run_record(
         &self,
         election: ElectionName,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        if !self.table_exists(&self.sql.slots_table).await? {
+        if !self.has_slots_table().await? {
             return Ok(None);
         }
         let query = format!("SELECT slot FROM {} WHERE election = $1", self.sql.slots_table);
         let rows = self.general_client.query(&query, &[(&key(&election), Type::TEXT)]).await;
-        let rows = rows.map_err(|error| self.with_slots_hint(error))?;
+        let rows = rows.map_err(|error| self.slots_error(error))?;
         Ok(rows.first().map(|row| row.get::<_, String>("slot").into_bytes()))
+    }
+
+    pub(super) async fn list_run_records(&self, prefix: String) -> Result<RunRecords, StoreError> {
+        let mut records = Vec::new();
+        if !self.has_slots_table().await? {
+            return Ok(records);
+        }
+        let query = format!("{} LIMIT {PAGE_SIZE}", self.sql.list_run_records);
+        let mut cursor = prefix.clone();
+        loop {
+            let params = [(&prefix as _, Type::TEXT), (&cursor as _, Type::TEXT)];
+            let rows = self.general_client.query(&query, &params).await;
+            let rows = match rows.map_err(|error| self.slots_error(error)) {
+                // To a user who may read only the leases, any election may be a job.
+                Err(error @ StoreError::Refused { .. }) => {
+                    let names = self.list(prefix).await?.into_iter();
+                    return Ok(names.map(|name| (name, Err(error.clone()))).collect());
+                }
+                rows => rows?,
+            };
+            records.extend(rows.iter().filter_map(|row| {
+                let name = row.get::<_, &str>("election").strip_suffix("!runs")?;
+                Some((ElectionName::new(name).ok()?, Ok(row.get::<_, String>("slot").into_bytes())))
+            }));
+            let Some(last) = rows.get(PAGE_SIZE - 1) else { return Ok(records) };
+            cursor = last.get("election");
+        }
+    }
+
+    pub(super) async fn remove_run_record(
+        &self,
+        election: ElectionName,
+        expected: Vec<u8>,
+    ) -> Result<bool, StoreError> {
+        let key = key(&election);
+        let expected = String::from_utf8_lossy(&expected).into_owned();
+        let params = [
+            (&self.lock_timeout as _, Type::TEXT),
+            (&key as _, Type::TEXT),
+            (&expected as _, Type::TEXT),
+        ];
+        let rows = self.general_client.query(&self.sql.remove_run_record, &params).await;
+        Ok(!rows.map_err(|error| self.slots_error(error))?.is_empty())
     }
 
     pub(super) async fn replace_run_record(
@@ -36,7 +85,7 @@ impl StoreState {
             (&expected as _, Type::TEXT),
         ];
         let rows = self.general_client.query(&self.sql.replace_run_record, &params).await;
-        Ok(!rows.map_err(|error| self.with_slots_hint(error))?.is_empty())
+        Ok(!rows.map_err(|error| self.slots_error(error))?.is_empty())
     }
 }
 

@@ -14,7 +14,7 @@ use tenure_core::{
     CandidateId, ElectionName, Moment, SessionId, Token, View,
     backend::{
         Answer, Backend, Bid, Capabilities, Change, Connect, ConnectError, ElectionUpdate,
-        Guarantee, Hold, Holding, Slot, StoreError,
+        Guarantee, Hold, Holding, RunRecords, Slot, StoreError,
     },
     ledger::{Command, EventKind, Ledger, Outcome, Refusal, SessionEnd, Standing},
     timing::Ttl,
@@ -50,6 +50,8 @@ struct MemState {
     /// Revoked tenures, and until when they are valid locally for their holders.
     evictions: BTreeMap<ElectionName, (Token, Moment)>,
     run_records: BTreeMap<ElectionName, Vec<u8>>,
+    /// Slots that were amended without a tenure, which the ledger does not accept.
+    amended_slots: BTreeMap<ElectionName, Slot>,
     workers: Vec<WeakUnboundedSender<WorkerCommand>>,
 }
 
@@ -347,6 +349,13 @@ impl Backend for MemBackend {
         ready(Ok(self.store.state().run_records.get(&election).cloned()))
     }
 
+    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+        let state = self.store.state();
+        let records =
+            state.run_records.iter().filter(|(name, _)| name.as_str().starts_with(&prefix));
+        ready(Ok(records.map(|(name, record)| (name.clone(), Ok(record.clone()))).collect()))
+    }
+
     fn replace_run_record(
         &self,
         election: ElectionName,
@@ -361,21 +370,37 @@ impl Backend for MemBackend {
         ready(Ok(is_unchanged))
     }
 
+    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
+        let records = &mut self.store.state().run_records;
+        ready(Ok(records.get(&election) == Some(&expected) && records.remove(&election).is_some()))
+    }
+
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {
         let Slot { election, name, token } = slot;
         let command = Command::Take { election: election.clone(), token, slot: name };
         ready(check_refusal(self.store.apply(command)).and_then(|outcome| match outcome {
-            Outcome::Taken { slot: name, token } => Ok(Slot { election, name, token }),
+            Outcome::Taken { slot: name, token } => {
+                let amended = self.store.state().amended_slots.get(&election).cloned();
+                Ok(Slot { election, name, token }.after(amended))
+            }
             other => Err(StoreError::Refused { why: format!("unexpected response: {other:?}") }),
         }))
+    }
+
+    fn amend_slot(&self, slot: Slot) -> Answer<'_, Slot> {
+        let mut state = self.store.state();
+        let previous = state.amended_slots.remove(&slot.election);
+        state.amended_slots.insert(slot.election.clone(), slot.clone().after(previous));
+        Box::pin(async move { Ok(self.slot(slot.election.clone()).await?.unwrap_or(slot)) })
     }
 
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
         let state = self.store.state();
         let slot = state.ledger.election(&election).and_then(|entry| entry.slot());
         let slot = slot.map(|(name, token)| (name.clone(), token));
+        let amended = state.amended_slots.get(&election).cloned();
         drop(state);
-        ready(Ok(slot.map(|(name, token)| Slot { election, name, token })))
+        ready(Ok(slot.map(|(name, token)| Slot { election, name, token }.after(amended))))
     }
 
     fn follow(&self, _election: ElectionName) {}

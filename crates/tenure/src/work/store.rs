@@ -1,84 +1,60 @@
 //! Run records in an external store: one JSON document for each job, updated by compare-and-swap.
 
-use std::sync::Arc;
+mod document;
+
+use std::{collections::BTreeMap, sync::Arc};
 
 use core::time::Duration;
-use serde::{Deserialize, Serialize};
 use tenure_core::{
-    ElectionName,
-    backend::{Backend, StoreError},
-    work::{Job, Work, WorkReport},
+    ElectionName, Token,
+    backend::{Backend, Holding, StoreError},
+    work::{Job, RunResult, WorkReport},
 };
 use tokio::{task::JoinSet, time::timeout};
 
-/// The version of the document.
-const FORMAT_VERSION: u32 = 1;
-/// Runs kept for each job. Kubernetes sends the record along with every renewal.
-const MAX_RUNS: usize = 8;
+pub(super) use self::document::decode;
+use crate::listing::READ_BATCH_SIZE;
+
 /// Maximum number of compare-and-swap attempts. On Kubernetes, each renewal can cause a conflict.
-const MAX_ATTEMPTS: usize = 8;
+pub(super) const MAX_ATTEMPTS: usize = 8;
 /// Maximum number of records that are read concurrently.
 const CONCURRENT_READS: usize = 16;
 /// Time limit for reading or updating one record.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Serialize, Deserialize)]
-struct RunRecordDocument {
-    format: u32,
-    job: Job,
-}
-
 /// A job, or why its record is unreadable.
 type DecodedJob = Result<Job, StoreError>;
 
-fn decode(election: &ElectionName, bytes: &[u8]) -> DecodedJob {
-    let cause = match serde_json::from_slice(bytes) {
-        Ok(RunRecordDocument { format: FORMAT_VERSION, job }) => return Ok(job),
-        Ok(RunRecordDocument { format, .. }) => {
-            format!("it has format {format}, not {FORMAT_VERSION}")
-        }
-        Err(error) => error.to_string(),
-    };
-    let reason =
-        format!("the run record of {election} is unreadable ({cause}); the next run replaces it");
-    Err(StoreError::Refused { why: reason })
+pub(super) fn conflict_error(election: &ElectionName) -> StoreError {
+    let reason = format!("another client keeps changing the run record of {election}");
+    StoreError::Unavailable { why: reason }
 }
 
-async fn with_timeout<T>(
+pub(super) async fn with_timeout<T>(
     operation: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
     let reason = || format!("no response within {} s", TIMEOUT.as_secs());
     timeout(TIMEOUT, operation).await.map_err(|_| StoreError::Unavailable { why: reason() })?
 }
 
-/// Merges a report into the record. An unreadable record is logged and replaced.
+/// Merges a report into the record.
 pub(super) async fn write(
     backend: &dyn Backend,
     election: ElectionName,
     report: WorkReport,
 ) -> Result<(), StoreError> {
-    if !matches!(report, WorkReport::Run { .. }) {
+    if report.run().is_none() {
         return Ok(());
     }
     with_timeout(async {
         for _ in 0..MAX_ATTEMPTS {
             let stored = backend.run_record(election.clone()).await?;
-            let decoded = stored.as_ref().map(|bytes| decode(&election, bytes)).transpose();
-            let mut work = Work::default();
-            work.job = decoded.unwrap_or_else(|error| {
-                tracing::warn!(%error, "replacing an unreadable run record");
-                None
-            });
-            work.apply(report.clone(), MAX_RUNS);
-            let document = work.job.map(|job| RunRecordDocument { format: FORMAT_VERSION, job });
-            let record = serde_json::to_string(&document)
-                .map_err(|error| StoreError::Refused { why: error.to_string() })?;
+            let record = document::merge(&election, stored.as_deref(), report.clone())?;
             if backend.replace_run_record(election.clone(), stored, record).await? {
                 return Ok(());
             }
         }
-        let reason = format!("another client keeps changing the run record of {election}");
-        Err(StoreError::Unavailable { why: reason })
+        Err(conflict_error(&election))
     })
     .await
 }
@@ -95,9 +71,8 @@ pub(super) async fn read(
         let Some(stored) = backend.run_record(election.clone()).await? else { return Ok(None) };
         let mut decoded = decode(&election, &stored);
         if let (Ok(job), Some(election_state)) = (&mut decoded, election_state)
-            && let Some(token) = job.last_run().map(|run| run.token)
-            && token.get() <= election_state.revision.get()
-            && election_state.holder.is_none_or(|(_, leader)| leader.token != token)
+            && let Some(token) = running_token(job)
+            && has_ended(token, &election_state)
         {
             job.end_tenure(token, None);
         }
@@ -106,29 +81,61 @@ pub(super) async fn read(
     .await
 }
 
-/// Reads the records of all elections with this prefix.
+fn running_token(job: &Job) -> Option<Token> {
+    job.runs().iter().rfind(|run| run.result == RunResult::Running).map(|run| run.token)
+}
+
+fn has_ended(token: Token, election_state: &Holding) -> bool {
+    token.get() <= election_state.revision.get()
+        && election_state.holder.as_ref().is_none_or(|(_, leader)| leader.token != token)
+}
+
+/// Reads the records of all jobs with this prefix. Only a job whose run seems lost takes requests
+/// of its own.
 pub(super) async fn list(
     backend: Arc<dyn Backend>,
     prefix: String,
 ) -> Result<Vec<(ElectionName, DecodedJob)>, StoreError> {
-    let mut names = backend.list(prefix).await?;
-    names.sort_unstable();
-    names.dedup();
-    let mut jobs = Vec::new();
-    for batch in names.chunks(CONCURRENT_READS) {
+    let mut jobs = BTreeMap::new();
+    let mut running = Vec::new();
+    for (name, record) in backend.list_run_records(prefix).await? {
+        let job = keep_refusal(record)?.and_then(|bytes| decode(&name, &bytes));
+        running
+            .extend(job.as_ref().ok().and_then(running_token).map(|token| (name.clone(), token)));
+        jobs.insert(name, job);
+    }
+    let mut ended = Vec::new();
+    for batch in running.chunks(READ_BATCH_SIZE) {
+        let names = batch.iter().map(|(name, _)| name.clone()).collect();
+        // After a refusal, reading each job shows which one it concerns.
+        let states = keep_refusal(with_timeout(backend.look(names)).await)?.unwrap_or_default();
+        for (index, (name, token)) in batch.iter().enumerate() {
+            if states.get(index).is_none_or(|state| has_ended(*token, state)) {
+                ended.push(name.clone());
+            }
+        }
+    }
+    // These runs may have recorded their results since they were listed.
+    for batch in ended.chunks(CONCURRENT_READS) {
         let reads = batch.iter().cloned().map(|name| {
             let backend = Arc::clone(&backend);
             async move { (name.clone(), read(&*backend, name).await) }
         });
         for (name, record) in reads.collect::<JoinSet<_>>().join_all().await {
-            match record {
-                Ok(record) => jobs.extend(record.map(|record| (name, record))),
-                // A key of the wrong type, or a file without permission, concerns one job only.
-                Err(error @ StoreError::Refused { .. }) => jobs.push((name, Err(error))),
-                Err(error) => return Err(error),
-            }
+            match keep_refusal(record)?.unwrap_or_else(|error| Some(Err(error))) {
+                Some(job) => jobs.insert(name, job),
+                None => jobs.remove(&name),
+            };
         }
     }
-    jobs.sort_by(|(a, _), (b, _)| a.cmp(b));
-    Ok(jobs)
+    Ok(jobs.into_iter().collect())
+}
+
+/// A refusal, as for a key of the wrong type or a file without permission, concerns one job only.
+/// Any other error fails the listing.
+fn keep_refusal<T>(result: Result<T, StoreError>) -> Result<Result<T, StoreError>, StoreError> {
+    match result {
+        Ok(_) | Err(StoreError::Refused { .. }) => Ok(result),
+        Err(error) => Err(error),
+    }
 }

@@ -17,7 +17,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use tenure_core::{
     ElectionName, Incarnation, Leader, Revision, SessionId, Token,
-    backend::{Bid, Hold, Holding, Slot, StoreError},
+    backend::{Bid, Hold, Holding, RunRecords, Slot, StoreError},
 };
 
 use super::{
@@ -142,9 +142,9 @@ impl Directory {
         Ok(holding)
     }
 
-    /// Lists all elections that were ever held, including those in legacy directories. Omits
+    /// Lists the elections that have a file with this suffix, here or in a legacy directory. Omits
     /// elections whose file names were shortened.
-    pub(super) fn list(&self, prefix: &str) -> Result<Vec<ElectionName>, StoreError> {
+    pub(super) fn list(&self, prefix: &str, suffix: &str) -> Result<Vec<ElectionName>, StoreError> {
         let mut elections = BTreeSet::new();
         for directory in core::iter::once(&self.path).chain(&self.legacy_dirs) {
             let entries = match fs::read_dir(directory) {
@@ -152,7 +152,7 @@ impl Directory {
                 entries => entries.map_err(|error| store_error(directory, &error))?,
             };
             let files = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-            let names = files.filter(|file| file.ends_with(".json") && !names::is_shortened(file));
+            let names = files.filter(|file| file.ends_with(suffix) && !names::is_shortened(file));
             elections.extend(names.filter_map(|file| names::from_file_name(&file)));
         }
         Ok(elections.into_iter().filter(|name| name.as_str().starts_with(prefix)).collect())
@@ -311,7 +311,7 @@ impl Directory {
         if previous_slot.as_ref() != Some(&latest_slot) {
             let text = latest_slot.to_text() + "\n";
             let write_result = self.replace(&path, &temp, text.as_bytes());
-            write_result.map_err(|error| store_error(&path, &error))?;
+            write_result.map_err(|error| job_write_error(&path, &error))?;
         }
         Ok(latest_slot)
     }
@@ -331,6 +331,25 @@ impl Directory {
         }
     }
 
+    pub(super) fn list_run_records(&self, prefix: &str) -> Result<RunRecords, StoreError> {
+        let read = |name| self.run_record(&name).transpose().map(|record| (name, record));
+        Ok(self.list(prefix, ".runs")?.into_iter().filter_map(read).collect())
+    }
+
+    /// Removes the run record if it still equals `expected`. The caller holds the lock.
+    pub(super) fn remove_run_record(
+        &self,
+        election: &ElectionName,
+        expected: &[u8],
+    ) -> Result<bool, StoreError> {
+        if self.run_record(election)?.as_deref() != Some(expected) {
+            return Ok(false);
+        }
+        let path = self.file_path(election, "runs");
+        let result = fs::remove_file(&path).and_then(|()| File::open(&self.path)?.sync_all());
+        result.map(|()| true).map_err(|error| store_error(&path, &error))
+    }
+
     /// Replaces the run record if it still equals `expected`. The caller holds the lock.
     pub(super) fn replace_run_record(
         &self,
@@ -343,7 +362,7 @@ impl Directory {
         }
         let path = self.file_path(election, "runs");
         let write_result = self.replace(&path, &self.file_path(election, "new"), record.as_bytes());
-        write_result.map(|()| true).map_err(|error| store_error(&path, &error))
+        write_result.map(|()| true).map_err(|error| job_write_error(&path, &error))
     }
 
     fn replace(&self, path: &Path, temp: &Path, text: &[u8]) -> io::Result<()> {
@@ -368,6 +387,16 @@ impl Directory {
         let _ = fs::remove_file(&temp);
         result?;
         File::open(&self.path)?.sync_all()
+    }
+}
+
+/// The error of writing a slot or a run record. A full disk is worth a retry.
+fn job_write_error(path: &Path, error: &io::Error) -> StoreError {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            StoreError::Unavailable { why: format!("{}: {error}", path.display()) }
+        }
+        _ => store_error(path, error),
     }
 }
 

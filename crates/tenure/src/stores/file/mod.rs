@@ -40,7 +40,7 @@ use tenure_core::{
     CandidateId, ElectionName, SessionId,
     backend::{
         Answer, Backend, Bid, Capabilities, Change, Connect, ConnectError, Guarantee, Hold,
-        Holding, Slot, StoreError,
+        Holding, RunRecords, Slot, StoreError,
     },
     timing::Ttl,
 };
@@ -298,6 +298,24 @@ impl FileStore {
         })
     }
 
+    /// Runs a write under the lock of a vacant election. There is no grant, so candidates see no
+    /// leader and only wait for the write.
+    fn while_vacant<T: Send + 'static>(
+        &self,
+        election: ElectionName,
+        write: impl FnOnce(&Directory) -> Result<T, StoreError> + Send + 'static,
+    ) -> Answer<'_, T> {
+        self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
+            let mut lock = directory.lock_file(&election)?;
+            if !lock.try_lock()? {
+                return Err(StoreError::Unavailable { why: format!("{election} is locked") });
+            }
+            let result = write(directory);
+            lock.release(&directory.lock_path(&election));
+            result
+        })
+    }
+
     /// Like [`Self::run_blocking`], but completes even if the caller is cancelled. For operations
     /// that end a hold, which would otherwise last until the process exits.
     fn run_to_completion<T: Send + 'static>(
@@ -494,13 +512,19 @@ impl Backend for FileStore {
 
     fn list(&self, prefix: String) -> Answer<'_, Vec<ElectionName>> {
         self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
-            directory.list(&prefix)
+            directory.list(&prefix, ".json")
         })
     }
 
     fn run_record(&self, election: ElectionName) -> Answer<'_, Option<Vec<u8>>> {
         self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
             directory.run_record(&election)
+        })
+    }
+
+    fn list_run_records(&self, prefix: String) -> Answer<'_, RunRecords> {
+        self.run_blocking(Arc::clone(&self.queues.reads), move |directory, _| {
+            directory.list_run_records(&prefix)
         })
     }
 
@@ -515,8 +539,18 @@ impl Backend for FileStore {
         })
     }
 
+    fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
+        self.while_vacant(election.clone(), move |directory| {
+            directory.remove_run_record(&election, &expected)
+        })
+    }
+
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {
         self.while_held(slot.election.clone(), move |directory| directory.take_slot(&slot))
+    }
+
+    fn amend_slot(&self, slot: Slot) -> Answer<'_, Slot> {
+        self.while_vacant(slot.election.clone(), move |directory| directory.take_slot(&slot))
     }
 
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {

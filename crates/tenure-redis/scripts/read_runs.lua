@@ -1,0 +1,3 @@
+-- Reads the run records of several jobs.
+-- KEYS: runs, for each job
+return redis.call('MGET', unpack(KEYS))
