@@ -118,6 +118,7 @@ fn print_clap_error(error: &clap::Error) -> Exit {
     let output = Output { json: wants_json, quiet: false, color: Color::Auto };
     let hint = unquoted_script_hint(error)
         .or_else(|| holder_count_hint(error))
+        .or_else(|| retries_hint(error))
         .or_else(|| missing_dashes_hint(error))
         .or_else(|| missing_name_hint(error));
     if let Some(failure) = hint {
@@ -209,6 +210,21 @@ fn holder_count_hint(error: &clap::Error) -> Option<Failure> {
         "-n means not to wait; --slots sets how many may lead at once",
         format!("{command} NAME --slots {holders} -- COMMAND"),
     ))
+}
+
+/// Detects `--retries` and its variants, which are too unlike `--attempts` for clap to suggest it.
+fn retries_hint(error: &clap::Error) -> Option<Failure> {
+    let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else { return None };
+    let command = subcommand_path();
+    let is_retries = ["--retries", "--retry", "--max-retries", "--tries"].contains(&flag.as_str());
+    (is_retries && JOB_COMMANDS.contains(&command.as_str())).then(|| {
+        Failure::new(
+            usage_exit(),
+            format!("unexpected argument '{flag}' found"),
+            "--attempts sets how often a job is tried, including its first run",
+            format!("{command} NAME --once-per 1d --attempts 3 -- COMMAND"),
+        )
+    })
 }
 
 /// Detects the common mistake `tenure run nightly ./job`.

@@ -8,6 +8,17 @@ use tenure_core::{
     timing::{Drift, Ttl, adaptive::TtlRange},
 };
 
+/// Names of periods in English, cron and systemd.
+const PERIOD_ALIASES: [(&str, &[&str]); 4] = [
+    ("1m", &["minute", "minutely"]),
+    ("1h", &["hour", "hourly"]),
+    ("1d", &["day", "daily", "nightly"]),
+    ("1w", &["week", "weekly"]),
+];
+/// Words that are ignored before a duration.
+const FILLERS: [&str; 6] = ["every", "each", "per", "once", "a", "an"];
+const NO_FIXED_LENGTH: &str = "has no fixed length: give months and years in days, like 31d";
+
 /// Strips surrounding whitespace, byte order marks and one pair of quotes.
 pub fn trimmed(text: &str) -> &str {
     let is_padding = |c: char| c.is_whitespace() || c == '\u{feff}';
@@ -24,19 +35,86 @@ pub fn dir_from_env(variable: &str) -> Option<PathBuf> {
     Some(text.unwrap_or(path)).filter(|path| !path.as_os_str().is_empty())
 }
 
-/// Parses a duration with a unit, for example `300ms`, `5s`, `1m 30s`, `2d` or `1 day`. `0` needs
-/// no unit. A day is always 24 hours.
+/// Parses the value of any duration flag, for example `300ms`, `1m 30s`, `1.5d`, `26H`, `P1D`,
+/// `daily` or `every 2 hours`. `0` needs no unit. A day is always 24 hours.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let text = trimmed(text);
     if text == "0" {
         return Ok(Duration::ZERO);
     }
-    let span = text.parse::<Span>();
-    let length = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    let length = length.map_err(|_| {
-        format!("{text:?} is not a duration: give a number and a unit, like 300ms, 5s or 2m")
-    })?;
-    Duration::try_from(length).map_err(|_| format!("{text:?} is negative"))
+    let refuse = |cause: &str| format!("{text:?} {cause}");
+    let words = normalize_duration(text);
+    let alias = PERIOD_ALIASES.iter().find(|(_, names)| names.contains(&words.as_str()));
+    let spelling = alias.map_or(words.as_str(), |(length, _)| length);
+    let (span, factor) = parse_span(spelling).ok_or_else(|| refuse(syntax_error(spelling)))?;
+    if span.get_months() != 0 || span.get_years() != 0 {
+        return Err(refuse(NO_FIXED_LENGTH));
+    }
+    if has_digit_group(spelling) {
+        return Err(refuse("is ambiguous: leave the comma out, or write a fraction with a point"));
+    }
+    // After hours, or the `T` of ISO 8601, it can only mean minutes.
+    if text.ends_with('M') && !spelling.contains(['h', 't']) {
+        return Err(refuse("is ambiguous: M could be minutes or months; write m for minutes"));
+    }
+    let length = span.to_duration(SpanRelativeTo::days_are_24_hours());
+    let length = length.map_err(|_| refuse("is too long"))?;
+    Ok(Duration::try_from(length).map_err(|_| refuse("is negative"))? * factor)
+}
+
+/// Lowercases a duration, and drops what may precede it: `@`, `every`, `once a`.
+pub fn normalize_duration(text: &str) -> String {
+    let lower = text.strip_prefix('@').unwrap_or(text).to_ascii_lowercase();
+    lower.split_whitespace().skip_while(|word| FILLERS.contains(word)).collect::<Vec<_>>().join(" ")
+}
+
+/// Returns a span and its factor. A span has no fractions of days or weeks, so `1.5d` is 24 × `1.5h`.
+fn parse_span(text: &str) -> Option<(Span, u32)> {
+    if let Ok(span) = text.parse() {
+        return Some((span, 1));
+    }
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
+    let hours = match unit {
+        "d" | "day" | "days" => 24,
+        "w" | "week" | "weeks" => 7 * 24,
+        _ => return None,
+    };
+    Some((format!("{number}h").parse().ok()?, hours))
+}
+
+/// Whether a comma could separate thousands, as in `86,400s`. In `1,5s` it is a decimal comma.
+fn has_digit_group(text: &str) -> bool {
+    text.match_indices(',').any(|(index, _)| {
+        let mut before = text[..index].bytes().rev().take_while(u8::is_ascii_digit);
+        let after = text[index + 1..].bytes().take_while(u8::is_ascii_digit);
+        before.any(|digit| digit != b'0') && after.count() == 3
+    })
+}
+
+/// Why a lowercase text is not a span.
+fn syntax_error(text: &str) -> &'static str {
+    let mut units = text.split(|c: char| !c.is_alphabetic()).filter(|unit| !unit.is_empty());
+    let parses = |text: String| parse_span(&text).is_some();
+    if ["month", "quarter", "year", "annual"].iter().any(|word| text.contains(word)) {
+        NO_FIXED_LENGTH
+    } else if !text.starts_with(|c: char| c.is_ascii_digit())
+        || !text.ends_with(char::is_alphabetic)
+    {
+        "is not a duration: give a number and a unit, like 300ms, 5s or 2m"
+    } else if !units.all(|unit| parses(format!("1{unit}"))) {
+        "has an unknown unit: use ms, s, m, h, d or w"
+    } else if text
+        .trim_start_matches(|c: char| c.is_ascii_digit())
+        .trim()
+        .chars()
+        .all(char::is_alphabetic)
+    {
+        "is too long"
+    } else if parses(text.replace([' ', '_', ',', '\''], "")) {
+        "has a separator in its number: leave it out"
+    } else {
+        "is not a duration: give whole numbers, and each unit once, the largest first, like 1h30m"
+    }
 }
 
 /// Like [`duration`], but a number without a unit counts seconds, as with `flock -w`.
@@ -194,6 +272,50 @@ mod tests {
         assert!(positive_duration("0s").is_err());
         for bad in ["5", "", "soon", "-1s", "5 parsecs", "1 month"] {
             assert!(duration(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn durations_take_any_case_fractions_and_names() {
+        for (text, minutes) in [
+            ("26H", 1560),
+            ("1H30M", 90),
+            ("PT5M", 5),
+            ("1.5d", 2160),
+            ("0.5 weeks", 5040),
+            ("1,5h", 90),
+            ("0,500h", 30),
+            ("1h, 100m", 160),
+            ("Daily", 1440),
+            ("@hourly", 60),
+            ("every 2 hours", 120),
+        ] {
+            assert_eq!(duration(text), Ok(Duration::from_secs(minutes * 60)), "{text}");
+        }
+    }
+
+    #[test]
+    fn refused_duration_names_its_cause() {
+        for (text, cause) in [
+            ("86,400s", "ambiguous"),
+            ("1,000d", "ambiguous"),
+            ("1M", "minutes or months"),
+            ("1 month", "no fixed length"),
+            ("P1M", "no fixed length"),
+            ("monthly", "no fixed length"),
+            ("2 Tage", "unknown unit"),
+            ("86 400s", "separator"),
+            ("1,000,000ms", "separator"),
+            ("30m1h", "largest first"),
+            ("99999999999999999999d", "too long"),
+            ("-1.5d", "negative"),
+            ("1h30", "a number and a unit"),
+        ] {
+            let result = duration(text);
+            assert!(
+                result.as_ref().is_err_and(|error| error.contains(cause)),
+                "{text}: {result:?}"
+            );
         }
     }
 

@@ -31,6 +31,12 @@ pub fn parse(text: &str) -> Result<Check, String> {
     let url = args::trimmed(text);
     let is_scheme = |scheme: &str| scheme.chars().all(|c| c.is_ascii_alphanumeric() || c == '+');
     let Some((scheme, rest)) = url.split_once("://").filter(|(scheme, _)| is_scheme(scheme)) else {
+        let address = url.split(['/', '?']).next().unwrap_or_default();
+        if args::host_port(address).is_ok() {
+            return Err(format!(
+                "an address needs a scheme: tcp://{address} or http://{address}/PATH"
+            ));
+        }
         return command_line::parse(text).map(Check::Command);
     };
     let scheme = scheme.to_ascii_lowercase();
@@ -77,7 +83,10 @@ async fn execute(CommandLine(argv): &CommandLine) -> Result<(), String> {
 
 /// Sends one probe, without a time limit.
 pub async fn probe(uri: &Uri) -> Result<(), String> {
-    let describe_error = |error: &dyn std::fmt::Display| format!("{uri}: {error}");
+    // The query may hold a token.
+    let url = uri.to_string();
+    let url = url.split('?').next().unwrap_or_default();
+    let describe_error = |error: &dyn std::fmt::Display| format!("{url}: {error}");
     let address = format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
     let stream = TcpStream::connect(&address).await.map_err(|error| describe_error(&error))?;
     if uri.scheme_str() == Some("tcp") {
@@ -123,6 +132,10 @@ mod tests {
             assert!(matches!(parse(url), Ok(Check::Probe(_))), "{url}");
         }
         assert!(matches!(parse("curl -f https://localhost/"), Ok(Check::Command(_))));
+        assert!(matches!(parse("probe db:5432"), Ok(Check::Command(_))));
+        for address in ["127.0.0.1:8080", "localhost:80/up", "[::1]:80"] {
+            assert!(parse(address).is_err_and(|error| error.contains("tcp://")), "{address}");
+        }
         for url in
             ["tcp://db", "http://", "http://a:99999", "https://a", "http://u:p@a", "udp://a:1"]
         {
@@ -145,6 +158,7 @@ mod tests {
             };
             let (result, ()) = tokio::join!(check.run(TIME_LIMIT), serve);
             assert_eq!(result.is_ok(), passes, "{status}: {result:?}");
+            assert!(!format!("{result:?}").contains("deep"), "the query is logged: {result:?}");
         }
     }
 

@@ -432,6 +432,7 @@ pub(crate) fn hook_command(
     };
     let mut command = launch.command(&hook.file, &hook.file.clone().into());
     command.args(&hook.arguments);
+    command.args((context.explains_failure && hook.is_probe()).then_some(crate::probe::EXPLAIN));
     environment::prepare(&mut command, settings, id, context);
     let stderr = io::stderr().as_fd().try_clone_to_owned()?;
     command.stdin(Stdio::null()).stdout(Stdio::from(stderr)).process_group(0);

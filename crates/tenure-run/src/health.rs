@@ -100,6 +100,11 @@ impl Health {
         }
     }
 
+    /// Whether a failure of this check would be reported as [`CheckOutcome::NotReady`].
+    pub(crate) fn would_report(&self, kind: ChildKind) -> bool {
+        kind == ChildKind::ReadyCheck && !self.not_ready_reported
+    }
+
     /// Handles the result of a check that finished in this phase.
     pub(crate) fn on_result(
         &mut self,

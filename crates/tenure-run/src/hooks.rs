@@ -28,6 +28,13 @@ pub(crate) struct Hook {
     pub(crate) arguments: Vec<String>,
 }
 
+impl Hook {
+    /// Whether this is the built-in check of a URL.
+    pub(crate) fn is_probe(&self) -> bool {
+        self.arguments.first().is_some_and(|first| first == probe::SUBCOMMAND)
+    }
+}
+
 /// The configured hooks and checks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Hooks {
@@ -98,11 +105,11 @@ fn resolve_hook(
 
 fn insecure_file(file: &Path, reason: &str) -> Failure {
     let advice = format!("chown root {0}; chmod go-w {0}", file.display());
-    Failure::new(Exit::Internal, file.display(), reason, advice)
+    Failure::new(Exit::Internal, format!("{} is refused", file.display()), reason, advice)
 }
 
 fn invalid_hook(flag: &str, failure: Failure) -> Failure {
-    Failure { message: format!("{flag}: {} is refused", failure.message), ..failure }
+    Failure { message: format!("{flag}: {}", failure.message), ..failure }
 }
 
 #[cfg(test)]

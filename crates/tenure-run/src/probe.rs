@@ -12,6 +12,8 @@ use tenure_command::{
 
 /// First argument of the probe process.
 pub(crate) const SUBCOMMAND: &str = "__probe";
+/// The argument after the URL that makes the probe print why it fails.
+pub(crate) const EXPLAIN: &str = "explain";
 
 pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let Some(uri) = arguments.next().and_then(|url| url.to_str()?.parse().ok()) else {
@@ -21,8 +23,7 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let Err(reason) = result.unwrap_or_else(|failure| Err(failure.reason)) else {
         return Exit::Success.into();
     };
-    // A standby may repeat a failing check for days.
-    let quiet = std::env::var_os("TENURE_ROLE").is_none_or(|role| role != "leader");
+    let quiet = arguments.next().is_none_or(|argument| argument != EXPLAIN);
     Output { json: false, quiet, color: Color::Never }.info(&format!("tenure: {reason}"));
     Exit::Negative.into()
 }

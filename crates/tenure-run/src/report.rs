@@ -214,6 +214,8 @@ pub(crate) struct EventLog {
     pub(crate) election: ElectionName,
     /// The scope of the election, if it is narrower than the user may expect.
     pub(crate) scope: Option<&'static str>,
+    /// Routine messages are printed as text: neither `--quiet` nor `--json` is set.
+    pub(crate) prints_text: bool,
     id: CandidateId,
     front_pid: u32,
     queue: Option<SyncSender<OutputLine>>,
@@ -262,6 +264,7 @@ impl EventLog {
         Ok(Self {
             election,
             scope: None,
+            prints_text: !output.quiet && !output.json,
             id,
             front_pid,
             queue: Some(queue),

@@ -477,7 +477,8 @@ impl Supervisor {
         let phase = self.machine.phase();
         let Some(deadline) = self.health.start_if_due(phase, now) else { return };
         let kind = self.health.kind(phase);
-        let context = self.hook_context(kind.event(), phase != Phase::Preparing);
+        let mut context = self.hook_context(kind.event(), phase != Phase::Preparing);
+        context.explains_failure |= self.event_log.prints_text && self.health.would_report(kind);
         match self.workload.children.start_hook(kind, &context, Some(deadline)) {
             Some(Ok(_)) => self.handle(Input::HookStarted),
             // A check that cannot start has failed.

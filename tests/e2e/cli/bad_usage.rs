@@ -19,6 +19,7 @@ const CASES: &[UsageErrorCase] = &[
     ("lock gpu -n 3 -- ./train", 125, &["no number follows -n", "NAME --slots 3 -- COMMAND"]),
     ("lock -n 3 gpu ./train", 125, &["no number follows -n"]),
     ("run nightly --al -- ./job", 125, &["--al", "tenure run --help"]),
+    ("run nightly --retries 3 -- ./job", 125, &["--retries", "--attempts"]),
     ("run nightly --ttl 5 -- ./job", 125, &["unit", "tenure run --help"]),
     ("lock nightly --insecure-listen -- ./job", 125, &["--insecure-listen", "--listen"]),
     ("run nightly --again -- true", 125, &["--again", "--once-per"]),

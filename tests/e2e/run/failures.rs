@@ -208,6 +208,22 @@ fn service_resigns_when_http_check_hangs_and_retries_while_vacant() {
 }
 
 #[test]
+fn failing_ready_check_url_gives_its_reason_once_without_the_query() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let flags = format!(
+        "--url {} --check-interval 1s --ready-check http://{}/up?token=hunter2",
+        file_url(dir.path()),
+        server.local_addr().unwrap()
+    );
+    let service = Wrapper::spawn(dir.path(), &Arc::default(), "w1", DEMO, &flags, SLEEPER);
+    // The third check starts after the second has ended.
+    server.incoming().take(3).for_each(drop);
+    let log = service.process.stderr();
+    assert!(log.matches("/up: ").count() == 1 && !log.contains("hunter2"), "{log}");
+}
+
+#[test]
 fn sidecar_campaigns_only_while_its_health_check_passes() {
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::<Journal>::default();

@@ -34,7 +34,8 @@ pub(super) async fn wait(
     let mut reported = false;
     loop {
         let next_check_at = Instant::now() + settings.options.health.check_interval;
-        if run_check(&settings, id, check, next_check_at).await {
+        if run_check(&settings, id, check, next_check_at, event_log.prints_text && !reported).await
+        {
             return Ok(());
         }
         if !std::mem::replace(&mut reported, true) {
@@ -44,7 +45,13 @@ pub(super) async fn wait(
     }
 }
 
-async fn run_check(settings: &Settings, id: &CandidateId, check: &Hook, deadline: Instant) -> bool {
+async fn run_check(
+    settings: &Settings,
+    id: &CandidateId,
+    check: &Hook,
+    deadline: Instant,
+    explains_failure: bool,
+) -> bool {
     let context = HookContext {
         event: "check",
         is_leader: false,
@@ -55,6 +62,7 @@ async fn run_check(settings: &Settings, id: &CandidateId, check: &Hook, deadline
         reason: None,
         attempt: None,
         exit_code: None,
+        explains_failure,
     };
     let setup = (None, signals::current_mask());
     let command = children::hook_command(settings, id, check, &context, setup);

@@ -63,8 +63,12 @@ fn is_time(word: &str) -> bool {
     let lower = word.to_ascii_lowercase();
     let clock = lower.trim_end_matches("am").trim_end_matches("pm");
     let is_clock = clock.chars().all(|character| character.is_ascii_digit() || character == ':');
-    (is_clock && (clock.contains(':') || clock != lower))
-        || (word != "0" && args::duration(word).is_ok())
+    (is_clock && (clock.contains(':') || clock != lower)) || is_plain_duration(word)
+}
+
+/// Numbers with units, as in `2h`. Other spellings of durations occur in names: `week 52`, `1D12`.
+pub(super) fn is_plain_duration(text: &str) -> bool {
+    text.trim().parse::<jiff::Span>().is_ok() && args::duration(text).is_ok()
 }
 
 #[cfg(test)]

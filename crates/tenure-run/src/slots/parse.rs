@@ -7,20 +7,14 @@ use tenure_core::Value;
 
 use super::{Zone, name};
 
-/// Names of periods in English, cron and systemd.
-const PERIOD_ALIASES: [(&str, &str); 11] = [
-    ("minutely", "1m"),
-    ("minute", "1m"),
-    ("hourly", "1h"),
-    ("hour", "1h"),
-    ("daily", "1d"),
-    ("day", "1d"),
-    ("nightly", "1d"),
-    ("night", "1d"),
-    ("midnight", "1d"),
-    ("weekly", "1w"),
-    ("week", "1w"),
-];
+/// "Hourly", "daily", "weekly" and "monthly" in widely used languages, which are not valid as names.
+const TRANSLATED_PERIODS: &str = "stündlich täglich taeglich wöchentlich monatlich \
+    horaire quotidien quotidienne quotidiennement journalier hebdomadaire mensuel \
+    diario diaria diário diária diariamente semanal mensual mensal \
+    giornaliero quotidiano settimanale mensile dagelijks wekelijks maandelijks \
+    dagligen daglig päivittäin codziennie denně günlük harian \
+    ежечасно ежедневно ежедневный еженедельно ежемесячно щодня щоденно \
+    毎時 毎日 日次 毎週 毎月 每小时 每天 每日 每周 每月 매일 매주 매월";
 /// Words for a recurring or relative time, which are not valid as names.
 const RECURRING_WORDS: [&str; 18] = [
     "month",
@@ -44,8 +38,6 @@ const RECURRING_WORDS: [&str; 18] = [
 ];
 /// Words that start a frequency.
 const FREQUENCY_PREFIXES: [&str; 5] = ["every", "each", "per", "once", "twice"];
-/// Words that are ignored before a duration.
-const FILLERS: [&str; 6] = ["every", "each", "per", "once", "a", "an"];
 
 /// The value of `--once-per`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,12 +69,23 @@ pub(crate) fn once_per(text: &str) -> Result<OncePer, String> {
     if text.parse::<u32>().is_ok() && lacks_unit(text) {
         return Err(format!("{text:?} needs a unit, such as {text}h; as a name, write v{text}"));
     }
-    if text.starts_with('@') || is_schedule(length) || lacks_unit(text) {
-        return Err(format!(
-            "{text:?} is not a duration, and as a name it would run once and never again: give a \
-             duration such as 30m, 1h, 1d or 1w (cron decides when the job starts), or a name that \
-             changes, such as the output of `date +%Y-%m`"
-        ));
+    let words = args::normalize_duration(length);
+    let span = words.parse::<jiff::Span>().ok();
+    if text.starts_with('@') || span.is_some() || is_schedule(length) || lacks_unit(text) {
+        let is_monthly = words.contains("month") || span.is_some_and(|span| span.get_months() > 0);
+        let has_number = (span.is_some() && !is_time_of_day(length)) || lacks_unit(text);
+        return Err(match args::duration(length) {
+            _ if is_monthly => format!(
+                "{text:?} has no fixed length: for a monthly job, put --once-per 1d in a monthly \
+                 cron line, such as 0 3 1 * *"
+            ),
+            Err(cause) if has_number => cause,
+            _ => format!(
+                "{text:?} is not a duration, and as a name it would run once and never again: give \
+                 a duration such as 30m, 1h, 1d or 1w (cron decides when the job starts), or a \
+                 name that increases, such as v1.10.0"
+            ),
+        });
     }
     name::check(text, |prefix| !is_time_of_day(prefix) && parse_period(prefix).is_some())?;
     match Value::new(text) {
@@ -92,25 +95,15 @@ pub(crate) fn once_per(text: &str) -> Result<OncePer, String> {
     }
 }
 
-/// As in `1d12h`, `1 day`, `P1D`, `every hour`.
+/// A duration, or the night as a period. As a time limit, `midnight` would not mean 24 hours.
 fn parse_period(text: &str) -> Option<Duration> {
-    if let Ok(length) = args::duration(text) {
-        return Some(length);
-    }
-    // Some programs read `M` as months.
-    if text.ends_with('M') {
-        return None;
-    }
-    let lower = text.to_ascii_lowercase();
-    let words = lower.split_whitespace().skip_while(|word| FILLERS.contains(word));
-    let length = words.collect::<Vec<_>>().join(" ");
-    let alias = PERIOD_ALIASES.iter().find(|(word, _)| *word == length);
-    args::duration(alias.map_or(&length, |(_, length)| length)).ok()
+    let is_night = matches!(args::normalize_duration(text).as_str(), "night" | "midnight");
+    args::duration(if is_night { "1d" } else { text }).ok()
 }
 
 /// Whether the text describes a time or frequency, rather than naming a slot.
 fn is_schedule(text: &str) -> bool {
-    let lower = text.to_ascii_lowercase();
+    let lower = text.to_lowercase();
     let first = lower.split_whitespace().next().unwrap_or_default();
     // Also match three-letter weekdays.
     let is_recurring =
@@ -125,8 +118,7 @@ fn is_schedule(text: &str) -> bool {
         || is_cron
         // `*` appears in crontabs and systemd calendars, never in names.
         || text.contains('*')
-        // Months, years and negative durations.
-        || text.parse::<jiff::Span>().is_ok()
+        || TRANSLATED_PERIODS.split(' ').any(|word| word == lower)
 }
 
 /// As in `03:00`, which would otherwise parse as three hours.
@@ -144,7 +136,7 @@ fn lacks_unit(text: &str) -> bool {
     let is_name = digits == 0 || (letters.is_empty() && (digits >= 8 || text.contains('.')));
     let prefix = text.trim_end_matches(|character: char| character.is_ascii_digit());
     (!is_name && letters.chars().all(|character| character.is_ascii_alphabetic()))
-        || (prefix != text && args::duration(prefix).is_ok())
+        || (prefix != text && name::is_plain_duration(prefix))
 }
 
 #[cfg(test)]
@@ -225,11 +217,24 @@ mod tests {
             "Tue",
             "sunday",
             "today",
+            "Täglich",
+            "ежедневно",
+            "毎日",
         ] {
             assert!(once_per(invalid).is_err(), "{invalid}: {:?}", once_per(invalid));
         }
-        let error = once_per("0 3 * * *").unwrap_err();
-        assert!(error.contains("1d") && error.contains("cron"), "{error}");
+        for (text, cause) in [
+            ("0 3 * * *", "cron decides"),
+            ("@monthly", "1d in a monthly cron line"),
+            ("1mo", "1d in a monthly cron line"),
+            ("86,400s", "ambiguous"),
+            ("1M", "ambiguous"),
+            ("-1d", "negative"),
+        ] {
+            let error = once_per(text).unwrap_err();
+            // In a crontab, % ends the command.
+            assert!(error.contains(cause) && !error.contains('%'), "{error}");
+        }
     }
 
     #[test]
@@ -245,6 +250,9 @@ mod tests {
             "job@host",
             "release 7",
             "day-7",
+            "day7",
+            "1D12",
+            "täglich-7",
             "2026-12-22 03:00",
             "4711-f3a9c1",
         ] {

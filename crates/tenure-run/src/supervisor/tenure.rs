@@ -107,6 +107,7 @@ impl TenureState {
             reason: self.loss_reason.or(cause.map(StopCause::as_str)),
             attempt: self.attempt,
             exit_code: None,
+            explains_failure: is_leader,
         }
     }
 }
