@@ -16,7 +16,7 @@ use xtask::{
 };
 
 /// The latest commit that counts as released.
-const LATEST: &str = "a18e530f";
+const LATEST: &str = "aed919e8";
 /// The upgrade tests.
 const TESTS: &str = "package(tenure-cli) and test(/^compat::rolling::/)";
 

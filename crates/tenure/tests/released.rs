@@ -347,3 +347,9 @@ mod v0_1_1;
 #[rustfmt::skip]
 #[path = "released/released-0.1.2.rs"]
 mod v0_1_2;
+
+#[cfg(all(feature = "quorum", target_os = "linux"))]
+#[allow(warnings, unused, deprecated, unreachable_patterns, clippy::all, clippy::pedantic)]
+#[rustfmt::skip]
+#[path = "released/released-0.1.3.rs"]
+mod v0_1_3;

@@ -55,6 +55,21 @@ run_jobs() {
     note run failed --once-per 2026-12-17 -- false
     note run nightly --once-per 2026-12-16 -- false
     note run nightly --once-per 2026-12-17 -- false
+    if "$tenure" jobs --help &>/dev/null; then record_runs; fi
+}
+
+# Creates run records, which exist since 0.1.3, with every final result and a deadline.
+record_runs() {
+    local job=(run team/report --expect-every 36500d)
+    "$tenure" "${job[@]}" --once-per v1 --attempts 2 -- sh -c 'printenv TENURE_ATTEMPT | grep -q 2'
+    "$tenure" "${job[@]}" --once-per v2 --ttl 3s -- sh -c "kill -9 \$PPID" || true
+    "$tenure" "${job[@]}" --once-per v3 --time-limit 1s -- sleep 60 || true
+    "$tenure" "${job[@]}" --once-per v4 -- sh -c 'kill -9 $$' || true
+    # The record counts the attempts, so none is left.
+    "$tenure" run team/retried --once-per v1 --attempts 2 -- false || true
+    note run team/retried --once-per v1 --attempts 2 -- true
+    note jobs --prefix team/
+    for name in nightly failed team/report team/retried; do note jobs $name; done
 }
 
 # Leaves a leader whose lease has not ended when the data is copied. Not for Redis and PostgreSQL,
@@ -134,8 +149,8 @@ printf '%s\n' tickTime=1000 "dataDir=$work/zk0/data" clientPort=27430 clientPort
 java -Xmx256m -Dzookeeper.jmx.log4j.disable=true -Dzookeeper.preAllocSize=64 -cp /usr/share/java/zookeeper.jar \
     org.apache.zookeeper.server.quorum.QuorumPeerMain zoo.cfg >/dev/null 2>&1 &
 zookeeper=$!
-# The port opens before the server is ready.
-until_it_works bash -c 'exec 3<>/dev/tcp/127.0.0.1/27430 && printf srvr >&3 && grep -q Mode: <&3'
+# The port opens before the server is ready, and an early connection may never get a response.
+until_it_works timeout 5 bash -c 'exec 3<>/dev/tcp/127.0.0.1/27430 && printf srvr >&3 && grep -q Mode: <&3'
 run_jobs zookeeper zk://127.0.0.1:27430
 freeze_leader
 kill $zookeeper

@@ -43,6 +43,8 @@ class Module(ast.NodeTransformer):
                         continue
                     if isinstance(statement, ast.Import):
                         return self, name
+                    if statement.level and not statement.module and alias.name in self.package:
+                        return self, f"tenure.{alias.name}"
                     if statement.level:
                         return self.package[statement.module or "__init__"].lookup(alias.name)
                     return self, f"{statement.module}.{alias.name}"

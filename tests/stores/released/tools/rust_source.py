@@ -179,7 +179,7 @@ class Module:
         directory /= item.name
         if item.body is not None:
             return child.load(item.body, directory, file)
-        if path := re.search(r'\[(?:cfg_attr\(has = "linux", )?path = "(.*?)"', item.attributes):
+        if path := re.search(r'\[(?:cfg_attr\((?:has = "linux"|not\(portable\)), )?path = "(.*?)"', item.attributes):
             file = file.parent / path[1]
         else:
             file = directory / "mod.rs" if (directory / "mod.rs").exists() else directory.with_suffix(".rs")

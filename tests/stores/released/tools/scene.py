@@ -29,6 +29,8 @@ Version = tuple[int, ...]
 # Added the node's HTTP and etcd ports, settings, backups, checks and the lab.
 V0_1_1 = (0, 1, 1)
 V0_1_2 = (0, 1, 2)
+# Added run records and the state of services.
+V0_1_3 = (0, 1, 3)
 
 
 def schema_facts(document: Any, schema: Any, path: str) -> Iterator[str]:
@@ -209,6 +211,40 @@ def jobs(scene: Recorder, version: Version) -> None:
     scene.run("forget job --yes")
 
 
+def run_records(scene: Recorder) -> None:
+    retry = f"run report --once-per v1 --attempts 2 --expect-every 1d {TTL} --events-file report.events"
+    scene.run(retry, "sh", "-c", "env >report.env; test $TENURE_ATTEMPT = 2")
+    record_environment(scene, "report.env")
+    events = Events(scene, "run", (scene.directory / "report.events").read_bytes().splitlines())
+    for event in ("stepping_aside", "retrying"):
+        events.expect(event)
+    scene.run(f"run slow --time-limit 1s {TTL}", "sleep", "600")
+    scene.run(f"run killed --once-per v1 {TTL}", "sh", "-c", "kill -9 $$")
+    for command in ("jobs", "jobs --prefix rep", "jobs report", "jobs killed", "jobs missing"):
+        scene.run(command)
+    for command in ("status report", "check report", "check slow"):
+        scene.run(command)
+    for path in ("", "?limit=1", "/report", "/missing"):
+        scene.request(f"GET {{node}}/v1/jobs{path}")
+    scene.run("run report --once-per v1 --url file://{files}", "true")
+    for command in ("jobs", "jobs report", "status report"):
+        scene.run(command + " --url file://{files}")
+
+
+def http_runs(scene: Recorder) -> None:
+    path = "{node}/v1/elections/tick/candidates/a"
+    for slot, result in ((1, "&result=failed&error=text"), (2, "")):
+        stream = scene.stream(f"PUT {path}?ttl_ms=60000&slot={slot}&run=true&checks=true&grant=true&timeout_ms=30000")
+        scene.placeholders["token"] = stream.expect("contends")["token"]
+        scene.request(f"POST {path}/check?port=1", {})
+        scene.request(f"DELETE {path}?token={{token}}{result}")
+        stream.expect("left")
+    scene.request(f"POST {path}/result?token={{token}}&result=ok&slot=2&duration_ms=1", {})
+    scene.wait_for_body("{node}/v1/jobs/tick", "succeeded")
+    scene.request("GET {node}/v1/jobs/tick")
+    scene.request(f"PUT {path}?slot=3&slot_since=2")
+
+
 def service(scene: Recorder, version: Version) -> None:
     scene.placeholders.update(service=free_address(), api=free_address())
     arguments = f"run service --id a {TTL} --listen {{api}} --events-fd 1 --on-demote ./hook"
@@ -226,6 +262,10 @@ def service(scene: Recorder, version: Version) -> None:
         for path in ("leader", "livez", "readyz"):
             scene.request(f"GET {{service}}/{path}")
         record_metrics(scene, "GET {service}/metrics")
+    if version >= V0_1_3:
+        scene.wait_for_body("{node}/v1/services", r'"election":\s*"service"')
+        scene.request("GET {node}/v1/services")
+        scene.run("status service")
     scene.run("evict service --yes")
     for event in ("lost", "demoting", "child_exited", "demoted", "exiting"):
         events.expect(event)
@@ -309,6 +349,8 @@ def local_commands(scene: Recorder, version: Version) -> None:
     if version >= V0_1_1:
         scene.run("explain token")
         scene.run("lab compare --nodes 3 --faults kill --ways lease --seeds 1")
+    if version >= V0_1_3:
+        scene.run("install tools")
     scene.start("campaign on files", "campaign local --url file://{files}")[1].expect("elected")
     scene.run("leader local --url file://{files}")
     if version >= V0_1_1:
@@ -338,6 +380,9 @@ def play(scene: Recorder, version: Version) -> None:
         http_operations(scene)
         http_candidates(scene, version)
     jobs(scene, version)
+    if version >= V0_1_3:
+        run_records(scene)
+        http_runs(scene)
     service(scene, version)
     if version >= V0_1_1:
         settings(scene)

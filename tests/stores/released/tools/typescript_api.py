@@ -21,7 +21,9 @@ def exported_names(source: str) -> list[str]:
 
 
 def main(directory: Path, modules: dict[str, str]) -> None:
-    sources = {file.name.partition(".")[0]: file.read_text() for file in directory.glob("*.d.*ts")}
+    # In the package, the ES modules only re-export the others.
+    files = sorted(directory.glob("*.d.ts")) or sorted(directory.glob("*.d.mts"))
+    sources = {file.name.partition(".")[0]: file.read_text() for file in files}
     statements = [part for source in sources.values() for part in STATEMENT.split(source)]
     declarations = {match[2]: match for part in statements if (match := DECLARATION.match(part))}
     exports = [(module, name) for module in modules for name in exported_names(sources[module])]

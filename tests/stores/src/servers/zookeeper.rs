@@ -22,6 +22,7 @@ const TICK_MS: u32 = 200;
 #[derive(Debug)]
 pub struct ZooKeeper {
     dir: PathBuf,
+    extra_settings: String,
     ports: Vec<Ports>,
     servers: Vec<Option<Server>>,
 }
@@ -45,13 +46,22 @@ impl ZooKeeper {
     /// # Errors
     /// When ZooKeeper or Java is not installed, or a server does not become ready.
     pub fn start(dir: &Path, servers: usize) -> io::Result<Self> {
+        Self::start_with(dir, servers, "")
+    }
+
+    /// Like [`Self::start`], with more lines for `zoo.cfg`.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn start_with(dir: &Path, servers: usize, settings: &str) -> io::Result<Self> {
         if !Path::new(JAR).is_file() {
             let message = format!("there is no {JAR}; apt-get install zookeeper");
             return Err(io::Error::new(io::ErrorKind::NotFound, message));
         }
         let ports = (0..servers).map(|_| Ports::free()).collect::<io::Result<_>>()?;
         let servers = (0..servers).map(|_| None).collect();
-        let mut zookeeper = Self { dir: dir.to_owned(), ports, servers };
+        let mut zookeeper =
+            Self { dir: dir.to_owned(), extra_settings: settings.to_owned(), ports, servers };
         zookeeper.configure_all()?;
         Ok(zookeeper)
     }
@@ -86,9 +96,10 @@ impl ZooKeeper {
         let mut settings = format!(
             "tickTime={TICK_MS}\ninitLimit=20\nsyncLimit=10\ndataDir={}\nclientPort={}\n\
              clientPortAddress=127.0.0.1\nadmin.enableServer=false\nmaxClientCnxns=0\n\
-             4lw.commands.whitelist=srvr,mntr\n",
+             4lw.commands.whitelist=srvr,mntr\n{}\n",
             data.display(),
-            self.ports[index].client
+            self.ports[index].client,
+            self.extra_settings
         );
         if self.ports.len() > 1 {
             for (id, ports) in self.ports.iter().enumerate() {
