@@ -3,6 +3,7 @@
 //! - [`ledger`]: the deterministic state machine that defines the semantics of an election.
 //! - [`candidate`]: the client state machine: whether this process leads, and until when.
 //! - [`backend`]: the interface to external stores that only provide leases.
+//! - [`job`]: the state machine of a job: slots, attempts, and the recording of results.
 //! - [`partitions`]: assignment of a family of elections to its participants.
 //! - [`timing`]: lease deadlines and clock drift margins.
 //! - [`work`]: job runs and service states, as reported by leaders.
@@ -24,6 +25,7 @@ mod by_name;
 pub mod candidate;
 mod compat;
 mod identity;
+pub mod job;
 pub mod ledger;
 mod name;
 mod number;

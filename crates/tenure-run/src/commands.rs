@@ -17,7 +17,7 @@ pub const EXITS: [(&str, &str); 13] = [
     ("118", "the command ran for longer than --time-limit, and tenure stopped it"),
     (
         "119",
-        "nothing ran: this slot of --once-per failed earlier, or a later slot came first; see --again",
+        "nothing ran: this slot of --once-per failed earlier, or a later slot came first; see --rerun",
     ),
     ("120", "tenure lost leadership, and the command stopped in time"),
     ("121", "tenure lost leadership, and had to kill the command"),
@@ -27,7 +27,7 @@ pub const EXITS: [(&str, &str); 13] = [
     ("125", "tenure itself failed; the message says why"),
     ("126", "the command cannot be executed"),
     ("127", "there is no such command"),
-    ("128+N", "the command was killed by signal N"),
+    ("128+N", "the command was killed by signal N, or that signal interrupted a job"),
 ];
 
 /// Run a command only while this instance leads
@@ -50,6 +50,7 @@ pub const EXITS: [(&str, &str); 13] = [
          "from cron, on every host"),
         ("tenure run report --once-per 1d --time-limit 2h --attempts 3 --expect-every 26h -- ./report",
          "with retries and an alert"),
+        ("tenure run nightly --once-per 1d --rerun -- ./job", "repeat the run that failed"),
         ("tenure run digest --at-most-every 1h -- ./digest", "not again so soon, on this machine"),
         ("tenure run api --forever --listen 127.0.0.1:4040 -- ./serve", "for a service manager"),
         ("tenure run pool --slots 3 -- ./worker", "three at once, each with its own number"),

@@ -41,7 +41,8 @@ pub(crate) struct HookContext {
     pub(crate) leader: Option<CandidateId>,
     pub(crate) previous_leader: Option<CandidateId>,
     pub(crate) reason: Option<&'static str>,
-    pub(crate) attempt: Option<u16>,
+    /// The slot and the attempt, once a run has started.
+    pub(crate) attempt: Option<(String, u16)>,
     /// The command's exit code, for hooks that run after the command.
     pub(crate) exit_code: Option<u8>,
     /// A URL check prints why it fails. Mostly off on a standby, whose check may fail for days.
@@ -90,9 +91,10 @@ pub(crate) fn prepare(
     if let Some(token) = context.token {
         command.env("TENURE_TOKEN", token.to_string());
     }
-    if let Some(slot_request) = &settings.slot_request {
-        command.env("TENURE_SLOT", slot_request.name.as_str());
-        command.envs(context.attempt.map(|attempt| ("TENURE_ATTEMPT", attempt.to_string())));
+    if let Some(request) = &settings.job.slot {
+        let (slot, attempt) = context.attempt.clone().unzip();
+        command.env("TENURE_SLOT", slot.as_deref().unwrap_or(request.name()));
+        command.envs(attempt.map(|attempt| ("TENURE_ATTEMPT", attempt.to_string())));
     }
     command.envs(context.exit_code.map(|code| ("TENURE_EXIT_CODE", code.to_string())));
     if let Some((partition, count)) = settings.partition {

@@ -536,9 +536,9 @@ fn advice(is_late: bool, had_started: bool, took_slot: bool) -> String {
     };
     let suffix = match (took_slot, had_started) {
         (false, _) => "",
-        (true, true) => " with --again: its slot is taken, and its work is not done",
+        (true, true) => " with --rerun: its slot is taken, and its work is not done",
         // The supervisor may have given the slot back, and another instance may have it now.
-        (true, false) => "; if its slot is taken by then and the work is not done, add --again",
+        (true, false) => "; if its slot is taken by then and the work is not done, add --rerun",
     };
     format!("{warning}start it again{suffix}")
 }
@@ -571,13 +571,13 @@ pub(crate) fn parent() -> Option<Pid> {
 mod tests {
     use super::*;
 
-    /// Regression: an instance that had only waited advised `--again`, which would rerun the job.
+    /// Regression: an instance that had only waited advised `--rerun`, which would rerun the job.
     #[test]
-    fn again_flag_is_advised_only_if_work_had_started() {
-        let again = " with --again: its slot is taken";
+    fn rerun_flag_is_advised_only_if_work_had_started() {
+        let rerun = " with --rerun: its slot is taken";
         for is_late in [false, true] {
-            assert!(advice(is_late, true, true).contains(again));
-            assert!(!advice(is_late, true, false).contains("--again"));
+            assert!(advice(is_late, true, true).contains(rerun));
+            assert!(!advice(is_late, true, false).contains("--rerun"));
         }
         let standby_advice = advice(false, false, true);
         assert!(

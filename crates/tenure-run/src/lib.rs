@@ -34,6 +34,7 @@ mod deadman;
 mod dry_run;
 mod embedded_node;
 mod environment;
+mod failed_start;
 mod front;
 mod health;
 mod hooks;
@@ -129,6 +130,13 @@ pub fn run(job: Job, global: &GlobalArgs) -> CliResult<u8> {
         Ok(settings) => settings,
         Err(error) => return fail(error),
     };
+    if let Some((code, failure)) = settings.start_error.clone() {
+        let exit = fail((code, failure));
+        if !is_supervisor {
+            failed_start::record(&settings, code, output);
+        }
+        return exit;
+    }
     let settings = match own_partition {
         Some(partition) => match settings.for_partition(partition) {
             Ok(settings) => settings,
@@ -182,6 +190,9 @@ fn foreign_proc_error() -> Failure {
 
 /// Execs the command, so that one image works with and without an election.
 fn exec_command(settings: Settings) -> (u8, Failure) {
+    if let Some(error) = settings.start_error {
+        return error;
+    }
     let Some(program) = settings.program else {
         return (FAILED, Failure::usage("there is no command to run", "", "give one after --"));
     };

@@ -72,6 +72,10 @@ pub(crate) struct StateMachine {
     /// Restarts in this tenure.
     restarts: u32,
     failures: Failures,
+    /// The command is a run of a job, whose exit code must agree with its record.
+    is_job: bool,
+    /// The run has ended by itself. Nothing that happens later changes its result.
+    has_finished: bool,
     has_attempts_left: bool,
     /// The exit code of this instance's last attempt, which failed.
     failed_attempt_code: Option<u8>,
@@ -102,6 +106,8 @@ impl StateMachine {
             ran_stably: false,
             restarts: 0,
             failures: Failures::default(),
+            is_job: false,
+            has_finished: false,
             has_attempts_left: false,
             failed_attempt_code: None,
             effects: VecDeque::new(),
@@ -168,7 +174,10 @@ impl StateMachine {
                 self.phase = Phase::Campaigning;
                 self.emit(Effect::Campaign);
             }
-            Input::AttemptsLeft(has_attempts_left) => self.has_attempts_left = has_attempts_left,
+            Input::AttemptsLeft(has_attempts_left) => {
+                self.is_job = true;
+                self.has_attempts_left = has_attempts_left;
+            }
             Input::Elected(deadline) => self.on_elected(deadline, now),
             Input::Renewed(deadline) => self.extend_deadline(deadline),
             Input::Lost(valid_until) => self.on_lost(valid_until, now),
@@ -381,6 +390,7 @@ impl StateMachine {
     /// All processes have exited: restart, hold, run the demote hook or release.
     fn on_work_stopped(&mut self, now: Moment) {
         (self.last_kill_at, self.kill_count) = (None, 0);
+        self.has_finished |= self.is_job && self.cause == Some(StopCause::Exited);
         if let Some(phase) = self.after_work(now) {
             self.phase = phase;
             return;
@@ -436,6 +446,7 @@ impl StateMachine {
     }
 
     fn reset_tenure(&mut self) {
+        self.has_finished = false;
         self.cause = None;
         self.exit_status = None;
         self.work_started = false;

@@ -10,7 +10,7 @@ use tenure_command::{
     service::ServiceArgs,
     web::HttpArgs,
 };
-use tenure_core::{CandidateId, Value};
+use tenure_core::{CandidateId, Value, work::Deadline};
 
 use crate::{
     address::Address,
@@ -105,7 +105,7 @@ pub(crate) struct CandidateArgs {
     /// Run only if no host has started the command within this time
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration, conflicts_with = "once_per")]
     pub(crate) at_most_every: Option<Duration>,
-    /// Run again although the slot is taken, for example after a failure; the slot stays taken
+    /// Run the current slot although it is taken or blocked. After a failure, use --rerun
     #[arg(long)]
     pub(crate) again: bool,
     #[command(flatten)]
@@ -119,13 +119,16 @@ pub(crate) struct JobArgs {
     /// Stop the command if it runs for longer than this, and exit with 118
     #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
     pub(crate) time_limit: Option<Duration>,
-    /// Report the job as overdue if this much time passes without a successful run
-    #[arg(long, value_name = "DUR", value_parser = args::positive_duration)]
-    pub(crate) expect_every: Option<Duration>,
+    /// Report the job as overdue after this long without a success; `never` removes that deadline
+    #[arg(long, value_name = "DUR", value_parser = slots::deadline)]
+    pub(crate) expect_every: Option<Deadline>,
     /// If a run fails, times out or is lost, run its slot again, up to N times in all on all hosts
-    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "again",
+    #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(crate) attempts: u16,
+    /// Repeat the job's newest slot if it failed, or run this one: a name, a date or a time
+    #[arg(long, value_name = "SLOT")]
+    pub(crate) rerun: Option<Option<String>>,
 }
 
 /// Flags for what happens after a loss, or after the command exits.

@@ -9,8 +9,8 @@ use std::{fs, io, sync::Once};
 use rustix::{
     io::Errno,
     process::{
-        Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, kill_process, pidfd_open,
-        pidfd_send_signal, test_kill_process, test_kill_process_group, wait,
+        Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, kill_process,
+        pidfd_open, pidfd_send_signal, test_kill_process, test_kill_process_group, wait, waitid,
     },
 };
 use tenure_command::process::{from_pid, to_pid};
@@ -50,6 +50,11 @@ impl ProcStat {
 
 /// The live descendants of a process, except those in `excluded`.
 fn live_descendants(root: u32, excluded: &[u32]) -> io::Result<Vec<ProcStat>> {
+    // Reading all of `/proc` takes seconds on an overloaded host.
+    let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    if root == std::process::id() && matches!(waitid(WaitId::All, peek), Err(Errno::CHILD)) {
+        return Ok(Vec::new());
+    }
     let mut processes = Vec::new();
     for entry in fs::read_dir("/proc")? {
         let name = entry?.file_name();

@@ -18,7 +18,7 @@ use tenure_command::{
     error::{CliResult, Failure},
     output::{Output, json, time},
 };
-use tenure_core::{CandidateId, ElectionName, Token};
+use tenure_core::{CandidateId, ElectionName, Token, job::SkipReason};
 
 use crate::options::MonitoringArgs;
 
@@ -76,6 +76,9 @@ pub(crate) enum Event {
         /// The description of the earlier run, for the message.
         #[serde(skip)]
         description: String,
+        /// The flag that reruns the slot.
+        #[serde(skip)]
+        rerun: String,
     },
     /// The tenure with the token `slot_token` already took the slot and did not succeed. Nothing
     /// runs.
@@ -85,6 +88,9 @@ pub(crate) enum Event {
         /// The description of the earlier run, for the message.
         #[serde(skip)]
         description: String,
+        /// The flag that reruns the slot.
+        #[serde(skip)]
+        rerun: String,
     },
     /// The tenure with the token `slot_token` already took the slot, but `--again` runs the command
     /// anyway.
@@ -101,12 +107,38 @@ pub(crate) enum Event {
         slot: String,
         later: String,
         slot_token: Token,
-        /// The recorded slot is in the future, or of another kind.
         #[serde(skip)]
-        is_stuck: bool,
+        reason: SkipReason,
+        /// The flag that reruns the slot.
+        #[serde(skip)]
+        rerun: String,
+    },
+    /// `--again` has taken a new slot, although the one before it failed.
+    SlotAdvanced {
+        slot: String,
+        failed: String,
+        /// The flag that reruns the failed slot.
+        #[serde(skip)]
+        rerun: String,
+    },
+    /// The previous run had another period or time zone.
+    SlotMismatch { slot: String, previous: String },
+    /// `--rerun` runs this slot. A backfill is older than the newest slot.
+    Rerun { slot: String, backfill: bool },
+    /// The last attempt failed, and the next is not due yet.
+    AttemptDelayed {
+        pause_ms: u64,
+        #[serde(skip)]
+        will_wait: bool,
     },
     /// An unused slot was released. `reason` is set if the release failed.
-    SlotGivenBack { slot: String, reason: Option<String> },
+    SlotGivenBack {
+        slot: String,
+        reason: Option<String>,
+        /// The flag that reruns the slot, if no attempt is left.
+        #[serde(skip)]
+        rerun: Option<String>,
+    },
     /// A renewal was acknowledged. Emitted only with `-v`.
     Renewed { token: Token, remaining_ms: u64 },
     /// A renewal is overdue.
@@ -130,7 +162,12 @@ pub(crate) enum Event {
     /// The command has exited.
     ChildExited { token: Option<Token>, code: Option<u8>, signal: Option<u8> },
     /// The command has exited, but some of its descendants have not.
-    LeftBehind { token: Option<Token>, processes: Vec<String> },
+    LeftBehind {
+        token: Option<Token>,
+        processes: Vec<String>,
+        #[serde(skip)]
+        is_job: bool,
+    },
     /// The command will be restarted after a delay.
     Restarts { token: Option<Token>, restarts: u32, pause_ms: u64, code: u8 },
     /// Renewals are not acknowledged, and the lease is about to expire.

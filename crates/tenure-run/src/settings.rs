@@ -11,6 +11,7 @@ use tenure_command::{
 };
 use tenure_core::{
     ElectionName,
+    job::JobSpec,
     partitions::partition_name,
     timing::{Ttl, adaptive::TtlRange},
 };
@@ -24,7 +25,7 @@ use crate::{
     options::{self as args, OnLost, Options, RestartArgs},
     parse::ListenAddress,
     program::{Program, StartError, resolve_program},
-    slots::{OncePer, SlotRequest},
+    slots::{self, OncePer},
     store::{self, StoreTarget},
 };
 
@@ -45,8 +46,10 @@ pub(crate) struct Settings {
     pub(crate) store: StoreTarget,
     /// Timeout for one request to the store.
     pub(crate) request_timeout: Duration,
-    /// The slot for `--once-per` or `--at-most-every`.
-    pub(crate) slot_request: Option<SlotRequest>,
+    /// The slot, attempts and deadline, if the command is a job.
+    pub(crate) job: JobSpec,
+    /// Why the command or a hook cannot be executed.
+    pub(crate) start_error: Option<StartError>,
     /// The partition that this process holds, and the number of partitions.
     pub(crate) partition: Option<(u32, u32)>,
     /// Also report routine events, such as renewals.
@@ -125,13 +128,7 @@ impl Settings {
                 "remove one of them",
             )));
         }
-        if options.candidate.again && !has_slot {
-            return Err(to_start_error(Failure::usage(
-                "--again needs --once-per or --at-most-every",
-                "without them the command runs each time",
-                "leave it out",
-            )));
-        }
+        let job = slots::job_spec(&options, clock::wall_time()).map_err(to_start_error)?;
         if options.candidate.preempt && options.candidate.slots > 1 {
             return Err(to_start_error(Failure::usage(
                 "--preempt cannot go with --slots",
@@ -158,21 +155,6 @@ impl Settings {
             )));
         }
         options.monitoring.web.check().map_err(to_start_error)?;
-        // The start time selects the slot, not the time of the election.
-        let slot_request = match (&options.candidate.once_per, options.candidate.at_most_every) {
-            (Some(once_per), _) => {
-                Some(SlotRequest::new(once_per, clock::wall_time(), options.candidate.again))
-            }
-            (None, interval) => interval.map(|interval| {
-                SlotRequest::with_min_interval(
-                    interval,
-                    clock::wall_time(),
-                    options.candidate.again,
-                )
-            }),
-        };
-        let slot_request =
-            slot_request.map(|slot_request| slot_request.with_attempts(options.job.attempts));
         let mut warnings = Vec::from_iter(budget.warning(&options.timing, &defaults));
         let has_timeout_flag =
             global.timeout.is_some() && std::env::var_os("TENURE_TIMEOUT").is_none();
@@ -183,9 +165,9 @@ impl Settings {
             ));
         }
         check_listen_exposure(&options).map_err(to_start_error)?;
-        let hooks = hooks::find(&options).map_err(to_start_error)?;
+        let hooks = hooks::find(&options).map_err(to_start_error);
         let store = store::find(&options.member, global).map_err(to_start_error)?;
-        if let (Some(_), StoreTarget::Files(url)) = (&slot_request, &store) {
+        if let (Some(_), StoreTarget::Files(url)) = (&job.slot, &store) {
             files::refuse_ephemeral(url.expose()).map_err(to_start_error)?;
         }
         let is_local_store =
@@ -212,8 +194,10 @@ impl Settings {
                 "run tenure node on these machines, and give its --url",
             )));
         }
-        // Last, so that invalid options are reported first.
-        let program = resolve_program(&options)?;
+        let (hooks, program, start_error) = match (hooks, resolve_program(&options)) {
+            (Ok(hooks), Ok(program)) => (hooks, program, None),
+            (Err(error), _) | (_, Err(error)) => (Hooks::default(), None, Some(error)),
+        };
         Ok(Self {
             election,
             options,
@@ -224,7 +208,8 @@ impl Settings {
             hooks,
             store,
             request_timeout,
-            slot_request,
+            job,
+            start_error,
             partition: None,
             verbose,
             warnings,
@@ -294,13 +279,23 @@ impl Settings {
 
     pub(crate) fn work_kind(&self) -> WorkKind {
         let Options { job, timing, restart, is_lock, .. } = &self.options;
-        if self.slot_request.is_some() || job.time_limit.is_some() || job.expect_every.is_some() {
+        if self.job.slot.is_some() || job.time_limit.is_some() || job.expect_every.is_some() {
             WorkKind::Job
         } else if (*is_lock || timing.no_wait) && !restart.restarts() {
             WorkKind::Lock
         } else {
             WorkKind::Service
         }
+    }
+
+    /// Whether this is a single run of a command, which counts as a run if its name is a job.
+    pub(crate) fn may_be_job(&self) -> bool {
+        let Options { candidate, restart, address, is_lock, .. } = &self.options;
+        let is_service = restart.forever
+            || restart.on_exit != args::OnExit::Resign
+            || restart.on_lost == Some(OnLost::Standby)
+            || !address.is_empty();
+        !is_service && !is_lock && candidate.slots == 1 && candidate.partitions.is_none()
     }
 
     /// Whether a command that exits may be started again by this instance.

@@ -56,18 +56,16 @@ impl SharedDeadline {
         Ok((nanos > 0).then(|| Moment::from_nanos(nanos)))
     }
 
-    /// Records that this tenure is about to take a slot, so that a restarted supervisor can tell
+    /// Records that this tenure has taken the last attempt at a slot, so that a restarted supervisor can tell
     /// its own slot from one that another instance took.
     pub(crate) fn record_slot_taken(&self, token: Token) {
         self.write_at(SLOT_OFFSET, token.get());
     }
 
     /// Records that the slot's work is done.
-    pub(crate) fn record_slot_done(&self) {
-        if let Some(token) = self.slot_taken_by() {
-            self.write_at(DONE_OFFSET, token.get());
-            self.write_at(SLOT_OFFSET, 0);
-        }
+    pub(crate) fn record_slot_done(&self, token: Token) {
+        self.write_at(DONE_OFFSET, token.get());
+        self.write_at(SLOT_OFFSET, 0);
     }
 
     fn write_at(&self, offset: u64, token: u64) {
@@ -116,7 +114,7 @@ mod tests {
         supervisor.write(None).unwrap();
         assert_eq!((front.read().unwrap(), front.slot_taken_by()), (None, Some(Token::new(5))));
         assert_eq!(front.slot_done_by(), None);
-        supervisor.record_slot_done();
+        supervisor.record_slot_done(Token::new(5));
         assert_eq!((front.slot_taken_by(), front.slot_done_by()), (None, Some(Token::new(5))));
     }
 }

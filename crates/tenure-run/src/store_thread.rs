@@ -3,6 +3,7 @@
 
 mod campaigner;
 mod channel;
+mod job;
 mod lease;
 mod pause;
 mod reports;
@@ -25,9 +26,10 @@ use tokio::{
 };
 
 use crate::{
-    connection, preempt::AbortOnDrop, settings::Settings, shared_deadline::SharedDeadline, slots,
+    connection, preempt::AbortOnDrop, settings::Settings, shared_deadline::SharedDeadline,
 };
 use campaigner::Campaigner;
+use job::JobRunner;
 
 pub(crate) use channel::{CommandSender, EventSender, StoreCommand, StoreEvent, Waker};
 pub(crate) use lease::SharedLease;
@@ -98,8 +100,7 @@ pub(crate) async fn serve(
         forward_observations(elector.clone(), settings.election.clone(), events.clone(), vacant_tx);
     let observer_task = tokio::spawn(observer_task);
     let refusal_task = tokio::spawn(forward_refusals(elector.clone(), events.clone()));
-    let program = settings.program.as_ref().map(|program| program.name.as_os_str());
-    let owner = settings.slot_request.is_some().then(|| slots::owner_label(&candidate, program));
+    let job = JobRunner::new(&settings, &candidate, &elector, events.clone(), shm);
     let mut campaigner = Campaigner {
         settings,
         candidate,
@@ -112,10 +113,7 @@ pub(crate) async fn serve(
         withdrawals: JoinSet::new(),
         socket_lock: None,
         lock_conflict_reported: false,
-        owner: owner.unwrap_or_default(),
-        own_slot: None,
-        last_seen_record: None,
-        shm,
+        job,
         updates,
     };
     while let Some(command) = commands.recv().await {

@@ -249,7 +249,9 @@ impl Supervisor {
                 self.event_log.emit(&Event::Demoting { token, reason });
                 let processes = self.workload.children.soft_stop();
                 if cause == Some(StopCause::Exited) && !processes.is_empty() {
-                    self.event_log.emit(&Event::LeftBehind { token, processes });
+                    self.tenure.had_leftovers = true;
+                    let is_job = self.tenure.run.is_some();
+                    self.event_log.emit(&Event::LeftBehind { token, processes, is_job });
                 }
                 self.report_kill_denied(self.workload.children.unkillable());
             }
@@ -276,8 +278,9 @@ impl Supervisor {
                 let code = if timed_out && self.candidacy.fail_if_denied() { FAILED } else { code };
                 let reason = cause.map_or("failed", StopCause::as_str);
                 let exit_message = self.machine.effective_cause();
-                let exit_message = exit_message
-                    .and_then(|cause| messages::early_exit_message(&self.settings, cause, code));
+                let exit_message = exit_message.and_then(|cause| {
+                    messages::early_exit_message(&self.settings, &self.tenure, cause, code)
+                });
                 self.event_log.emit(&Event::Exiting { code, reason, exit_message });
                 self.workload.front.notify("STOPPING=1");
                 self.exit_code = Some(code);
@@ -309,7 +312,7 @@ impl Supervisor {
             // Only the kernel knows whether other processes are running.
             self.reap_children();
         } else if kind == ChildKind::Command {
-            self.tenure.has_unused_slot = false;
+            self.tenure.has_started = true;
             self.health.command_started(clock::moment());
         }
     }
@@ -339,16 +342,13 @@ impl Supervisor {
                 self.workload.children.queue_hook(self.hook_context("loss", false));
             }
         }
-        let nothing_started = self.tenure.end();
+        let end = self.tenure.run_end(&self.machine);
+        self.tenure.token = None;
         if !self.candidacy.is_connected {
             // Nothing is held, and the store thread may be busy connecting for a while.
             return self.handle(Input::Released);
         }
-        self.send_command(StoreCommand::Release {
-            stay_queued,
-            nothing_started,
-            result: self.machine.run_result(),
-        });
+        self.send_command(StoreCommand::Release { stay_queued, end });
     }
 
     fn send_command(&mut self, command_pid: StoreCommand) {
@@ -418,8 +418,11 @@ impl Supervisor {
                 self.workload.children.reclaim_terminal();
                 self.workload.front.send(&Message::Running(false));
                 self.workload.front.notify(&format!("STATUS=the command exited with {status}"));
-                self.tenure.has_unused_slot =
-                    self.settings.slot_request.is_some() && self.workload.children.exec_failed();
+                self.tenure.has_started = !self.workload.children.exec_failed();
+                // A failed start uses up no attempt, so retrying it would never end.
+                if !self.tenure.has_started && self.tenure.run.is_some() {
+                    self.handle(Input::AttemptsLeft(false));
+                }
                 self.event_log.emit(&Event::ChildExited { token: self.tenure.token, code, signal });
                 self.handle(Input::ChildExited(status));
                 // Ctrl-C can come before the process that listens for it has started.

@@ -222,8 +222,8 @@ fn store_error(backend: &dyn Backend, error: StoreError) -> Error {
 #[must_use = "call `start` or `run` to start the campaign"]
 pub struct Candidate {
     pub(crate) elector: Elector,
-    election: String,
-    id: String,
+    pub(crate) election: String,
+    pub(crate) id: String,
     value: String,
     /// The candidate's sort key in the order of succession.
     standing: Standing,

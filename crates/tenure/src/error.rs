@@ -95,6 +95,9 @@ pub enum Error {
     /// A run record or work report could not be read or written. Leases are not affected.
     #[error(transparent)]
     Work(StoreError),
+    /// A job's settings are invalid, or there is nothing to rerun. The work did not start.
+    #[error("cannot run the job: {0}")]
+    Job(String),
     /// The store does not support settings. Nothing was sent.
     #[error("{store} does not support settings: use a quorum of Tenure nodes (tenure://...)")]
     NoSettings {
@@ -151,6 +154,7 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Name(_)
+            | Self::Job(_)
             | Self::Ttl(_)
             | Self::TtlRange(_)
             | Self::FixedTtl { .. }
@@ -208,6 +212,7 @@ impl Error {
                     | Refusal::Later { .. }
             ),
             Self::Name(_)
+            | Self::Job(_)
             | Self::OtherCluster { .. }
             | Self::Partitions { .. }
             | Self::Ttl(_)

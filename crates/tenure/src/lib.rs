@@ -74,12 +74,12 @@
 //! |---|---|---|
 //! | finish a piece of work before a handover | [`Candidate::grace`], [`Lead::stop_asked`] | `scheduler` |
 //! | handle a loss, and errors that follow it | [`Candidate::on_lost`] | |
-//! | run a job once and exit | [`Candidate::run`]; [`Lead::take`] for once a day | |
+//! | run a job once a day, with retries and alerts | [`Candidate::job`] | `nightly` |
 //! | hold leadership as a value, like a lock's guard | [`Candidate::start`], [`Leadership`] | `migration`, `promotion` |
 //! | spread partitions over the instances | [`Elector::partitions`] | |
 //! | follow who leads, without contending | [`Elector::leader`], [`Observer`] | `observer`, `service` |
 //! | make a database refuse a former leader | [`fence`] | `fenced_write` |
-//! | record the runs of a job, for `tenure jobs` and alerts | [`work`] | |
+//! | read run records, or write your own | [`work`] | |
 //! | publish a setting as the leader | [`Lead::publish`], [`Elector::observe_setting`] | |
 //! | work without `async` | [`blocking`] | `blocking` |
 //! | test your own code, with losses and paused time | [`testing`] | |
@@ -134,6 +134,7 @@ mod elector;
 mod error;
 mod events;
 pub mod fence;
+pub mod job;
 mod leadership;
 mod lease_worker;
 mod listing;

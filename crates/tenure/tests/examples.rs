@@ -44,6 +44,15 @@ fn schedulers_run_one_after_another() {
     assert_ne!(tokens[0], tokens[1]);
 }
 
+#[test]
+fn nightly_job_runs_today_and_a_named_day() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    assert!(stdout_of(example("nightly").arg(&url)).contains("attempt 1"));
+    let backfill = stdout_of(example("nightly").args([&url, "2020-02-29"]));
+    assert!(backfill.starts_with("report for 2020-02-29T00:00"), "{backfill}");
+}
+
 /// An example that runs until it is signalled.
 struct RunningExample {
     child: Child,

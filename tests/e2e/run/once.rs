@@ -34,7 +34,7 @@ fn later_versions_run_and_earlier_versions_report_being_skipped() {
         assert_safe!(slot(version).expect(0).out.is_empty(), "the slot ran twice");
     }
     let skipped = slot("v1.9.5").expect(119);
-    assert!(skipped.err.contains("v1.11.0") && skipped.err.contains("--again"), "{skipped:?}");
+    assert!(skipped.err.contains("v1.11.0") && skipped.err.contains("--rerun"), "{skipped:?}");
     // Regression: the message said that the later slot runs again.
     let again = slot("v1.9.5 --again").expect(0);
     assert!(again.out == "v1.9.5\n" && again.err.contains("runs slot v1.9.5"), "{again:?}");
@@ -107,7 +107,7 @@ fn slot_is_not_reported_done_if_tenure_was_lost_before_start() {
     assert_eq!(first.process.exit_code(), 120);
     assert!(first.events().iter().all(|line| line.event != "child_started"));
     let stderr = first.process.stderr();
-    assert!(stderr.contains("by this same instance") && stderr.contains("--again"), "{stderr}");
+    assert!(stderr.contains("by this same instance") && stderr.contains("--rerun"), "{stderr}");
 }
 
 /// Regression: the wrapper said that leadership was lost before the command had ended, and that
@@ -141,7 +141,7 @@ fn slot_is_not_reported_done_if_supervisor_was_killed_before_start() {
 
 /// Regression: the message advised a restart, which then found the slot taken and did nothing.
 #[test]
-fn exit_before_start_releases_slot_or_suggests_again_flag() {
+fn exit_before_start_releases_slot_or_suggests_rerun() {
     let dir = tempfile::tempdir().unwrap();
     let journal = Arc::default();
     let slot = "--once-per tick-1";
@@ -160,12 +160,12 @@ fn exit_before_start_releases_slot_or_suggests_again_flag() {
     PidFd::new(killed.supervisor_pid()).signal(Signal::KILL);
     assert_eq!(killed.process.exit_code(), 125);
     let stderr = killed.process.stderr();
-    assert!(stderr.contains("nothing ran") && stderr.contains("--again"), "{stderr}");
+    assert!(stderr.contains("nothing ran") && stderr.contains("--rerun"), "{stderr}");
     let unfinished = job(dir.path(), slot).expect(119);
     assert!(
         unfinished.out.is_empty() && unfinished.err.contains("did not succeed"),
         "{unfinished:?}"
     );
-    assert_eq!(job(dir.path(), &format!("{slot} --again")).expect(0).out, "tick-1\n");
+    assert_eq!(job(dir.path(), &format!("{slot} --rerun")).expect(0).out, "tick-1\n");
     assert_safe!(job(dir.path(), slot).expect(0).out.is_empty(), "the slot ran twice");
 }

@@ -16,16 +16,16 @@ use crate::support::{
     wrapper::{OverlapDetector, SLEEPER, Wrapper, make_executable},
 };
 
-fn file_url(dir: &Path) -> String {
+pub(super) fn file_url(dir: &Path) -> String {
     format!("file://{}", dir.join("elections").display())
 }
 
-fn job(url: &str, flags: &str, script: &str) -> CliOutput {
+pub(super) fn job(url: &str, flags: &str, script: &str) -> CliOutput {
     tenure(&format!("run job {flags} -- sh -c")).url(url).arg(script).run()
 }
 
 /// Slot, attempt, result and exit code of each run, oldest first.
-fn runs(url: &str) -> Value {
+pub(super) fn runs(url: &str) -> Value {
     let job = tenure("jobs job --json").url(url).ok().json();
     let fields =
         |run: &Value| json!([run["slot"], run["attempt"], run["result"], run["exit_code"]]);
@@ -108,7 +108,7 @@ fn unreadable_record_is_reported_and_never_blocks_the_job() {
     let url = file_url(dir.path());
     job(&url, "--once-per v0", "true").expect(0);
     let record = dir.path().join("elections/job.runs");
-    let foreign: [&[u8]; 4] = [b"", b"\xff\xfe{", br#"{"format":2,"job":[]}"#, &[b'x'; 1 << 20]];
+    let foreign: [&[u8]; 4] = [b"", b"\xff\xfe{", br#"{"format":1,"job":[]}"#, &[b'x'; 1 << 20]];
     for (number, bytes) in (1..).zip(foreign) {
         std::fs::write(&record, bytes).unwrap();
         assert_eq!(tenure("jobs --json").url(&url).ok().json()[0]["state"], "unreadable");
@@ -121,6 +121,30 @@ fn unreadable_record_is_reported_and_never_blocks_the_job() {
     std::fs::create_dir(&record).unwrap();
     let result = job(&url, "--once-per v9 --attempts 3", "echo ran; false").expect(1);
     assert!(result.out == "ran\n" && result.err.contains("could not record"), "{result:?}");
+}
+
+#[test]
+fn newer_record_is_left_alone_until_the_job_is_forgotten() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = file_url(dir.path());
+    job(&url, "--once-per v1", "true").expect(0);
+    let record = dir.path().join("elections/job.runs");
+    let newer = r#"{"format":2,"job":[]}"#;
+    std::fs::write(&record, newer).unwrap();
+    let result = job(&url, "--once-per v2", "echo ran").expect(0);
+    assert!(result.out == "ran\n" && result.err.contains("newer version"), "{result:?}");
+    assert_eq!(std::fs::read_to_string(&record).unwrap(), newer);
+
+    let forgotten = tenure("forget --prefix j --yes --json").url(&url).ok().json();
+    assert_eq!(
+        (&forgotten["forgotten"], &forgotten["will_run_again"]),
+        (&json!(["job"]), &json!([]))
+    );
+    tenure("forget job").url(&url).run().expect(6);
+    assert_safe!(
+        job(&url, "--once-per v2", "echo twice").expect(0).out.is_empty(),
+        "a finished slot ran again"
+    );
 }
 
 #[test]

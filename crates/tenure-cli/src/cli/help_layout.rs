@@ -9,7 +9,7 @@ use clap::{Arg, Command};
 /// `--help`.
 const BRIEF_OPTIONS: [(&str, &str); 8] = [
     ("tenure", "url dir certs timeout json quiet verbose version"),
-    ("tenure run", "url certs forever once-per id ttl wait no-wait dry-run"),
+    ("tenure run", "url certs forever once-per time-limit expect-every rerun ttl no-wait"),
     ("tenure lock", "url certs wait no-wait conflict-exit-code slots shell ttl"),
     ("tenure address", "url certs id priority preempt check ttl dry-run"),
     ("tenure campaign", "url certs json id value priority ttl on-lost"),

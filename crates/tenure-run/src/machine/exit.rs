@@ -2,7 +2,7 @@
 
 pub(crate) use tenure_core::work::ExitStatus as End;
 
-use super::StateMachine;
+use super::{OnExit, StateMachine};
 
 /// The command was stopped at `--time-limit`.
 pub(crate) const TIME_LIMIT: u8 = 118;
@@ -117,7 +117,8 @@ pub(super) enum NextStep {
 impl StateMachine {
     /// The cause that determines the exit code. A user's request takes precedence.
     pub(crate) fn effective_cause(&self) -> Option<StopCause> {
-        self.exit_request.or(self.cause)
+        let has_exited = self.has_finished && self.config.on_exit == OnExit::Resign;
+        self.exit_request.or(has_exited.then_some(StopCause::Exited)).or(self.cause)
     }
 
     pub(super) fn next_step(&self) -> NextStep {
@@ -137,7 +138,9 @@ impl StateMachine {
             Some(StopCause::Signal(signal)) => {
                 // No signal has a number above 64.
                 let number = u8::try_from(signal).unwrap_or(0);
-                NextStep::Exit(command_code.unwrap_or(128 | number))
+                let is_interrupted_job = self.is_job && !self.has_finished;
+                let code = command_code.filter(|code| *code != 0 || !is_interrupted_job);
+                NextStep::Exit(code.unwrap_or(128 | number))
             }
             // Nothing was started, so keep waiting.
             Some(StopCause::Lost) if !self.work_started => NextStep::CampaignAgain,

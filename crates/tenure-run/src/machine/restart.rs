@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tenure_core::{
     Moment,
-    work::{RunResult, ServiceState, ServiceStatus},
+    job::RunEnd,
+    work::{RunReason, RunResult, ServiceState, ServiceStatus},
 };
 
 use super::{End, OnExit, Phase, StateMachine, StopCause};
@@ -55,6 +56,11 @@ impl StateMachine {
             }
             (StopCause::CheckFailed, _) => {
                 self.failures.consecutive = self.failures.consecutive.saturating_add(1);
+                None
+            }
+            // A lost run is retried at once.
+            (cause, _) if cause.is_loss() && self.is_job => {
+                self.failures.delay = Duration::ZERO;
                 None
             }
             _ if self.steps_aside() => {
@@ -142,18 +148,20 @@ impl StateMachine {
         })
     }
 
-    /// The result of this tenure's run, once nothing runs any more.
-    pub(crate) fn run_result(&self) -> RunResult {
+    /// How this tenure's run ended, once nothing runs any more.
+    pub(crate) fn run_end(&self) -> RunEnd {
         let failure = self.exit_status.filter(|status| *status != End::Code(0));
-        match self.cause {
-            Some(StopCause::Exited) if failure.is_none() => RunResult::Succeeded,
-            Some(StopCause::TimeLimit) => RunResult::TimedOut,
-            Some(cause) if cause.is_loss() || cause == StopCause::Handover => RunResult::Lost,
-            // A command that exits with 0 when it is told to stop has not finished its work.
+        // A command that exits with 0 when it is told to stop has not finished its work.
+        let status = match self.cause {
+            Some(StopCause::Exited) if failure.is_none() => return RunResult::Succeeded.into(),
+            Some(StopCause::Exited) => return RunResult::Failed(failure).into(),
+            Some(StopCause::TimeLimit) => return RunResult::TimedOut.into(),
+            Some(cause) if cause.is_loss() => return RunResult::Lost.into(),
             Some(StopCause::Signal(signal)) => {
-                RunResult::Failed(failure.or(u8::try_from(signal).ok().map(End::Signal)))
+                failure.or(u8::try_from(signal).ok().map(End::Signal))
             }
-            _ => RunResult::Failed(failure),
-        }
+            _ => failure,
+        };
+        RunEnd { result: RunResult::Failed(status), reason: Some(RunReason::Interrupted) }
     }
 }

@@ -65,7 +65,7 @@ pub(crate) enum OnExit {
 pub(crate) enum Input {
     /// This instance is ready to campaign.
     Prepared,
-    /// Whether the slot may be run again if the coming run does not succeed.
+    /// A run of a job begins. Says whether its slot is run again if it does not succeed.
     AttemptsLeft(bool),
     /// This process leads, with this deadline.
     Elected(Moment),

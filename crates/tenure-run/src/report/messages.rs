@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tenure_command::{output::time, store};
+use tenure_core::job::SkipReason;
 
 use super::Event;
 
@@ -15,6 +16,9 @@ impl Event {
             || matches!(self, Self::SlotTaken { is_constant: true, .. })
             || matches!(self, Self::SlotGivenBack { reason: Some(_), .. })
             || matches!(self, Self::SlotTaken { taken_by_self: true, .. } | Self::SlotUndone { .. })
+            || matches!(self, Self::SlotAdvanced { .. } | Self::SlotMismatch { .. })
+            || matches!(self, Self::RunNotRecorded { .. } | Self::LeftBehind { is_job: true, .. })
+            || matches!(self, Self::AttemptDelayed { will_wait: false, .. })
     }
 
     pub(super) fn message(&self) -> Option<String> {
@@ -47,44 +51,74 @@ impl Event {
             Self::AddressTaken { addresses, .. } => {
                 format!("this host has {} now", addresses.join(", "))
             }
-            Self::SlotTaken { slot, slot_token, taken_by_self: true, .. } => format!(
+            Self::SlotTaken { slot, slot_token, rerun, taken_by_self: true, .. } => format!(
                 "slot {slot} was taken by this same instance (token {slot_token}), which lost \
                  leadership before its command had ended: nothing runs, here or elsewhere; \
-                 --again runs it"
+                 {rerun} runs it"
             ),
             Self::SlotTaken { description, is_constant: true, .. } => format!(
                 "{description}: nothing to do. This name never changes, so the job will not run again; \
                  to repeat it, give --once-per a duration such as 1d, or a name that increases"
             ),
             Self::SlotTaken { description, .. } => {
-                format!("{description}: nothing to do; --again runs it once more")
+                format!("{description}: nothing to do")
             }
-            Self::SlotUndone { description, .. } => {
+            Self::SlotUndone { description, rerun, .. } => {
                 format!(
-                    "{description}, and did not succeed: nothing runs now; `tenure jobs` has the result, and --again reruns it"
+                    "{description}, and did not succeed: nothing runs now; `tenure jobs` has the result, and {rerun} repeats it"
                 )
             }
             Self::SlotAgain { slot, slot_token, requested_slot } => format!(
                 "runs slot {requested_slot} anyway (--again): {slot} was taken before (token {slot_token})"
             ),
-            Self::SlotPassed { slot, later: later_slot, slot_token, is_stuck: true } => format!(
+            Self::SlotAdvanced { slot, failed, rerun } => format!(
+                "--again takes the new slot {slot}, so its scheduled run will not run. Slot {failed} \
+                 stays failed; {rerun} repeats that"
+            ),
+            Self::SlotMismatch { slot, previous } => format!(
+                "runs slot {slot}, but the previous run was for {previous}, in another period or time \
+                 zone. If the hosts differ, the job can run twice: give all of them one zone, as in 1d@UTC"
+            ),
+            Self::Rerun { slot, backfill: false } => format!("reruns slot {slot}"),
+            Self::Rerun { slot, .. } => {
+                format!("runs the past slot {slot}; the newest slot stays as it is")
+            }
+            Self::AttemptDelayed { pause_ms, will_wait } => format!(
+                "the last attempt failed, and the next is due in {}{}",
+                format_ms(*pause_ms),
+                if *will_wait { "" } else { ": does not wait that long" }
+            ),
+            Self::SlotPassed { slot, later, rerun, reason: SkipReason::OtherKind, .. } => format!(
+                "slot {slot} is blocked: {later} is another kind of slot, and has succeeded. Nothing ran. \
+                 To make up for a past slot, add {rerun} to the job's own line. To change the kind for \
+                 good, run tenure forget, and then this line with --again"
+            ),
+            Self::SlotPassed {
+                slot,
+                later: later_slot,
+                slot_token,
+                reason: SkipReason::Blocked,
+                ..
+            } => format!(
                 "slot {slot} is blocked: {later_slot} was taken last (token {slot_token}), by a clock \
                  that was wrong, or for another kind of slot. Nothing ran; --again runs it, and \
                  later slots then run normally"
             ),
-            Self::SlotPassed { slot, later: later_slot, slot_token, .. } => format!(
+            Self::SlotPassed { slot, later: later_slot, slot_token, rerun, .. } => format!(
                 "slot {slot} comes before {later_slot}, which was taken before (token {slot_token}): \
-                 nothing ran, and perhaps no host ever ran it; --again does"
+                 nothing ran, and perhaps no host ever ran it; {rerun} does"
             ),
-            Self::SlotGivenBack { slot, reason: None } => {
+            Self::SlotGivenBack { slot, reason: None, .. } => {
                 format!("slot {slot} is free again: its command was not started")
             }
-            Self::SlotGivenBack { slot, reason: Some(reason) } => format!(
-                "slot {slot} stays taken although its command was not started ({reason}); --again runs it"
+            Self::SlotGivenBack { slot, reason: Some(reason), rerun } => format!(
+                "slot {slot} stays taken although its command was not started ({reason}); {} runs it",
+                rerun.as_deref().unwrap_or("the next attempt")
             ),
-            Self::LeftBehind { processes, .. } => format!(
-                "the command has ended and left behind {}: stopping them before releasing leadership",
-                processes.join(", ")
+            Self::LeftBehind { processes, is_job, .. } => format!(
+                "the command has ended and left behind {}: stopping them before releasing leadership{}",
+                processes.join(", "),
+                if *is_job { ". To let them finish, end the script with `wait`" } else { "" }
             ),
             // Report restarts at exponentially growing intervals.
             Self::Restarts { restarts, pause_ms, code, .. }

@@ -49,7 +49,7 @@ pub(super) fn check(name: &str, is_period: impl Fn(&str) -> bool) -> Result<(), 
 }
 
 /// Whether a name has no part that could increase, such as a version or a date.
-pub(super) fn is_constant(name: &str) -> bool {
+pub(crate) fn is_constant(name: &str) -> bool {
     !name.split(' ').any(|word| word.contains(char::is_numeric) && !is_time(word))
 }
 

@@ -8,12 +8,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tenure::{Campaign, Elector, Error, Leadership, work::RunResult};
-use tenure_command::{
-    error::{Exit, Failure},
-    store,
+use tenure::{Campaign, Elector, Error, Leadership};
+use tenure_command::{error::Failure, store};
+use tenure_core::{
+    CandidateId,
+    job::{Skip, Wait},
+    ledger::Refusal,
 };
-use tenure_core::{CandidateId, ledger::Refusal};
 use tenure_serve::http::Leads;
 use tokio::{
     sync::{mpsc::UnboundedReceiver, watch::Receiver},
@@ -22,6 +23,7 @@ use tokio::{
 
 use super::{
     channel::{EventSender, StoreCommand, StoreEvent},
+    job::{JobRunner, READ_TIMEOUT},
     lease::SharedLease,
     pause::report_pauses,
     reports::{Reporter, ServiceUpdates},
@@ -30,14 +32,10 @@ use crate::{
     claim::{SocketLock, lock_election},
     preempt::{AbortOnDrop, preempt},
     settings::Settings,
-    shared_deadline::SharedDeadline,
-    slots::{self, OwnSlot, SlotError, SlotState},
 };
 
 /// How long to wait for the store to acknowledge a release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for checking whether the slot is already done. The check is repeated while waiting.
-const SLOT_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Retry delay while another process of this user leads in a directory that is not visible here.
 const LOCK_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Retry delay after a transient refusal.
@@ -60,13 +58,7 @@ pub(super) struct Campaigner {
     pub(super) socket_lock: Option<SocketLock>,
     /// A conflict with such a process has been reported.
     pub(super) lock_conflict_reported: bool,
-    /// The owner to record with a slot, for display.
-    pub(super) owner: String,
-    /// The slot that the current tenure has taken.
-    pub(super) own_slot: Option<OwnSlot>,
-    /// The slot record at the time this instance yielded to others.
-    pub(super) last_seen_record: Option<String>,
-    pub(super) shm: SharedDeadline,
+    pub(super) job: JobRunner,
     pub(super) updates: ServiceUpdates,
 }
 
@@ -75,10 +67,16 @@ enum WaitOutcome {
     Elected(usize, Leadership),
     Refused(Error),
     /// The slot has already been run.
-    Done(SlotState),
+    Done(Skip),
     /// A command from the supervisor cancelled the wait.
     Cancelled,
     Closed,
+}
+
+/// When to contend again after a tenure in which nothing was started.
+enum Retry {
+    After(Duration),
+    Job(Wait),
 }
 
 impl Campaigner {
@@ -92,10 +90,10 @@ impl Campaigner {
         let pause_task =
             report_pauses(elector, election, self.events.clone(), self.vacancy.clone());
         let mut pause_task = Some(AbortOnDrop(tokio::spawn(pause_task)));
+        self.job.look_up_kind(&self.elector, &self.settings).await;
         // Do not campaign if the slot has already been run.
-        let Settings { election, slot_request, .. } = &self.settings;
-        let slot_finished = slots::finished_state(&self.elector, election, slot_request.as_ref());
-        if let Ok(Some(state)) = tokio::time::timeout(SLOT_CHECK_TIMEOUT, slot_finished).await {
+        if let Ok(Some(state)) = tokio::time::timeout(READ_TIMEOUT, self.job.driver.settled()).await
+        {
             self.events.send(StoreEvent::SlotUnavailable(state, false));
             return self.await_release(commands).await;
         }
@@ -122,19 +120,15 @@ impl Campaigner {
                     for other in std::mem::replace(&mut self.campaigns, vec![campaign]) {
                         self.withdrawals.spawn(abandon_campaign(other, timeout));
                     }
-                    let Some(delay) = self.hold_tenure(leadership, commands).await else { return };
-                    let Settings { election, slot_request, .. } = &self.settings;
-                    let elector = &self.elector;
-                    let last_seen_record = &mut self.last_seen_record;
-                    let yield_wait = slots::yield_to_earlier_slots(
-                        elector,
-                        election,
-                        slot_request.as_ref(),
-                        delay,
-                        last_seen_record,
-                    );
+                    let Some(retry) = self.hold_tenure(leadership, commands).await else { return };
+                    let delay = async {
+                        match retry {
+                            Retry::After(delay) => tokio::time::sleep(delay).await,
+                            Retry::Job(wait) => self.job.driver.wait(wait).await,
+                        }
+                    };
                     tokio::select! {
-                        () = yield_wait => {}
+                        () = delay => {}
                         _ = commands.recv() => return self.leave_queues().await,
                     }
                 }
@@ -200,15 +194,11 @@ impl Campaigner {
 
     async fn wait(&mut self, commands: &mut UnboundedReceiver<StoreCommand>) -> WaitOutcome {
         let mut vacancy = self.vacancy.clone();
-        let elector = &self.elector;
         vacancy.mark_unchanged();
-        let Settings { election, slot_request, .. } = &self.settings;
         // After each change of leader, check whether the slot has been run.
         let slot_finished = async {
-            while slot_request.is_some() && vacancy.changed().await.is_ok() {
-                if let Some(state) =
-                    slots::finished_state(elector, election, slot_request.as_ref()).await
-                {
+            while vacancy.changed().await.is_ok() {
+                if let Some(state) = self.job.driver.settled().await {
                     return state;
                 }
             }
@@ -246,51 +236,52 @@ impl Campaigner {
         }
     }
 
-    /// Holds one tenure until the supervisor reports that the work has stopped. Returns a delay if
-    /// this instance yields to others instead.
+    /// Holds one tenure until the supervisor reports that the work has stopped. Returns when to
+    /// contend again if the tenure is given up at once.
     async fn hold_tenure(
         &mut self,
         leadership: Leadership,
         commands: &mut UnboundedReceiver<StoreCommand>,
-    ) -> Option<Duration> {
+    ) -> Option<Retry> {
         self.leadership_registry.add(self.candidate.as_str(), leadership.lead());
         let leadership = Arc::new(leadership);
         self.lease.set(Some(Arc::clone(&leadership)));
-        let mut reporter = Reporter::start(leadership.lead(), &self.settings, self.updates.clone());
-        match self.on_elected(&leadership, &mut reporter).await {
-            Ok(event) => self.events.send(event),
-            Err(delay) => {
+        self.job.look_up_kind(&self.elector, &self.settings).await;
+        let reporter = Reporter::start(leadership.lead(), self.job.kind, self.updates.clone());
+        // A signal or `--wait` ends the retries of a job's start.
+        let (started, mut early_command) = tokio::select! {
+            biased;
+            started = self.on_elected(&leadership) => (Some(started), None),
+            command = commands.recv() => (None, command),
+        };
+        match started {
+            None => {}
+            Some(Ok(event)) => self.events.send(event),
+            Some(Err(retry)) => {
                 self.socket_lock = None;
                 self.lease.set(None);
                 drop(leadership);
                 for campaign in self.campaigns.drain(..) {
                     abandon_campaign(campaign, RETRY_DELAY).await;
                 }
-                return Some(delay);
+                return Some(retry);
             }
         }
         let mut is_lost = false;
         let mut handover_requested = false;
         let stay_queued = loop {
+            let command = async {
+                if early_command.is_some() { early_command.take() } else { commands.recv().await }
+            };
             tokio::select! {
                 biased;
-                command = commands.recv() => match command {
-                    Some(StoreCommand::Release { stay_queued, nothing_started, result }) => {
-                        // Do this before the release, so that no other instance can take the slot
-                        // meanwhile.
-                        if nothing_started {
-                            self.roll_back_slot(&leadership).await;
-                        }
-                        let slot = self.own_slot.take();
-                        self.record_result(&leadership, &mut reporter, slot, result).await;
+                command = command => match command {
+                    Some(StoreCommand::Release { stay_queued, end }) => {
+                        // Do this before the release, so that the next leader sees the result.
+                        self.job.finish(&leadership, end).await;
                         break stay_queued;
                     }
-                    Some(StoreCommand::Finished(result)) => {
-                        // After a failure, only the release command says whether the slot is rolled
-                        // back.
-                        let slot = self.own_slot.take_if(|_| result == RunResult::Succeeded);
-                        self.record_result(&leadership, &mut reporter, slot, result).await;
-                    }
+                    Some(StoreCommand::Finished(end)) => self.job.finish(&leadership, end).await,
                     Some(StoreCommand::Campaign) => {}
                     // The supervisor is exiting without a release, so the lease must expire by
                     // itself. The code after this loop would release it.
@@ -335,13 +326,8 @@ impl Campaigner {
         None
     }
 
-    /// Takes the socket lock and the slot before the supervisor learns of the election. `Err` holds
-    /// the delay for which to yield to other instances.
-    async fn on_elected(
-        &mut self,
-        leadership: &Leadership,
-        reporter: &mut Reporter,
-    ) -> Result<StoreEvent, Duration> {
+    /// Takes the socket lock and the slot before the supervisor learns of the election.
+    async fn on_elected(&mut self, leadership: &Leadership) -> Result<StoreEvent, Retry> {
         let election = leadership.election().clone();
         let lock = match self.elector.lock_of(&election) {
             Ok(lock) => lock,
@@ -358,122 +344,13 @@ impl Campaigner {
                     if !std::mem::replace(&mut self.lock_conflict_reported, true) {
                         self.events.send(StoreEvent::Denied(reason));
                     }
-                    return Err(LOCK_RETRY_DELAY);
+                    return Err(Retry::After(LOCK_RETRY_DELAY));
                 }
             }
         }
         self.lock_conflict_reported = false;
-        self.own_slot = None;
         let elected = StoreEvent::Elected(election, leadership.token(), lock);
-        let Some(slot_request) = &self.settings.slot_request else {
-            return Ok(self.start_run(leadership, reporter, "", 1).await.unwrap_or(elected));
-        };
-        let requested_slot = slot_request.name.clone();
-        // Set if an earlier tenure took the slot and did not finish its work.
-        let taken_by = self.shm.slot_taken_by();
-        let has_taken = taken_by.is_some();
-        let state = slots::take(
-            &self.elector,
-            leadership,
-            slot_request,
-            &self.owner,
-            &self.shm,
-            &mut self.last_seen_record,
-        )
-        .await;
-        Ok(match state {
-            Ok(SlotState::Yield(delay)) => return Err(delay),
-            Ok(SlotState::Ours(taken_slot)) => {
-                self.own_slot = Some(taken_slot.clone());
-                let failure_event = self
-                    .start_run(leadership, reporter, &taken_slot.label, taken_slot.attempt)
-                    .await;
-                failure_event.unwrap_or(elected)
-            }
-            // With `--again`, the user knows about the earlier run.
-            Ok(
-                SlotState::Done(holder)
-                | SlotState::Unfinished(holder)
-                | SlotState::Superseded(holder),
-            ) if self.settings.options.candidate.again => {
-                self.events.send(StoreEvent::SlotRerun(holder));
-                self.start_run(leadership, reporter, requested_slot.as_str(), 1)
-                    .await
-                    .unwrap_or(elected)
-            }
-            Ok(state) => {
-                let is_own = matches!(&state, SlotState::Unfinished(holder) if taken_by == Some(holder.slot.token));
-                StoreEvent::SlotUnavailable(state, is_own)
-            }
-            Err(SlotError { reason, may_be_recorded }) => StoreEvent::Failed(Failure::new(
-                Exit::Unavailable,
-                "the slot of --once-per could not be taken, and nothing was started",
-                reason,
-                if may_be_recorded || has_taken {
-                    "the slot may have been recorded anyway, and then no host runs it; start it \
-                     by hand, without --once-per, if it must be run"
-                } else {
-                    "nothing was recorded: once that is fixed, start it again"
-                },
-            )),
-        })
-    }
-
-    /// Records the start of a run. Returns a failure if the run must not start: only the record
-    /// bounds the number of attempts, so a retry needs it.
-    async fn start_run(
-        &mut self,
-        leadership: &Leadership,
-        reporter: &mut Reporter,
-        slot: &str,
-        attempt: u16,
-    ) -> Option<StoreEvent> {
-        match reporter.start_run(slot, attempt).await {
-            Ok(()) => {}
-            Err(reason) if attempt == 1 => self.events.send(StoreEvent::RunNotRecorded(reason)),
-            Err(reason) => {
-                let own_slot = self.own_slot.take();
-                self.record_result(leadership, reporter, own_slot, RunResult::Lost).await;
-                return Some(StoreEvent::Failed(Failure::new(
-                    Exit::Unavailable,
-                    format!("attempt {attempt} could not be recorded, and was not started"),
-                    reason,
-                    "start it again when that is fixed, or run it by hand with --again",
-                )));
-            }
-        }
-        self.events.send(StoreEvent::Attempt(attempt));
-        None
-    }
-
-    /// Records the result of a run, and of its slot for the instances that wait or come later.
-    async fn record_result(
-        &self,
-        leadership: &Leadership,
-        reporter: &mut Reporter,
-        slot: Option<OwnSlot>,
-        result: RunResult,
-    ) {
-        let end_slot = async {
-            let finish = slot?.finish(leadership, result == RunResult::Succeeded);
-            let finish = tokio::time::timeout(RELEASE_TIMEOUT, finish).await;
-            finish.unwrap_or_else(|_| Err(String::from("the store did not respond"))).err()
-        };
-        let (slot_error, run_result) = tokio::join!(end_slot, reporter.finish_run(result));
-        if let Some(reason) = slot_error {
-            tracing::info!(why = %reason, %result, "could not record the result of the slot");
-        }
-        if let Err(reason) = run_result {
-            self.events.send(StoreEvent::RunNotRecorded(reason));
-        }
-    }
-
-    /// Rolls back the slot, for which nothing was started.
-    async fn roll_back_slot(&mut self, leadership: &Leadership) {
-        let Some(slot) = self.own_slot.take() else { return };
-        let result = tokio::time::timeout(RELEASE_TIMEOUT, slot.roll_back(leadership)).await;
-        let result = result.unwrap_or_else(|_| Err(String::from("the store did not respond")));
-        self.events.send(StoreEvent::SlotRolledBack(result));
+        self.job.begin(leadership, elected).await.map_err(Retry::Job)
     }
 
     /// Leaves every queue.

@@ -9,10 +9,11 @@ use std::{
 
 use rustix::event::{EventfdFlags, eventfd};
 use tenure_command::error::Failure;
-use tenure_core::{ElectionName, Sighting, Token, work::RunResult};
+use tenure_core::{
+    ElectionName, Sighting, Token,
+    job::{RunEnd, Skip, Start, StartError},
+};
 use tokio::{sync::mpsc::UnboundedSender, task::JoinHandle};
-
-use crate::slots::{SlotHolder, SlotState};
 
 /// After this long without a response from the store, the user is told what is being awaited.
 pub(super) const SLOW_STORE_THRESHOLD: Duration = Duration::from_secs(1);
@@ -32,15 +33,17 @@ pub(crate) enum StoreEvent {
     Waiting(u32, bool),
     /// This process leads. Includes the file lock, if any, which can outlive this process.
     Elected(ElectionName, Token, Option<OwnedFd>),
-    /// The attempt number of the upcoming run.
-    Attempt(u16),
+    /// The coming tenure is this run of a job.
+    RunStarting(Start),
+    /// The run must not start.
+    RunRefused(StartError),
+    /// The next attempt is due after this long.
+    AttemptDelayed(Duration),
     /// The start or the result of a run could not be recorded, for this reason.
     RunNotRecorded(String),
     /// Nothing to run: this slot or a later one was already taken. The flag says whether this
     /// instance took it, in a tenure that it lost.
-    SlotUnavailable(SlotState, bool),
-    /// The slot was already taken, but `--again` reruns it.
-    SlotRerun(SlotHolder),
+    SlotUnavailable(Skip, bool),
     /// The result of rolling back a slot for which nothing was started.
     SlotRolledBack(Result<(), String>),
     /// The embedded node is voting again, or the reason why it is not.
@@ -68,13 +71,11 @@ pub(crate) enum StoreEvent {
 pub(crate) enum StoreCommand {
     Campaign,
     /// The command of a job has exited by itself.
-    Finished(RunResult),
-    /// The work has stopped. With `stay_queued`, keep the queue position. With `nothing_started`,
-    /// roll back the slot.
+    Finished(RunEnd),
+    /// The work has stopped. With `stay_queued`, keep the queue position.
     Release {
         stay_queued: bool,
-        nothing_started: bool,
-        result: RunResult,
+        end: RunEnd,
     },
 }
 

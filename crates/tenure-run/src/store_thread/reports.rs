@@ -1,28 +1,20 @@
-//! Reports to the store on whether the work runs. A report that fails never stops the work.
+//! Reports to the store on a service or a lock. A report that fails never stops the work.
 
 use std::time::Duration;
 
 use tenure::{
     Error, Lead,
-    work::{Run, RunResult, ServiceState, ServiceStatus, WorkReport},
+    work::{ServiceState, ServiceStatus, WorkReport},
 };
-use tenure_command::name::host_name;
 use tenure_core::Backoff;
-use tenure_quorum::clock;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
 
-use crate::{
-    preempt::AbortOnDrop,
-    settings::{Settings, WorkKind},
-};
+use crate::{preempt::AbortOnDrop, settings::WorkKind};
 
-/// How long the start of the command, or the release of leadership, waits for a run record to be
-/// written.
-const RUN_RECORD_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a release waits for any other report.
+/// How long a release waits for a report.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
@@ -34,15 +26,11 @@ pub(super) struct Reporter {
     leadership: Lead,
     kind: WorkKind,
     updates: ServiceUpdates,
-    /// The run, until its result is reported.
-    run: Option<Run>,
-    expect_every: Option<Duration>,
     background_task: Option<AbortOnDrop>,
 }
 
 impl Reporter {
-    pub(super) fn start(leadership: Lead, settings: &Settings, updates: ServiceUpdates) -> Self {
-        let kind = settings.work_kind();
+    pub(super) fn start(leadership: Lead, kind: WorkKind, updates: ServiceUpdates) -> Self {
         let task = match kind {
             WorkKind::Service => {
                 Some(tokio::spawn(report_service_states(leadership.clone(), updates.clone())))
@@ -50,44 +38,7 @@ impl Reporter {
             WorkKind::Lock => Some(tokio::spawn(mark_as_lock(leadership.clone()))),
             WorkKind::Job => None,
         };
-        let expect_every = settings.options.job.expect_every;
-        Self {
-            leadership,
-            kind,
-            updates,
-            run: None,
-            expect_every,
-            background_task: task.map(AbortOnDrop),
-        }
-    }
-
-    /// Records the start of a job's run. Does nothing for a service or a lock.
-    pub(super) async fn start_run(&mut self, slot: &str, attempt: u16) -> Result<(), String> {
-        if self.kind != WorkKind::Job {
-            return Ok(());
-        }
-        let run =
-            Run::start(slot, attempt, &host_name(), self.leadership.token(), clock::wall_time());
-        self.run = Some(run.clone());
-        self.record(run).await
-    }
-
-    /// Records the result of the run, if one is open.
-    pub(super) async fn finish_run(&mut self, result: RunResult) -> Result<(), String> {
-        match self.run.take() {
-            // The end of the tenure implies this result, and the store may be unreachable.
-            Some(_) if result == RunResult::Lost => Ok(()),
-            Some(run) => self.record(run.finish(result, clock::wall_time())).await,
-            None => Ok(()),
-        }
-    }
-
-    async fn record(&self, run: Run) -> Result<(), String> {
-        let report = WorkReport::Run { run, expect_every: self.expect_every };
-        match timeout(RUN_RECORD_TIMEOUT, self.leadership.report(report)).await {
-            Ok(result) => result.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("the store did not respond within {RUN_RECORD_TIMEOUT:?}")),
-        }
+        Self { leadership, kind, updates, background_task: task.map(AbortOnDrop) }
     }
 
     /// Waits briefly for the reports that matter after the release. A handover does not wait.

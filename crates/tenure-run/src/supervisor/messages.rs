@@ -4,15 +4,18 @@ use tenure_command::{
     error::{Exit, Failure},
     output::Output,
 };
-use tenure_core::ElectionName;
+use tenure_core::{
+    ElectionName,
+    job::{JobSpec, Mode, Skip, SkipReason, Start, StartError, Warning},
+};
 
-use super::candidacy::Candidacy;
+use super::{candidacy::Candidacy, tenure::TenureState};
 use crate::{
-    machine::{ALARM, End, FAILED, Input, LEADER_UNKNOWN, LOST, StopCause},
+    machine::{ALARM, End, FAILED, Input, LEADER_UNKNOWN, StopCause},
     options::RestartArgs,
     report::Event,
     settings::Settings,
-    slots::SlotState,
+    slots::{self, OncePer, rerun_flag},
 };
 
 /// Prints the final messages. `failure` is the error that prevented a start.
@@ -45,68 +48,120 @@ pub(super) fn print_exit_messages(
 /// Explains an exit with unfinished work, and what to do about it.
 pub(super) fn early_exit_message(
     settings: &Settings,
+    tenure: &TenureState,
     cause: StopCause,
     code: u8,
 ) -> Option<String> {
-    let summary = cause.early_exit_message()?;
+    let run = tenure.run.as_ref().filter(|run| !run.slot.is_empty());
+    let has_failed = run.is_some() && tenure.has_started && code != 0;
+    let summary = match cause {
+        StopCause::Exited if has_failed => "the run failed",
+        StopCause::Signal(_) if has_failed => "the run was interrupted",
+        _ => cause.early_exit_message()?,
+    };
     let RestartArgs { on_lost, lost_code, .. } = settings.options.restart;
-    let advice = match code {
+    let advice = match run {
         // The alarm has its own message.
-        ALARM => return None,
-        _ if cause == StopCause::TimeLimit => "",
-        // The slot was rolled back.
-        _ if settings.slot_request.is_some() && cause == StopCause::StartFailed(LOST) => {
-            "; start it again"
-        }
-        _ if settings.slot_request.is_some() => {
-            "; its slot is taken and the work is not done: start it again with --again"
-        }
+        _ if code == ALARM => return None,
+        // The command had ended by itself, and this instance only held the lease.
+        Some(_) if tenure.is_finished && cause != StopCause::Exited => "",
+        // The rollback of the slot has its own message.
+        Some(_) if !tenure.has_started => "; start it again",
+        Some(run) if run.has_attempts_left => "; the next instance makes another attempt",
+        Some(run) => &format!("; to repeat it, add {}", rerun_flag(&settings.job, &run.slot)),
         // The user configured this behaviour.
-        _ if on_lost.is_some() || lost_code.is_some() => "",
-        _ => "; with --forever it contends again",
+        None if tenure.run.is_some() || on_lost.is_some() || lost_code.is_some() => "",
+        None => "; with --forever it contends again",
     };
     Some(format!("{summary}{advice}"))
 }
 
-/// The event and the state machine input for a slot that cannot be taken.
+/// The event and the state machine input for a slot that is not due.
 pub(super) fn slot_outcome(
     settings: &Settings,
-    state: &SlotState,
+    Skip { reason, holder }: &Skip,
     taken_by_self: bool,
 ) -> Option<(Event, Input)> {
-    let request = settings.slot_request.as_ref()?;
-    let holder = state.holder()?;
+    let request = settings.job.slot.as_ref()?;
     let description = request.describe(holder);
-    let slot = holder.slot.name.to_string();
-    let slot_token = holder.slot.token;
-    let is_constant = request.is_constant();
-    Some(match state {
-        SlotState::Done(_) => (
-            Event::SlotTaken { slot, slot_token, taken_by_self, is_constant, description },
-            Input::SlotDone,
+    let slot = holder.slot.clone();
+    let slot_token = holder.token;
+    let rerun = rerun_flag(&settings.job, &slot);
+    let once_per = &settings.options.candidate.once_per;
+    let is_constant =
+        matches!(once_per, Some(OncePer::Name(name)) if slots::is_constant(name.as_str()));
+    Some(match reason {
+        _ if taken_by_self || *reason == SkipReason::Done => (
+            Event::SlotTaken { slot, slot_token, taken_by_self, is_constant, description, rerun },
+            if taken_by_self { Input::SlotLost } else { Input::SlotDone },
         ),
-        _ if taken_by_self => (
-            Event::SlotTaken { slot, slot_token, taken_by_self, is_constant, description },
-            Input::SlotLost,
-        ),
-        SlotState::Unfinished(_) => {
-            (Event::SlotUndone { slot, slot_token, description }, Input::SlotSuperseded)
+        SkipReason::Unfinished => {
+            (Event::SlotUndone { slot, slot_token, description, rerun }, Input::SlotSuperseded)
         }
         _ => {
-            let later_slot = slot;
-            let is_stuck = matches!(state, SlotState::Blocked(_));
-            let slot = requested_slot(settings);
+            let later = slot;
+            let slot = request.name().to_owned();
+            let rerun = rerun_flag(&settings.job, &slot);
             (
-                Event::SlotPassed { slot, later: later_slot, slot_token, is_stuck },
+                Event::SlotPassed { slot, later, slot_token, reason: *reason, rerun },
                 Input::SlotSuperseded,
             )
         }
     })
 }
 
-/// The slot that this instance was started for.
-pub(super) fn requested_slot(settings: &Settings) -> String {
-    settings.slot_request.as_ref().map(|request| request.name.to_string()).unwrap_or_default()
+/// The event for a run that is not the usual one.
+pub(super) fn start_event(job: &JobSpec, run: &Start) -> Option<Event> {
+    let slot = run.slot.clone();
+    Some(match run.warning.clone() {
+        Some(Warning::OtherCalendar(previous)) => Event::SlotMismatch { slot, previous },
+        _ if matches!(job.mode, Mode::Rerun | Mode::RerunFailed) => {
+            Event::Rerun { slot, backfill: run.is_backfill }
+        }
+        Some(Warning::Repeats(holder)) => {
+            Event::SlotAgain { slot: holder.slot, slot_token: holder.token, requested_slot: slot }
+        }
+        Some(Warning::SkipsFailedSlot(failed)) => {
+            Event::SlotAdvanced { slot, rerun: rerun_flag(job, &failed), failed }
+        }
+        None => return None,
+    })
+}
+
+/// The error for a run that must not start.
+pub(super) fn start_failure(job: &JobSpec, error: StartError) -> Failure {
+    const NOT_TAKEN: &str = "the slot of --once-per could not be taken, and nothing was started";
+    let unavailable = |summary: &str, error, advice: &str| {
+        Failure::new(Exit::Unavailable, summary, error, advice)
+    };
+    let nothing_to_rerun = |reason: &str, advice: &str| {
+        Failure::new(Exit::Internal, "there is no failed slot to rerun", reason, advice)
+    };
+    match error {
+        StartError::Read(error) => unavailable(
+            NOT_TAKEN,
+            error,
+            "nothing was recorded: once that is fixed, start it again",
+        ),
+        StartError::Take(error) => unavailable(
+            NOT_TAKEN,
+            error,
+            "the slot may have been recorded anyway: once that is fixed, start it again to find out",
+        ),
+        StartError::Attempt(attempt, error) => unavailable(
+            &format!("attempt {attempt} could not be recorded, and was not started"),
+            error,
+            "start it again when that is fixed",
+        ),
+        StartError::NothingFailed(Some(slot)) => nothing_to_rerun(
+            &format!("the newest slot, {slot}, is done"),
+            &format!("name the slot to run, as in {}", rerun_flag(job, &slot)),
+        ),
+        StartError::NothingFailed(None) | StartError::CannotStart => nothing_to_rerun(
+            "this store has no slot of this job",
+            "check the job's name, and --url or TENURE_URL",
+        ),
+    }
 }
 
 /// The error for a failed promote hook.

@@ -6,7 +6,6 @@ use tenure_quorum::clock;
 use super::Supervisor;
 use crate::{
     machine::{Phase, StopCause},
-    settings::WorkKind,
     store_thread::StoreCommand,
 };
 
@@ -59,13 +58,13 @@ impl Supervisor {
         if !has_exited || std::mem::replace(&mut self.tenure.is_finished, true) {
             return;
         }
-        let result = self.machine.run_result();
-        if result == RunResult::Succeeded {
+        let end = self.tenure.run_end(&self.machine);
+        if let Some(token) = self.tenure.token.filter(|_| end.result == RunResult::Succeeded) {
             // Do this before the release, because this same instance may be elected next.
-            self.workload.safeguards.shm.record_slot_done();
+            self.workload.safeguards.shm.record_slot_done(token);
         }
-        if self.settings.work_kind() == WorkKind::Job {
-            self.send_command(StoreCommand::Finished(result));
+        if self.tenure.run.is_some() {
+            self.send_command(StoreCommand::Finished(end));
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Turns events from the store thread into state machine inputs and messages for the user.
 
-use tenure_command::error::Exit;
-use tenure_core::{Sighting, View};
+use tenure_command::{error::Exit, output::time};
+use tenure_core::{Sighting, View, job::Mode};
+use tenure_quorum::clock;
 
 use super::{Supervisor, messages};
 use crate::{
@@ -9,6 +10,7 @@ use crate::{
     ipc::Message,
     machine::{Input, Phase},
     report::Event,
+    slots::rerun_flag,
     store_thread::{StoreCommand, StoreEvent},
 };
 
@@ -63,18 +65,33 @@ impl Supervisor {
                 candidacy.leader_tracker.on_elected(token);
                 self.workload.children.lock = lock;
                 event_log.election = election.clone();
-                self.tenure.begin(election, token, settings.slot_request.is_some());
+                self.tenure.begin(election, token);
                 event_log.emit(&Event::Elected { token });
                 // Without a deadline the lease has already expired, and a loss event follows.
                 self.handle(Input::Elected(self.workload.lease.deadline().unwrap_or_default()));
             }
-            StoreEvent::Attempt(attempt) => {
-                self.tenure.attempt = Some(attempt);
-                let max_attempts = settings.options.job.attempts;
-                if attempt > 1 {
-                    event_log.emit(&Event::Retrying { attempt, max_attempts });
+            StoreEvent::RunStarting(run) => {
+                if run.attempt > 1 && settings.job.mode == Mode::Scheduled {
+                    let max_attempts = settings.job.max_attempts;
+                    event_log.emit(&Event::Retrying { attempt: run.attempt, max_attempts });
                 }
-                self.handle(Input::AttemptsLeft(attempt < max_attempts));
+                event_log.emit_all(messages::start_event(&settings.job, &run));
+                let reason = run.record_error.as_ref().map(ToString::to_string);
+                event_log.emit_all(reason.map(|reason| Event::RunNotRecorded { reason }));
+                let has_attempts_left = self.tenure.run.insert(run).has_attempts_left;
+                self.handle(Input::AttemptsLeft(has_attempts_left));
+            }
+            StoreEvent::RunRefused(error) => {
+                let failure = messages::start_failure(&settings.job, error);
+                self.on_store_event(StoreEvent::Failed(failure));
+            }
+            StoreEvent::AttemptDelayed(delay) => {
+                let will_wait =
+                    self.machine.next_deadline().is_none_or(|at| at > clock::moment() + delay);
+                event_log.emit(&Event::AttemptDelayed { pause_ms: time::millis(delay), will_wait });
+                if !will_wait {
+                    self.handle(Input::SlotSuperseded);
+                }
             }
             StoreEvent::RunNotRecorded(reason) => event_log.emit(&Event::RunNotRecorded { reason }),
             StoreEvent::SlotUnavailable(state, is_own) => {
@@ -84,18 +101,12 @@ impl Supervisor {
                 }
             }
             StoreEvent::SlotRolledBack(outcome) => {
-                let slot = messages::requested_slot(settings);
-                let reason = outcome.err();
-                event_log.emit(&Event::SlotGivenBack { slot, reason });
-            }
-            StoreEvent::SlotRerun(holder) => {
-                let slot = holder.slot.name.to_string();
-                let slot_token = holder.slot.token;
-                event_log.emit(&Event::SlotAgain {
-                    slot,
-                    slot_token,
-                    requested_slot: messages::requested_slot(settings),
-                });
+                let requested = settings.job.slot.as_ref().map_or("", |slot| slot.name());
+                let slot = self.tenure.run.as_ref().map_or(requested, |run| &run.slot).to_owned();
+                let has_attempts_left =
+                    self.tenure.run.as_ref().is_some_and(|run| run.has_attempts_left);
+                let rerun = (!has_attempts_left).then(|| rerun_flag(&settings.job, &slot));
+                event_log.emit(&Event::SlotGivenBack { slot, reason: outcome.err(), rerun });
             }
             StoreEvent::VotingChanged(vote) => {
                 event_log.emit(&candidacy.vote(vote));

@@ -1,7 +1,11 @@
 //! The current or last tenure of this instance, and the recent leaders.
 
 use tenure_command::output::time;
-use tenure_core::{CandidateId, ElectionName, Token};
+use tenure_core::{
+    CandidateId, ElectionName, Token,
+    job::{RunEnd, Start},
+    work::RunReason,
+};
 
 use crate::{
     environment::HookContext,
@@ -18,10 +22,12 @@ pub(super) struct TenureState {
     pub(super) token: Option<Token>,
     /// Why the tenure was lost.
     pub(super) loss_reason: Option<&'static str>,
-    /// The tenure has taken a slot, and has not started its work.
-    pub(super) has_unused_slot: bool,
-    /// The attempt number for the slot, from 1.
-    pub(super) attempt: Option<u16>,
+    /// The command has been executed in this tenure.
+    pub(super) has_started: bool,
+    /// The command exited, and left processes that had to be stopped.
+    pub(super) had_leftovers: bool,
+    /// The current or last run, if the command is a job.
+    pub(super) run: Option<Start>,
     /// The command's result has been sent to the store thread.
     pub(super) is_finished: bool,
     /// The kernel's refusal to deliver a signal has been reported.
@@ -45,8 +51,9 @@ impl TenureState {
             election,
             token,
             loss_reason,
-            has_unused_slot: false,
-            attempt: None,
+            has_started: false,
+            had_leftovers: false,
+            run: None,
             is_finished: false,
             kill_denial_reported: false,
             reported_restarts: 0,
@@ -55,18 +62,24 @@ impl TenureState {
         }
     }
 
-    pub(super) fn begin(&mut self, election: ElectionName, token: Token, has_slot: bool) {
+    pub(super) fn begin(&mut self, election: ElectionName, token: Token) {
         (self.election, self.token, self.loss_reason) = (election, Some(token), None);
-        self.has_unused_slot = has_slot;
+        self.has_started = false;
+        self.had_leftovers = false;
         self.is_finished = false;
         self.kill_denial_reported = false;
     }
 
-    /// Ends the tenure, and returns whether nothing was started in it. An instance that gives up
-    /// waiting may have just been elected without knowing it.
-    pub(super) fn end(&mut self) -> bool {
-        let was_held = self.token.take().is_some();
-        std::mem::take(&mut self.has_unused_slot) || !was_held
+    /// How the run ended. An instance that gives up waiting may have just been elected without
+    /// knowing it.
+    pub(super) fn run_end(&self, machine: &StateMachine) -> RunEnd {
+        let end = machine.run_end();
+        match self.token {
+            None => RunEnd::NOT_STARTED,
+            _ if !self.has_started => RunEnd { reason: Some(RunReason::StartFailed), ..end },
+            _ if self.had_leftovers => RunEnd { reason: Some(RunReason::LeftoversKilled), ..end },
+            _ => end,
+        }
     }
 
     /// Records the current leader, if any.
@@ -105,7 +118,7 @@ impl TenureState {
             leader: if is_holder { Some(self.id.clone()) } else { self.leader.clone() },
             previous_leader: other_leader.or(self.previous_leader.as_ref()).cloned(),
             reason: self.loss_reason.or(cause.map(StopCause::as_str)),
-            attempt: self.attempt,
+            attempt: self.run.as_ref().map(|run| (run.slot.clone(), run.attempt)),
             exit_code: None,
             explains_failure: is_leader,
         }
@@ -128,7 +141,7 @@ mod tests {
             let election = ElectionName::new("e").unwrap();
             let mut state = TenureState::new(id("me"), election.clone());
             observed.iter().for_each(|leader| state.observe_leader(leader.map(id)));
-            state.begin(election, Token::new(2), false);
+            state.begin(election, Token::new(2));
             let context = state.hook_context("start", true, None);
             let leaders = (context.leader, context.previous_leader);
             assert_eq!(leaders, (Some(id("me")), Some(id("old"))), "{observed:?}");

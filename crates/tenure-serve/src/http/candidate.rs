@@ -213,7 +213,7 @@ impl CandidateTask {
 
     /// Runs one tenure, from the election until the release.
     async fn lead(&mut self, leadership: Leadership, elector: &Elector) -> NextStep {
-        let recorder = RunRecorder::start(leadership.lead(), &self.request);
+        let recorder = RunRecorder::start(leadership.lead(), &self.request, elector);
         let token = leadership.token();
         self.registration.lock().lead = Some(leadership.lead());
         let mut renewals =

@@ -7,23 +7,22 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tenure::{Elector, Lead};
+use tenure::{Elector, Lead, job::driver};
 use tenure_core::{
     CandidateId, ElectionName, Token,
     ledger::Outcome,
     work::{Run, RunResult, WorkReport},
 };
 use tenure_quorum::clock;
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::time::timeout;
 
 use super::{
     candidate_request::CandidateRequest, problem::Problem, state::ServerState,
     target::RequestTarget,
 };
 
-/// How long the release of a tenure waits for its record. A cluster that was just founded needs
-/// about a second before it accepts reports.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for reading the start of a run that began on another port.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Parses the `result` parameter. The record has no room for `error`, so that is logged.
 pub(super) fn read_result(
@@ -53,66 +52,50 @@ pub(super) struct RunRecorder {
     /// The tenure began on another port, so only the stored record has the run's slot and start
     /// time.
     is_resumed: bool,
-    first_report: Option<JoinHandle<()>>,
 }
 
 impl RunRecorder {
     /// Sends the first report in the background, so that the work does not wait for it.
-    pub(super) fn start(lead: Lead, request: &CandidateRequest) -> Self {
+    pub(super) fn start(lead: Lead, request: &CandidateRequest, elector: &Elector) -> Self {
         let slot = request.slot.as_ref().map_or("", |slot| slot.as_str());
         let run = Run::start(slot, 1, request.id.as_str(), lead.token(), clock::wall_time());
-        let first_report = request.wait_timeout.map(|_| {
+        if request.wait_timeout.is_some() {
             let report =
                 if request.reports_run { run_report(run.clone()) } else { WorkReport::Lock };
             let lead = lead.clone();
-            tokio::spawn(async move { send(&lead, report).await })
-        });
-        let is_resumed = request.ticket.is_some();
-        Self { lead, run, is_resumed, first_report }
+            let elector = elector.clone();
+            tokio::spawn(async move {
+                if let Err(error) = driver::record(&elector, &lead, report).await {
+                    // An older cluster refuses the report of every lock, so this is no warning.
+                    tracing::debug!(election = %lead.election(), %error, "could not record a start");
+                }
+            });
+        }
+        Self { lead, run, is_resumed: request.ticket.is_some() }
     }
 
-    /// Records the end of the run. Call this before the tenure is released.
+    /// Records the end of the run. Call this before the tenure is released. A run whose tenure ends
+    /// without a result counts as lost.
     pub(super) async fn finish(self, result: Option<RunResult>, elector: &Elector) {
-        let Self { lead, mut run, is_resumed, first_report } = self;
-        let Some(result) = result else {
-            // The release need not wait: a run whose tenure ends without a result counts as lost.
-            if let Some(first_report) = first_report {
-                let elector = elector.clone();
-                tokio::spawn(async move {
-                    let _ = timeout(REPORT_TIMEOUT, first_report).await;
-                    drop(elector);
-                });
-            }
-            return;
-        };
+        let Self { lead, mut run, is_resumed } = self;
+        let Some(result) = result else { return };
         let ended_at = clock::wall_time();
-        let reports = async {
-            if let Some(first_report) = first_report {
-                let _ = first_report.await;
-            }
-            if is_resumed
-                && let Ok(Some(job)) = elector.job(lead.election().as_str()).await
-                && let Some(started_run) = job.last_run().filter(|last| last.token == run.token)
-            {
-                run = started_run.clone();
-            }
-            send(&lead, run_report(run.finish(result, ended_at))).await;
-        };
-        if timeout(REPORT_TIMEOUT, reports).await.is_err() {
-            tracing::warn!(election = %lead.election(), "timed out recording a run");
+        if is_resumed
+            && let Ok(Ok(Some(job))) =
+                timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await
+            && let Some(started_run) = job.last_run().filter(|last| last.token == run.token)
+        {
+            run = started_run.clone();
+        }
+        let report = run_report(run.finish(result, ended_at));
+        if let Err(error) = driver::record(elector, &lead, report).await {
+            tracing::warn!(election = %lead.election(), %error, "could not record the result of a run");
         }
     }
 }
 
 fn run_report(run: Run) -> WorkReport {
     WorkReport::Run { run, expect_every: None }
-}
-
-async fn send(lead: &Lead, report: WorkReport) {
-    if let Err(error) = lead.report(report).await {
-        // An older cluster refuses every report, so do not log this as a warning.
-        tracing::debug!(election = %lead.election(), %error, "cannot record a run");
-    }
 }
 
 /// `POST .../result`: records a run that went on after its tenure was released.

@@ -168,7 +168,10 @@ impl Candidate {
     /// Waits until this process leads. The candidate id may still be held by an earlier process
     /// whose lease has not expired. If the id is still in use after two lease TTLs, it belongs to
     /// another live process.
-    async fn wait_until_elected(&self, campaign: &mut Campaign) -> Result<Leadership, Error> {
+    pub(crate) async fn wait_until_elected(
+        &self,
+        campaign: &mut Campaign,
+    ) -> Result<Leadership, Error> {
         let mut deadline = None;
         loop {
             let elected = campaign.elected().await;
@@ -189,12 +192,12 @@ impl Candidate {
         }
     }
 
-    /// Sleeps for the grace period, on the same clock that the work uses.
-    async fn sleep_for_grace(&self) {
-        if !self.grace.is_zero() && system::paused_runtime().is_some() {
-            Box::pin(tokio::time::sleep(self.grace)).await;
+    /// Sleeps on the same clock that the work uses.
+    pub(crate) async fn sleep(&self, duration: Duration) {
+        if !duration.is_zero() && system::paused_runtime().is_some() {
+            Box::pin(tokio::time::sleep(duration)).await;
         } else {
-            self.elector.shared().timers.sleep(self.grace).await;
+            self.elector.shared().timers.sleep(duration).await;
         }
     }
 
@@ -274,7 +277,7 @@ impl<H> Runner<H> {
                 let mut shutdown_value = None;
                 let handover = async {
                     lead.handover_asked().await;
-                    candidate.sleep_for_grace().await;
+                    candidate.sleep(candidate.grace).await;
                 };
                 // Keep polling `stop` during a handover's grace period: the work may depend on that
                 // future to be told to finish.
@@ -284,7 +287,7 @@ impl<H> Runner<H> {
                         stop_value = &mut stop => {
                             shutdown_value = Some(stop_value);
                             lead.tenure.request_stop();
-                            candidate.sleep_for_grace().await;
+                            candidate.sleep(candidate.grace).await;
                         }
                     }
                 };

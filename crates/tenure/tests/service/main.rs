@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)] // tests may panic
 
 mod events;
+mod jobs;
 mod queries;
 mod simulation;
 mod stopping;

@@ -13,9 +13,11 @@ use crate::support::{cluster::ClusterSpec, process::program_at};
 #[track_caller]
 fn assert_versions_share_job(old: &Path, url: &str) {
     let new = Path::new(CURRENT_BINARY);
+    let start = |program: &Path, arguments: &str| {
+        program_at(program).env("TENURE_URL", url).args(arguments.split(' ')).output().unwrap()
+    };
     let run = |program: &Path, arguments: &str| {
-        let mut command = program_at(program);
-        let output = command.env("TENURE_URL", url).args(arguments.split(' ')).output().unwrap();
+        let output = start(program, arguments);
         assert!(output.status.success(), "{url}: {arguments}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
@@ -23,6 +25,18 @@ fn assert_versions_share_job(old: &Path, url: &str) {
         let job = format!("run shared --once-per {slot} --ttl 3s -- echo ran");
         assert_eq!(run(first, &job), "ran\n", "{url}: {slot}");
         assert_safe!(run(second, &job).is_empty(), "{url}: {slot} ran twice");
+    }
+    // Each version continues the other's attempts, and a backfill reopens nothing.
+    let has_attempts = run(old, "run --help").contains("--attempts");
+    for (slot, first, second) in
+        [("v1", new, old), ("v2", old, new)].into_iter().filter(|_| has_attempts)
+    {
+        let job = format!("run retried --once-per {slot} --ttl 3s");
+        assert_eq!(start(first, &format!("{job} -- false")).status.code(), Some(1), "{url}");
+        run(new, &format!("{job} --rerun v0 -- true"));
+        let retry = format!("{job} --attempts 3 -- printenv TENURE_ATTEMPT");
+        assert_eq!(run(second, &retry), "2\n", "{url}: {slot}");
+        assert_safe!(run(first, &retry).is_empty(), "{url}: {slot} ran again");
     }
     if url.starts_with("zk:") {
         // The test server refuses the default ttl, which `ls` and `jobs` ask for.

@@ -1,6 +1,6 @@
 //! Scenarios in which the work fails while the lease is healthy.
 
-use tenure_core::work::{RunResult, ServiceState};
+use tenure_core::work::{RunReason, RunResult, ServiceState};
 
 use super::*;
 
@@ -160,7 +160,7 @@ fn time_limit_stops_the_command_whatever_its_exit_code() {
     });
     assert_eq!(scenario.run_until(6000), [(6000, Effect::SoftStop)]);
     assert_eq!(scenario.exit_command(0), [RESIGN]);
-    assert_eq!(scenario.machine.run_result(), RunResult::TimedOut);
+    assert_eq!(scenario.machine.run_end().result, RunResult::TimedOut);
     assert_eq!(scenario.handle(Input::Released), [Effect::Exit(118)]);
 }
 
@@ -170,7 +170,7 @@ fn failed_attempt_contends_again_and_exits_with_its_own_code_unless_the_job_gets
         let mut scenario = Scenario::leading_with_long_lease(default_config());
         scenario.handle(Input::AttemptsLeft(true));
         assert_eq!(scenario.exit_command(3), [RESIGN]);
-        assert_eq!(scenario.machine.run_result(), RunResult::Failed(Some(End::Code(3))));
+        assert_eq!(scenario.machine.run_end().result, RunResult::Failed(Some(End::Code(3))));
         scenario.run_backoff();
         assert_eq!(scenario.handle(outcome), [RESIGN]);
         assert_eq!(scenario.handle(Input::Released), [Effect::Exit(code)]);
@@ -183,6 +183,20 @@ fn signalled_job_exiting_with_zero_counts_as_failed_and_is_not_retried() {
     scenario.handle(Input::AttemptsLeft(true));
     scenario.handle(Input::Signal(15));
     assert_eq!(scenario.exit_command(0), [RESIGN]);
-    assert_eq!(scenario.machine.run_result(), RunResult::Failed(Some(End::Signal(15))));
-    assert_eq!(scenario.handle(Input::Released), [Effect::Exit(0)]);
+    assert_eq!(scenario.machine.run_end().result, RunResult::Failed(Some(End::Signal(15))));
+    assert_eq!(scenario.machine.run_end().reason, Some(RunReason::Interrupted));
+    assert_eq!(scenario.handle(Input::Released), [Effect::Exit(143)]);
+}
+
+#[test]
+fn job_that_has_succeeded_exits_with_zero_whatever_happens_during_its_demote_hook() {
+    for input in [Input::Signal(15), Input::Lost(None), Input::HandoverRequested] {
+        let mut scenario =
+            Scenario::leading_with_long_lease(Config { has_demote_hook: true, ..default_config() });
+        scenario.handle(Input::AttemptsLeft(true));
+        assert_eq!(scenario.exit_command(0), [Effect::Demote]);
+        scenario.handle(input);
+        assert_eq!(scenario.handle(Input::TreeEmpty), [RESIGN]);
+        assert_eq!(scenario.handle(Input::Released), [Effect::Exit(0)], "{input:?}");
+    }
 }

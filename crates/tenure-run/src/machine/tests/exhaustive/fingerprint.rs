@@ -38,6 +38,8 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         restarts,
         // The total of restarts and the last exit status are only displayed.
         failures: Failures { consecutive, delay, restarts: _, last_exit: _ },
+        is_job,
+        has_finished,
         has_attempts_left,
         failed_attempt_code,
         effects,
@@ -89,6 +91,8 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         work_started,
         stays_queued,
         ran_stably,
+        is_job,
+        has_finished,
         has_attempts_left,
     ];
     let outcome = (cause, exit_request, exit_status.map(End::code), failed_attempt_code);

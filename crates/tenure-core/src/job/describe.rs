@@ -1,10 +1,11 @@
 //! Describes an earlier run to the user.
 
-use std::time::Duration;
+use alloc::{borrow::ToOwned, format, string::String};
+use core::time::Duration;
 
 use jiff::SignedDuration;
 
-use super::{Cadence, SlotHolder, SlotRequest, calendar};
+use super::{SlotHolder, SlotRequest, calendar, slot::Cadence};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -12,13 +13,14 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 impl SlotRequest {
     /// Describes who ran the job, when, and for which slot, as in `ran at 09:44 for the hour of
     /// 09:00`.
-    pub(crate) fn describe(&self, holder: &SlotHolder) -> String {
-        let SlotHolder { slot, owner } = holder;
+    #[must_use]
+    pub fn describe(&self, holder: &SlotHolder) -> String {
+        let SlotHolder { slot, token, owner } = holder;
         let owner = match owner.as_str() {
-            "" => format!("token {}", slot.token),
-            owner => format!("{owner}, token {}", slot.token),
+            "" => format!("token {token}"),
+            owner => format!("{owner}, token {token}"),
         };
-        let ran_at = calendar::parse(slot.name.as_str());
+        let ran_at = calendar::parse(slot);
         match (&self.cadence, ran_at) {
             (Cadence::Period { start: period_start, length, zone, .. }, Some(ran_at)) => {
                 let day = zone.format(*period_start, "%F");
@@ -34,12 +36,22 @@ impl SlotRequest {
             }
             (Cadence::MinInterval(length), Some(_)) => {
                 format!(
-                    "ran at {}, and not again within {} ({owner})",
-                    slot.name,
+                    "ran at {slot}, and not again within {} ({owner})",
                     format_duration(*length)
                 )
             }
-            _ => format!("slot {} was taken before ({owner})", slot.name),
+            _ => format!("slot {slot} was taken before ({owner})"),
+        }
+    }
+
+    /// The shortest text with which [`SlotRequest::select`] finds this recorded slot.
+    #[must_use]
+    pub fn short_name(&self, slot: &str) -> String {
+        let label = self.label(slot);
+        match (&self.cadence, label.split_once("T00:00:00.000")) {
+            (Cadence::Period { length, .. }, Some((date, _))) if *length >= DAY => date.to_owned(),
+            (Cadence::Period { .. }, _) => label.replace(".000", ""),
+            _ => label,
         }
     }
 }

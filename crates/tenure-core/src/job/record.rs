@@ -20,11 +20,16 @@
 //! would have recorded, so they see the slot as taken. The token keeps a stale leader from
 //! overwriting a later leader's record.
 
-use std::ffi::OsStr;
+use alloc::{borrow::ToOwned, format, string::String};
 
-use nix::unistd::{Uid, User};
-use tenure_core::{CandidateId, Token, Value};
+use crate::{
+    Token, Value,
+    backend::Slot,
+    work::{Job, RunResult},
+};
 
+/// Sorts below every slot, so trying to take it returns the current record.
+pub(super) const MIN_SLOT: &str = "!";
 /// Tokens are zero-padded to this width, so that they sort bytewise.
 const TOKEN_DIGITS: usize = 20;
 /// Maximum length of the owner field, in bytes.
@@ -52,15 +57,15 @@ pub(super) struct SlotRecord<'a> {
     pub(super) status: RunStatus,
     /// Who took the slot; empty if not recorded.
     pub(super) owner: &'a str,
-    /// The record has no marker.
-    pub(super) is_plain: bool,
+    /// The tenure that took the slot. `None` if the record has no marker.
+    pub(super) token: Option<Token>,
 }
 
 impl<'a> SlotRecord<'a> {
     pub(super) fn parse(text: &'a str) -> Self {
         let Some((prefix, token, rest)) = splits_at_marker(text, " !").next() else {
             let status = RunStatus::Unknown;
-            return Self { legacy: text, slot: text, status, owner: "", is_plain: true };
+            return Self { legacy: text, slot: text, status, owner: "", token: None };
         };
         let slot = rest.strip_prefix(['=', '>']).unwrap_or_default();
         // A name that a released version recorded may contain this marker too; an owner cannot.
@@ -76,8 +81,52 @@ impl<'a> SlotRecord<'a> {
             Some(("3", owner)) => (RunStatus::Succeeded, owner),
             _ => (RunStatus::Unknown, ""),
         };
-        Self { legacy, slot, status, owner, is_plain: false }
+        Self { legacy, slot, status, owner, token: token.parse().ok().map(Token::new) }
     }
+
+    /// Parses a stored record. Returns `None` if no slot is taken.
+    pub(super) fn newest(slot: &'a Slot) -> Option<Self> {
+        Some(Self::parse(slot.name.as_str())).filter(|last| !["", MIN_SLOT].contains(&last.slot))
+    }
+
+    /// This record with a result that it lacks. It keeps its token, so that a success that arrives
+    /// late still replaces a failure, and nothing of a later tenure is replaced.
+    pub(super) fn with_result(self, has_succeeded: bool) -> Option<String> {
+        let status = match (self.status, has_succeeded) {
+            (RunStatus::Started | RunStatus::Failed, true) => RunStatus::Succeeded,
+            (RunStatus::Started, false) => RunStatus::Failed,
+            _ => return None,
+        };
+        Some(encode(self.legacy, self.token?, status, self.owner, self.slot))
+    }
+}
+
+/// Within one tenure, a later status sorts higher.
+fn encode(legacy: &str, token: Token, status: RunStatus, owner: &str, slot: &str) -> String {
+    let token = format!("{:0TOKEN_DIGITS$}", token.get());
+    let (status, sign) = match status {
+        RunStatus::Started => ('1', '='),
+        RunStatus::Failed => ('2', '>'),
+        RunStatus::Succeeded => ('3', '>'),
+        RunStatus::Unknown => ('4', '>'),
+    };
+    format!("{legacy} #{token}{status} {owner} !{token}{sign}{slot}")
+}
+
+/// Whether the slot record says that the last run of its slot did not succeed.
+#[must_use]
+pub fn has_failed(slot: &Slot) -> bool {
+    SlotRecord::parse(slot.name.as_str()).status == RunStatus::Failed
+}
+
+/// The slot record with a success that only the run record has. Write it before clearing the runs.
+#[must_use]
+pub fn unrecorded_success(slot: &Slot, job: &Job) -> Option<Slot> {
+    let last = SlotRecord::newest(slot)?;
+    let runs = job.runs().iter().chain(job.last_success());
+    runs.filter(|run| run.result == RunResult::Succeeded)
+        .find(|run| Some(run.token) == last.token || run.slot.as_str() == last.slot)?;
+    Some(Slot { name: Value::new(last.with_result(true)?).ok()?, ..slot.clone() })
 }
 
 /// Splits at each marker and its token. Yields the prefix, the token and the rest.
@@ -95,7 +144,7 @@ fn splits_at_marker<'a>(
 
 /// The records that one tenure may write, derived from the previous record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct EncodedRecords {
+pub(super) struct EncodedRecords {
     /// The work is starting.
     pub(super) started: String,
     /// Restores the previous slot, because nothing was started.
@@ -106,35 +155,29 @@ pub(crate) struct EncodedRecords {
 }
 
 impl EncodedRecords {
-    /// `legacy_name` is what versions without markers would record.
+    /// `has_failed` is the result of the `recorded` slot, by both records. `legacy_name` is what
+    /// versions without markers would record.
     pub(super) fn new(
-        recorded: Option<&str>,
+        recorded: &str,
+        has_failed: bool,
         token: Token,
         (legacy_name, slot): (&str, &str),
         owner: &str,
     ) -> Self {
-        let previous = recorded.map(SlotRecord::parse);
-        let legacy = match (recorded, previous) {
-            (Some(text), Some(previous)) if legacy_name <= text => previous.legacy,
+        let previous = (recorded != MIN_SLOT).then(|| SlotRecord::parse(recorded));
+        let legacy = match previous {
+            Some(previous) if legacy_name <= recorded => previous.legacy,
             _ => legacy_name,
         };
-        let token = format!("{:0TOKEN_DIGITS$}", token.get());
-        // Within one tenure, a later status sorts higher.
-        let text = |status, owner: &str, slot: &str| {
-            let (status, sign) = match status {
-                RunStatus::Started => ('1', '='),
-                RunStatus::Failed => ('2', '>'),
-                RunStatus::Succeeded => ('3', '>'),
-                RunStatus::Unknown => ('4', '>'),
-            };
-            format!("{legacy} #{token}{status} {owner} !{token}{sign}{slot}")
-        };
+        let owner = &sanitize_owner(owner);
+        let text = |status, owner: &str, slot: &str| encode(legacy, token, status, owner, slot);
         let rolled_back = match previous {
             None => text(RunStatus::Unknown, "", ""),
-            Some(SlotRecord { status: RunStatus::Started, owner, slot, .. }) => {
-                text(RunStatus::Failed, owner, slot)
-            }
-            Some(SlotRecord { status, owner, slot, .. }) => text(status, owner, slot),
+            Some(SlotRecord { status, owner, slot, .. }) => match status {
+                RunStatus::Unknown => text(status, owner, slot),
+                _ if has_failed => text(RunStatus::Failed, owner, slot),
+                _ => text(RunStatus::Succeeded, owner, slot),
+            },
         };
         // Omit the markers if a long name would not fit with them.
         let started = text(RunStatus::Started, owner, slot);
@@ -149,15 +192,7 @@ impl EncodedRecords {
     }
 }
 
-/// Describes who takes a slot: the candidate, its user and the program. Truncated to fit a record,
-/// and free of marker characters.
-pub(crate) fn owner_label(candidate: &CandidateId, program: Option<&OsStr>) -> String {
-    let user = User::from_uid(Uid::effective()).ok().flatten();
-    let user = user.map_or_else(|| Uid::effective().to_string(), |user| user.name);
-    let program = program.map(OsStr::to_string_lossy).unwrap_or_default();
-    sanitize_owner(&format!("{candidate}, user {user}, {program}"))
-}
-
+/// Truncates an owner to fit a record, and removes marker characters.
 fn sanitize_owner(text: &str) -> String {
     let sanitize = |character: char| {
         if character.is_control() || character == '!' || character == '#' { '.' } else { character }

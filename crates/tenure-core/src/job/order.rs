@@ -1,6 +1,7 @@
 //! The order of slot names: numbers compare as numbers, and a pre-release precedes its release.
 
-use std::cmp::Ordering;
+use alloc::vec::Vec;
+use core::cmp::Ordering;
 
 /// Pre-release labels of Semantic Versioning, Python and Maven, earliest stage first. A single
 /// letter counts only before a number, because `1.1.1a` follows `1.1.1`.

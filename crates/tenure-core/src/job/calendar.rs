@@ -1,61 +1,34 @@
 //! Computes the start of a period in a time zone.
 
-use std::time::Duration;
+use alloc::string::{String, ToString};
+use core::time::Duration;
 
 use jiff::{SignedDuration, Timestamp, civil, tz::TimeZone};
-use tenure_command::output::time;
-use tenure_core::WallTime;
+
+use crate::WallTime;
 
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
 
-/// A time zone.
+/// The periods of a time zone. The caller looks the zone up, because that reads files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Zone {
+pub struct Calendar {
     tz: TimeZone,
-    /// The value of `TZ`, if that zone is unknown on this host.
-    unknown_name: Option<String>,
 }
 
-impl From<TimeZone> for Zone {
+impl From<TimeZone> for Calendar {
     fn from(tz: TimeZone) -> Self {
-        Self { tz, unknown_name: None }
+        Self { tz }
     }
 }
 
-impl Zone {
-    /// Looks up a zone by name, such as `Europe/Berlin` or `UTC`.
-    pub(crate) fn named(name: &str) -> Result<Self, String> {
-        if is_utc(name) {
-            return Ok(TimeZone::UTC.into());
-        }
-        TimeZone::get(name).map(Self::from).map_err(|_| {
-            format!(
-                "this machine has no time zone {name:?}: give one like Europe/Berlin or UTC; the names \
-                 come with the package tzdata"
-            )
-        })
-    }
-
-    /// The zone from `TZ`, or else the system's. An unknown zone means UTC, as in other programs.
-    pub(crate) fn system() -> Self {
-        match TimeZone::try_system() {
-            Ok(tz) => tz.into(),
-            Err(_) => {
-                let unknown_name = std::env::var("TZ").ok().filter(|name| !is_utc(name));
-                Self { tz: TimeZone::UTC, unknown_name }
-            }
-        }
-    }
-
-    /// The name in `TZ`, if that zone is unknown and this zone is the UTC fallback.
-    pub(crate) fn unknown_name(&self) -> Option<&str> {
-        self.unknown_name.as_deref()
-    }
+impl Calendar {
+    /// The calendar of UTC.
+    pub const UTC: Self = Self { tz: TimeZone::UTC };
 
     /// The start of the period of this length that contains `at`. Days and weeks start at midnight,
     /// and weeks on Thursday, like the epoch. Periods that divide a day count from midnight.
-    pub(crate) fn period_start(&self, length: Duration, at: WallTime) -> WallTime {
+    pub(super) fn period_start(&self, length: Duration, at: WallTime) -> WallTime {
         let seconds = length.as_secs();
         let now = to_timestamp(at);
         if length.subsec_nanos() != 0
@@ -88,24 +61,31 @@ impl Zone {
     }
 
     /// Formats a time in this zone with a strftime pattern.
-    pub(crate) fn format(&self, at: WallTime, format: &str) -> String {
+    pub(super) fn format(&self, at: WallTime, format: &str) -> String {
         to_timestamp(at).to_zoned(self.tz.clone()).strftime(format).to_string()
     }
 
     /// Formats a time as RFC 3339 with this zone's offset.
-    pub(crate) fn to_rfc3339(&self, at: WallTime) -> String {
+    pub(super) fn to_rfc3339(&self, at: WallTime) -> String {
         let moment = to_timestamp(at);
         if self.tz.to_offset(moment).seconds() == 0 {
-            return time::rfc3339(at);
+            return utc_rfc3339(at);
         }
         self.format(at, "%Y-%m-%dT%H:%M:%S%.3f%:z")
     }
+
+    /// Parses a date or a time. One without an offset is in this zone.
+    pub(super) fn parse(&self, text: &str) -> Option<WallTime> {
+        parse(text).or_else(|| {
+            let at = self.tz.to_timestamp(text.parse().ok()?).ok()?;
+            Some(to_wall_time(at.as_microsecond()))
+        })
+    }
 }
 
-/// These names work without `tzdata`.
-fn is_utc(name: &str) -> bool {
-    let name = name.trim_start_matches(':').trim_start_matches("Etc/");
-    ["UTC", "UCT", "GMT", "Zulu", "Universal"].iter().any(|utc| name.eq_ignore_ascii_case(utc))
+/// Formats a time as slot records have it.
+pub(super) fn utc_rfc3339(at: WallTime) -> String {
+    to_timestamp(at).strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string()
 }
 
 fn micros(length: Duration) -> i64 {
@@ -122,7 +102,7 @@ fn to_wall_time(micros: i64) -> WallTime {
 }
 
 /// Parses a recorded timestamp.
-pub(crate) fn parse(text: &str) -> Option<WallTime> {
+pub(super) fn parse(text: &str) -> Option<WallTime> {
     text.parse::<Timestamp>().ok().map(|at| to_wall_time(at.as_microsecond()))
 }
 
@@ -131,7 +111,7 @@ pub(crate) mod tests {
     use super::*;
 
     /// Berlin's zone, without needing `tzdata`.
-    pub(crate) fn berlin() -> Zone {
+    pub(crate) fn berlin() -> Calendar {
         TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap().into()
     }
 
@@ -140,7 +120,7 @@ pub(crate) mod tests {
     }
 
     #[track_caller]
-    fn assert_period_start(zone: &Zone, hours: u64, moment: &str, expected: &str) {
+    fn assert_period_start(zone: &Calendar, hours: u64, moment: &str, expected: &str) {
         let start = zone.period_start(Duration::from_secs(hours * HOUR), at(moment));
         assert_eq!(zone.to_rfc3339(start), expected, "{hours} h, {moment}");
     }
@@ -192,16 +172,13 @@ pub(crate) mod tests {
 
     #[test]
     fn utc_periods_align_with_the_epoch() {
-        let utc = Zone::named("UTC").unwrap();
+        let utc = Calendar::UTC;
         for hours in [1, 2, 5, 6, 24, 36, 7 * 24] {
             for moment in ["2026-12-17T21:36:14Z", "2027-03-28T01:00:00Z"] {
                 let length = hours * HOUR * 1_000_000;
                 let floor = WallTime::from_micros(at(moment).as_micros() / length * length);
-                assert_period_start(&utc, hours, moment, &time::rfc3339(floor));
+                assert_period_start(&utc, hours, moment, &utc_rfc3339(floor));
             }
         }
-        // Containers without `tzdata` often have these in `TZ`, which needs no warning.
-        assert!(["UTC", "Etc/UTC", ":UTC", "GMT"].into_iter().all(is_utc));
-        assert!(Zone::named("Europe/Nowhere").unwrap_err().contains("Europe/Berlin"));
     }
 }

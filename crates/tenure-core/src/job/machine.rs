@@ -1,0 +1,333 @@
+//! The steps of a run: read both records, take the slot, record the start, record the result.
+
+use alloc::{borrow::ToOwned, string::String};
+use core::{mem, time::Duration};
+
+use super::{
+    Decision, JobSpec, Mode, Recorder, RunEnd, Skip, SkipReason, SlotHolder, Start, StartError,
+    Wait,
+    plan::{Memory, Plan, Planner},
+    record::{EncodedRecords, MIN_SLOT, RunStatus, SlotRecord},
+    requests::{Machine, Now, Request, Requests, Response, Step},
+};
+use crate::{
+    Moment, Token, Value, WallTime,
+    backend::{Slot, StoreError},
+    work::{Job, Run, RunReason, RunResult, WorkReport},
+};
+
+/// A leader that just lost the election may still change the slot record, but not indefinitely.
+const MAX_CONFLICTS: u8 = 8;
+
+/// One start of a job, through all its tenures.
+///
+/// After [`JobMachine::on_elected`], poll it until it returns a [`Decision`].
+#[derive(Debug, Clone)]
+pub struct JobMachine {
+    spec: JobSpec,
+    memory: Memory,
+    /// The tenure that had taken the slot when this instance began to wait, and the end of the wait.
+    wait: Option<(Token, Moment)>,
+    /// The run that a person asked for, once it has ended. It is not repeated in a later tenure.
+    manual_run: Option<Skip>,
+    tenure: Tenure,
+}
+
+#[derive(Debug, Clone)]
+struct Tenure {
+    token: Token,
+    ttl: Duration,
+    phase: Phase,
+    requests: Requests,
+    conflicts: u8,
+    /// Set once the slot may have been taken.
+    records: Option<EncodedRecords>,
+    /// Set once the start may have been recorded.
+    run: Option<Run>,
+}
+
+impl Tenure {
+    fn new(token: Token, ttl: Duration) -> Self {
+        let requests = Requests::new([], ttl);
+        Self { token, ttl, phase: Phase::Elected, requests, conflicts: 0, records: None, run: None }
+    }
+}
+
+#[derive(Debug, Clone)]
+enum Phase {
+    Elected,
+    ReadingSlot,
+    ReadingRuns(Slot),
+    TakingSlot(Start),
+    RecordingStart(Start),
+    Decided(Decision),
+}
+
+impl JobMachine {
+    /// `succeeded_in` is a tenure in which an earlier process of this instance finished the work.
+    #[must_use]
+    pub fn new(spec: JobSpec, succeeded_in: Option<Token>) -> Self {
+        let memory = Memory { succeeded: succeeded_in, ..Memory::default() };
+        let tenure = Tenure::new(Token::default(), Duration::ZERO);
+        Self { spec, memory, wait: None, manual_run: None, tenure }
+    }
+
+    /// Whether [`JobMachine::settled`] can ever return a result.
+    #[must_use]
+    pub fn is_scheduled_slot(&self) -> bool {
+        self.spec.slot.is_some() && self.spec.mode == Mode::Scheduled
+    }
+
+    /// The slot's final state, from records that were read without leading. `job` is needed only if
+    /// the slot [has failed](super::has_failed).
+    #[must_use]
+    pub fn settled(&self, slot: &Slot, job: Option<&Job>, now: WallTime) -> Option<Skip> {
+        let request = self.spec.slot.as_ref().filter(|_| self.is_scheduled_slot())?;
+        let planner = Planner::new(&self.spec, request, &self.memory, (slot, job));
+        let has_ended = matches!(planner.last?.status, RunStatus::Succeeded | RunStatus::Failed);
+        let Plan::Skip(skip) = planner.plan(now) else { return None };
+        (has_ended && matches!(skip.reason, SkipReason::Done | SkipReason::Unfinished))
+            .then_some(skip)
+    }
+
+    /// Begins a tenure.
+    pub fn on_elected(&mut self, token: Token, ttl: Duration) {
+        self.tenure = Tenure::new(token, ttl);
+    }
+
+    /// How long to stay out of the election after [`Decision::Wait`].
+    #[must_use]
+    pub fn wait_time(&self, now: Moment) -> Duration {
+        self.wait.map_or(Duration::ZERO, |(_, until)| until.since(now))
+    }
+
+    /// Handles the slot record, as read during [`Wait::Yield`]. Each slot that another instance
+    /// takes restarts or ends the wait.
+    pub fn on_slot_observed(&mut self, slot: &Slot, now: Now) {
+        if let (Some(request), Some(last)) = (&self.spec.slot, SlotRecord::newest(slot)) {
+            let delay = request.yield_delay(Some(last), now.wall);
+            self.wait_once(last.token.unwrap_or(slot.token), delay, now.moment);
+        }
+    }
+
+    /// Ends the tenure's run, in any phase. The work must have stopped.
+    pub fn finish(&mut self, end: RunEnd, now: WallTime) -> Recorder {
+        let has_started = end.reason != Some(RunReason::StartFailed);
+        let has_succeeded = end.result == RunResult::Succeeded;
+        let text = self.tenure.records.take().map(|records| match (has_started, has_succeeded) {
+            (false, _) => records.rolled_back,
+            (true, false) => records.failed,
+            (true, true) => records.succeeded,
+        });
+        // The longest names leave no room for a status.
+        let text = text.filter(|text| !has_started || text.len() <= Value::MAX_BYTES);
+        let run = self.tenure.run.take();
+        if let Some(run) = run.as_ref().filter(|_| has_started) {
+            self.remember(run, has_succeeded);
+        }
+        // The end of the tenure implies that a run is lost, and the store may be unreachable.
+        if end.result == RunResult::Lost && has_started {
+            return Recorder::new([], self.tenure.ttl);
+        }
+        let result =
+            self.spec.start_failure.map_or(end.result, |code| RunResult::Failed(Some(code)));
+        let run = run.filter(|_| result != RunResult::Lost);
+        let report =
+            run.map(|run| self.report(Run { reason: end.reason, ..run.finish(result, now) }));
+        // A result goes to the run record first, because the next leader copies it from there.
+        let mut writes = [report, text.map(Request::TakeSlot)];
+        if !has_started {
+            writes.reverse();
+        }
+        Recorder::new(writes.into_iter().flatten(), self.tenure.ttl)
+    }
+
+    fn remember(&mut self, run: &Run, has_succeeded: bool) {
+        let token = run.token;
+        if has_succeeded {
+            self.memory.succeeded = Some(token);
+        }
+        if self.spec.mode != Mode::Scheduled {
+            let reason = if has_succeeded { SkipReason::Done } else { SkipReason::Unfinished };
+            let slot = run.slot.as_str().to_owned();
+            let holder = SlotHolder { slot, token, owner: self.spec.owner.clone() };
+            self.manual_run = Some(Skip { reason, holder });
+        }
+    }
+
+    fn report(&self, run: Run) -> Request {
+        Request::Report(WorkReport::JobRun { run, deadline: self.spec.deadline })
+    }
+
+    fn send(&mut self, request: Request, next: Phase) -> Phase {
+        self.tenure.requests = Requests::new([request], self.tenure.ttl);
+        next
+    }
+
+    /// Returns the next phase, after the request of this one has completed.
+    fn advance(&mut self, phase: Phase, now: Now) -> Phase {
+        let response = self.tenure.requests.pop().map(|(_, response)| response);
+        match (phase, response) {
+            (Phase::Elected, _) if self.spec.slot.is_none() => {
+                self.start(Start { attempt: 1, ..Start::default() }, None, now)
+            }
+            (Phase::Elected, _) => match self.manual_run.clone() {
+                Some(skip) => Phase::Decided(Decision::Skip(skip)),
+                None => self.send(Request::TakeSlot(MIN_SLOT.into()), Phase::ReadingSlot),
+            },
+            (Phase::ReadingSlot, Some(Ok(Response::Slot(slot)))) => {
+                self.send(Request::ReadRuns, Phase::ReadingRuns(slot))
+            }
+            (Phase::ReadingRuns(slot), Some(Ok(Response::Runs(job)))) => {
+                self.decide(&slot, Ok(job.as_ref()), now)
+            }
+            // An unreadable record counts as none: it must not block the job.
+            (Phase::ReadingRuns(slot), Some(Err(StoreError::Refused { .. }))) => {
+                self.decide(&slot, Ok(None), now)
+            }
+            (Phase::ReadingRuns(slot), Some(Err(error))) => self.decide(&slot, Err(error), now),
+            (Phase::TakingSlot(start), Some(Ok(Response::Slot(slot)))) => {
+                self.on_taken(start, slot, now)
+            }
+            (Phase::TakingSlot(_), Some(Err(error))) => failed(StartError::Take(error)),
+            (Phase::RecordingStart(start), Some(Err(error)))
+                if start.attempt > 1 && self.spec.mode == Mode::Scheduled =>
+            {
+                failed(StartError::Attempt(start.attempt, error))
+            }
+            (Phase::RecordingStart(start), Some(response)) => {
+                Phase::Decided(Decision::Start(Start { record_error: response.err(), ..start }))
+            }
+            (_, Some(Err(error))) => failed(StartError::Read(error)),
+            _ => failed(StartError::Read(refused("the response does not match the request"))),
+        }
+    }
+
+    fn decide(&mut self, slot: &Slot, job: Result<Option<&Job>, StoreError>, now: Now) -> Phase {
+        let Some(request) = &self.spec.slot else { return Phase::Elected };
+        let records = (slot, job.as_ref().ok().copied().flatten());
+        let planner = Planner::new(&self.spec, request, &self.memory, records);
+        let holder = planner.holder.token;
+        let is_scheduled = self.spec.mode == Mode::Scheduled;
+        let (start, names, delay, is_retry) = match (planner.plan(now.wall), job) {
+            // Without the run record, only a new slot is known to be due.
+            (Plan::New(start, names), _) if is_scheduled => {
+                (start, names, request.yield_delay(planner.last, now.wall), false)
+            }
+            (_, Err(error)) => return failed(StartError::Read(error)),
+            (Plan::New(start, names), _) => (start, names, Duration::ZERO, false),
+            (Plan::Retry(start, delay), _) => {
+                (start, (String::new(), planner.holder.slot.clone()), delay, true)
+            }
+            (Plan::Extra(start), _) => return self.start(start, None, now),
+            (Plan::NothingFailed(slot), _) => return failed(StartError::NothingFailed(slot)),
+            (Plan::Skip(skip), _) => {
+                // Complete an abandoned slot record, so that others learn the result without leading.
+                let text = planner.last.and_then(|last| last.with_result(!planner.has_failed()));
+                self.tenure.requests = Requests::new(text.map(Request::TakeSlot), self.tenure.ttl);
+                return Phase::Decided(Decision::Skip(skip));
+            }
+        };
+        let records = EncodedRecords::new(
+            slot.name.as_str(),
+            planner.has_failed(),
+            self.tenure.token,
+            (&names.0, &names.1),
+            &self.spec.owner,
+        );
+        self.memory.unused.retain(|(token, _)| *token == holder);
+        if !delay.is_zero() && self.spec.start_failure.is_none() {
+            let remaining = self.wait_once(holder, delay, now.moment);
+            if !remaining.is_zero() {
+                let wait = if is_retry { Wait::Backoff(remaining) } else { Wait::Yield };
+                return Phase::Decided(Decision::Wait(wait));
+            }
+        }
+        self.start(start, Some(records), now)
+    }
+
+    /// Waits once for each holder of the slot, so that its wall clock cannot prolong the wait.
+    /// Returns the remaining time.
+    fn wait_once(&mut self, holder: Token, delay: Duration, now: Moment) -> Duration {
+        if self.wait.is_none_or(|(known, _)| known != holder) {
+            self.wait = Some((holder, now + delay));
+        }
+        self.wait_time(now)
+    }
+
+    /// Takes the slot if there are `records`, and otherwise records the start.
+    fn start(&mut self, start: Start, records: Option<EncodedRecords>, now: Now) -> Phase {
+        let can_start = self.spec.start_failure.is_none();
+        if let Some(records) = records.filter(|_| can_start) {
+            let request = Request::TakeSlot(records.started.clone());
+            self.tenure.records = Some(records);
+            return self.send(request, Phase::TakingSlot(start));
+        }
+        let run =
+            Run::start(&start.slot, start.attempt, &self.spec.host, self.tenure.token, now.wall);
+        let run = Run { is_backfill: start.is_backfill, ..run };
+        self.tenure.run = Some(run.clone());
+        if !can_start {
+            return failed(StartError::CannotStart);
+        }
+        self.send(self.report(run), Phase::RecordingStart(start))
+    }
+
+    fn on_taken(&mut self, start: Start, slot: Slot, now: Now) -> Phase {
+        let tenure = &mut self.tenure;
+        let expected = tenure.records.as_ref().map(|records| records.started.as_str());
+        if slot.token == tenure.token && Some(slot.name.as_str()) == expected {
+            return self.start(start, None, now);
+        }
+        tenure.records = None;
+        tenure.conflicts += 1;
+        if tenure.conflicts >= MAX_CONFLICTS {
+            return failed(StartError::Read(refused("another process keeps changing the slot")));
+        }
+        self.send(Request::ReadRuns, Phase::ReadingRuns(slot))
+    }
+
+    /// Only this instance knows that the work has not started, so it takes the slot over in its next
+    /// tenure.
+    fn on_lost(&mut self) {
+        if let Phase::TakingSlot(start) | Phase::RecordingStart(start) = &self.tenure.phase
+            && self.tenure.records.is_some()
+        {
+            self.memory.unused.push((self.tenure.token, start.attempt));
+        }
+        self.tenure = Tenure::new(self.tenure.token, self.tenure.ttl);
+        self.tenure.phase = Phase::Decided(Decision::Wait(Wait::LeaseLost));
+    }
+}
+
+impl Machine for JobMachine {
+    type Output = Decision;
+
+    fn poll(&mut self, now: Now) -> Step<Decision> {
+        if !now.is_leader && !matches!(self.tenure.phase, Phase::Decided(_)) {
+            self.on_lost();
+        }
+        loop {
+            if let Some(step) = self.tenure.requests.poll(now) {
+                return step;
+            }
+            if let Phase::Decided(decision) = &self.tenure.phase {
+                return Step::Done(decision.clone());
+            }
+            let phase = mem::replace(&mut self.tenure.phase, Phase::Elected);
+            self.tenure.phase = self.advance(phase, now);
+        }
+    }
+
+    fn on_response(&mut self, response: Result<Response, StoreError>) {
+        self.tenure.requests.on_response(response);
+    }
+}
+
+fn failed(error: StartError) -> Phase {
+    Phase::Decided(Decision::Failed(error))
+}
+
+fn refused(why: &str) -> StoreError {
+    StoreError::Refused { why: why.to_owned() }
+}

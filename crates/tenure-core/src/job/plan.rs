@@ -1,0 +1,189 @@
+//! Decides from the two records whether a job runs, for which slot, and as which attempt.
+
+use alloc::{borrow::ToOwned, string::String, vec::Vec};
+use core::time::Duration;
+
+use super::{
+    JobSpec, Mode, Skip, SkipReason, SlotHolder, SlotRequest, Start, Warning, calendar,
+    record::{RunStatus, SlotRecord},
+    slot::Position,
+};
+use crate::{
+    Token, WallTime,
+    backend::Slot,
+    work::{Job, Run, RunReason, RunResult},
+};
+
+/// What an instance knows about its earlier tenures, and the records may lack.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Memory {
+    /// The tenure in which its work succeeded.
+    pub(super) succeeded: Option<Token>,
+    /// The tenures that it lost while it took the slot, each with its attempt.
+    pub(super) unused: Vec<(Token, u16)>,
+}
+
+#[derive(Debug)]
+pub(super) enum Plan {
+    /// Take a new slot: its name for versions without markers, and its recorded name.
+    New(Start, (String, String)),
+    /// Take the recorded slot again, after this delay.
+    Retry(Start, Duration),
+    /// Run, and leave the slot record as it is.
+    Extra(Start),
+    Skip(Skip),
+    NothingFailed(Option<String>),
+}
+
+/// The two records, read together.
+pub(super) struct Planner<'a> {
+    spec: &'a JobSpec,
+    request: &'a SlotRequest,
+    memory: &'a Memory,
+    job: Option<&'a Job>,
+    /// The newest slot, if any was taken.
+    pub(super) last: Option<SlotRecord<'a>>,
+    pub(super) holder: SlotHolder,
+    /// The newest slot's name in run records.
+    label: String,
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn new(
+        spec: &'a JobSpec,
+        request: &'a SlotRequest,
+        memory: &'a Memory,
+        (slot, job): (&'a Slot, Option<&'a Job>),
+    ) -> Self {
+        let last = SlotRecord::newest(slot);
+        let holder = last.map_or_else(SlotHolder::default, |last| SlotHolder {
+            slot: last.slot.to_owned(),
+            token: last.token.unwrap_or(slot.token),
+            owner: last.owner.to_owned(),
+        });
+        Self { spec, request, memory, job, last, label: request.label(&holder.slot), holder }
+    }
+
+    /// The recorded runs, latest first.
+    fn runs(&self) -> impl Iterator<Item = &'a Run> + use<'a> {
+        self.job.into_iter().flat_map(|job| job.runs().iter().rev().chain(job.last_success()))
+    }
+
+    /// The runs of the newest slot, latest first.
+    fn attempts(&self) -> impl Iterator<Item = &'a Run> {
+        let is_match = |run: &Run| run.token == self.holder.token || is_for(run, &self.label);
+        self.runs().filter(move |run| run.took_slot() && is_match(run))
+    }
+
+    /// Whether the newest slot was started, and nothing says that it succeeded.
+    pub(super) fn has_failed(&self) -> bool {
+        self.last.is_some_and(|last| matches!(last.status, RunStatus::Started | RunStatus::Failed))
+            && self.memory.succeeded != Some(self.holder.token)
+            && self.attempts().all(|run| run.result != RunResult::Succeeded)
+    }
+
+    pub(super) fn plan(&self, now: WallTime) -> Plan {
+        let mode = self.spec.mode;
+        if mode == Mode::RerunFailed {
+            return self.rerun_failed(now);
+        }
+        match (self.request.position(self.last, now), mode) {
+            (Position::Newer, _) => self.take_new(self.request, now),
+            (Position::Same, _) if self.has_failed() => self.retry(now),
+            (Position::Same, Mode::Scheduled) => self.skip(SkipReason::Done),
+            (Position::Same, _) => self.extra(false),
+            (Position::Older, Mode::Scheduled) => self.skip(SkipReason::Superseded),
+            (Position::Older, _) | (_, Mode::Rerun) => self.extra(true),
+            // After `forget`, a job may change its kind of slot.
+            (Position::OtherKind, _) if !self.has_failed() && self.job.is_some() => {
+                self.skip(SkipReason::OtherKind)
+            }
+            (_, Mode::Again) => self.take_new(self.request, now),
+            _ => self.skip(SkipReason::Blocked),
+        }
+    }
+
+    fn rerun_failed(&self, now: WallTime) -> Plan {
+        // A failed start leaves its slot free, so only the run record names it.
+        let latest = self.runs().find(|run| !run.is_backfill && !run.slot.as_str().is_empty());
+        let unstarted = latest
+            .filter(|run| run.reason == Some(RunReason::StartFailed))
+            .filter(|run| run.slot.as_str().len() + size_of::<char>() <= Run::MAX_TEXT_LEN)
+            .and_then(|run| self.request.select(run.slot.as_str()).ok())
+            .filter(|request| request.position(self.last, now) == Position::Newer);
+        match unstarted {
+            Some(request) => self.take_new(&request, now),
+            None if self.has_failed() => self.retry(now),
+            None => Plan::NothingFailed(self.last.map(|_| self.label.clone())),
+        }
+    }
+
+    fn take_new(&self, request: &SlotRequest, now: WallTime) -> Plan {
+        let names = request.recorded_names(now);
+        let label = request.label(&names.1);
+        let success =
+            self.runs().find(|run| run.result == RunResult::Succeeded && is_for(run, &label));
+        if let Some(run) = success.filter(|_| !matches!(self.spec.mode, Mode::Again | Mode::Rerun))
+        {
+            let owner = run.host.as_str().to_owned();
+            let holder = SlotHolder { slot: label, token: run.token, owner };
+            return Plan::Skip(Skip { reason: SkipReason::Done, holder });
+        }
+        let warning = if self.spec.mode == Mode::Again && self.has_failed() {
+            Some(Warning::SkipsFailedSlot(self.label.clone()))
+        } else {
+            let previous = self.runs().find(|run| run.took_slot()).map(|run| run.slot.as_str());
+            let foreign = previous.filter(|slot| request.is_of_other_calendar(slot));
+            foreign.map(|slot| Warning::OtherCalendar(slot.to_owned()))
+        };
+        Plan::New(Start { warning, ..self.start(label, 1) }, names)
+    }
+
+    fn retry(&self, now: WallTime) -> Plan {
+        let retry = |attempt, delay| Plan::Retry(self.start(self.label.clone(), attempt), delay);
+        let unused = self.memory.unused.iter().find(|(token, _)| *token == self.holder.token);
+        // The first attempt may have no record, for example if an older version ran it.
+        let count = self.attempts().map(|run| run.attempt).max().unwrap_or(1);
+        match (unused, self.spec.mode) {
+            (Some((_, attempt)), _) => retry(*attempt, Duration::ZERO),
+            (_, Mode::Again) => retry(1, Duration::ZERO),
+            (_, Mode::Rerun | Mode::RerunFailed) => retry(count.saturating_add(1), Duration::ZERO),
+            _ if count < self.spec.max_attempts => retry(count + 1, self.remaining_backoff(now)),
+            _ if self.request.counts_starts() => self.skip(SkipReason::Done),
+            _ => self.skip(SkipReason::Unfinished),
+        }
+    }
+
+    fn remaining_backoff(&self, now: WallTime) -> Duration {
+        match self.attempts().next() {
+            Some(Run { ended: Some(ended), attempt, result, .. }) if *result != RunResult::Lost => {
+                let (min, max) = self.spec.backoff;
+                let factor = 2u32.saturating_pow(u32::from(attempt.saturating_sub(1)));
+                min.saturating_mul(factor).min(max).saturating_sub(now.since(*ended))
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
+    fn extra(&self, is_backfill: bool) -> Plan {
+        let warning = Some(Warning::Repeats(self.holder.clone()));
+        Plan::Extra(Start { is_backfill, warning, ..self.start(self.request.name().to_owned(), 1) })
+    }
+
+    fn start(&self, slot: String, attempt: u16) -> Start {
+        let has_attempts_left =
+            self.spec.mode == Mode::Scheduled && attempt < self.spec.max_attempts;
+        Start { slot, attempt, has_attempts_left, ..Start::default() }
+    }
+
+    fn skip(&self, reason: SkipReason) -> Plan {
+        Plan::Skip(Skip { reason, holder: self.holder.clone() })
+    }
+}
+
+/// Whether a run belongs to the slot. Compares times, because hosts in different time zones format
+/// the same time differently. A name that the run record had to cut matches nothing.
+fn is_for(run: &Run, slot: &str) -> bool {
+    let time = calendar::parse(slot);
+    run.slot.as_str() == slot || (time.is_some() && time == calendar::parse(run.slot.as_str()))
+}

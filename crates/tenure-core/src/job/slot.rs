@@ -1,0 +1,234 @@
+//! The slot that an instance was started for, and how it compares with the recorded one.
+
+use alloc::{borrow::ToOwned, format, string::String};
+use core::{cmp::Ordering, time::Duration};
+
+use super::{
+    Calendar,
+    calendar::{self, utc_rfc3339},
+    order,
+    record::SlotRecord,
+};
+use crate::{Value, WallTime};
+
+/// Maximum time from startup to election when there is no other leader.
+const MAX_ELECTION_DELAY: Duration = Duration::from_secs(1);
+/// Maximum time by which cron is early or late. An instance that starts this shortly before a slot
+/// belongs to that slot.
+const MAX_CRON_SKEW: Duration = Duration::from_secs(2);
+/// After a long store outage, waiting instances run in slot order. Each yields this long for every
+/// slot that may precede its own.
+const YIELD_PER_SLOT: Duration = Duration::from_secs(1);
+/// Time for all instances to reconnect first: after hours of waiting, they retry only every 8 s.
+const RECONNECT_GRACE: Duration = Duration::from_secs(10);
+/// Maximum number of slots to yield for.
+const MAX_YIELD_SLOTS: u32 = 30;
+/// Maximum number of slots to yield for when no slot is recorded. The instance that has waited
+/// longest then goes first.
+const MAX_INITIAL_YIELD_SLOTS: u32 = 8;
+
+/// The slot that an instance wants to run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SlotRequest {
+    pub(super) cadence: Cadence,
+    /// When the instance started, which selects a slot of time.
+    started_at: WallTime,
+    name: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Cadence {
+    /// Once per name.
+    Named,
+    /// Once in the period that starts at `start`. Older, UTC-only versions compute `utc_start` as
+    /// the period's start.
+    Period { start: WallTime, length: Duration, zone: Calendar, utc_start: WallTime },
+    /// At least this long after the last start.
+    MinInterval(Duration),
+}
+
+/// Where the requested slot lies, relative to the recorded one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Position {
+    Newer,
+    Same,
+    Older,
+    /// The recorded slot is in the future.
+    BehindWrongClock,
+    /// One is a name and the other a time, and the recorded one sorts higher.
+    OtherKind,
+}
+
+impl SlotRequest {
+    /// Once for this name.
+    ///
+    /// # Errors
+    /// If the slot record cannot hold the name.
+    pub fn named(name: &str) -> Result<Self, String> {
+        Value::new(name).map_err(|error| format!("{error}"))?;
+        if name.is_empty() || name.starts_with(' ') || name.contains(['!', '#']) {
+            return Err(format!(
+                "{name:?} is not a slot's name: it is empty, begins with a space, or contains ! or #"
+            ));
+        }
+        Ok(Self { cadence: Cadence::Named, started_at: WallTime::default(), name: name.to_owned() })
+    }
+
+    /// Once for the period that contains `started_at`.
+    #[must_use]
+    pub fn period(length: Duration, zone: Calendar, started_at: WallTime) -> Self {
+        let start = zone.period_start(length, started_at);
+        let micros = u64::try_from(length.as_micros()).unwrap_or(u64::MAX).max(1);
+        let utc_start = WallTime::from_micros(started_at.as_micros() / micros * micros);
+        let name = zone.to_rfc3339(start);
+        Self { cadence: Cadence::Period { start, length, zone, utc_start }, started_at, name }
+    }
+
+    /// Only if the last start was at least this long ago.
+    #[must_use]
+    pub fn min_interval(length: Duration, started_at: WallTime) -> Self {
+        Self { cadence: Cadence::MinInterval(length), started_at, name: utc_rfc3339(started_at) }
+    }
+
+    /// The slot of the same job that a person names: a name, or a time in the job's zone.
+    ///
+    /// # Errors
+    /// If the text names no slot, or one after this.
+    pub fn select(&self, text: &str) -> Result<Self, String> {
+        let parse = |zone: &Calendar| {
+            zone.parse(text).ok_or_else(|| {
+                format!(
+                    "{text:?} is not a date such as 2026-12-24, or a time such as 2026-12-24T03:00"
+                )
+            })
+        };
+        let (request, order) = match &self.cadence {
+            Cadence::Named => (Self::named(text)?, order::compare(text, &self.name)),
+            Cadence::Period { start, length, zone, .. } => {
+                let at = zone.period_start(*length, parse(zone)?);
+                let started_at = if at == *start { self.started_at } else { at };
+                (Self::period(*length, zone.clone(), started_at), at.cmp(start))
+            }
+            // Such a slot is named after its start.
+            Cadence::MinInterval(_) => {
+                let at = parse(&Calendar::UTC)?;
+                (Self::named(&utc_rfc3339(at))?, at.cmp(&self.started_at))
+            }
+        };
+        if order == Ordering::Greater {
+            let current = self.short_name(&self.name);
+            return Err(format!("{text} is in the future: the current slot is {current}"));
+        }
+        Ok(request)
+    }
+
+    /// The slot's name. For a period, that is its start.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Whether a start counts as done, whatever its result.
+    pub(super) fn counts_starts(&self) -> bool {
+        matches!(self.cadence, Cadence::MinInterval(_))
+    }
+
+    /// What versions without markers would record for this slot, and what this version records.
+    pub(super) fn recorded_names(&self, now: WallTime) -> (String, String) {
+        match &self.cadence {
+            Cadence::Named => (self.name.clone(), self.name.clone()),
+            Cadence::Period { utc_start, .. } => {
+                (utc_rfc3339(*utc_start), utc_rfc3339(self.started_at))
+            }
+            Cadence::MinInterval(_) => (utc_rfc3339(now), utc_rfc3339(now)),
+        }
+    }
+
+    /// The name of a recorded slot in run records. For a period, that is its start.
+    pub(super) fn label(&self, slot: &str) -> String {
+        match (&self.cadence, calendar::parse(slot)) {
+            (Cadence::Period { length, zone, .. }, Some(at)) => {
+                zone.to_rfc3339(zone.period_start(*length, at))
+            }
+            _ => slot.to_owned(),
+        }
+    }
+
+    /// Whether a run's slot is a time at which none of this job's periods starts.
+    pub(super) fn is_of_other_calendar(&self, label: &str) -> bool {
+        calendar::parse(label) != calendar::parse(&self.label(label))
+    }
+
+    pub(super) fn position(&self, last: Option<SlotRecord<'_>>, now: WallTime) -> Position {
+        let Some(last) = last else { return Position::Newer };
+        match (&self.cadence, calendar::parse(last.slot)) {
+            (Cadence::Named, last_time) => match order::compare(&self.name, last.slot) {
+                Ordering::Greater => Position::Newer,
+                Ordering::Equal => Position::Same,
+                _ if last_time.is_some() && calendar::parse(&self.name).is_none() => {
+                    Position::OtherKind
+                }
+                Ordering::Less => Position::Older,
+            },
+            (_, None) if *self.recorded_names(now).0 < *last.slot => Position::OtherKind,
+            (_, None) => Position::Newer,
+            (Cadence::Period { length, .. } | Cadence::MinInterval(length), Some(at))
+                if at.since(now) > *length =>
+            {
+                Position::BehindWrongClock
+            }
+            (Cadence::Period { start, length, zone, utc_start }, Some(at)) => {
+                // UTC-only versions recorded the start of the period, not the start of the run.
+                let is_plain = last.token.is_none();
+                if at < *start && !(is_plain && at >= *utc_start) {
+                    return Position::Newer;
+                }
+                let recorded_start = zone.period_start(*length, at);
+                let is_later = recorded_start > *start
+                    && recorded_start.since(self.started_at) > MAX_CRON_SKEW.min(*length / 10);
+                if is_later && !is_plain { Position::Older } else { Position::Same }
+            }
+            (Cadence::MinInterval(length), Some(at)) => {
+                // An instance that waited for a long run to end was started for that same run, and
+                // must not repeat it.
+                let started_early = self.started_at.since(at) + MAX_ELECTION_DELAY < *length;
+                if now.since(at) < *length || started_early {
+                    Position::Same
+                } else {
+                    Position::Newer
+                }
+            }
+        }
+    }
+
+    /// How long to yield to instances that may be waiting with earlier slots. If none takes a slot
+    /// in that time, this instance goes next.
+    pub(super) fn yield_delay(&self, last: Option<SlotRecord<'_>>, now: WallTime) -> Duration {
+        let Cadence::Period { start, length, zone, .. } = &self.cadence else {
+            return Duration::ZERO;
+        };
+        // An immediate election means that there was no outage.
+        if now.since(self.started_at) < MAX_ELECTION_DELAY + MAX_CRON_SKEW {
+            return Duration::ZERO;
+        }
+        let slots_between = |from: WallTime, to: WallTime| {
+            let count = (to.since(from) + *length / 2).as_micros() / length.as_micros().max(1);
+            u32::try_from(count).unwrap_or(u32::MAX)
+        };
+        match last.and_then(|last| calendar::parse(last.slot)) {
+            Some(last_started_at) => {
+                match slots_between(zone.period_start(*length, last_started_at), *start)
+                    .saturating_sub(1)
+                {
+                    0 => Duration::ZERO,
+                    earlier_slots => {
+                        RECONNECT_GRACE + YIELD_PER_SLOT * earlier_slots.min(MAX_YIELD_SLOTS)
+                    }
+                }
+            }
+            None => {
+                YIELD_PER_SLOT * MAX_INITIAL_YIELD_SLOTS.saturating_sub(slots_between(*start, now))
+            }
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Records a job whose command cannot be executed as a failed run. Its slot stays free.
+
+use std::time::Duration;
+
+use tenure::job::driver::JobDriver;
+use tenure_command::{args, error::CliResult, output::Output, runtime, store};
+use tenure_core::{
+    job::{Decision, JobMachine, JobSpec, RunEnd, StartError},
+    work::ExitStatus,
+};
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    connection,
+    environment::candidate_id,
+    settings::{Settings, WorkKind},
+};
+
+/// Hosts that can run the job go first: with `--no-wait`, they would give up while this one leads.
+const START_DELAY: Duration = Duration::from_secs(2);
+
+/// Waits for the lease for at most one ttl, and says so if a due run could not be recorded.
+pub(crate) fn record(settings: &Settings, code: u8, output: Output) {
+    let options = &settings.options;
+    let has_command = !options.command.is_empty() || options.child.shell.is_some();
+    if settings.work_kind() != WorkKind::Job || options.dry_run || !has_command {
+        return;
+    }
+    let result = runtime::block_on(contend_and_record(settings, code));
+    if let Some(reason) =
+        result.unwrap_or_else(|failure| Some(format!("{}: {}", failure.message, failure.reason)))
+    {
+        let message =
+            format!("tenure: {}: did not record this failed start: {reason}", settings.election);
+        Output { quiet: false, ..output }.info(&message);
+    }
+}
+
+/// Returns the reason if nothing was recorded, unless the slot is not due.
+async fn contend_and_record(settings: &Settings, code: u8) -> CliResult<Option<String>> {
+    sleep(START_DELAY).await;
+    let limit = settings.options.timing.wait.unwrap_or(Duration::MAX);
+    let limit = limit.min(settings.budget.ttl.get().max(settings.request_timeout));
+    let builder = store::candidate_builder().adaptive_ttl(args::ttl_bounds(settings.ttl_range));
+    let builder = builder.drift(settings.budget.drift).timeout(settings.request_timeout);
+    let Ok(connected) = timeout(limit, connection::open(settings, &builder, drop)).await else {
+        return Ok(Some("the store did not respond".into()));
+    };
+    let (elector, _node) = connected?;
+    let to_failure = |error| settings.store.to_failure(&error);
+    let id = candidate_id(settings, std::process::id())?;
+    let candidate = elector.candidate(settings.election.as_str(), id.as_str());
+    let mut campaign = candidate.start().map_err(to_failure)?;
+    let spec = JobSpec { start_failure: Some(ExitStatus::Code(code)), ..settings.job.clone() };
+    let mut driver =
+        JobDriver::new(elector, settings.election.clone(), JobMachine::new(spec, None));
+    let reason = match timeout(limit, campaign.elected()).await {
+        Err(_) => Some("another instance leads, or the store did not respond".into()),
+        Ok(elected) => {
+            let leadership = elected.map_err(to_failure)?;
+            match driver.begin(&leadership).await {
+                Decision::Wait(_) => Some("the lease was lost".into()),
+                Decision::Failed(StartError::Read(error)) => Some(error.to_string()),
+                _ => {
+                    let recorded = driver.finish(&leadership, RunEnd::NOT_STARTED).await;
+                    recorded.run.and_then(Result::err).map(|error| error.to_string())
+                }
+            }
+        }
+    };
+    campaign.withdraw(settings.request_timeout).await;
+    Ok(reason)
+}

@@ -1,0 +1,132 @@
+//! Executes the requests of the pure job machine.
+
+use core::time::Duration;
+use tenure_core::{
+    ElectionName,
+    backend::{Slot, StoreError},
+    job::{
+        self, Decision, JobMachine, Machine, Now, Recorded, Recorder, Request, Response, RunEnd,
+        Skip, Step, Wait,
+    },
+    work::{Job, WorkReport},
+};
+
+use crate::{Elector, Error, ErrorKind, Lead, Taken, Value, system};
+
+/// How often a yielding instance reads the slot record.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Drives one start of a job, for a caller that contends and runs the work by itself.
+#[derive(Debug)]
+pub struct JobDriver {
+    elector: Elector,
+    election: ElectionName,
+    machine: JobMachine,
+}
+
+impl JobDriver {
+    /// Sends no request.
+    #[must_use]
+    pub fn new(elector: Elector, election: ElectionName, machine: JobMachine) -> Self {
+        Self { elector, election, machine }
+    }
+
+    /// The slot's final state, if it can be read without leading. Cancel safe.
+    pub async fn settled(&self) -> Option<Skip> {
+        if !self.machine.is_scheduled_slot() {
+            return None;
+        }
+        let slot = self.elector.slot(self.election.as_str()).await.ok()??;
+        let job = match job::has_failed(&slot) {
+            true => self.elector.job(self.election.as_str()).await.ok()?,
+            false => None,
+        };
+        self.machine.settled(&slot, job.as_ref(), system::wall_time())
+    }
+
+    /// Decides whether this tenure runs the work. If it is cancelled, call [`JobDriver::finish`].
+    pub async fn begin(&mut self, lead: &Lead) -> Decision {
+        self.machine.on_elected(lead.token(), lead.ttl());
+        drive(&self.elector, lead, &mut self.machine).await
+    }
+
+    /// Records how the work ended, if a run is open. Call this before releasing the tenure.
+    pub async fn finish(&mut self, lead: &Lead, end: RunEnd) -> Recorded {
+        drive(&self.elector, lead, &mut self.machine.finish(end, system::wall_time())).await
+    }
+
+    /// Waits until it is time to contend again. Cancel safe.
+    pub async fn wait(&mut self, wait: Wait) {
+        let timers = &self.elector.shared().timers;
+        loop {
+            let remaining = self.machine.wait_time(system::moment());
+            if wait != Wait::Yield || remaining <= POLL_INTERVAL {
+                return timers.sleep(remaining).await;
+            }
+            timers.sleep(POLL_INTERVAL).await;
+            let read = timers.timeout(POLL_INTERVAL, self.elector.slot(self.election.as_str()));
+            if let Some(Ok(Some(slot))) = read.await {
+                self.machine.on_slot_observed(&slot, now(false));
+            }
+        }
+    }
+}
+
+/// Sends one report, with the retries of a job's result.
+///
+/// # Errors
+/// If the store refuses it, or does not confirm it in time.
+pub async fn record(elector: &Elector, lead: &Lead, report: WorkReport) -> Result<(), StoreError> {
+    let mut recorder = Recorder::new([Request::Report(report)], lead.ttl());
+    drive(elector, lead, &mut recorder).await.run.unwrap_or(Ok(()))
+}
+
+fn now(is_leader: bool) -> Now {
+    Now { moment: system::moment(), wall: system::wall_time(), is_leader }
+}
+
+async fn drive<M: Machine>(elector: &Elector, lead: &Lead, machine: &mut M) -> M::Output {
+    let timers = &elector.shared().timers;
+    loop {
+        match machine.poll(now(lead.check().is_ok())) {
+            Step::Send(request, timeout) => {
+                let response = match timers.timeout(timeout, send(elector, lead, request)).await {
+                    Some(response) => response.map_err(to_store_error),
+                    None => Err(StoreError::Unavailable { why: "the request timed out".into() }),
+                };
+                machine.on_response(response);
+            }
+            Step::Sleep(delay) => timers.sleep(delay).await,
+            Step::Done(output) => return output,
+        }
+    }
+}
+
+async fn send(elector: &Elector, lead: &Lead, request: Request) -> Result<Response, Error> {
+    let election = lead.election().clone();
+    Ok(match request {
+        Request::TakeSlot(text) => Response::Slot(match lead.take(&text).await? {
+            Taken::Ours => Slot { election, name: Value::new(text)?, token: lead.token() },
+            Taken::Before(slot) => slot,
+        }),
+        Request::ReadRuns => Response::Runs(read_runs(elector, &election).await?),
+        Request::Report(report) => lead.report(report).await.map(|()| Response::Reported)?,
+    })
+}
+
+async fn read_runs(elector: &Elector, election: &ElectionName) -> Result<Option<Job>, Error> {
+    // A node reads its own ledger, which may lag.
+    #[cfg(has = "client")]
+    if let Some(client) = elector.client() {
+        client.ask(tenure_quorum::wire::ClientRequest::Confirm).await?;
+    }
+    elector.job(election.as_str()).await
+}
+
+fn to_store_error(error: Error) -> StoreError {
+    match (error.kind(), error) {
+        (_, Error::Slot(error) | Error::Work(error)) => error,
+        (ErrorKind::Unavailable, error) => StoreError::Unavailable { why: error.to_string() },
+        (_, error) => StoreError::Refused { why: error.to_string() },
+    }
+}

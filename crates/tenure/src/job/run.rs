@@ -1,0 +1,157 @@
+//! Contends for a job, and runs its work as a future.
+
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    thread,
+};
+
+use core::{
+    future::{pending, poll_fn},
+    pin::pin,
+    task::Poll,
+};
+use tenure_core::{
+    ElectionName,
+    job::{Decision, JobMachine, RunEnd, SkipReason, Start, StartError, Warning},
+    work::{RunReason, RunResult},
+};
+
+use super::{JobBuilder, JobOutcome, JobRun, driver::JobDriver};
+use crate::{Error, Lead, campaign::WITHDRAW_TIMEOUT};
+
+impl JobBuilder {
+    /// Waits for the lease, runs the work if it is due, and records the result. A result that
+    /// cannot be recorded within the lease is logged as a warning.
+    ///
+    /// The work is dropped if the lease is lost. Work that was [asked to stop](Lead::stop_asked)
+    /// has not succeeded, whatever it returns. A panic is recorded as a failure, and then resumes.
+    ///
+    /// # Errors
+    /// [`Error::Job`] for invalid settings, or a rerun without a failed slot. [`Error::Slot`] or
+    /// [`Error::Work`] if the records prevent a start. Otherwise as [`crate::Candidate::run`].
+    ///
+    /// # Cancel safety
+    /// The work is dropped before the lease is released, and its run counts as lost.
+    pub async fn run<T, E, F, W>(self, mut work: F) -> Result<JobOutcome<T, E>, Error>
+    where
+        F: FnMut(JobRun) -> W,
+        W: Future<Output = Result<T, E>>,
+    {
+        let candidate = &self.candidate;
+        let machine = JobMachine::new(self.to_spec().map_err(Error::Job)?, None);
+        let election = ElectionName::new(candidate.election.as_str())?;
+        let mut driver = JobDriver::new(candidate.elector.clone(), election, machine);
+        let mut last_outcome = None;
+        let skip = loop {
+            if let Some(skip) = driver.settled().await {
+                break skip;
+            }
+            let mut campaign = candidate.clone().start()?;
+            let leadership = candidate.wait_until_elected(&mut campaign).await?;
+            let decision = driver.begin(&leadership).await;
+            let outcome = match &decision {
+                Decision::Start(start) => {
+                    let run = job_run(&leadership, start);
+                    Some(catch_panic(self.attempt(&leadership, async { work(run).await })).await)
+                }
+                _ => None,
+            };
+            let end = outcome.as_ref().map_or(RunEnd::NOT_STARTED, run_end);
+            let recorded = driver.finish(&leadership, end).await;
+            if let Some(error) =
+                [recorded.run, recorded.slot].into_iter().find_map(|write| write?.err())
+            {
+                tracing::warn!(election = %leadership.election(), %error, "could not record the result of a run");
+            }
+            drop(leadership);
+            campaign.withdraw(WITHDRAW_TIMEOUT).await;
+            match (decision, outcome.transpose().unwrap_or_else(|panic| resume_unwind(panic))) {
+                (Decision::Start(start), Some(outcome))
+                    if end.result == RunResult::Succeeded || !start.has_attempts_left =>
+                {
+                    return Ok(outcome);
+                }
+                (Decision::Start(_), outcome) => last_outcome = outcome,
+                (Decision::Skip(skip), _) => break skip,
+                (Decision::Wait(wait), _) => driver.wait(wait).await,
+                (Decision::Failed(error), _) => return last_outcome.ok_or_else(|| to_error(error)),
+            }
+        };
+        Ok(match skip.reason {
+            SkipReason::Done => JobOutcome::AlreadyDone,
+            SkipReason::Unfinished => last_outcome.unwrap_or(JobOutcome::AlreadyFailed),
+            _ => last_outcome.unwrap_or(JobOutcome::Superseded),
+        })
+    }
+
+    async fn attempt<T, E>(
+        &self,
+        lead: &Lead,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> JobOutcome<T, E> {
+        let mut work = pin!(lead.protect(work));
+        let time_limit = async {
+            match self.time_limit {
+                Some(limit) => self.candidate.sleep(limit).await,
+                None => pending().await,
+            }
+        };
+        let outcome = tokio::select! {
+            biased;
+            result = &mut work => return match (result, lead.tenure.is_stop_observed()) {
+                (Ok(Ok(value)), false) => JobOutcome::Succeeded(value),
+                _ if lead.validate().is_err() => JobOutcome::Lost,
+                (Ok(Err(error)), false) => JobOutcome::Failed(error),
+                _ => JobOutcome::Interrupted,
+            },
+            () = lead.handover_asked() => JobOutcome::Interrupted,
+            () = time_limit => JobOutcome::TimedOut,
+        };
+        lead.tenure.request_stop();
+        tokio::select! {
+            _ = work => {}
+            () = self.candidate.sleep(self.candidate.grace) => {}
+        }
+        outcome
+    }
+}
+
+fn job_run(lead: &Lead, start: &Start) -> JobRun {
+    let election = lead.election();
+    if let Some(error) = &start.record_error {
+        tracing::warn!(%election, %error, "could not record the start of a run");
+    }
+    if let Some(Warning::OtherCalendar(slot)) = &start.warning {
+        tracing::warn!(%election, slot, "the previous run had another period or time zone");
+    }
+    JobRun { lead: lead.clone(), slot: start.slot.clone(), attempt: start.attempt }
+}
+
+fn run_end<T, E>(outcome: &thread::Result<JobOutcome<T, E>>) -> RunEnd {
+    let result = RunResult::Failed(None);
+    match outcome {
+        Ok(JobOutcome::Succeeded(_)) => RunResult::Succeeded.into(),
+        Ok(JobOutcome::TimedOut) => RunResult::TimedOut.into(),
+        Ok(JobOutcome::Lost) => RunResult::Lost.into(),
+        Ok(JobOutcome::Interrupted) => RunEnd { result, reason: Some(RunReason::Interrupted) },
+        _ => result.into(),
+    }
+}
+
+fn to_error(error: StartError) -> Error {
+    match error {
+        StartError::Take(error) => Error::Slot(error),
+        StartError::Read(error) | StartError::Attempt(_, error) => Error::Work(error),
+        StartError::NothingFailed(_) => Error::Job("its newest slot has not failed".into()),
+        StartError::CannotStart => Error::Job("its work cannot start".into()),
+    }
+}
+
+async fn catch_panic<T>(future: impl Future<Output = T>) -> thread::Result<T> {
+    let mut future = pin!(future);
+    poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
+        Ok(poll) => poll.map(Ok),
+        Err(panic) => Poll::Ready(Err(panic)),
+    })
+    .await
+}
