@@ -1,8 +1,9 @@
-//! Two real PostgreSQL servers, one of which is the primary.
+//! Real PostgreSQL servers, one of which is the primary.
 
-use std::time::Duration;
+use std::{process::Command, time::Duration};
 
 use super::{page::Recipe, sandbox::Sandbox};
+use crate::support::cluster_limit::ClusterPermit;
 
 const HOSTS: [&str; 2] = ["10.0.0.11", "10.0.0.12"];
 /// Allows for two elections, a promotion and a base backup.
@@ -73,6 +74,27 @@ impl Servers {
     fn kill(&self, host: &str) {
         self.signal(host, "STOP STOP KILL");
     }
+
+    /// Kills the primary's host once `pg/position` covers all of its commits.
+    fn kill_after_publishing(&self, host: &str) {
+        let written = self.sql(host, "select pg_current_wal_flush_lsn()").unwrap();
+        self.sandbox.wait_until("record of the position", |sandbox| {
+            let record = sandbox.sh("tenure config get pg/position").unwrap_or_default();
+            let lsn = record.split([':', ' ']).nth(1).unwrap_or_default();
+            self.sql(host, &format!("select '{lsn}'::pg_lsn >= '{written}'")).as_deref()
+                == Some("t")
+        });
+        self.kill(host);
+    }
+
+    fn start_and_expect_refusal(&mut self, host: &str, line: &str) {
+        let log_len = self.sandbox.log(host).len();
+        self.start(host, line);
+        self.sandbox.wait_within(FAILOVER_TIMEOUT, "refusal", |sandbox| {
+            tenure_testkit::assert_safe!(!self.is_primary(host), "a stale standby was promoted");
+            sandbox.log(host)[log_len..].contains("but commits reach")
+        });
+    }
 }
 
 #[test]
@@ -83,7 +105,8 @@ fn only_an_up_to_date_server_is_promoted_and_the_old_primary_rejoins() {
     let member = std::fs::read_to_string(root.join("examples/postgres-primary/member.sh")).unwrap();
     sandbox.write("member.sh", &member);
     let programs = sandbox.ok("ls -d /usr/lib/postgresql/*/bin | tail -n 1").trim().to_owned();
-    for name in ["initdb", "postgres", "pg_ctl", "pg_rewind", "pg_basebackup", "psql"] {
+    for name in ["initdb", "postgres", "pg_ctl", "pg_isready", "pg_rewind", "pg_basebackup", "psql"]
+    {
         sandbox.install_script(name, &format!("exec {programs}/{name} \"$@\""));
     }
     sandbox.install_script("member.sh", "exec /srv/member.sh \"$@\"");
@@ -129,37 +152,52 @@ fn only_an_up_to_date_server_is_promoted_and_the_old_primary_rejoins() {
 
     // A server that is behind is not promoted, even if it is the only one.
     servers.kill(b);
+    // Regression: after a restart, the primary published an empty position, which counted as zero.
+    servers.sandbox.ok(&servers.command_on(a, "exec pg_ctl stop -D /srv/pg/data"));
+    servers.wait_for_primary(a);
     servers.write(a, "4");
-    let position = "select pg_current_wal_flush_lsn() - '0/0'";
-    let written: u64 = servers.sql(a, position).unwrap().parse().unwrap();
-    servers.sandbox.wait_until("record of the position", |sandbox| {
-        let output = sandbox.sh("tenure config get pg/position");
-        output
-            .and_then(|output| output.trim().parse::<u64>().ok())
-            .is_some_and(|recorded| recorded >= written)
-    });
-    servers.kill(a);
-    servers.start(b, start_replica);
-    servers.sandbox.wait_until("response from b", |_| servers.sql(b, "select 1").is_some());
-    servers.sandbox.wait_until("the end of the old tenure", |sandbox| {
-        sandbox.sh("tenure leader pg").is_none()
-    });
+    servers.kill_after_publishing(a);
+    servers.start_and_expect_refusal(b, start_replica);
     servers.start(a, start_primary);
     servers.wait_for_primary(a);
     servers.wait_for_notes(b, "1 2 3 4");
     assert!(!servers.is_primary(b));
 
-    // Control: a promotion that bypasses the election causes split brain. First wait until b has
-    // finished following the leader, or that step would undo the promotion.
-    servers.sandbox.wait_until("b follows the present leader", |sandbox| {
-        let leader = sandbox.sh("tenure leader pg").unwrap_or_default();
-        let token = leader.split_whitespace().nth(2);
-        sandbox.sh("cat /srv/pg-12/data.follows").is_some_and(|output| Some(output.trim()) == token)
-    });
-    let promote = servers.command_on(b, "exec pg_ctl promote -D /srv/pg/data");
-    servers.sandbox.ok(&promote);
+    // An operator promotes a lagging survivor on purpose, and gives up what it lacks.
+    servers.kill(b);
+    servers.write(a, "lost");
+    servers.kill_after_publishing(a);
+    servers.start_and_expect_refusal(b, start_replica);
+    let readme = include_str!("../../../../examples/postgres-primary/README.md");
+    for line in readme.lines().filter(|line| line.starts_with("tenure config rm")) {
+        servers.sandbox.ok(line);
+    }
     servers.wait_for_primary(b);
-    assert!(servers.is_primary(a));
-    servers.write(a, "5 at a");
-    servers.write(b, "5 at b");
+    servers.write(b, "5");
+    let log_len = servers.sandbox.log(a).len();
+    servers.start(a, start_primary);
+    servers.wait_for_notes(a, "1 2 3 4 5");
+
+    // Control: a promotion that bypasses the election causes split brain. First wait until a has
+    // finished following the leader, or that step would undo the promotion.
+    servers
+        .sandbox
+        .wait_until("a follows", |sandbox| sandbox.log(a)[log_len..].contains("following"));
+    let promote = servers.command_on(a, "exec pg_ctl promote -D /srv/pg/data");
+    servers.sandbox.ok(&promote);
+    servers.wait_for_primary(a);
+    assert!(servers.is_primary(b));
+    servers.write(a, "6 at a");
+    servers.write(b, "6 at b");
+}
+
+/// A short run of `postgres_faults.py`, which prints any safety violation itself.
+#[test]
+fn synchronous_replication_loses_no_acknowledged_commit() {
+    let _permit = ClusterPermit::acquire();
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let mut run = Command::new(root.join("tests/e2e/system/recipes/postgres_faults.py"));
+    run.args([env!("CARGO_BIN_EXE_tenure"), "--faults"]);
+    run.args(["switchover", "both_copies_missing", "unseen_timeline"]);
+    assert!(run.status().unwrap().success());
 }
