@@ -230,7 +230,7 @@ tell() {
     lines=$(overlap "$ledger")
     echo "$lines $left" >"$ledger.result"
     say "  A wrote $lines lines into the work of B; $left of its processes live"
-    if [ -s "$ledger.refused" ]; then
+    if grep -qs stale "$ledger.refused"; then
         say "  refused by the fence: $(grep -c stale "$ledger.refused") writes"
     fi
     for session in "$first" "$second"; do

@@ -3,7 +3,9 @@
 mod bad_usage;
 mod dev;
 mod directory;
+mod fence;
 mod interrupted;
+pub(crate) mod job_alerts;
 mod lab;
 mod operators;
 mod readme;

@@ -25,13 +25,21 @@ struct Proxy {
 
 impl Proxy {
     fn start(upstream: &str, state: &Path, extra_args: &str) -> Self {
-        let journal = Arc::<Journal>::default();
+        let mut command = Self::command(upstream);
+        command.arg("--state").arg(state).args(extra_args.split_whitespace());
+        Self::spawn(command, &state.with_extension("log"))
+    }
+
+    fn command(upstream: &str) -> Command {
         let mut command = program();
         command.args(["fence", "proxy", "--json", "--listen", "127.0.0.1:0"]);
-        command.args(["--upstream", &format!("http://{upstream}"), "--state"]).arg(state);
-        command.args(extra_args.split_whitespace());
-        let log = state.with_extension("log");
-        let process = Process::start("proxy", command, &log, &journal);
+        command.args(["--upstream", &format!("http://{upstream}")]);
+        command
+    }
+
+    fn spawn(command: Command, log: &Path) -> Self {
+        let journal = Arc::<Journal>::default();
+        let process = Process::start("proxy", command, log, &journal);
         let line = journal.wait(0, "the proxy listens", |line| line.event == "listening");
         let address = line.text("listen").to_owned();
         Self { process, address }
@@ -310,4 +318,34 @@ fn sigterm_drains_in_flight_requests() {
     resource.release();
     assert_eq!(in_flight.response().status, 200);
     assert_eq!(proxy.process.exit_code(), 0);
+}
+
+/// Regression: `localhost` selected another, empty state directory, which admitted any token.
+#[test]
+fn respelled_upstream_keeps_its_marks() {
+    let resource = MockUpstream::start();
+    let dir = tempfile::tempdir().unwrap();
+    for (host, token, status) in [("127.0.0.1", 8, 200), ("localhost", 7, 412)] {
+        let mut command = Proxy::command(&resource.address.replace("127.0.0.1", host));
+        command.env("XDG_STATE_HOME", dir.path());
+        let mut proxy = Proxy::spawn(command, &dir.path().join("log"));
+        assert_eq!(put(&proxy.address, "/a", token, "x").status, status, "{host}");
+        proxy.process.kill();
+    }
+}
+
+#[test]
+fn busy_former_leader_cannot_keep_its_successor_out() {
+    let (resource, _dir, proxy) = start_fenced_resource("--drain 1m");
+    let address = &proxy.address;
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| while put(address, "/a", 1, "old").status == 200 {});
+        }
+        for _ in 0..20 {
+            resource.wait_for("done /a");
+        }
+        assert_eq!(put(address, "/a", 2, "new").status, 200);
+    });
+    tenure_testkit::assert_safe!(resource.bodies("/a").last().unwrap() == "new");
 }

@@ -28,7 +28,7 @@ use tenure_command::{
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
-        ("tenure fence verify /srv/data/.fence -- ./publish", "inside `tenure run`, which sets the token"),
+        ("tenure fence verify /srv/data.fence -- ./publish", "inside `tenure run`, which sets the token"),
         ("tenure fence sql | psql app", "install the guard of a database"),
         ("tenure fence redis > fence.lua", "the script that runs a command if its token is current"),
         ("tenure fence proxy --upstream http://127.0.0.1:9000", "refuse requests without a current token"),
@@ -52,12 +52,12 @@ enum FenceCommand {
 ///
 /// The file keeps the highest token across crashes; this command creates it if needed. While
 /// COMMAND or any of its children runs, the fence admits no newer token, so no successor overtakes
-/// its write.
+/// its write. Keep the file where COMMAND cannot delete or replace it.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
-        ("tenure fence verify /srv/data/.fence --token 42", "check the token and record it"),
-        ("tenure fence verify /srv/data/.fence -- cp new /srv/data/", "run only if it is admitted"),
+        ("tenure fence verify /srv/data.fence --token 42", "check the token and record it"),
+        ("tenure fence verify /srv/data.fence -- cp new /srv/data/", "run only if it is admitted"),
     ],
     &[
         (Exit::Success, "admitted; with a command: its own exit code"),
@@ -99,7 +99,7 @@ struct SqlArgs {}
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[(
-        "redis-cli EVAL \"$(tenure fence redis)\" 2 fence key 42 SET key value",
+        "redis-cli -e EVAL \"$(tenure fence redis)\" 2 fence key 42 SET key value",
         "",
     )],
     &[(Exit::Success, "printed")],
@@ -131,6 +131,12 @@ fn verify(args: &VerifyArgs, output: Output) -> CliResult {
         Failure::new(Exit::Internal, "the token cannot be checked", error, advice)
     };
     let gate = FileGate::open(&args.file).map_err(io_failure)?.patience(args.wait);
+    if gate.newest().is_ok_and(|newest| newest == Token::default()) {
+        output.info(&format!(
+            "warning: {} has no token yet, so it admits any. If it had one, something deleted it",
+            args.file.display()
+        ));
+    }
     let permit = gate.enter(Token::new(args.token)).map_err(|error| match error {
         NotAdmitted::Fenced(fenced) => {
             let advice = "stop: you lost leadership. Contend again and use the new token";

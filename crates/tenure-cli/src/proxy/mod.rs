@@ -150,7 +150,11 @@ fn print_ready(
     output.info(&format!("guarding {} at http://{local_addr}", proxy.upstream));
     for (name, token) in newest_tokens {
         output.info(&match token {
-            0 => format!("  {name}: no token was presented yet"),
+            0 => format!(
+                "warning: {name} has no token in {} yet, so the proxy admits any. If it had one, \
+                 give its directory with --state",
+                dir.display()
+            ),
             token => format!("  {name}: newest token {token}"),
         });
     }
@@ -208,7 +212,16 @@ fn file_name(election: &ElectionName) -> String {
     name
 }
 
+/// The upstream's own directory, or else an existing one of another spelling of its address.
 fn default_dir(upstream: &Upstream) -> PathBuf {
+    let own = dir_named_after(upstream);
+    if own.exists() {
+        return own;
+    }
+    upstream.aliases().iter().map(dir_named_after).find(|dir| dir.exists()).unwrap_or(own)
+}
+
+fn dir_named_after(upstream: &Upstream) -> PathBuf {
     let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '_' };
     let name: String = upstream.to_string().chars().map(sanitize).collect();
     dirs::elections_dir().with_file_name("fences").join(name)

@@ -59,6 +59,17 @@ impl Upstream {
         }
     }
 
+    /// Other spellings of this address that are known without DNS.
+    pub(crate) fn aliases(&self) -> Vec<Self> {
+        let Some((host, port)) = self.host().rsplit_once(':') else { return Vec::new() };
+        let hosts: &[&str] = match host {
+            "localhost" => &["127.0.0.1", "[::1]"],
+            "127.0.0.1" | "[::1]" => &["localhost"],
+            _ => &[],
+        };
+        hosts.iter().map(|host| Self::Tcp(format!("{host}:{port}"))).collect()
+    }
+
     /// The `Host` header for requests that have none.
     pub(crate) fn host(&self) -> &str {
         match self {

@@ -5,13 +5,17 @@
 //! mark overwrites the lower entry and fsyncs. A torn write leaves two different numbers in that
 //! entry, and the other entry still counts. The file is never replaced, so all processes lock the
 //! same inode.
+//!
+//! File locks do not queue, so overlapping passes could keep a successor out for ever. A successor
+//! that has to wait therefore writes its token into a third entry, the pending token, and lower
+//! tokens get no new pass. That entry needs no lock or fsync: losing it only delays the successor.
 
 use std::{
-    fs::{File, OpenOptions},
+    fs::{self, File, OpenOptions},
     io,
     os::{
         fd::{AsFd, IntoRawFd},
-        unix::fs::FileExt,
+        unix::fs::{FileExt, MetadataExt},
     },
     path::{Path, PathBuf},
     sync::{
@@ -33,6 +37,7 @@ use crate::Token;
 const HEADER: &str = "tenure-fence 1\n";
 /// Two 20-digit numbers, a space and a newline.
 const ENTRY_LEN: usize = 42;
+const PENDING_OFFSET: u64 = (HEADER.len() + 2 * ENTRY_LEN) as u64;
 /// Default timeout for acquiring the file lock.
 const DEFAULT_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -41,6 +46,8 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub struct FileMark {
     path: PathBuf,
+    /// The device and inode of the file when it was opened.
+    file_id: (u64, u64),
     lock_timeout: Duration,
     /// Set after a failed write or fsync: the disk state is unknown, and a retry could falsely
     /// succeed.
@@ -93,13 +100,14 @@ impl FileGate {
     }
 
     /// Like [`FileGate::admit`], but blocks newer tokens until the pass is dropped or this process
-    /// dies.
+    /// dies. Older tokens are rejected from the moment that a newer one starts to wait.
     ///
     /// # Errors
     /// As for [`FileGate::admit`], and if an older leader, which may be paused, holds its pass for
     /// longer than the timeout.
     pub fn enter(&self, token: Token) -> Result<FilePass<'_>, NotAdmitted<io::Error>> {
-        let (newest, pass) = self.mark.enter(token).map_err(NotAdmitted::Mark)?;
+        let pass = self.mark.checkout().map_err(NotAdmitted::Mark)?;
+        let newest = self.mark.enter(&pass, token).map_err(NotAdmitted::Mark)?;
         if newest > token { Err(Fenced { presented: token, newest }.into()) } else { Ok(pass) }
     }
 
@@ -108,7 +116,7 @@ impl FileGate {
     /// # Errors
     /// When the file cannot be read.
     pub fn newest(&self) -> io::Result<Token> {
-        self.mark.enter(Token::default()).map(|(newest, _)| newest)
+        self.mark.enter(&self.mark.checkout()?, Token::default())
     }
 }
 
@@ -118,15 +126,20 @@ impl FileMark {
     /// # Errors
     /// If the file cannot be created, or is not a valid fence file.
     pub fn open(path: PathBuf) -> io::Result<Self> {
+        // The path is looked up for every token, and the working directory may change.
+        let path = std::path::absolute(&path).unwrap_or(path);
         let idle_files = Mutex::default();
-        let mark = Self {
+        let mut mark = Self {
             path,
+            file_id: (0, 0),
             lock_timeout: DEFAULT_LOCK_TIMEOUT,
             is_poisoned: AtomicBool::new(false),
             idle_files,
         };
-        let file = mark.checkout_file()?;
-        if file.metadata()?.len() == 0 {
+        let file = mark.open_file(true)?;
+        let metadata = file.metadata()?;
+        mark.file_id = (metadata.dev(), metadata.ino());
+        if metadata.len() == 0 {
             // A new file: make the header durable before admitting any token.
             mark.lock(&file, libc::F_WRLCK)?;
             mark.persist(|| {
@@ -139,16 +152,21 @@ impl FileMark {
         // Validate under a shared lock, so as not to wait for passes in other processes.
         mark.lock(&file, libc::F_RDLCK)?;
         mark.read_entries(&file)?;
-        drop(file);
+        // Keep the file open in the pool, so that no other file can get its inode number.
+        drop(FilePass { mark: &mark, file: Some(file) });
         Ok(mark)
     }
 
-    fn checkout_file(&self) -> io::Result<File> {
-        if let Some(file) = self.idle_files.lock().unwrap_or_else(PoisonError::into_inner).pop() {
-            return Ok(file);
-        }
+    /// Takes a file from the pool, without a lock.
+    fn checkout(&self) -> io::Result<FilePass<'_>> {
+        let idle = self.idle_files.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let file = idle.map_or_else(|| self.open_file(false), Ok)?;
+        Ok(FilePass { mark: self, file: Some(file) })
+    }
+
+    fn open_file(&self, create: bool) -> io::Result<File> {
         let mut options = OpenOptions::new();
-        let file = options.read(true).write(true).create(true).truncate(false).open(&self.path);
+        let file = options.read(true).write(true).create(create).truncate(false).open(&self.path);
         file.map_err(|error| self.error(&error))
     }
 
@@ -164,23 +182,49 @@ impl FileMark {
         })
     }
 
-    /// Raises the mark, and returns with the shared lock held.
-    fn enter(&self, token: Token) -> io::Result<(Token, FilePass<'_>)> {
-        let pass = FilePass { mark: self, file: Some(self.checkout_file()?) };
+    /// Raises the mark, and returns the newest token, which may be a pending one. If that is
+    /// `token`, it is durable and `pass` holds the shared lock.
+    fn enter(&self, pass: &FilePass<'_>, token: Token) -> io::Result<Token> {
         let Some(file) = &pass.file else { return Err(self.error(&"it is closed")) };
+        let started_at = Instant::now();
         loop {
-            if self.is_poisoned.load(Ordering::SeqCst) {
-                return Err(self.error(&"an earlier write or fsync failed"));
+            self.check_usable()?;
+            let pending = read_pending_token(file)?;
+            if pending > token {
+                // Without the lock, or a stream of rejected callers could keep the successor out.
+                return Ok(pending.max(self.read_newest_token(file)?));
             }
             self.lock(file, libc::F_RDLCK)?;
-            let newest = self.read_newest_token(file)?;
-            if newest >= token {
-                return Ok((newest, pass));
+            let stored = self.read_newest_token(file)?;
+            if stored >= token {
+                return Ok(stored);
             }
             // Unlock first: two processes that both upgrade a shared lock would deadlock.
             self.lock(file, libc::F_UNLCK)?;
-            self.lock(file, libc::F_WRLCK)?;
-            self.write(file, token)?;
+            if self.try_lock(file, libc::F_WRLCK)? {
+                self.write(file, token)?;
+                continue;
+            }
+            // A file of this length without a stored token would look damaged.
+            if pending < token && stored > Token::default() {
+                file.write_all_at(format_entry(token).as_bytes(), PENDING_OFFSET)
+                    .map_err(|error| self.error(&error))?;
+            }
+            self.wait_to_retry(started_at)?;
+        }
+    }
+
+    fn check_usable(&self) -> io::Result<()> {
+        if self.is_poisoned.load(Ordering::SeqCst) {
+            return Err(self.error(&"an earlier write or fsync failed"));
+        }
+        match fs::metadata(&self.path) {
+            Ok(metadata) if (metadata.dev(), metadata.ino()) == self.file_id => Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.error(&error)),
+            _ => Err(self.error(
+                &"it was deleted or replaced, so the newest token is not known. Keep it where \
+                  nothing deletes it, and restart this process",
+            )),
         }
     }
 
@@ -223,7 +267,7 @@ impl FileMark {
         }
         // An empty or torn entry counts as the lowest.
         let index = usize::from(entries[1] < entries[0]);
-        let text = format!("{0:020} {0:020}\n", token.get());
+        let text = format_entry(token);
         self.persist(|| {
             file.write_all_at(text.as_bytes(), (HEADER.len() + index * ENTRY_LEN) as u64)?;
             file.sync_data()
@@ -232,6 +276,14 @@ impl FileMark {
 
     /// Sets or releases the OFD lock, retrying until the timeout.
     fn lock(&self, file: &File, kind: libc::c_int) -> io::Result<()> {
+        let started_at = Instant::now();
+        while !self.try_lock(file, kind)? {
+            self.wait_to_retry(started_at)?;
+        }
+        Ok(())
+    }
+
+    fn try_lock(&self, file: &File, kind: libc::c_int) -> io::Result<bool> {
         let lock = libc::flock {
             l_type: i16::try_from(kind).unwrap_or_default(),
             l_whence: 0,
@@ -239,32 +291,39 @@ impl FileMark {
             l_len: 0,
             l_pid: 0,
         };
-        let started_at = Instant::now();
-        loop {
-            match fcntl(file.as_fd(), FcntlArg::F_OFD_SETLK(&lock)) {
-                Ok(_) => return Ok(()),
-                Err(Errno::EAGAIN | Errno::EACCES) if started_at.elapsed() < self.lock_timeout => {
-                    std::thread::sleep(LOCK_POLL_INTERVAL);
-                }
-                Err(Errno::EAGAIN | Errno::EACCES) => {
-                    let error = self.error(&format!(
-                        "another process has held the lock for {}: a write with an older token is \
-                         still in progress, or that process is paused",
-                        Span(self.lock_timeout)
-                    ));
-                    return Err(io::Error::new(io::ErrorKind::TimedOut, error));
-                }
-                Err(error) => return Err(self.error(&error)),
-            }
+        match fcntl(file.as_fd(), FcntlArg::F_OFD_SETLK(&lock)) {
+            Ok(_) => Ok(true),
+            Err(Errno::EAGAIN | Errno::EACCES) => Ok(false),
+            Err(error) => Err(self.error(&error)),
         }
+    }
+
+    fn wait_to_retry(&self, started_at: Instant) -> io::Result<()> {
+        if started_at.elapsed() >= self.lock_timeout {
+            let error = self.error(&format!(
+                "another process has held the lock for {}: a write with an older token is still \
+                 in progress, or that process is paused",
+                Span(self.lock_timeout)
+            ));
+            return Err(io::Error::new(io::ErrorKind::TimedOut, error));
+        }
+        std::thread::sleep(LOCK_POLL_INTERVAL);
+        Ok(())
     }
 }
 
 impl Mark for FileMark {
     type Error = io::Error;
 
-    fn raise(&self, token: Token) -> io::Result<Token> {
-        self.enter(token).map(|(newest, _)| newest)
+    fn raise(&self, mut token: Token) -> io::Result<Token> {
+        let pass = self.checkout()?;
+        loop {
+            // A higher token may only be pending, and the result must be durable.
+            match self.enter(&pass, token)? {
+                newest if newest > token => token = newest,
+                _ => return Ok(token),
+            }
+        }
     }
 }
 
@@ -293,6 +352,17 @@ impl Drop for FilePass<'_> {
             self.mark.idle_files.lock().unwrap_or_else(PoisonError::into_inner).push(file);
         }
     }
+}
+
+/// The token of the last successor that had to wait, or zero.
+fn read_pending_token(file: &File) -> io::Result<Token> {
+    let mut text = [0; ENTRY_LEN];
+    let length = file.read_at(&mut text, PENDING_OFFSET)?;
+    Ok(parse_entry(&text[..length]).unwrap_or_default())
+}
+
+fn format_entry(token: Token) -> String {
+    format!("{0:020} {0:020}\n", token.get())
 }
 
 fn parse_entry(text: &[u8]) -> Option<Token> {
@@ -335,13 +405,13 @@ mod tests {
         for number in [7, 8] {
             gate.admit(token(number)).unwrap();
         }
-        let before = std::fs::read(&path).unwrap();
+        let before = fs::read(&path).unwrap();
         gate.admit(token(123)).unwrap();
-        let after = std::fs::read(&path).unwrap();
+        let after = fs::read(&path).unwrap();
         assert_eq!(before.len(), after.len());
         for torn_at in 0..=after.len() {
             let torn = [&after[..torn_at], &before[torn_at..]].concat();
-            std::fs::write(&path, torn).unwrap();
+            fs::write(&path, torn).unwrap();
             let gate = FileGate::open(&path).unwrap();
             let newest = gate.newest().unwrap();
             assert!([token(8), token(123)].contains(&newest), "{newest} after {torn_at} bytes");
@@ -356,10 +426,10 @@ mod tests {
         let path = dir.path().join("data");
         let damaged = format!("{HEADER}{}", "x".repeat(2 * ENTRY_LEN));
         for text in ["precious", damaged.as_str()] {
-            std::fs::write(&path, text).unwrap();
+            fs::write(&path, text).unwrap();
             let error = FileGate::open(&path).unwrap_err();
             assert!(error.to_string().contains("data"), "{error}");
-            assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
+            assert_eq!(fs::read_to_string(&path).unwrap(), text);
         }
     }
 
@@ -383,6 +453,34 @@ mod tests {
             }
         });
         assert_eq!(gates[0].newest().unwrap(), token(19 * 6 + 5));
+    }
+
+    /// Regression: an open gate kept the deleted file, and admitted tokens that others rejected.
+    #[test]
+    fn deleted_or_replaced_file_admits_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("fence");
+        let gate = FileGate::open(&path).unwrap();
+        gate.admit(token(7)).unwrap();
+        fs::remove_file(&path).unwrap();
+        for _ in ["deleted", "replaced"] {
+            let error = gate.admit(token(7)).unwrap_err();
+            assert!(error.to_string().contains("deleted or replaced"), "{error}");
+            FileGate::open(&path).unwrap().admit(token(8)).unwrap();
+        }
+    }
+
+    #[test]
+    fn pending_token_outlasts_a_timeout_and_is_stored_before_raise_returns_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let gate = FileGate::open(dir.path().join("fence")).unwrap().patience(Duration::ZERO);
+        let pass = gate.enter(token(1)).unwrap();
+        assert!(matches!(gate.admit(token(2)), Err(NotAdmitted::Mark(_))));
+        assert!(matches!(gate.admit(token(1)), Err(NotAdmitted::Fenced(_))));
+        drop(pass);
+        assert_eq!(gate.mark.raise(token(1)).unwrap(), token(2));
+        let file = gate.mark.open_file(false).unwrap();
+        assert_eq!(gate.mark.read_newest_token(&file).unwrap(), token(2));
     }
 
     #[test]

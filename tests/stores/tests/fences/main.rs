@@ -2,7 +2,9 @@
 //! new leader is elected and writes, and then the old one resumes. With a fence, the stale write is
 //! rejected. Without one, it overwrites the new leader's data.
 
+mod busy_leader;
 mod objects;
+mod sql;
 
 use std::{
     fs,

@@ -27,7 +27,7 @@ use crate::proxy::{self, Limits, ProxyConfig, Route, RoutingRules, Upstream};
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
-        ("tenure fence proxy --upstream http://127.0.0.1:9000", "on 127.0.0.1:7480"),
+        ("tenure fence proxy --upstream http://127.0.0.1:9000 --state marks", "on 127.0.0.1:7480"),
         ("curl -H \"Tenure-Token: $TENURE_TOKEN\" -T report http://127.0.0.1:7480/report", ""),
         ("tenure fence proxy --upstream unix:/run/app.sock --open GET,HEAD", "reads need no token"),
         (
