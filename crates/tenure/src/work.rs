@@ -22,6 +22,7 @@
 //! # }
 //! ```
 
+mod forget;
 mod store;
 
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use tenure_core::{ElectionName, Token, backend::StoreError};
 use tenure_quorum::{client::ClientError, wire::JobQuery};
 use tokio::sync::oneshot;
 
+pub use self::forget::ForgetOutcome;
 use crate::{
     Elector, Error, Lead,
     lease_worker::{StoreHandle, WorkerCommand},

@@ -1,4 +1,4 @@
-//! `tenure forget`: removes unused elections.
+//! `tenure forget`: removes unused elections and retired jobs.
 
 use std::{
     collections::BTreeSet,
@@ -7,23 +7,30 @@ use std::{
 
 use clap::Args;
 use serde_json::json;
+use tenure::{Elector, work::ForgetOutcome};
 use tenure_command::{
+    cluster_client::ClusterClient,
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::{client_exits, epilogue},
     output::{Output, human::count, json},
-    targets,
+    store,
+    targets::{self, Target},
 };
 use tenure_core::{ElectionName, View, ledger::Command};
 use tenure_quorum::wire::ElectionSummary;
 
 use super::evict::prompt_confirm;
+use crate::work;
 
 /// Remove idle elections and their history
 ///
 /// The cluster drops idle elections by itself only when it holds 200 000. Forgetting also drops the
 /// runs of a job and its last slot, so the job will run again for that slot; on a terminal, forget
 /// asks first. The next candidate recreates the election, and its tokens keep increasing.
+///
+/// On files and other stores, forget retires a job: it removes the runs and the deadline of
+/// --expect-every. The name, its token and its last slot stay.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -34,8 +41,8 @@ use super::evict::prompt_confirm;
     &client_exits(&[
         (Exit::Success, "forgotten; with --prefix, even if nothing matched"),
         (Exit::Negative, "not confirmed"),
-        (Exit::Conflict, "the election has candidates, or is paused"),
-        (Exit::NotFound, "no such election"),
+        (Exit::Conflict, "the election has a leader or candidates, or is paused"),
+        (Exit::NotFound, "no such election; on other stores, no such job"),
     ]),
 ))]
 pub(crate) struct ForgetArgs {
@@ -55,21 +62,83 @@ pub(super) fn is_unused(summary: &ElectionSummary) -> bool {
     summary.sighting.view == View::Vacant && summary.candidates == 0 && !summary.paused
 }
 
+enum Connection {
+    Cluster(ClusterClient),
+    Store(Elector),
+}
+
+impl Connection {
+    /// Without a URL, a local cluster comes first. This user's files are used if there is none, or
+    /// if the first named election is there.
+    async fn open(args: &ForgetArgs, global: &GlobalArgs) -> CliResult<Self> {
+        let target = match args.elections.first() {
+            Some(election) => Some(targets::resolve(election, global).await?),
+            None => targets::all(global)?.pop(),
+        };
+        let Some(target @ Target::Store(_)) = target else {
+            return targets::connect(global).await.map(Self::Cluster);
+        };
+        target.announce(global);
+        // This takes no lease, and must not create a directory or tables for a mistyped URL.
+        target.connect(store::elector_builder(global).only_looks(true)).await.map(Self::Store)
+    }
+
+    async fn list(&self, prefix: &str) -> CliResult<Vec<ElectionName>> {
+        match self {
+            Self::Cluster(client) => {
+                client.confirm_with_quorum().await?;
+                let summaries = client.list(prefix).await?.into_iter();
+                Ok(summaries.filter(is_unused).map(|summary| summary.election).collect())
+            }
+            Self::Store(elector) => {
+                Ok(work::list_with(elector, prefix).await?.into_keys().collect())
+            }
+        }
+    }
+
+    async fn forget(&self, election: ElectionName) -> CliResult<()> {
+        let elector = match self {
+            Self::Cluster(client) => {
+                return client.command(Command::Forget { election }).await.map(drop);
+            }
+            Self::Store(elector) => elector,
+        };
+        let fail = |exit, reason: &str, advice: &str| {
+            Err(Failure::new(exit, format!("cannot forget {election}"), reason, advice))
+        };
+        match elector.forget_job(election.as_str()).await {
+            Ok(ForgetOutcome::Forgotten) => Ok(()),
+            Ok(ForgetOutcome::NotFound) => fail(
+                Exit::NotFound,
+                "no run is recorded under this name, and this store forgets only jobs",
+                "tenure jobs lists them",
+            ),
+            Ok(ForgetOutcome::InUse) => {
+                fail(Exit::Conflict, "it has a leader", "wait until the run has ended, or stop it")
+            }
+            Err(error) => fail(
+                Exit::Unavailable,
+                &error.to_string(),
+                "check that the store runs and that this user may write to it",
+            ),
+        }
+    }
+}
+
 /// Runs the command.
 pub(crate) async fn run(args: ForgetArgs, global: &GlobalArgs, output: Output) -> CliResult {
-    let client = targets::connect(global).await?;
+    let connection = Connection::open(&args, global).await?;
     let elections = match &args.prefix {
         None => args.elections,
-        Some(prefix) => {
-            client.confirm_with_quorum().await?;
-            let summaries = client.list(prefix).await?;
-            summaries.into_iter().filter(is_unused).map(|summary| summary.election).collect()
-        }
+        Some(prefix) => connection.list(prefix).await?,
     };
+    // The jobs that lose their slots.
     let mut jobs = BTreeSet::new();
     for election in &elections {
         // If this read fails, the command below fails too, and says why.
-        if client.summary(election).await.is_ok_and(|detail| detail.slot.is_some()) {
+        if let Connection::Cluster(client) = &connection
+            && client.summary(election).await.is_ok_and(|detail| detail.slot.is_some())
+        {
             jobs.insert(election.clone());
         }
     }
@@ -86,8 +155,8 @@ pub(crate) async fn run(args: ForgetArgs, global: &GlobalArgs, output: Output) -
     let mut forgotten = Vec::new();
     let mut first_failure = None;
     for election in elections {
-        match client.command(Command::Forget { election: election.clone() }).await {
-            Ok(_) => forgotten.push(election),
+        match connection.forget(election.clone()).await {
+            Ok(()) => forgotten.push(election),
             // The election was used again, or already forgotten, since it was listed.
             Err(Failure { exit: Exit::Conflict | Exit::NotFound, .. }) if args.prefix.is_some() => {
             }

@@ -28,7 +28,7 @@ pub use processes::{
     killed_holder_is_replaced, paused_holder_detects_loss_on_resume,
     proof_of_death_skips_lease_wait, resigns_on_sigterm,
 };
-pub use runs::runs_are_recorded;
+pub use runs::{jobs_are_listed_and_forgotten, runs_are_recorded};
 pub use servers::{never_two_leaders_during, unresponsive_store_expires_lease};
 pub use views::unresponsive_store_has_no_known_leader;
 
@@ -75,8 +75,8 @@ pub async fn check_conformance_with_bulk_ttl(store: &StoreConfig, program: &Path
     run_with_stall_retry!(store;
         only_one_of_many_leads, tokens_increase_across_tenures, handover_by_resigning,
         handover_to_named_candidate, withdrawing_leaves_the_queue, observers_follow,
-        slots_are_taken_once, runs_are_recorded, duplicates_never_lead_together,
-        partitions_are_balanced, conflicting_partition_count_waits
+        slots_are_taken_once, runs_are_recorded, jobs_are_listed_and_forgotten,
+        duplicates_never_lead_together, partitions_are_balanced, conflicting_partition_count_waits
     );
     if store.shared {
         retry_on_stall(store.ttl, |attempt| killed_holder_is_replaced(store, program, attempt));

@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use tenure::{
     Elector, Lead, WallTime,
-    work::{ExitStatus, Run, RunResult, WorkReport},
+    work::{ExitStatus, ForgetOutcome, Job, Run, RunResult, WorkReport},
 };
 
 use super::{
     StoreConfig,
     electors::{campaign, connect_elector, wait_until_elected},
 };
-use crate::TEST_TIMEOUT;
+use crate::{TEST_TIMEOUT, assert_safe};
 
 const EXPECT_EVERY: Option<Duration> = Some(Duration::from_secs(60));
 
@@ -45,9 +45,65 @@ pub async fn runs_are_recorded(store: &StoreConfig) {
     let jobs = reader.jobs(&name).await.unwrap_or_else(|error| panic!("{error}"));
     let [(listed, Ok(job))] = &jobs[..] else { panic!("{jobs:?}") };
     assert_eq!(listed.as_str(), name);
+    assert_eq!(job.runs().iter().map(|run| run.result).collect::<Vec<_>>(), expected);
     assert_eq!(job.expect_every(), EXPECT_EVERY);
     assert_eq!(job.last_success().map(|run| run.slot.as_str()), Some("it's \"v1\""));
     reader.close();
+}
+
+/// A listing has exactly the jobs with its prefix. Forgetting a job removes it unless it runs, and
+/// keeps its token. An external store also keeps the slot, with a success that only the run had.
+///
+/// # Panics
+/// When the check fails.
+pub async fn jobs_are_listed_and_forgotten(store: &StoreConfig) {
+    list_and_forget(store).await.unwrap_or_else(|error| panic!("{error}"));
+}
+
+async fn list_and_forget(store: &StoreConfig) -> Result<(), tenure::Error> {
+    let base =
+        format!("forget/{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros());
+    let [retired, kept, lock, other] =
+        ["_a", "_a/b", "_lock", "-other"].map(|suffix| format!("{base}{suffix}"));
+    let elector = connect_elector(store).await;
+    let prefix = format!("{base}_");
+    let list = || async {
+        let jobs = elector.jobs(&prefix).await.unwrap_or_else(|error| panic!("{error}"));
+        let count_runs =
+            |(name, job)| (format!("{name}"), Result::map(job, |job: Job| job.runs().len()));
+        jobs.into_iter().map(count_runs).collect::<Vec<_>>()
+    };
+    let mut last_token = None;
+    for name in [&kept, &lock, &other, &retired, &retired] {
+        let mut campaign = campaign(&elector, name, "a");
+        let leadership = wait_until_elected(&mut campaign).await;
+        let token = leadership.token();
+        let slot = |status, sign| format!("v1 #{0:020}{status} a !{0:020}{sign}v1", token.get());
+        if *name != lock {
+            assert_eq!(leadership.take(&slot(1, '=')).await?, tenure::Taken::Ours);
+            let run = Run::start("v1", 1, "host", token, WallTime::from_micros(1));
+            report(&leadership, run.clone()).await;
+            assert_eq!(elector.forget_job(name).await?, ForgetOutcome::InUse);
+            let (_, running) = elector.jobs(name).await?.remove(0);
+            assert_eq!(running.map(|job| job.runs()[0].result), Ok(RunResult::Running));
+            report(&leadership, run.finish(RunResult::Succeeded, WallTime::from_micros(2))).await;
+        }
+        leadership.resign();
+        campaign.withdraw(TEST_TIMEOUT).await;
+        if *name != retired {
+            continue;
+        }
+        assert_safe!(last_token.replace(token) < Some(token), "forgetting lowered the token");
+        assert_eq!(list().await, [(retired.clone(), Ok(1)), (kept.clone(), Ok(1))]);
+        assert_eq!(elector.forget_job(name).await?, ForgetOutcome::Forgotten);
+        assert_eq!(list().await, [(kept.clone(), Ok(1))]);
+        assert_eq!(elector.forget_job(name).await?, ForgetOutcome::NotFound);
+        let recorded = elector.slot(name).await?.map(|slot| slot.name.to_string());
+        assert_eq!(recorded, (!store.url.starts_with("tenure")).then(|| slot(3, '>')));
+    }
+    assert_eq!(elector.forget_job(&lock).await?, ForgetOutcome::NotFound);
+    elector.close();
+    Ok(())
 }
 
 async fn report(lead: &Lead, run: Run) {

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use tenure::{ConnectError, Elector, Error, Taken};
+use tenure::{ConnectError, Elector, Error, ErrorKind, Taken, work::ForgetOutcome};
 use tenure_testkit::servers::Postgres;
 
 use super::{TTL, server};
@@ -86,8 +86,28 @@ async fn printed_sql_is_sufficient() {
         leadership.take("monday").await.expect_err("a slot without the right").to_string();
     let grant = "GRANT SELECT, INSERT, UPDATE ON public.printed_slots TO";
     assert!(refused.contains(grant), "{refused}");
+    assert!(matches!(elector.jobs("").await.as_deref(), Ok([(_, Err(_))])), "ls needs a listing");
     server.sql(&format!("{grant} app")).expect("a grant");
     assert_eq!(leadership.take("monday").await.expect("a slot"), Taken::Ours);
+    // They also suffice to forget a job. This listing takes two pages.
+    server
+        .sql("INSERT INTO printed_slots SELECT n || '!runs', '', 0 FROM generate_series(1, 1002) n")
+        .expect("records");
+    assert_eq!(elector.forget_job("7").await.expect("a removal"), ForgetOutcome::Forgotten);
+    assert_eq!(elector.jobs("").await.expect("a listing").len(), 1001);
+}
+
+/// Regression: a lock timeout was a refusal, which is not retried.
+#[tokio::test]
+async fn locked_slots_table_and_stopped_server_are_retryable() {
+    let mut server = Postgres::start(&["max_prepared_transactions=1"]).expect("PostgreSQL");
+    let elector = Elector::builder().ttl(TTL).connect(&server.url()).await.expect("an elector");
+    server.sql("BEGIN; LOCK tenure_lease_slots; PREPARE TRANSACTION 'lock'").expect("a lock");
+    let locked = elector.slot("job").await.expect_err("a slot");
+    server.stop();
+    for error in [locked, elector.slot("job").await.expect_err("a slot")] {
+        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    }
 }
 
 /// Mimics Aurora's default configuration with a stub function.

@@ -271,16 +271,29 @@ async fn rejected_writes_are_diagnosed() {
     let set = |key: &str, value: &str| {
         assert_eq!(redis.cli(&["CONFIG", "SET", key, value]).expect("an answer"), "OK");
     };
+    // The result of a run is worth a retry in each of these conditions.
+    let assert_job_writes_are_retryable = || async {
+        let Bid { election, .. } = bid("held");
+        let slot = Slot { election: election.clone(), name: Value::default(), token };
+        for result in [
+            backend.take(slot).await.map(drop),
+            backend.replace_run_record(election, None, "{}".into()).await.map(drop),
+        ] {
+            assert!(matches!(result, Err(StoreError::Unavailable { .. })), "{result:?}");
+        }
+    };
     // Out of memory: no new leases, but existing ones can be renewed and released.
     set("maxmemory", "1");
     let full = backend.acquire(bid("new")).await.expect_err("a lease in a full Redis");
     assert!(full.to_string().contains("Raise maxmemory"), "{full}");
     assert_eq!(backend.renew(session, held(token)).await, Ok(Vec::new()));
+    assert_job_writes_are_retryable().await;
     set("maxmemory", "0");
     // Too few replicas: nothing is written.
     set("min-replicas-to-write", "1");
     let alone = backend.renew(session, held(token)).await.expect_err("a write");
     assert!(alone.to_string().contains("min-replicas-to-write"), "{alone}");
+    assert_job_writes_are_retryable().await;
     set("min-replicas-to-write", "0");
     // Redis cannot save its snapshot.
     set("dir", "/proc");
@@ -291,6 +304,7 @@ async fn rejected_writes_are_diagnosed() {
     }
     let unsaved = backend.acquire(bid("new")).await.expect_err("a write");
     assert!(unsaved.to_string().contains("stop-writes-on-bgsave-error"), "{unsaved}");
+    assert_job_writes_are_retryable().await;
     set("stop-writes-on-bgsave-error", "no");
     backend.acquire(bid("new")).await.expect("an answer");
     // Demoted: the primary must be rediscovered, and the error says that this is a replica.
@@ -300,6 +314,22 @@ async fn rejected_writes_are_diagnosed() {
     assert!(demoted.to_string().contains("replica"), "{demoted}");
     let away = backend.renew(session, held(token)).await.expect_err("a renewal of a replica");
     assert!(away.to_string().contains("replica"), "{away}");
+}
+
+#[tokio::test]
+async fn run_records_are_listed_in_batches_despite_a_key_of_the_wrong_type() {
+    let (_dir, redis) = start(&[]);
+    let fill = "for i = 1, 600 do redis.call('SET', '{tenure}:runs:job' .. i, i) \
+                redis.call('HSET', '{tenure}:record:lock' .. i, 'token', i) end";
+    redis.cli(&["EVAL", fill, "0"]).expect("an answer");
+    redis.cli(&["LPUSH", "{tenure}:runs:list", "x"]).expect("an answer");
+    let elector = Elector::connect(&redis.url()).await.expect("Redis");
+    redis.cli(&["CONFIG", "RESETSTAT"]).expect("an answer");
+    let jobs = elector.jobs("").await.expect("a listing");
+    assert_eq!(jobs.len(), 601);
+    assert!(format!("{:?}", jobs[600]).contains("WRONGTYPE"), "{:?}", jobs[600]);
+    let stats = redis.cli(&["INFO", "commandstats"]).expect("an answer");
+    assert!(stats.contains("_mget:calls=3,") && stats.contains("_get:calls=1,"), "{stats}");
 }
 
 /// Redis replies `-LOADING` while it loads its data. This test slows the loading down.

@@ -1,0 +1,91 @@
+//! Retires a job.
+
+use std::sync::Arc;
+
+#[cfg(has = "client")]
+use tenure_core::ledger::{Command, Outcome, Refusal};
+use tenure_core::{
+    ElectionName,
+    backend::{Backend, StoreError},
+    job::unrecorded_success,
+};
+
+use super::store;
+use crate::{Elector, Error, lease_worker::StoreHandle};
+
+/// The result of [`Elector::forget_job`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub enum ForgetOutcome {
+    /// The job is gone until it runs again.
+    Forgotten,
+    /// No run is recorded under this name.
+    NotFound,
+    /// The election has a leader or, at a quorum, has candidates or is paused. The job stays.
+    InUse,
+}
+
+impl Elector {
+    /// Retires a job: removes its runs and its deadline. Tokens keep increasing. An external store
+    /// keeps the last slot. A quorum removes the whole election, so there that slot can run again.
+    ///
+    /// # Errors
+    /// [`Error::Name`] for an invalid name. [`Error::Work`], [`Error::Refused`] or [`Error::Client`]
+    /// if the store refuses or does not respond.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the job may or may not be forgotten. It is safe to call again.
+    pub async fn forget_job(&self, election: &str) -> Result<ForgetOutcome, Error> {
+        let election = ElectionName::new(election)?;
+        match self.store() {
+            #[cfg(has = "client")]
+            StoreHandle::Quorum(client) => {
+                if self.job(election.as_str()).await?.is_none() {
+                    return Ok(ForgetOutcome::NotFound);
+                }
+                match client.command(Command::Forget { election }).await? {
+                    Outcome::Refused(Refusal::InUse { .. }) => Ok(ForgetOutcome::InUse),
+                    Outcome::Refused(Refusal::NoElection { .. }) => Ok(ForgetOutcome::NotFound),
+                    Outcome::Refused(refusal) => Err(Error::Refused(refusal)),
+                    _ => Ok(ForgetOutcome::Forgotten),
+                }
+            }
+            StoreHandle::Store(backend, ..) => {
+                let forget = store::with_timeout(remove_record(Arc::clone(backend), election));
+                self.run_on_worker(async move { forget.await.map_err(Error::Work) }).await
+            }
+        }
+    }
+}
+
+/// Takes no lease, which would make an instance with `--no-wait` skip its run. The record is read
+/// before the election, so a run that starts later either fails the removal or begins a new record.
+async fn remove_record(
+    backend: Arc<dyn Backend>,
+    election: ElectionName,
+) -> Result<ForgetOutcome, StoreError> {
+    for attempt in 0..store::MAX_ATTEMPTS {
+        let Some(stored) = backend.run_record(election.clone()).await? else {
+            // A removal that the store's client had to retry looks like a conflict.
+            return Ok(if attempt == 0 {
+                ForgetOutcome::NotFound
+            } else {
+                ForgetOutcome::Forgotten
+            });
+        };
+        if backend.look(vec![election.clone()]).await?.iter().any(|state| state.holder.is_some()) {
+            return Ok(ForgetOutcome::InUse);
+        }
+        // The run record may be the only proof that the last slot succeeded.
+        if let Ok(job) = store::decode(&election, &stored)
+            && let Some(slot) = backend.slot(election.clone()).await?
+            && let Some(succeeded) = unrecorded_success(&slot, &job)
+        {
+            backend.amend_slot(succeeded).await?;
+        }
+        if backend.remove_run_record(election.clone(), stored).await? {
+            return Ok(ForgetOutcome::Forgotten);
+        }
+    }
+    Err(store::conflict_error(&election))
+}
