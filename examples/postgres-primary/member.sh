@@ -149,7 +149,8 @@ rebuild() {
     put "members/$me" rebuilding && stop && touch "$data.rebuild" && sync "${data%/*}/" || return
     if ! { $can_rewind && pg_rewind -D "$data" --source-server="$source" && [ -e "$data/backup_label" ]; }; then
         log "taking a base backup of $leader; existing data moves to $data.old"
-        rm -rf "$data.new" && pg_basebackup -w -D "$data.new" -c fast -d "$source" || { sleep 1; return 1; }
+        rm -rf "$data.new"
+        pg_basebackup -w -D "$data.new" -c fast -d "$source" || { sleep 1; return 1; }
         [ ! -e "$data" ] || { rm -rf "$data.old" && mv "$data" "$data.old"; } || return
         mv "$data.new" "$data" && rm "$data.rebuild" || return
     fi
