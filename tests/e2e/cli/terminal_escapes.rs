@@ -19,6 +19,10 @@ fn settings_and_errors_escape_control_characters() {
     cluster.tenure("config set motd").arg(CONTROL_SEQUENCES).ok();
     // A pipe receives the raw value, and JSON decodes to it.
     assert_eq!(cluster.tenure("config get motd").ok().out, format!("{CONTROL_SEQUENCES}\n"));
+    assert_eq!(cluster.tenure("config get motd --raw").ok().out, CONTROL_SEQUENCES);
+    for args in ["--json config get motd --raw", "config get --prefix m --raw"] {
+        assert!(cluster.tenure(args).run().expect(2).err.contains("--raw"));
+    }
     let json = cluster.tenure("config get motd --json").ok();
     assert_eq!(json.json()["value"], CONTROL_SEQUENCES);
     assert_escaped(&json.out);

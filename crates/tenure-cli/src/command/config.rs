@@ -80,6 +80,7 @@ enum ConfigCommand {
 #[command(after_help = epilogue(
     &[
         ("tenure config get billing/rate", "the value alone"),
+        ("tenure config get billing/key --raw > key", "byte for byte"),
         ("tenure config get --prefix billing/", "a line for each: name, tab, value"),
         ("tenure config get --prefix '' --json", "all, with their revisions"),
     ],
@@ -92,6 +93,9 @@ struct GetArgs {
     /// Every setting whose name starts with this
     #[arg(long, value_name = "PREFIX", conflicts_with = "name")]
     prefix: Option<String>,
+    /// Print the value byte for byte: add no newline, and escape nothing on a terminal
+    #[arg(long, conflicts_with = "prefix")]
+    raw: bool,
     /// Read from one node, without checking with a quorum
     #[arg(long)]
     local: bool,
@@ -279,6 +283,10 @@ async fn fetch_all(
 }
 
 async fn get(client: &ClusterClient, args: GetArgs, output: Output) -> CliResult {
+    if args.raw && output.json {
+        let reason = "JSON cannot hold every sequence of bytes";
+        return Err(Failure::usage("--raw cannot go with --json", reason, "leave one of them out"));
+    }
     let keys = key_range(args.name.as_deref(), args.prefix.as_deref());
     let (entries, _) = fetch_all(client, keys, !args.local).await?;
     if let Some(name) = &args.name {
@@ -286,7 +294,7 @@ async fn get(client: &ClusterClient, args: GetArgs, output: Output) -> CliResult
         if output.json {
             output.data(&json::text(&to_json(&entry.key, &entry.record)))?;
         } else {
-            print_raw(&entry.record.value)?;
+            print_value(&entry.record.value, args.raw)?;
         }
         return Ok(Exit::Success);
     }
@@ -421,13 +429,13 @@ fn escape_line(value: &[u8]) -> String {
     text.chars().map(escaped).collect()
 }
 
-/// Prints a value verbatim, ending with a newline. On a terminal, escapes control characters,
-/// because the value is untrusted.
-fn print_raw(value: &[u8]) -> CliResult<()> {
+/// Prints a value. Unless `is_raw`, ends it with a newline, and on a terminal escapes control
+/// characters, because the value is untrusted.
+fn print_value(value: &[u8], is_raw: bool) -> CliResult<()> {
     let mut stdout = io::stdout().lock();
-    let sanitized = stdout.is_terminal().then(|| escape_invisible(&lossy_text(value)));
+    let sanitized = (!is_raw && stdout.is_terminal()).then(|| escape_invisible(&lossy_text(value)));
     let value = sanitized.as_ref().map_or(value, String::as_bytes);
-    let end: &[u8] = if value.ends_with(b"\n") { b"" } else { b"\n" };
+    let end: &[u8] = if is_raw || value.ends_with(b"\n") { b"" } else { b"\n" };
     let written = stdout.write_all(value).and_then(|()| stdout.write_all(end));
     written.and_then(|()| stdout.flush()).map_err(|error| match error.kind() {
         io::ErrorKind::BrokenPipe => Failure::broken_pipe(),
