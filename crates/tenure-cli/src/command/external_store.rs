@@ -16,7 +16,7 @@ use tenure_core::{ElectionName, Revision, View, WallTime, backend::StoreUrl};
 use tenure_quorum::clock;
 use tenure_serve::work::{self as shared, WorkView};
 
-use super::status::job_lines;
+use super::status::{holders::Holders, job_lines};
 use crate::work::{self, JobRecord};
 
 /// Tells the user what an external store does not report.
@@ -42,6 +42,11 @@ pub(super) async fn status(
 ) -> CliResult {
     let sighting = store::read_election(url, election, None, global).await?;
     let record = work::read(url, election, global).await?;
+    let may_have_holders = sighting.view == View::Vacant && record.is_none();
+    let holders = if may_have_holders { find_holders(url, election, global).await } else { None };
+    if let Some(holders) = holders.as_ref().filter(|holders| !holders.has_own_election) {
+        return holders.print(election, &Target::Store(url.clone()), global);
+    }
     // Some stores keep nothing for an election without candidates. They report a store-wide
     // revision instead.
     if sighting.view == View::Vacant && sighting.revision == Revision::default() && record.is_none()
@@ -50,11 +55,10 @@ pub(super) async fn status(
     }
     let output = global.output();
     if output.json {
-        let mut line = to_json(election, &sighting, record.as_ref());
-        for key in ["handover", "waiting", "banned", "bans", "gap_ms", "idle_ms", "history"] {
-            line[key] = serde_json::Value::Null;
+        let mut line = status_json(election, &sighting, record.as_ref());
+        if let Some(holders) = &holders {
+            line = holders.add_to_json(line);
         }
-        line["revoked"] = json!(false);
         json::insert_target(&mut line, Target::Store(url.clone()).json_label(global).as_deref());
         output.data(&json::text(&line))?;
     } else {
@@ -62,11 +66,40 @@ pub(super) async fn status(
             to_text(election, &sighting, record.as_ref(), clock::wall_time(), output.styler());
         output.data(&text)?;
     }
+    if let Some(holders) = holders.filter(|_| !output.json) {
+        output.data(&holders.to_text(election, output.styler()))?;
+    }
     Ok(match sighting.view {
         View::Led(_) => Exit::Success,
         View::Vacant => Exit::Negative,
         View::Unknown => Exit::Unavailable,
     })
+}
+
+/// A reader may have permission for its own election only, so a failure is not fatal.
+async fn find_holders(
+    url: &StoreUrl,
+    election: &ElectionName,
+    global: &GlobalArgs,
+) -> Option<Holders> {
+    let listed = store::list(url, election.as_str(), global).await.inspect_err(|failure| {
+        global.output().info(&format!("slots and partitions are not shown: {}", failure.reason));
+    });
+    Holders::find(election, listed.ok()?)
+}
+
+/// Like [`to_json`], with the additional keys of `tenure status`.
+pub(super) fn status_json(
+    election: &ElectionName,
+    sighting: &Sighting,
+    record: Option<&JobRecord>,
+) -> serde_json::Value {
+    let mut line = to_json(election, sighting, record);
+    for key in ["handover", "waiting", "banned", "bans", "gap_ms", "idle_ms", "history"] {
+        line[key] = serde_json::Value::Null;
+    }
+    line["revoked"] = json!(false);
+    line
 }
 
 fn to_text(

@@ -1,5 +1,7 @@
 //! `tenure status`: details of one election, or a summary of all.
 
+pub(super) mod holders;
+
 use clap::Args;
 use serde_json::json;
 use tenure_command::{
@@ -10,13 +12,16 @@ use tenure_command::{
     output::{
         Output,
         human::{self, Styler},
-        json, time,
+        json,
+        plain::escape_invisible,
+        time,
     },
     targets::{self, Target},
 };
 use tenure_core::{
     CandidateId, ElectionName, View, WallTime,
     ledger::{Ban, PastTenure},
+    partitions::partition_name,
     work::Job,
 };
 use tenure_quorum::{clock, wire::ElectionDetail};
@@ -24,11 +29,14 @@ use tenure_serve::work::WorkView;
 
 use super::{external_store, history, ls};
 use crate::work::{self, WorkSummary};
+use holders::Holders;
 
 /// The number of past tenures that fit on one line.
 const MAX_RECENT_TENURES: usize = 3;
 
 /// Show an election's leader, waiting candidates and latest tenures
+///
+/// For the name of a semaphore (--slots) or of partitions, shows their holders.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[
@@ -37,7 +45,7 @@ const MAX_RECENT_TENURES: usize = 3;
         ("tenure status billing --json", ""),
     ],
     &client_exits(&[
-        (Exit::Success, "the election has a leader; without an election: listed"),
+        (Exit::Success, "the election has a leader or holders; without an election: listed"),
         (Exit::Negative, "the election has no leader"),
         (Exit::NotFound, "no such election"),
     ]),
@@ -55,7 +63,7 @@ pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) 
     let Some(election) = &args.election else {
         return ls::list_all_targets("", false, args.local, global, output).await;
     };
-    let target = targets::resolve(election, global).await?;
+    let target = resolve(election, global).await?;
     let cluster = match &target {
         Target::Store(url) => return external_store::status(url, election, global).await,
         Target::Cluster(cluster) => cluster,
@@ -64,20 +72,48 @@ pub(crate) async fn run(args: &StatusArgs, global: &GlobalArgs, output: Output) 
     if !args.local {
         client.confirm_with_quorum().await?;
     }
-    let detail = client.detail(election).await?;
+    let detail = client.detail(election).await;
+    let is_vacant = match &detail {
+        Ok(detail) => detail.line.sighting.view == View::Vacant,
+        Err(failure) => failure.exit == Exit::NotFound,
+    };
+    let listed = if is_vacant { client.list(&format!("{election}/")).await? } else { Vec::new() };
+    let listed = listed.into_iter().chain(detail.iter().map(|detail| detail.line.clone()));
+    let holders = Holders::find(election, listed.map(|line| (line.election, line.sighting)));
+    if let Some(holders) = holders.as_ref().filter(|holders| !holders.has_own_election) {
+        return holders.print(election, &target, global);
+    }
+    let detail = detail?;
     let text = if output.json {
         let mut line = to_json(&detail);
+        if let Some(holders) = &holders {
+            line = holders.add_to_json(line);
+        }
         json::insert_target(&mut line, target.json_label(global).as_deref());
         json::text(&line)
     } else {
         to_text(&detail, clock::wall_time(), output.styler())
     };
     output.data(&text)?;
+    if let Some(holders) = holders.filter(|_| !output.json) {
+        output.data(&holders.to_text(election, output.styler()))?;
+    }
     Ok(match detail.line.sighting.view {
         View::Led(_) => Exit::Success,
         View::Vacant => Exit::Negative,
         View::Unknown => Exit::Unavailable,
     })
+}
+
+/// Finds the target that has the election, or else its first slot or partition.
+async fn resolve(election: &ElectionName, global: &GlobalArgs) -> CliResult<Target> {
+    if targets::find(election, global).await?.is_none()
+        && let Ok(first) = partition_name(election.as_str(), 0)
+        && targets::find(&first, global).await?.is_some()
+    {
+        return targets::resolve(&first, global).await;
+    }
+    targets::resolve(election, global).await
 }
 
 fn to_json(detail: &ElectionDetail) -> serde_json::Value {
@@ -148,13 +184,13 @@ pub(crate) fn to_text(detail: &ElectionDetail, now: WallTime, styler: Styler) ->
 
 /// The last run of a job, and its last success if that was another run.
 pub(super) fn job_lines(job: &Job, now: WallTime, styler: Styler) -> Vec<String> {
-    let Some(run) = job.last_run() else { return Vec::new() };
+    let Some(run) = job.last_regular_run().or(job.last_run()) else { return Vec::new() };
     let summary = WorkSummary::new(WorkView::Job(job), now).styled(styler);
     let duration_text =
         run.ended.map(|ended| format!("   took {}", time::span(ended.since(run.started))));
     let mut lines = vec![format!(
         "  job       {summary}   on {}{}",
-        run.host,
+        escape_invisible(run.host.as_str()),
         duration_text.unwrap_or_default()
     )];
     match job.last_success() {
