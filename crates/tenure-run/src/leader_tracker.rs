@@ -3,6 +3,8 @@
 //! Callers may treat "another candidate leads" as success (`-n -E 0`). So that is reported only if
 //! the store has confirmed it, never when the store is unresponsive.
 
+use std::collections::BTreeSet;
+
 use tenure_command::error::{Exit, Failure};
 use tenure_core::{CandidateId, Sighting, Token, View};
 
@@ -16,8 +18,10 @@ pub(crate) struct LeaderTracker {
     has_duplicate_id: bool,
     /// This process has campaigned long enough to have learned of its own grant.
     grant_overdue: bool,
-    /// This process campaigns for several elections (`--slots`), and observes none of them.
-    has_slots: bool,
+    /// This process campaigns for several elections (`--slots`).
+    pub(crate) has_slots: bool,
+    /// The known leader of each slot. Empty unless they are observed, as with `--no-wait`.
+    slot_leaders: Vec<Option<CandidateId>>,
     is_queued: bool,
     observation: Option<Sighting>,
     refusal_reason: Option<String>,
@@ -30,13 +34,14 @@ pub(crate) struct LeaderTracker {
 }
 
 impl LeaderTracker {
-    pub(crate) fn new(own_id: CandidateId, has_slots: bool) -> Self {
+    pub(crate) fn new(own_id: CandidateId, has_slots: bool, observed_slots: usize) -> Self {
         Self {
             own_id,
             last_token: None,
             has_duplicate_id: false,
             grant_overdue: false,
             has_slots,
+            slot_leaders: vec![None; observed_slots],
             is_queued: false,
             observation: None,
             refusal_reason: None,
@@ -50,6 +55,7 @@ impl LeaderTracker {
     pub(crate) fn on_campaign(&mut self) {
         (self.is_queued, self.refusal_reason, self.outage_reported) = (false, None, false);
         (self.has_duplicate_id, self.grant_overdue) = (false, false);
+        self.slot_leaders.fill(None);
     }
 
     /// This process has joined the queue.
@@ -85,8 +91,22 @@ impl LeaderTracker {
         self.observation = Some(observation.clone());
     }
 
+    pub(crate) fn on_slot_leader(&mut self, slot: usize, leader: Option<CandidateId>) {
+        self.slot_leaders[slot] = leader;
+    }
+
+    /// Whether each observed slot has a different leader. A candidate wins every free slot at
+    /// first, and then releases all but one.
+    fn are_slots_settled(&self) -> bool {
+        let others = self.slot_leaders.iter().flatten().filter(|id| **id != self.own_id);
+        others.collect::<BTreeSet<_>>().len() == self.slot_leaders.len()
+    }
+
     /// Whether another candidate is known to lead.
     pub(crate) fn has_other_leader(&self) -> bool {
+        if self.slot_leaders.contains(&None) {
+            return false;
+        }
         match self.observation.as_ref().map(|observation| &observation.view) {
             Some(View::Unknown) => false,
             Some(View::Led(_)) if self.saw_other_leader() => true,
@@ -109,7 +129,10 @@ impl LeaderTracker {
     /// assigned while no candidate may be elected.
     pub(crate) fn can_give_up(&self) -> bool {
         let is_campaigning = self.is_queued || self.has_duplicate_id;
-        is_campaigning && self.has_other_leader() && (self.has_slots || self.observation.is_some())
+        is_campaigning
+            && self.has_other_leader()
+            && self.are_slots_settled()
+            && (self.has_slots || self.observation.is_some())
     }
 
     /// Whether to report that the store is unresponsive. True once per outage.
@@ -221,7 +244,11 @@ mod tests {
     }
 
     fn new_tracker(has_slots: bool) -> LeaderTracker {
-        LeaderTracker::new(CandidateId::new("me").unwrap(), has_slots)
+        LeaderTracker::new(
+            CandidateId::new("me").unwrap(),
+            has_slots,
+            if has_slots { 2 } else { 0 },
+        )
     }
 
     #[test]
@@ -297,10 +324,23 @@ mod tests {
         single.on_elected(Token::new(7));
         single.on_refused("taken", true);
         assert!(single.can_give_up(), "a duplicate id is never queued");
-        let mut slotted = new_tracker(true);
-        slotted.on_observation(&observation_of(View::Vacant));
-        assert!(!slotted.has_other_leader());
-        slotted.on_queued();
-        assert!(slotted.can_give_up(), "with --slots the base election stays vacant");
+    }
+
+    /// Regression: callers gave up while the first of them briefly led every slot.
+    #[test]
+    fn semaphore_is_full_only_if_each_slot_has_its_own_leader() {
+        let mut tracker = new_tracker(true);
+        let id = |id| CandidateId::new(id).ok();
+        // With `--slots` the base election stays vacant.
+        tracker.on_observation(&observation_of(View::Vacant));
+        tracker.on_queued();
+        tracker.on_slot_leader(0, id("a"));
+        assert!(!tracker.has_other_leader());
+        for leader in [id("a"), None, id("me")] {
+            tracker.on_slot_leader(1, leader);
+            assert!(!tracker.can_give_up());
+        }
+        tracker.on_slot_leader(1, id("b"));
+        assert!(tracker.can_give_up());
     }
 }

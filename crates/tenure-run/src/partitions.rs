@@ -7,6 +7,7 @@
 //! If this process is killed, the kernel sends the holders SIGTERM.
 
 mod ready;
+mod signals;
 
 use std::{
     collections::BTreeMap, io, os::unix::process::CommandExt, process::Stdio, time::Instant,
@@ -32,12 +33,14 @@ use tracing::{info, warn};
 use crate::{
     connection,
     environment::candidate_id,
-    machine::SIGNAL_DEBOUNCE,
+    machine::{SIGNAL_DEBOUNCE, STOP_SIGNALS},
     notify::{self, Notify, ServiceManager},
     process_tree::{self, WaitResult},
     report::{Event, EventLog},
     settings::Settings,
+    signals::is_read_by,
 };
+use signals::{SignalRequest, Signals};
 
 /// A holder's partition and parent PID, as in `7:4711`. Not passed on to the command.
 const PARTITION_VAR: &str = "TENURE_RUN_PARTITION";
@@ -77,7 +80,7 @@ enum HolderEvent {
 /// A process that holds, or contends for, a partition.
 struct Holder {
     pid: u32,
-    /// The process was sent SIGTERM.
+    /// The process was told to stop.
     is_stopping: bool,
     /// The task that waits for the holder to lead, which may never happen.
     observer: AbortHandle,
@@ -90,6 +93,8 @@ struct Coordinator {
     partitions: u32,
     event_log: EventLog,
     shares: Shares,
+    /// Stops a holder, which passes it on to its command.
+    stop_signal: Signal,
     holders: BTreeMap<u32, Holder>,
     events: JoinSet<(u32, u32, HolderEvent)>,
 }
@@ -103,7 +108,7 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     let io_failure =
         |summary: &str, error: &io::Error| Failure::io(summary, error, "see tenure run --help");
     let mut signals =
-        StopSignals::register().map_err(|error| io_failure("cannot handle signals", &error))?;
+        Signals::register().map_err(|error| io_failure("cannot handle signals", &error))?;
     // Do not wait for inherited children (`helper & exec tenure run ...`).
     let has_no_children = process_tree::try_wait() == WaitResult::NoChildren;
     let id = candidate_id(&settings, std::process::id())?;
@@ -122,7 +127,7 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     // There is no embedded node: `Settings` rejects `--partitions` with `--peers`.
     let (elector, _) = tokio::select! {
         connected = connection::open(&settings, &builder, on_error) => connected?,
-        () = signals.next() => return Ok(Exit::Interrupted.code()),
+        () = signals.stopped() => return Ok(Exit::Interrupted.code()),
     };
     let to_failure = |error: Error| store.to_failure(&error);
     let base_election =
@@ -137,7 +142,7 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
     let mut event_log = EventLog::start(name, id.clone(), std::process::id(), monitoring, output)?;
     tokio::select! {
         ready = ready::wait(&settings, &id, &mut event_log) => ready?,
-        () = signals.next() => {
+        () = signals.stopped() => {
             event_log.finish();
             return Ok(Exit::Success.code());
         }
@@ -146,6 +151,9 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
         event_log,
         partitions,
         shares: participant.settle(args.settle).shares(),
+        stop_signal: Signal::from_named_raw(settings.options.child.stop_signal)
+            .filter(|signal| STOP_SIGNALS.contains(&signal.as_raw()))
+            .unwrap_or(Signal::TERM),
         elector,
         id,
         base_election: settings.election.clone(),
@@ -167,14 +175,19 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
         let watchdog = manager.time_to_ping();
         tokio::select! {
             () = tokio::time::sleep(watchdog.unwrap_or_default()), if watchdog.is_some() => {}
-            () = signals.next() => match stop_requested_at {
+            request = signals.next() => match (request, stop_requested_at) {
+                (SignalRequest::Forward(signal), _) => {
+                    coordinator.forward(signal);
+                    signals.suspend_after(signal);
+                }
                 // The same request, sent to both this process and its group.
-                Some(requested_at) if requested_at.elapsed() < SIGNAL_DEBOUNCE => {}
-                Some(_) => {
+                (_, Some(requested_at)) if requested_at.elapsed() < SIGNAL_DEBOUNCE => {}
+                (_, Some(_)) => {
                     is_forced = true;
                     coordinator.force_stop();
                 }
-                None => {
+                (SignalRequest::Stop(signal), None) => {
+                    coordinator.stop_signal = signal;
                     info!("asked to stop: waiting for successors, then handing over every partition");
                     coordinator.shares.leave();
                     stop_requested_at = Some(Instant::now());
@@ -268,7 +281,16 @@ impl Coordinator {
         if let Some(holder) = self.holders.get_mut(&partition).filter(|holder| !holder.is_stopping)
         {
             holder.is_stopping = true;
-            send_signal(holder.pid, Signal::TERM);
+            let is_read = is_read_by(holder.pid, self.stop_signal.as_raw());
+            send_signal(holder.pid, if is_read { self.stop_signal } else { Signal::TERM });
+        }
+    }
+
+    /// Skips a holder that is still starting: it has no command yet, and would die of the signal.
+    fn forward(&self, signal: Signal) {
+        for holder in self.holders.values().filter(|holder| is_read_by(holder.pid, signal.as_raw()))
+        {
+            send_signal(holder.pid, signal);
         }
     }
 
@@ -304,8 +326,9 @@ impl Coordinator {
                     Err(error) => warn!("partition {partition}: {error}"),
                     Ok(_) => {}
                 }
-                if is_stopping || status.is_ok_and(|status| status.success()) {
-                    self.shares.ended(partition, !is_stopping);
+                // As with `--forever`, a command that keeps exiting fails, whatever its exit code.
+                if is_stopping {
+                    self.shares.ended(partition, false);
                 } else {
                     self.shares.failed(partition);
                 }
@@ -356,26 +379,4 @@ async fn wait_for_leadership(
         }
     }
     core::future::pending().await
-}
-
-/// The signals that stop this process.
-struct StopSignals([tokio::signal::unix::Signal; 3]);
-
-impl StopSignals {
-    fn register() -> io::Result<Self> {
-        Ok(Self([
-            signal(SignalKind::interrupt())?,
-            signal(SignalKind::terminate())?,
-            signal(SignalKind::hangup())?,
-        ]))
-    }
-
-    async fn next(&mut self) {
-        let [interrupt, terminate, hangup] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-        }
-    }
 }

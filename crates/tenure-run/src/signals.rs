@@ -112,6 +112,23 @@ pub(crate) fn ignores_interrupt(pid: u32) -> bool {
     parse_mask(&status, IGNORED_FIELD) & bit(Signal::SIGINT) != 0
 }
 
+/// The signals to receive on behalf of the command: those that were not ignored at startup.
+pub(crate) fn handled_signals() -> impl Iterator<Item = i32> {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = parse_mask(&status, IGNORED_FIELD);
+    HANDLED_SIGNALS
+        .into_iter()
+        .filter(move |signal| ignored & bit(*signal) == 0)
+        .map(|signal| signal as i32)
+}
+
+/// Whether a `tenure run` process already reads this signal with a [`SignalReader`].
+pub(crate) fn is_read_by(pid: u32, signal: i32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let read = parse_mask(&status, BLOCKED_FIELD) & !parse_mask(&status, IGNORED_FIELD);
+    Signal::try_from(signal).is_ok_and(|signal| read & bit(signal) != 0)
+}
+
 fn bit(signal: Signal) -> u64 {
     1 << (signal as i32 - 1)
 }

@@ -7,6 +7,7 @@ mod job;
 mod lease;
 mod pause;
 mod reports;
+mod siblings;
 
 use tenure::Elector;
 use tenure_command::{
@@ -34,6 +35,7 @@ use job::JobRunner;
 pub(crate) use channel::{CommandSender, EventSender, StoreCommand, StoreEvent, Waker};
 pub(crate) use lease::SharedLease;
 pub(crate) use reports::ServiceUpdates;
+pub(crate) use siblings::observed_slot_count;
 
 /// State shared by the supervisor and the store thread.
 pub(crate) struct Shared {

@@ -41,3 +41,16 @@ async fn participants_sharing_an_elector_do_not_livelock() {
     // Each change in the store increments the revision.
     assert!(state.revision.get() < 500, "{:?}", state.revision);
 }
+
+/// Regression: a new count started beside the work of the old one, whose publisher was gone.
+#[tokio::test]
+async fn new_count_waits_for_a_partition_of_the_old_one() {
+    let old = Elector::connect("mem://counts").await.unwrap();
+    let mut campaign = old.campaign("family/7", "old").start().unwrap();
+    let leadership = campaign.elected().await.unwrap();
+    let new = Elector::connect("mem://counts").await.unwrap();
+    let mut shares = new.partitions("family", 2).unwrap().participant("new").unwrap().shares();
+    assert!(tokio::time::timeout(Duration::from_millis(300), shares.next()).await.is_err());
+    drop(leadership);
+    assert_eq!(with_timeout(shares.next()).await.unwrap().len(), 2);
+}

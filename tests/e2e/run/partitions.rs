@@ -3,12 +3,14 @@
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use rustix::process::Signal;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     DEMO,
+    cluster::ClusterSpec,
     cluster_limit::ClusterPermit,
     journal::{Entry, Journal},
-    process::{PidFd, children, program},
+    process::{PidFd, children, program, program_at},
     wrapper::{FAST_TIMINGS, IGNORES_TERM, OverlapDetector, SLEEPER, Wrapper, make_executable},
 };
 
@@ -143,7 +145,13 @@ fn failing_instance_loses_its_share_until_needed() {
         Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, script)
     };
     let fixed_marker = dir.path().join("mended");
-    let script = format!("echo tries; test -e {} || exit 1; {SLEEPER}", fixed_marker.display());
+    // Regression: an exit with 0 counted as work. Each partition alternates between 0 and 1.
+    let exit = format!(
+        "cd {}; mkdir $TENURE_PARTITION || ! rmdir $TENURE_PARTITION; exit",
+        dir.path().display()
+    );
+    let script =
+        format!("echo tries; test -e {} || {{ {exit}; }}; {SLEEPER}", fixed_marker.display());
     let broken = start("w1", &script);
     broken.wait_for_output("tries");
     let mut healthy = start("w2", SLEEPER);
@@ -189,11 +197,124 @@ fn instance_with_different_partition_count_waits_and_reports_why() {
     assert!(new.process.stderr().contains(&reason), "{}", new.process.stderr());
 }
 
+/// Regression: the death of an instance freed the count while its commands were still stopping.
+#[test]
+fn new_count_waits_for_the_commands_of_a_killed_instance() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let start = |id: &str, partitions: usize, script: &str| {
+        let args = format!("--ttl 60s --drain-timeout 60s --partitions {partitions} --settle 0s");
+        Wrapper::with_args(&cluster, id, &args, script)
+    };
+    // Only a partition that the new count does not have is slow to stop.
+    let script = format!("test $TENURE_PARTITION = 2 && trap '' TERM; {SLEEPER}");
+    let old = start("old", 3, &script);
+    wait_for_starts(&cluster.journal, &old, 3);
+    let status = cluster.tenure(&format!("status {DEMO}")).ok().out;
+    assert!(
+        status.contains("3 of 3 partitions led") && status.contains("/2   led by old"),
+        "{status}"
+    );
+    let slow = cluster
+        .journal
+        .wait(0, "partition 2", |line| line.is("child_started", &format!("{DEMO}/2")));
+    let slow = PidFd::new(u32::try_from(slow.number("child")).unwrap());
+    old.process.send_kill();
+    let new = start("new", 2, SLEEPER);
+    while !new.process.stderr().contains(&format!("old releases {DEMO}/2")) {
+        let has_started = new.events().iter().any(|line| line.text("text") == "runs");
+        assert_safe!(!(has_started && slow.is_running()), "two counts work at once");
+        assert!(slow.is_running(), "{}", new.process.stderr());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    cluster.tenure(&format!("leader {DEMO}/count")).run().expect(1);
+    slow.signal(Signal::KILL);
+    wait_for_starts(&cluster.journal, &new, 2);
+    new.process.request_stop(Signal::TERM);
+}
+
+/// Regression: a partition that was won again started although another count had taken over.
+#[test]
+fn partition_does_not_start_under_another_count() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let old = Wrapper::start(&cluster, "old", "--partitions 1 --forever", SLEEPER);
+    wait_for_starts(&cluster.journal, &old, 1);
+    // The instance loses the count, and cannot tell its partition's process.
+    old.process.signal(Signal::STOP);
+    let args = format!("--url {} --ttl 60s --value 2", cluster.url());
+    let count = format!("{DEMO}/count");
+    let new = Wrapper::spawn(cluster.path(), &cluster.journal, "new", &count, &args, SLEEPER);
+    new.wait_for_output("runs");
+    cluster.tenure(&format!("evict {DEMO}/0 --yes")).run();
+    // Wait until it has given up a later tenure.
+    let history = || cluster.tenure(&format!("status {DEMO}/0 --json")).run().json();
+    while history()["history"].as_array().unwrap().len() < 3 {
+        assert_eq!(old.events().iter().filter(|line| line.text("text") == "runs").count(), 1);
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    new.process.request_stop(Signal::TERM);
+    old.process.signal(Signal::CONT);
+    wait_for_starts(&cluster.journal, &old, 2);
+    old.process.request_stop(Signal::TERM);
+}
+
+/// Prints the name of each signal, and exits after a stop signal.
+const PRINTS_SIGNALS: &str = r#"ulimit -c 0
+    for s in HUP USR1 USR2 WINCH; do trap "echo $s $TENURE_PARTITION" $s; done
+    for s in INT QUIT TERM; do trap "echo $s $TENURE_PARTITION; exit" $s; done
+    echo runs; while :; do sleep 0.1; done"#;
+
+/// Regression: a reload ended the instance, and every stop reached the commands as SIGTERM.
+#[test]
+fn signals_reach_every_command() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let args =
+        format!("--url {} --ttl 60s --partitions 2 --settle 0s --stop-signal INT", cluster.url());
+    let start = |id: &str, env_args: &[&str]| {
+        let mut env = program_at(Path::new("env"));
+        env.arg("--default-signal").args(env_args).arg(program().get_program());
+        Wrapper::with_program(
+            env,
+            cluster.path(),
+            &cluster.journal,
+            id,
+            DEMO,
+            &args,
+            PRINTS_SIGNALS,
+        )
+    };
+    let assert_forwarded = |wrapper: &Wrapper, signal: Signal, name: &str| {
+        wrapper.process.signal(signal);
+        (0..2).for_each(|partition| wrapper.wait_for_output(&format!("{name} {partition}")));
+    };
+    let mut first = start("w1", &[]);
+    wait_for_starts(&cluster.journal, &first, 2);
+    for (signal, name) in [
+        (Signal::HUP, "HUP"),
+        (Signal::USR1, "USR1"),
+        (Signal::USR2, "USR2"),
+        (Signal::WINCH, "WINCH"),
+    ] {
+        assert_forwarded(&first, signal, name);
+    }
+    // No command was restarted.
+    wait_for_starts(&cluster.journal, &first, 2);
+
+    let mut under_nohup = start("w2", &["--ignore-signal=HUP"]);
+    cluster.journal.wait(0, "--stop-signal", |line| line.text("text").starts_with("INT "));
+    first.process.request_stop(Signal::TERM);
+    assert_eq!(first.process.exit_code(), 0);
+    wait_for_starts(&cluster.journal, &under_nohup, 2);
+    under_nohup.process.signal(Signal::HUP);
+    assert_forwarded(&under_nohup, Signal::QUIT, "QUIT");
+    assert_eq!(under_nohup.process.exit_code(), 0);
+    assert!(under_nohup.events().iter().all(|line| !line.text("text").starts_with("HUP")));
+}
+
 /// Regression: the commands stopped immediately, but the partitions had no leader until the dead
 /// instance's lease expired.
 #[test]
 fn partitions_of_killed_instance_move_immediately() {
-    let cluster = crate::support::cluster::ClusterSpec::new(1).without_candidates().start();
+    let cluster = ClusterSpec::new(1).without_candidates().start();
     let start = |id: &str| {
         let args = "--ttl 30s --settle 100ms --partitions 4";
         let args = format!("--url {} {args}", cluster.url());

@@ -27,6 +27,7 @@ use super::{
     lease::SharedLease,
     pause::report_pauses,
     reports::{Reporter, ServiceUpdates},
+    siblings::{is_count_published, observe_slots},
 };
 use crate::{
     claim::{SocketLock, lock_election},
@@ -38,6 +39,8 @@ use crate::{
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Retry delay while another process of this user leads in a directory that is not visible here.
 const LOCK_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Retry delay for a partition whose count is not the published one.
+const COUNT_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Retry delay after a transient refusal.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -116,9 +119,8 @@ impl Campaigner {
                     drop(pause_task.take());
                     let campaign = self.campaigns.swap_remove(slot);
                     // Keep one slot, and leave the others to other candidates.
-                    let timeout = self.settings.ttl_range.longest().get();
                     for other in std::mem::replace(&mut self.campaigns, vec![campaign]) {
-                        self.withdrawals.spawn(abandon_campaign(other, timeout));
+                        self.withdrawals.spawn(other.withdraw(RELEASE_TIMEOUT));
                     }
                     let Some(retry) = self.hold_tenure(leadership, commands).await else { return };
                     let delay = async {
@@ -205,6 +207,7 @@ impl Campaigner {
             core::future::pending().await
         };
         let mut is_queued = false;
+        let mut slot_observers = None;
         let has_queue = self.elector.capabilities().queue;
         let campaigns = &mut self.campaigns;
         let events = &self.events;
@@ -224,6 +227,7 @@ impl Campaigner {
                 && !is_queued
             {
                 is_queued = true;
+                slot_observers.replace(observe_slots(&self.elector, &self.settings, events));
                 events.send(StoreEvent::Waiting(position, has_queue));
             }
             Poll::Pending
@@ -328,6 +332,9 @@ impl Campaigner {
 
     /// Takes the socket lock and the slot before the supervisor learns of the election.
     async fn on_elected(&mut self, leadership: &Leadership) -> Result<StoreEvent, Retry> {
+        if !is_count_published(&self.elector, &self.settings).await {
+            return Err(Retry::After(COUNT_RETRY_DELAY));
+        }
         let election = leadership.election().clone();
         let lock = match self.elector.lock_of(&election) {
             Ok(lock) => lock,
@@ -363,6 +370,8 @@ impl Campaigner {
         let pending_withdrawals =
             self.campaigns.drain(..).map(|campaign| campaign.withdraw(RELEASE_TIMEOUT));
         pending_withdrawals.collect::<JoinSet<()>>().join_all().await;
+        // A slot that is granted after this process has exited stays taken for a whole lease.
+        std::mem::take(&mut self.withdrawals).join_all().await;
         self.events.send(StoreEvent::Released);
     }
 }

@@ -10,7 +10,7 @@ use std::{
 use rustix::event::{EventfdFlags, eventfd};
 use tenure_command::error::Failure;
 use tenure_core::{
-    ElectionName, Sighting, Token,
+    CandidateId, ElectionName, Sighting, Token,
     job::{RunEnd, Skip, Start, StartError},
 };
 use tokio::{sync::mpsc::UnboundedSender, task::JoinHandle};
@@ -62,6 +62,8 @@ pub(crate) enum StoreEvent {
     Failed(Failure),
     /// The release is complete.
     Released,
+    /// The leader of one of the `--slots`. `None` if it is vacant or unknown.
+    SlotLeader(usize, Option<CandidateId>),
     /// The observed state of the election has changed.
     Observed(Box<Sighting>),
 }

@@ -102,7 +102,11 @@ impl Candidacy {
             waker,
             events,
             commands,
-            leader_tracker: LeaderTracker::new(id.clone(), settings.options.candidate.slots > 1),
+            leader_tracker: LeaderTracker::new(
+                id.clone(),
+                settings.options.candidate.slots > 1,
+                store_thread::observed_slot_count(settings),
+            ),
             is_connected: false,
             knows_leader: true,
             leadership_registry,
@@ -236,6 +240,9 @@ impl Candidacy {
     pub(super) fn other_leader_message(&self) -> String {
         let scope =
             self.store.local_scope().map(|scope| format!(" (among {scope})")).unwrap_or_default();
+        if self.leader_tracker.has_slots {
+            return format!("not elected, nothing ran: all slots are in use{scope}");
+        }
         format!(
             "not elected, nothing ran: {} leads{scope}",
             self.leader_tracker.describe_other_leader()

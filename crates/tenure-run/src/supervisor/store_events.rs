@@ -139,6 +139,10 @@ impl Supervisor {
                 candidacy.failure = Some(failure);
                 self.handle(if is_unavailable { Input::StoreUnavailable } else { Input::Failed });
             }
+            StoreEvent::SlotLeader(slot, leader) => {
+                candidacy.leader_tracker.on_slot_leader(slot, leader);
+                self.update_other_leader();
+            }
             StoreEvent::Released => self.handle(Input::Released),
             StoreEvent::Observed(observation) => self.on_observation(&observation),
         }

@@ -3,6 +3,7 @@
 //! A *family* is the set of partitions. Each participant announces its membership by holding an
 //! extra election, its *seat*. Its *share* is the set of partitions that is assigned to it.
 
+mod drain;
 mod run;
 mod shares;
 

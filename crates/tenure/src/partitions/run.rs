@@ -176,10 +176,17 @@ where
             .candidate(&self.shares.participant.partition_election(partition)?);
         self.campaign_counter += 1;
         let campaign_id = self.campaign_counter;
+        let mut is_count_published = self.shares.is_count_published.subscribe();
         let task = self.tasks.spawn(async move {
             let task_result = match candidate.start() {
                 Ok(mut campaign) => match campaign.elected().await {
-                    Ok(leadership) => TaskResult::Granted(campaign_id, campaign, leadership),
+                    // After an outage, another count may be about to take over.
+                    Ok(leadership) => {
+                        match is_count_published.wait_for(|is_published| *is_published).await {
+                            Ok(_) => TaskResult::Granted(campaign_id, campaign, leadership),
+                            Err(_) => TaskResult::Refused(campaign_id, Error::Closed),
+                        }
+                    }
                     Err(error) => TaskResult::Refused(campaign_id, error),
                 },
                 Err(error) => TaskResult::Refused(campaign_id, error),

@@ -9,9 +9,12 @@ use tenure_core::{
     CandidateId, ElectionName, Leader, Moment, Sighting, Value, View,
     partitions::{Action, Capacity, PartitionBalancer, seats},
 };
-use tokio::{sync::mpsc, task::JoinSet};
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinSet,
+};
 
-use super::Participant;
+use super::{Participant, drain};
 use crate::{Campaign, Elector, Error, Leadership, system};
 
 /// How long a leaving participant waits for others to queue for its partitions.
@@ -45,6 +48,10 @@ pub struct Shares {
     count_claim: ElectionClaim,
     /// Whether some participant publishes the count.
     count_has_leader: bool,
+    /// Whether this participant's count is known to be published. Work starts only then.
+    pub(super) is_count_published: watch::Sender<bool>,
+    /// The largest count seen so far.
+    max_known_count: u32,
     updates: mpsc::UnboundedReceiver<FamilyUpdate>,
     /// One task for each followed election.
     _watch_tasks: JoinSet<()>,
@@ -77,6 +84,8 @@ impl Shares {
             seat_claim: ElectionClaim::None,
             count_claim: ElectionClaim::None,
             count_has_leader: false,
+            is_count_published: watch::Sender::new(false),
+            max_known_count: count,
             updates,
             _watch_tasks: watch_tasks,
             leave_at: None,
@@ -168,7 +177,7 @@ impl Shares {
                 campaign
             }
             ElectionClaim::Pending(_, campaign) => campaign,
-            ElectionClaim::None | ElectionClaim::Backoff(_) | ElectionClaim::Released => return,
+            _ => return,
         };
         campaign.withdraw(WITHDRAW_TIMEOUT).await;
     }
@@ -213,11 +222,21 @@ impl Shares {
             self.sharing.set_seated(false);
             return Ok(());
         }
-        if let (ElectionClaim::None, false) = (&self.count_claim, is_leaving)
-            && let Some(value) = self.sharing.count_to_publish(now)
-        {
-            self.count_claim =
-                ElectionClaim::start(0, participant, &participant.count_election()?, value)?;
+        let value = self.sharing.count_to_publish(now).filter(|_| !is_leaving);
+        match (&self.count_claim, value, self.sharing.division().is_joined()) {
+            (ElectionClaim::None, Some(_), false) => {
+                let drained = drain::wait(participant.family.clone(), self.max_known_count);
+                self.count_claim = ElectionClaim::Draining(JoinSet::from_iter([drained]));
+            }
+            (ElectionClaim::None | ElectionClaim::Draining(_), Some(value), true)
+            | (ElectionClaim::Drained, Some(value), _) => {
+                self.count_claim =
+                    ElectionClaim::start(0, participant, &participant.count_election()?, value)?;
+            }
+            (ElectionClaim::Draining(_) | ElectionClaim::Drained, None, _) => {
+                self.count_claim = ElectionClaim::None;
+            }
+            _ => {}
         }
         if self.sharing.division().is_joined()
             && !is_suspended
@@ -238,6 +257,10 @@ impl Shares {
     fn on_update(&mut self, update: FamilyUpdate) {
         match update {
             FamilyUpdate::Count(sighting) => {
+                let count =
+                    sighting.view.leader().and_then(|leader| leader.value.as_str().parse().ok());
+                self.is_count_published.send_replace(count == Some(self.participant.family.count));
+                self.max_known_count = self.max_known_count.max(count.unwrap_or(0));
                 if let Some(leader) = known_leader(sighting) {
                     self.count_has_leader = leader.is_some();
                     let value = leader.map(|leader| (leader.id, leader.value));
@@ -269,6 +292,9 @@ impl Shares {
 #[derive(Debug)]
 enum ElectionClaim {
     None,
+    /// A new count waits for the partitions of the previous one.
+    Draining(JoinSet<()>),
+    Drained,
     Pending(u32, Campaign),
     Held(u32, Campaign, Leadership),
     /// The claim was refused, or replaced by another participant of the same elector. An elector
@@ -312,7 +338,13 @@ impl ElectionClaim {
                     *self = Self::Pending(number, campaign);
                 }
             }
-            Self::None | Self::Backoff(_) | Self::Released => core::future::pending().await,
+            Self::Draining(task) => {
+                task.join_next().await.and_then(Result::ok).ok_or(Error::Closed)?;
+                *self = Self::Drained;
+            }
+            Self::None | Self::Drained | Self::Backoff(_) | Self::Released => {
+                core::future::pending::<()>().await;
+            }
         }
         Ok(matches!(self, Self::Held(..)))
     }
