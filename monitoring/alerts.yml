@@ -5,8 +5,11 @@ groups:
   - name: tenure-elections
     rules:
       # Seats are free when fewer processes share partitions than before. Jobs and locks have no such series between runs.
+      # A pause silences this and JobOverdue only if all nodes agree: one that is cut off may have missed its end.
       - alert: ElectionLeaderless
-        expr: max by (job, election) (tenure_election_has_leader{election!~".*/seat/[0-9]+"}) == 0
+        expr: >-
+          max by (job, election) (tenure_election_has_leader{election!~".*/seat/[0-9]+"}) == 0
+          unless min by (job, election) (tenure_election_paused) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -76,7 +79,9 @@ groups:
           summary: "The last run of {{ $labels.election }} did not succeed: {{ $labels.result }}"
           description: "See where and when it ran, and read its log there: tenure jobs {{ $labels.election }}"
       - alert: JobOverdue
-        expr: time() - max by (job, election) (tenure_job_overdue_timestamp_seconds) > 0
+        expr: >-
+          time() - max by (job, election) (tenure_job_overdue_timestamp_seconds) > 0
+          unless min by (job, election) (tenure_election_paused) == 1
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -26,6 +26,27 @@ tests:
               description: "No process does this work. See who contends: tenure status a"
       - {eval_time: 150s, alertname: ElectionLeaderless, exp_alerts: []}
 
+  - name: a pause silences the leaderless and overdue alerts until any node has seen its end
+    interval: 1m
+    input_series:
+      - series: 'tenure_election_has_leader{job="t", instance="n1", election="a"}'
+        values: '0x10'
+      - series: 'tenure_job_overdue_timestamp_seconds{job="t", instance="n1", election="a"}'
+        values: '0x10'
+      - series: 'tenure_election_paused{job="t", instance="n1", election="a"}'
+        values: '1x5 0x4'
+      - series: 'tenure_election_paused{job="t", instance="n2", election="a"}'
+        values: '1x10'
+    alert_rule_test:
+      - {eval_time: 5m, alertname: ElectionLeaderless, exp_alerts: []}
+      - {eval_time: 5m, alertname: JobOverdue, exp_alerts: []}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="ElectionLeaderless"}', value: 1}
+          - {labels: '{alertname="JobOverdue"}', value: 1}
+
   - name: two leaders
     interval: 5s
     input_series:

@@ -17,7 +17,7 @@ use tenure_core::{
     backend::{StoreError, StoreUrl},
     work::{Job, JobHealth, Run, RunResult, ServiceStatus},
 };
-use tenure_serve::work::WorkView;
+use tenure_serve::work::{WorkView, summary_run};
 
 /// A job's record, or why it is unreadable.
 pub(crate) type JobRecord = Result<Job, String>;
@@ -67,16 +67,27 @@ fn describe_service(status: &ServiceStatus, now: WallTime) -> String {
 }
 
 fn job(job: &Job, now: WallTime) -> String {
-    let Some(run) = job.last_run() else { return String::from("no runs") };
+    let Some(run) = summary_run(job) else { return String::from("no runs") };
     let is_overdue = job.health(now) == JobHealth::Overdue;
     let prefix = if is_overdue { "overdue, " } else { "" };
-    match run.result {
+    let text = match run.result {
         RunResult::Running => format!("{prefix}running for {}", time::span(now.since(run.started))),
         RunResult::Succeeded if is_overdue => {
             format!("{prefix}last success {}", format_age(run, now))
         }
         RunResult::Failed(Some(_)) => format!("{}, {}", run.result, format_age(run, now)),
         result => format!("{result} {}", format_age(run, now)),
+    };
+    text + &run_notes(run)
+}
+
+/// A suffix for a run's result with its reason, and whether it is a backfill.
+pub(crate) fn run_notes(run: &Run) -> String {
+    match (run.is_backfill, run.reason) {
+        (true, Some(reason)) => format!(" (backfill, {reason})"),
+        (true, None) => String::from(" (backfill)"),
+        (false, Some(reason)) => format!(" ({reason})"),
+        (false, None) => String::new(),
     }
 }
 

@@ -28,9 +28,7 @@ impl<'a> WorkView<'a> {
         let work = work.filter(|_| *view != View::Unknown)?;
         let leader = view.leader().map(|leader| leader.token);
         // A name may have been used in several ways. The latest use counts.
-        let last_service = work.service.as_ref().map(|status| status.token);
-        let is_latest = |job: &&Job| job.last_run().map(|run| run.token) >= last_service;
-        if let Some(job) = work.job.as_ref().filter(is_latest) {
+        if let Some(job) = work.job.as_ref().filter(|_| work.is_intermittent()) {
             return Some(Self::Job(job));
         }
         if work.is_lock {
@@ -68,6 +66,17 @@ impl<'a> WorkView<'a> {
             Self::Lock => false,
         }
     }
+}
+
+/// An election's job record, whatever its latest use: a job stays a job until it is forgotten.
+/// None if the record may be stale.
+pub fn job_of(summary: &ElectionSummary) -> Option<&Job> {
+    summary.work.as_ref().filter(|_| summary.sighting.view != View::Unknown)?.job.as_ref()
+}
+
+/// The run that a summary shows beside the job's health: a backfill only if there is no other.
+pub fn summary_run(job: &Job) -> Option<&Run> {
+    job.last_regular_run().or(job.last_run())
 }
 
 /// The `work` field of an election.
@@ -131,7 +140,8 @@ fn job_summary(job: &Job, now: WallTime) -> Value {
     };
     json!({
         "state": state,
-        "last_run": job.last_run().map(|last| run(last, now)),
+        "last_run": summary_run(job).map(|last| run(last, now)),
+        "backfill": job.last_run().filter(|last| last.is_backfill).map(|last| run(last, now)),
         "last_success": job.last_success().map(|last| run(last, now)),
         "expect_every_ms": job.expect_every().map(millis),
         "overdue_at": job.overdue_at().map(rfc3339),
@@ -153,6 +163,8 @@ fn run(run: &Run, now: WallTime) -> Value {
         "ended": run.ended.map(rfc3339),
         "duration_ms": run.duration(now).map(millis),
         "result": run.result.as_str(),
+        "reason": run.reason,
+        "is_backfill": run.is_backfill,
     });
     with(fields, exit_fields(status))
 }

@@ -19,7 +19,7 @@ use crate::support::{
     wrapper::{SLEEPER, Wrapper},
 };
 
-fn one_node() -> Cluster {
+pub(super) fn one_node() -> Cluster {
     let cluster = ClusterSpec::new(1).without_candidates().with_args("--http=127.0.0.1:0").start();
     wait_for_work_reports(&|args| cluster.tenure(args));
     cluster

@@ -2,6 +2,7 @@
 //! provides the old binary and runs these tests.
 
 mod jobs;
+mod ledger;
 
 use std::{
     path::{Path, PathBuf},

@@ -71,7 +71,7 @@ fn grafana_queries_return_data_and_haproxy_routes_to_leader() {
         let expression = expression.replace("$__rate_interval", "1m");
         prometheus.query(&expression);
         // A rate needs two scrapes.
-        if !["refused", "tenure_is_leader"].iter().any(|word| expression.contains(word)) {
+        if !expression.contains("refused") {
             prometheus.wait_for_query(&expression, true);
         }
         count += 1;

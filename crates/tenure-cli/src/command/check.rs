@@ -11,7 +11,7 @@ use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::epilogue_with_codes,
-    output::{human, json, time},
+    output::{human, json, plain::escape_invisible, time},
     store,
     targets::{self, Target},
 };
@@ -25,7 +25,7 @@ use tenure_quorum::{
     clock,
     wire::{ClusterView, ElectionDetail},
 };
-use tenure_serve::work::WorkView;
+use tenure_serve::work::{WorkView, job_of, summary_run};
 
 use crate::work::{self, WorkSummary};
 
@@ -41,7 +41,7 @@ const EXITS: [(&str, &str); 4] = [
 ///
 /// Prints one line, with performance data after a `|`, and exits with a Nagios code. Without an
 /// election it checks the quorum. A job is OK after a success and during a run, and a lock also
-/// while it is free.
+/// while it is free. A paused election may be vacant or overdue.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue_with_codes(
     &[
@@ -162,7 +162,8 @@ fn format_line(worst: CheckState, findings: &[CheckResult]) -> String {
     let perf_data = findings.iter().flat_map(|finding| &finding.perf_data);
     let perf_data: Vec<_> = perf_data.map(|(name, value)| format!("'{name}'={value}")).collect();
     let bar = if perf_data.is_empty() { "" } else { " | " };
-    format!("{}: {}{bar}{}", worst.label(), texts.join("; "), perf_data.join(" "))
+    let text = escape_invisible(&texts.join("; "));
+    format!("{}: {text}{bar}{}", worst.label(), perf_data.join(" "))
 }
 
 fn to_json(worst: CheckState, findings: &[CheckResult]) -> String {
@@ -212,40 +213,41 @@ async fn check_election(
 
 fn evaluate(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime) -> CheckResult {
     let mut finding = evaluate_leadership(info, args, now);
-    let Some(work) = info.work else { return finding };
     let election = info.election;
-    let summary = WorkSummary::new(work, now);
+    let is_paused = info.detail.is_some_and(|detail| detail.line.paused);
     let is_between_runs = info.observed.view == View::Vacant
-        && info.detail.is_none_or(|detail| detail.line.candidates == 0 && !detail.line.paused);
-    match work {
-        WorkView::Lock if is_between_runs => {
+        && !is_paused
+        && info.detail.is_none_or(|detail| detail.line.candidates == 0);
+    match info.work {
+        Some(WorkView::Lock) if is_between_runs => {
             finding.state = CheckState::Ok;
             finding.text = format!("lock {election} is free");
         }
-        WorkView::Lock | WorkView::Stopped => {}
-        WorkView::Job(job) => {
-            let host = job.last_run().map(|run| format!(", on {}", run.host)).unwrap_or_default();
-            let text = format!("job {election}: {}{host}", summary.text);
-            if is_between_runs || finding.state == CheckState::Ok {
-                finding.state = CheckState::Ok;
-                finding.text = text;
-            } else {
-                finding.text = format!("{}; {text}", finding.text);
-            }
-            if summary.is_problem {
-                finding.state = CheckState::Critical;
-            }
-            let age = job.last_success().and_then(|run| run.ended).map(|ended| now.since(ended));
-            let name = format!("{election} seconds since success");
-            finding.perf_data.extend(age.map(|age| (name, age.as_secs())));
-        }
-        WorkView::Service(status) => {
+        Some(WorkView::Job(_)) if is_between_runs => finding.state = CheckState::Ok,
+        Some(work @ WorkView::Service(status)) => {
+            let summary = WorkSummary::new(work, now);
             finding.state = finding.state.max(evaluate_service(status, now));
             if status.state != ServiceState::Running || summary.is_problem {
                 finding.text = format!("{}, {}", finding.text, summary.text);
             }
             finding.perf_data.push((format!("{election} restarts"), status.restarts.into()));
         }
+        _ => {}
+    }
+    // A job is still checked after a service has used its name.
+    let current_job = info.work.and_then(WorkView::job);
+    if let Some(job) = current_job.or_else(|| job_of(&info.detail?.line)) {
+        let summary = WorkSummary::new(WorkView::Job(job), now).text;
+        let host = summary_run(job).map(|run| format!(", on {}", run.host)).unwrap_or_default();
+        let text = format!("job {election}: {summary}{host}");
+        let is_only_job = current_job.is_some() && finding.state == CheckState::Ok && !is_paused;
+        finding.text = if is_only_job { text } else { format!("{}; {text}", finding.text) };
+        if job.needs_attention(is_paused, now) {
+            finding.state = CheckState::Critical;
+        }
+        let age = job.last_success().and_then(|run| run.ended).map(|ended| now.since(ended));
+        let name = format!("{election} seconds since success");
+        finding.perf_data.extend(age.map(|age| (name, age.as_secs())));
     }
     finding
 }
@@ -283,7 +285,7 @@ fn evaluate_leadership(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime)
             (CheckState::Unknown, format!("who leads {election} is not known: {reason}"))
         }
         View::Vacant if paused => {
-            (CheckState::Critical, format!("nobody leads {election}, and it is paused"))
+            (CheckState::Ok, format!("nobody leads {election}, and it is paused"))
         }
         View::Vacant => (CheckState::Critical, format!("nobody leads {election}")),
         View::Led(leader) => {

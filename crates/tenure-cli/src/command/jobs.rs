@@ -10,12 +10,15 @@ use tenure_command::{
     output::{
         Output,
         human::{self, Styler},
-        json, time,
+        json,
+        plain::escape_invisible,
+        time,
     },
     targets::{self, Target},
 };
 use tenure_core::{
     ElectionName, WallTime,
+    ledger::Versions,
     work::{Job, JobHealth, Run, RunResult},
 };
 use tenure_quorum::{
@@ -25,6 +28,9 @@ use tenure_quorum::{
 use tenure_serve::work::{self as shared, JobEntry, WorkView};
 
 use crate::work::{self, JobRecord, WorkSummary};
+
+const NOT_UPGRADED: &str = "the cluster keeps no run records until all its nodes are upgraded and \
+                            running; see tenure cluster status";
 
 /// Show the last result of every job, or the runs of one
 ///
@@ -64,7 +70,13 @@ async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResul
     for target in targets::all(global)? {
         let mut jobs = match &target {
             Target::Store(url) => work::list(url, prefix, global).await?.into_iter().collect(),
-            Target::Cluster(cluster) => list(cluster, prefix, global).await?,
+            Target::Cluster(cluster) => {
+                let Some(jobs) = list(cluster, prefix, global).await? else {
+                    output.info(NOT_UPGRADED);
+                    continue;
+                };
+                jobs
+            }
         };
         let now = clock::wall_time();
         shared::sort_jobs(&mut jobs, now);
@@ -93,7 +105,12 @@ async fn show_all(prefix: &str, global: &GlobalArgs, output: Output) -> CliResul
     Ok(())
 }
 
-async fn list(cluster: &Cluster, prefix: &str, global: &GlobalArgs) -> CliResult<Vec<JobEntry>> {
+/// None if the cluster is too old to keep run records.
+async fn list(
+    cluster: &Cluster,
+    prefix: &str,
+    global: &GlobalArgs,
+) -> CliResult<Option<Vec<JobEntry>>> {
     let client = ClusterClient::connect(cluster, global.request_timeout()).await?;
     client.confirm_with_quorum().await?;
     let mut query = JobQuery { prefix: prefix.to_owned(), ..JobQuery::default() };
@@ -106,7 +123,9 @@ async fn list(cluster: &Cluster, prefix: &str, global: &GlobalArgs) -> CliResult
             jobs.extend(record_of(&summary)?.map(|record| (summary.election, record)));
         }
         if !has_more || query.after.is_none() {
-            return Ok(jobs);
+            let keeps_records = !jobs.is_empty()
+                || client.cluster().await?.status.version >= Versions::WORK_REPORTS;
+            return Ok(keeps_records.then_some(jobs));
         }
     }
 }
@@ -117,7 +136,7 @@ fn record_of(summary: &ElectionSummary) -> CliResult<Option<JobRecord>> {
             summary.sighting.reason.as_deref().unwrap_or("no quorum"),
         ));
     }
-    Ok(WorkView::of(summary, clock::wall_time()).and_then(WorkView::job).cloned().map(Ok))
+    Ok(shared::job_of(summary).cloned().map(Ok))
 }
 
 async fn show_one(name: &ElectionName, global: &GlobalArgs, output: Output) -> CliResult<()> {
@@ -131,7 +150,8 @@ async fn show_one(name: &ElectionName, global: &GlobalArgs, output: Output) -> C
         }
     };
     let record = record.ok_or_else(|| {
-        let reason = "no run was recorded under this name; older versions of tenure record none";
+        let reason =
+            "no run was recorded under this name; hosts and nodes before 0.1.3 record none";
         Failure::new(Exit::NotFound, format!("there is no job {name}"), reason, "tenure jobs")
     })?;
     let now = clock::wall_time();
@@ -142,13 +162,13 @@ async fn show_one(name: &ElectionName, global: &GlobalArgs, output: Output) -> C
     }
     match &record {
         Ok(job) => output.data(&runs_table(name, job, now, output.styler())),
-        Err(error) => output.data(error),
+        Err(error) => output.data(&escape_invisible(error)),
     }
 }
 
 fn jobs_table(jobs: &[JobEntry], now: WallTime, styler: Styler) -> String {
     let row = |(name, record): &JobEntry| {
-        let last = record.as_ref().ok().and_then(|job| Some((job, job.last_run()?)));
+        let last = record.as_ref().ok().and_then(|job| Some((job, shared::summary_run(job)?)));
         let Some((job, run)) = last else {
             return [name.as_str(), "-", "-", "-", "-", &styler.bad("unreadable")]
                 .map(String::from)
@@ -165,7 +185,7 @@ fn jobs_table(jobs: &[JobEntry], now: WallTime, styler: Styler) -> String {
         };
         vec![
             name.to_string(),
-            run.host.to_string(),
+            escape_invisible(run.host.as_str()),
             time::format_utc(run.started, now),
             duration(run, now),
             last_success(job, now),
@@ -183,9 +203,9 @@ fn runs_table(name: &ElectionName, job: &Job, now: WallTime, styler: Styler) -> 
     let row = |run: &Run| {
         let slot = Some(run.slot.as_str()).filter(|slot| !slot.is_empty());
         vec![
-            slot.unwrap_or("-").to_owned(),
+            escape_invisible(slot.unwrap_or("-")),
             run.attempt.to_string(),
-            run.host.to_string(),
+            escape_invisible(run.host.as_str()),
             run.token.to_string(),
             time::format_utc(run.started, now),
             duration(run, now),
@@ -204,9 +224,10 @@ fn runs_table(name: &ElectionName, job: &Job, now: WallTime, styler: Styler) -> 
 }
 
 fn format_result(run: &Run, styler: Styler) -> String {
+    let text = format!("{}{}", run.result, work::run_notes(run));
     match run.result {
-        RunResult::Running | RunResult::Succeeded => run.result.to_string(),
-        RunResult::Failed(_) | RunResult::TimedOut | RunResult::Lost => styler.bad(run.result),
+        RunResult::Running | RunResult::Succeeded => text,
+        RunResult::Failed(_) | RunResult::TimedOut | RunResult::Lost => styler.bad(text),
     }
 }
 

@@ -242,7 +242,7 @@ fn row(summary: &ElectionSummary) -> Row {
         election: summary.election.clone(),
         cells,
         work: work.map(|work| WorkSummary::new(work, now)),
-        is_job: work.and_then(WorkView::job).is_some(),
+        is_job: shared::job_of(summary).is_some(),
         is_idle: is_unused(summary),
     }
 }

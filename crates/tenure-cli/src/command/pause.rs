@@ -12,6 +12,8 @@ use tenure_command::{
 use tenure_core::{ElectionName, ledger::Command};
 
 /// Stop electing new leaders; the current one stays
+///
+/// A paused election raises no alert for being vacant or overdue.
 #[derive(Debug, Args)]
 #[command(after_help = epilogue(
     &[("tenure pause billing", "until tenure resume billing")],

@@ -33,7 +33,7 @@ pub(super) async fn list(
         now: clock::wall_time(),
         with_runs: target.non_empty_value("runs")?.unwrap_or(false),
     };
-    let (jobs, has_more) = find(source, &query).await?;
+    let (jobs, has_more) = find(source, &query, 1).await?;
     let next_cursor =
         jobs.iter().map(|(name, _)| name).max().filter(|_| has_more && query.limit.is_none());
     let jobs = jobs.iter().map(|(name, job)| {
@@ -42,21 +42,32 @@ pub(super) async fn list(
     Ok(json!({ "jobs": jobs.collect::<Vec<_>>(), "more": has_more, "after": next_cursor }))
 }
 
-/// The jobs that match, problems first, and whether any were left out.
+/// The jobs that match, problems first, and whether any were left out. Jobs that may raise an alert
+/// can fill up to `max_pages` pages of the query's limit.
 pub(super) async fn find(
     source: &ElectionSource,
     query: &JobQuery,
+    max_pages: usize,
 ) -> Result<(Vec<JobEntry>, bool), Problem> {
+    let is_optional = |(_, job): &JobEntry| job.as_ref().is_ok_and(|job| !job.may_alert(query.now));
     let mut jobs = Vec::new();
     let mut has_more = false;
     match source {
         ElectionSource::Quorum(client) => {
-            let (summaries, is_truncated) = client.jobs(query.clone()).await?;
-            has_more = is_truncated;
-            for summary in summaries {
-                ensure_current(&summary)?;
-                let job = WorkView::of(&summary, query.now).and_then(WorkView::job).cloned();
-                jobs.extend(job.map(|job| (summary.election, Ok(job))));
+            let mut query = query.clone();
+            for _ in 0..max_pages {
+                let (summaries, is_truncated) = client.jobs(query.clone()).await?;
+                // A later page does not know about the healthy jobs that earlier ones skipped.
+                has_more |= is_truncated;
+                query.after = summaries.last().map(|summary| summary.election.clone());
+                for summary in summaries {
+                    ensure_current(&summary)?;
+                    let job = work::job_of(&summary).cloned();
+                    jobs.extend(job.map(|job| (summary.election, Ok(job))));
+                }
+                if !is_truncated || jobs.iter().any(is_optional) {
+                    break;
+                }
             }
         }
         ElectionSource::External(elector, _) => {
@@ -66,8 +77,11 @@ pub(super) async fn find(
             jobs.extend(records.map(|(name, job)| (name, job.map_err(|error| error.to_string()))));
         }
     }
+    let page_len = query.limit.map_or(usize::MAX, |limit| limit as usize);
     work::sort_jobs(&mut jobs, query.now);
-    let limit = query.limit.map_or(usize::MAX, |limit| limit as usize);
+    jobs.sort_by_key(is_optional);
+    let alerting = jobs.partition_point(|job| !is_optional(job));
+    let limit = alerting.min(page_len.saturating_mul(max_pages)).max(page_len);
     has_more |= jobs.len() > limit;
     jobs.truncate(limit);
     Ok((jobs, has_more))
@@ -96,10 +110,7 @@ pub(super) async fn read(
         ElectionSource::Quorum(client) => {
             let Some(detail) = client.brief(name).await? else { return Ok(None) };
             ensure_current(&detail.line)?;
-            Ok(WorkView::of(&detail.line, clock::wall_time())
-                .and_then(WorkView::job)
-                .cloned()
-                .map(Ok))
+            Ok(work::job_of(&detail.line).cloned().map(Ok))
         }
         ElectionSource::External(elector, _) => {
             match with_timeout(elector.job(name.as_str())).await? {

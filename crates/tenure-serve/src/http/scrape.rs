@@ -27,6 +27,8 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of jobs with their own series, in addition to the elections.
 const MAX_JOBS: u32 = 1000;
+/// Failed and overdue jobs may exceed [`MAX_JOBS`] by this factor, so that some cannot hide others.
+const MAX_JOB_PAGES: usize = 10;
 
 /// Renders all metrics. A limited number of elections get their own series: those that most need a
 /// leader, or those named in the query (`?election=A&election=B`). The rest appear only in totals.
@@ -117,7 +119,7 @@ async fn read_jobs(
     snapshot.omits_jobs = true;
     if names.is_empty() {
         let query = JobQuery { limit: Some(MAX_JOBS), now: snapshot.now, ..JobQuery::default() };
-        if let Ok((jobs, has_more)) = jobs::find(source, &query).await {
+        if let Ok((jobs, has_more)) = jobs::find(source, &query, MAX_JOB_PAGES).await {
             snapshot.jobs = jobs;
             snapshot.omits_jobs = has_more;
         }

@@ -33,7 +33,7 @@ use tenure_quorum::wire::{ClusterView, ElectionSummary, LatencyHistogram};
 
 use crate::{
     http::{OwnTenure, UNKNOWN_CANDIDATES},
-    work::{JobEntry, WorkView},
+    work::JobEntry,
 };
 pub(crate) use etcd::EtcdMetrics;
 pub(crate) use format::negotiate_format;
@@ -152,6 +152,8 @@ pub(crate) struct Metrics {
     lease_remaining: Family<Labels, FloatGauge>,
     ttl: Family<Labels, FloatGauge>,
     has_leader: Family<Labels, Gauge>,
+    leader: Family<Labels, Gauge>,
+    lease_ratio: Family<Labels, FloatGauge>,
     token: Family<Labels, Gauge>,
     candidates: Family<Labels, Gauge>,
     paused: Family<Labels, Gauge>,
@@ -194,6 +196,10 @@ impl Metrics {
 
         let help = "Whether an election has a leader, as seen by this node";
         group.add("tenure_election_has_leader", help, self.has_leader.clone());
+        let help = "1 for the candidate that leads an election; absent for jobs and locks";
+        group.add("tenure_election_leader", help, self.leader.clone());
+        let help = "Fraction of the leader's lease that is left; only the quorum leader exports it";
+        group.add("tenure_election_lease_remaining_ratio", help, self.lease_ratio.clone());
         let help = "Fencing token of the current leader";
         group.add("tenure_election_token", help, self.token.clone());
         let help = "Number of candidates, including the leader";
@@ -370,9 +376,11 @@ impl Metrics {
     }
 
     fn set_elections(&self, snapshot: &ScrapeSnapshot) {
-        for family in [&self.has_leader, &self.token, &self.candidates, &self.paused] {
+        for family in [&self.has_leader, &self.leader, &self.token, &self.candidates, &self.paused]
+        {
             family.clear();
         }
+        self.lease_ratio.clear();
         self.elections_left_out.set(i64::from(snapshot.omits_elections));
         self.prune_labels(&snapshot.elections);
         for summary in &snapshot.elections {
@@ -391,6 +399,16 @@ impl Metrics {
                 View::Led(leader) => {
                     set(&self.has_leader, 1);
                     set(&self.token, to_i64(leader.token.get()));
+                    let mut labels = vec![label("election", summary.election.as_str())];
+                    if let Some(left) = summary.left {
+                        let ratio = left.div_duration_f64(leader.ttl.get()).min(1.0);
+                        self.lease_ratio.get_or_create_owned(&labels).set(ratio);
+                    }
+                    // Each run of a job would start a new series.
+                    if !is_intermittent(summary, snapshot) {
+                        labels.push(label("candidate", leader.id.as_str()));
+                        self.leader.get_or_create_owned(&labels).set(1);
+                    }
                 }
                 View::Vacant if !is_between_runs(summary, snapshot) => set(&self.has_leader, 0),
                 View::Vacant | View::Unknown => {}
@@ -411,10 +429,15 @@ impl Metrics {
 
 /// Whether a vacant election is a job or a lock without waiting candidates.
 fn is_between_runs(summary: &ElectionSummary, snapshot: &ScrapeSnapshot) -> bool {
-    let is_intermittent = WorkView::of(summary, snapshot.now)
-        .is_some_and(WorkView::is_intermittent)
-        || snapshot.jobs.iter().any(|(name, _)| *name == summary.election);
-    is_intermittent && matches!(summary.candidates, 0 | UNKNOWN_CANDIDATES)
+    is_intermittent(summary, snapshot) && matches!(summary.candidates, 0 | UNKNOWN_CANDIDATES)
+}
+
+/// Whether the election was last used for a run or as a lock. External stores know only of runs.
+fn is_intermittent(summary: &ElectionSummary, snapshot: &ScrapeSnapshot) -> bool {
+    match &summary.work {
+        Some(work) => work.is_intermittent(),
+        None => snapshot.jobs.iter().any(|(name, _)| *name == summary.election),
+    }
 }
 
 /// The Prometheus name and the help text of every metric.

@@ -107,7 +107,7 @@ impl WorkMetrics {
             set_one(&self.last_result, name, "result", run.result.as_str());
             set(&self.last_duration, run.duration(now));
         }
-        if let Some(run) = job.last_run() {
+        if let Some(run) = job.last_regular_run() {
             self.attempt.get_or_create(&labels(name)).set(i64::from(run.attempt));
             set(
                 &self.running_seconds,

@@ -170,7 +170,7 @@ let isLoadingWork = false;
 async function loadWork() {
   if (isLoadingWork) return;
   isLoadingWork = true;
-  const snapshot = () => JSON.stringify([[...model.jobs], [...model.services], model.jobsError]);
+  const snapshot = () => JSON.stringify([[...model.jobs], [...model.services], model.jobsError, model.hasMoreJobs]);
   const [, page, name] = location.hash.split('/');
   const [jobs, services] = await Promise.all([get(`v1/jobs?limit=${MAX_JOBS}`), model.onlyLeases ? null : get('v1/services')]);
   /** @type {import('./model.js').Job[]} */
@@ -190,7 +190,8 @@ async function loadWork() {
 
 /** Loads the runs of a job if its last run has changed. @param {string} name */
 async function loadRuns(name) {
-  const last = model.jobs.get(name)?.last_run;
+  const job = model.jobs.get(name);
+  const last = job?.backfill ?? job?.last_run;
   const cached = model.runs.get(name);
   if (!last) return;
   const version = `${last.token} ${last.result}`;

@@ -30,12 +30,13 @@
  * @typedef {{
  *   slot: string, attempt: number, host: string, token: number, started: string, ended: string | null, duration_ms: number | null,
  *   result: 'running' | 'succeeded' | 'failed' | 'timed_out' | 'lost', exit_code: number | null, signal: number | null,
+ *   reason: string | null, is_backfill: boolean,
  * }} Run
  */
 /**
  * @typedef {{
  *   election: string, state: 'failed' | 'overdue' | 'running' | 'succeeded' | 'unreadable', problem: boolean, error?: string,
- *   last_run?: Run | null, last_success?: Run | null, expect_every_ms?: number | null, overdue_at?: string | null,
+ *   last_run?: Run | null, backfill?: Run | null, last_success?: Run | null, expect_every_ms?: number | null, overdue_at?: string | null,
  * }} Job
  */
 /** @typedef {{state: string, problem: boolean, restarts?: number, exit_code?: number | null, signal?: number | null}} Service */
@@ -101,7 +102,7 @@ export const CONDITIONS = /** @type {const} */ (['failing', 'leaderless', 'late'
 /** @param {Election} election @returns {typeof CONDITIONS[number]} */
 export function condition(election) {
   if (election.view === 'unknown') return election.candidates === 0 ? 'idle' : 'unknown';
-  if ((model.jobs.get(election.election) ?? model.services.get(election.election))?.problem) return 'failing';
+  if (model.jobs.get(election.election)?.problem || model.services.get(election.election)?.problem) return 'failing';
   if (leaseOf(election)?.low) return 'late';
   if (election.paused) return 'paused';
   if (election.leader) return 'led';

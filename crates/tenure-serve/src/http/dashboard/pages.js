@@ -3,7 +3,7 @@
 
 import { CONDITIONS, commandLine, condition, hasProblem, unreachableVoters, model } from './model.js';
 import { timestamp, stat, gantt, gapBefore, leaseStatus, electionUrl, longestGap, el, connectivityMatrix, historyTimeline, elapsed, formatDuration, failoverSteps, table, windowFor } from './pictures.js';
-import { runCells, runsSection, workState } from './work.js';
+import { jobStats, runCells, runsSection, workState } from './work.js';
 
 /** @typedef {import('./model.js').Election} Election */
 /** @typedef {import('./pictures.js').Child} Child */
@@ -14,6 +14,9 @@ import { runCells, runsSection, workState } from './work.js';
 const MAX_TIMELINES = 60;
 /** Number of runs per job in the list. */
 const RUNS_IN_LIST = 12;
+
+/** A job's tenures include instances that only found the slot taken, and its gaps are no failovers. @param {string} name */
+const isJob = (name) => model.jobs.has(name) && !model.services.has(name);
 
 /** How the last tenure of an idle election ended. Only failures are coloured. @param {Election} election */
 function lastEnd(election) {
@@ -30,7 +33,7 @@ function leaderOf(election) {
   const { leader, candidates } = election;
   if (!leader && candidates) return el('span', { class: 'bad' }, `✕ no leader, ${candidates} ${candidates === 1 ? 'waits' : 'wait'}`);
   const lastRun = model.jobs.get(election.election)?.last_run;
-  if (!leader && lastRun) return el('span', { class: 'quiet' }, `○ ran on ${lastRun.host} `, elapsed(lastRun.started), ' ago');
+  if (!leader && lastRun && isJob(election.election)) return el('span', { class: 'quiet', title: `ran on ${lastRun.host}` }, '○ ', elapsed(lastRun.started), ` ago on ${lastRun.host}`);
   if (!leader) return el('span', { class: 'quiet' }, model.services.has(election.election) ? '○ no leader' : ['○ idle', lastEnd(election)].flat());
   const value = leader.value && leader.value !== leader.id ? leader.value : null;
   return el('span', { title: value ? `${leader.id}: ${value}` : leader.id }, el('span', { class: 'dot' }, '●'), ` ${leader.id}`, value && el('span', { class: 'value' }, ` ${value}`));
@@ -160,7 +163,7 @@ function electionRow(election, window) {
     leaseStatus(election),
     election.candidates && !isQuiet ? Math.max(0, election.candidates - (election.leader ? 1 : 0)) : '–',
     model.jobs.has(name) ? runCells(name, RUNS_IN_LIST) : details[0] && historyTimeline(details[0], window),
-    longestGap(details, window.begin),
+    isJob(name) ? '–' : longestGap(details, window.begin),
   ] };
 }
 
@@ -202,14 +205,16 @@ export function electionPage(name, { loadDetail, loadRuns, confirmAction }) {
   if (!cached?.detail) return [title, el('p', { class: 'quiet' }, cached?.loadError ?? 'Asking …')];
   const detail = { ...cached.detail, ...model.elections.get(name), gap_ms: cached.detail.gap_ms, idle_ms: cached.detail.idle_ms };
   const work = detail.view !== 'unknown' && workState(name);
+  const job = model.jobs.get(name);
+  const isBetweenRuns = isJob(name) && detail.view === 'vacant' && !detail.candidates;
   const facts = el('dl', {},
-    work && stat('Work', work),
-    stat('Leader', leaderOf(detail)), stat('Token', String(detail.leader?.token ?? '–')),
-    stat('For', detail.leader ? elapsed(detail.leader.since) : '–'), stat('Lease', leaseStatus(detail)),
+    work && stat('Work', work), job?.last_run && jobStats(job),
+    !isBetweenRuns && [stat('Leader', leaderOf(detail)), stat('Token', String(detail.leader?.token ?? '–')),
+      stat('For', detail.leader ? elapsed(detail.leader.since) : '–'), stat('Lease', leaseStatus(detail))],
     detail.paused && stat('Paused', el('span', { class: 'bad' }, '❚❚ elects no new leader')),
     detail.handover && stat('Asked', `to hand over${detail.handover.to ? ` to ${detail.handover.to}` : ''}`),
     detail.revoked && stat('Evicted', 'the successor waits until this leader has stopped'));
-  if (!detail.history) return [title, facts, runsSection(name), el('p', { class: 'quiet' }, 'This store does not report who waits or who led before.')];
+  if (!detail.history) return [title, facts, runsSection(name), !job && el('p', { class: 'quiet' }, 'This store does not report who waits or who led before.')];
   const waiting = detail.waiting.filter((candidate) => candidate.id !== detail.leader?.id);
   const actionButton = (/** @type {ActionName} */ action, /** @type {string} */ text) => el('button', { onclick: () => confirmAction(action, name) }, text);
   const former = [...detail.history].reverse().map((tenure) => ({ cells: [
@@ -220,14 +225,16 @@ export function electionPage(name, { loadDetail, loadRuns, confirmAction }) {
   const row = (/** @type {import('./model.js').Candidate} */ candidate) => ({ cells: [
     candidate.id, candidate.value === candidate.id ? '' : candidate.value, candidate.priority, candidate.rank, candidate.eligible ? 'may lead' : el('span', { class: 'bad' }, 'may not lead now'),
   ] });
-  return [title, facts,
+  const head = [title, facts,
     el('div', { class: 'tools' }, detail.leader && !detail.paused && waiting.length > 0 && actionButton('transfer', 'Hand over …'),
       detail.paused ? actionButton('resume', 'Resume …') : actionButton('pause', 'Pause …'), detail.leader && actionButton('evict', 'Evict the leader …')),
-    runsSection(name), gantt(detail), failoverSteps(detail),
-    el('h2', {}, 'Who waits'),
+    runsSection(name)];
+  const queue = [el('h2', {}, 'Who waits'),
     waiting.length ? table([['Candidate', 'name'], ['Value', 'name'], ['Priority', 'short'], ['Rank', 'short'], ['', 'short']], waiting.map(row))
       : el('p', { class: 'quiet' }, detail.leader ? 'No other candidate: if the leader fails, the election stays without one.' : 'No candidate contends.'),
-    detail.banned.length > 0 && el('p', {}, `Banned: ${detail.banned.join(', ')}`),
+    detail.banned.length > 0 && el('p', {}, `Banned: ${detail.banned.join(', ')}`)];
+  if (isJob(name)) return [...head, waiting.length + detail.banned.length > 0 && queue];
+  return [...head, gantt(detail), failoverSteps(detail), queue,
     el('h2', {}, 'Former leaders'),
     former.length ? table([['Leader', 'name'], ['Token', 'short'], ['From', 'short'], ['For', 'short'], ['Ended', 'short'], ['Gap before', 'short']], former)
       : el('p', { class: 'quiet' }, detail.leader ? 'This is the first tenure.' : 'No candidate has led yet.')];

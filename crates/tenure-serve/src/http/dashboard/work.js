@@ -19,7 +19,11 @@ const RESULT_SYMBOLS = { succeeded: '', running: '▸', failed: '✕', timed_out
 const exitStatus = ({ exit_code: code, signal }) => (signal != null ? `signal ${signal}` : code != null ? `code ${code}` : null);
 
 /** @param {Run} run */
-const resultText = (run) => (run.result === 'failed' && exitStatus(run) ? `failed with ${exitStatus(run)}` : run.result.replace('_', ' '));
+function resultText(run) {
+  const result = run.result === 'failed' && exitStatus(run) ? `failed with ${exitStatus(run)}` : run.result.replace('_', ' ');
+  const notes = [run.is_backfill && 'backfill', run.reason?.replaceAll('_', ' ')].filter(Boolean);
+  return notes.length ? `${result} (${notes.join(', ')})` : result;
+}
 
 /** @param {Run} run */
 const hasFailed = (run) => run.result !== 'succeeded' && run.result !== 'running';
@@ -36,13 +40,14 @@ function jobState(job) {
   if (!run) return el('span', { class: 'bad', title: job.error }, '✕ unreadable run record');
   if (job.state === 'overdue') return el('span', { class: 'bad' }, '▲ overdue by ', elapsed(job.overdue_at ?? ''), run.result === 'running' && ', still running');
   if (job.state === 'failed') return el('span', { class: 'bad' }, `✕ ${resultText(run)}`);
-  return job.state === 'running' ? el('span', {}, '▸ running for ', elapsed(run.started)) : el('span', { class: 'quiet' }, '✓ succeeded');
+  return job.state === 'running' ? el('span', {}, '▸ running for ', elapsed(run.started)) : el('span', { class: 'quiet' }, run.result === 'succeeded' && '✓ ', resultText(run));
 }
 
 /** @param {Service} service */
 function serviceState(service) {
   if (service.state === 'stopped') return el('span', { class: 'bad' }, '✕ stopped');
-  const details = [exitStatus(service), service.restarts && `${service.restarts} ${service.restarts === 1 ? 'restart' : 'restarts'}`].filter(Boolean);
+  const showsExit = service.problem || service.state === 'exited';
+  const details = [showsExit && exitStatus(service), service.restarts && `${service.restarts} ${service.restarts === 1 ? 'restart' : 'restarts'}`].filter(Boolean);
   const text = [service.problem ? '↻ restarting' : service.state, ...details].join(', ');
   return el('span', { class: service.problem ? 'bad' : 'quiet', title: text }, text);
 }
@@ -51,7 +56,7 @@ function serviceState(service) {
 export function workState(name) {
   const job = model.jobs.get(name);
   const service = model.services.get(name);
-  if (job) return jobState(job);
+  if (job && (job.problem || !service)) return jobState(job);
   return service ? serviceState(service) : null;
 }
 
@@ -80,10 +85,13 @@ export function jobsPage(loadRuns) {
   const title = el('h1', {}, 'Jobs');
   const jobs = [...model.jobs.values()];
   if (model.jobsError) return [title, el('p', { class: 'quiet' }, model.jobsError)];
-  if (!jobs.length) return [title, el('p', { class: 'quiet' }, 'No jobs yet. This runs one: ', el('code', {}, `${commandLine('tenure run NAME --once-per 1d')} -- COMMAND`))];
+  if (!jobs.length) return [title, el('p', { class: 'quiet' }, 'No runs are recorded. Once all nodes and hosts have 0.1.3 or later, this records one: ', el('code', {}, `${commandLine('tenure run NAME --once-per 1d')} -- COMMAND`))];
   jobs.slice(0, MAX_CHARTS).forEach((job) => loadRuns(job.election));
   const count = (/** @type {Job['state']} */ state) => jobs.filter((job) => job.state === state).length;
-  const alertStat = (/** @type {string} */ name, /** @type {number} */ number) => number > 0 && stat(name, el('span', { class: 'bad' }, number));
+  // Problems are listed first, so a truncated list that reaches a success has all of them.
+  const hasAllProblems = !model.hasMoreJobs || count('succeeded') > 0;
+  const alertStat = (/** @type {string} */ name, /** @type {number} */ number) => number > 0 && stat(name, el('span', { class: 'bad' }, !hasAllProblems && 'at least ', number));
+  const atLeast = model.hasMoreJobs && 'at least ';
   const rows = jobs.map((job) => {
     const run = job.last_run;
     const runs = model.runs.get(job.election)?.runs ?? [];
@@ -94,11 +102,14 @@ export function jobsPage(loadRuns) {
     ] };
   });
   return [title,
-    el('dl', {}, alertStat('Failed', count('failed')), alertStat('Overdue', count('overdue')), stat('Running', count('running')), stat('Succeeded', count('succeeded'))),
+    el('dl', {}, alertStat('Failed', count('failed')), alertStat('Overdue', count('overdue')), stat('Running', atLeast, count('running')), stat('Succeeded', atLeast, count('succeeded'))),
+    model.hasMoreJobs && el('p', { class: 'quiet' }, `Only ${jobs.length} jobs are shown, failed and overdue ones first. To list all: `, el('code', {}, commandLine('tenure jobs'))),
     table([['Job', 'name'], ['Result', 'short'], ['Runs, and how long they took', 'wide'], ['Host', 'name'], ['Started', 'short'], ['Took', 'short'], ['Last success', 'short']], rows, 'jobs'),
-    legend(),
-    model.hasMoreJobs && el('p', { class: 'quiet' }, 'There are more jobs; failed and overdue ones are shown first. To list all: ', el('code', {}, commandLine('tenure jobs')))];
+    legend()];
 }
+
+/** @param {Job} job */
+export const jobStats = (job) => [stat('Last success', ago(job.last_success)), job.expect_every_ms != null && stat('Expected every', formatDuration(job.expect_every_ms))];
 
 /** The part of an election's page that shows its runs. @param {string} name */
 export function runsSection(name) {
@@ -110,7 +121,6 @@ export function runsSection(name) {
     run.slot || '–', el('span', { class: hasFailed(run) ? 'bad' : null }, resultText(run)), run.attempt, run.host, run.token, timestamp(run.started), formatDuration(run.duration_ms),
   ] }));
   return [el('h2', {}, 'Runs'),
-    el('dl', {}, stat('Last success', ago(job.last_success)), job.expect_every_ms != null && stat('Expected every', formatDuration(job.expect_every_ms))),
     el('figure', { class: 'history' }, el('figcaption', { class: 'quiet' }, `Longest run: ${formatDuration(longest)}`), chart, runCells(name)),
     table([['Slot', 'name'], ['Result', 'short'], ['Attempt', 'short'], ['Host', 'name'], ['Token', 'short'], ['Started', 'short'], ['Took', 'short']], rows)];
 }
