@@ -19,7 +19,7 @@ use crate::{Elector, Error, lease_worker::StoreHandle};
 pub enum ForgetOutcome {
     /// The job is gone until it runs again.
     Forgotten,
-    /// No run is recorded under this name.
+    /// No run is recorded under this name or, at a quorum, there is no such election.
     NotFound,
     /// The election has a leader or, at a quorum, has candidates or is paused. The job stays.
     InUse,
@@ -40,9 +40,6 @@ impl Elector {
         match self.store() {
             #[cfg(has = "client")]
             StoreHandle::Quorum(client) => {
-                if self.job(election.as_str()).await?.is_none() {
-                    return Ok(ForgetOutcome::NotFound);
-                }
                 match client.command(Command::Forget { election }).await? {
                     Outcome::Refused(Refusal::InUse { .. }) => Ok(ForgetOutcome::InUse),
                     Outcome::Refused(Refusal::NoElection { .. }) => Ok(ForgetOutcome::NotFound),

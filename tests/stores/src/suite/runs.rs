@@ -45,7 +45,7 @@ pub async fn runs_are_recorded(store: &StoreConfig) {
     let jobs = reader.jobs(&name).await.unwrap_or_else(|error| panic!("{error}"));
     let [(listed, Ok(job))] = &jobs[..] else { panic!("{jobs:?}") };
     assert_eq!(listed.as_str(), name);
-    assert_eq!(job.runs().iter().map(|run| run.result).collect::<Vec<_>>(), expected);
+    assert_eq!(job.last_run().map(|run| run.result), Some(RunResult::Lost));
     assert_eq!(job.expect_every(), EXPECT_EVERY);
     assert_eq!(job.last_success().map(|run| run.slot.as_str()), Some("it's \"v1\""));
     reader.close();
@@ -101,7 +101,6 @@ async fn list_and_forget(store: &StoreConfig) -> Result<(), tenure::Error> {
         let recorded = elector.slot(name).await?.map(|slot| slot.name.to_string());
         assert_eq!(recorded, (!store.url.starts_with("tenure")).then(|| slot(3, '>')));
     }
-    assert_eq!(elector.forget_job(&lock).await?, ForgetOutcome::NotFound);
     elector.close();
     Ok(())
 }

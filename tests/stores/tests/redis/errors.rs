@@ -287,7 +287,6 @@ async fn rejected_writes_are_diagnosed() {
     let full = backend.acquire(bid("new")).await.expect_err("a lease in a full Redis");
     assert!(full.to_string().contains("Raise maxmemory"), "{full}");
     assert_eq!(backend.renew(session, held(token)).await, Ok(Vec::new()));
-    assert_job_writes_are_retryable().await;
     set("maxmemory", "0");
     // Too few replicas: nothing is written.
     set("min-replicas-to-write", "1");
@@ -295,6 +294,9 @@ async fn rejected_writes_are_diagnosed() {
     assert!(alone.to_string().contains("min-replicas-to-write"), "{alone}");
     assert_job_writes_are_retryable().await;
     set("min-replicas-to-write", "0");
+    set("maxmemory", "1");
+    assert_job_writes_are_retryable().await;
+    set("maxmemory", "0");
     // Redis cannot save its snapshot.
     set("dir", "/proc");
     set("save", "3600 1");
