@@ -86,10 +86,10 @@ fn check_gate<Pass>(enter: impl Fn(Token) -> Option<Pass> + Sync) {
     let write = |token| {
         let Some(_pass) = enter(Token::new(token)) else { return false };
         thread::sleep(WRITE_TIME);
-        log.lock().unwrap().push_str(&token.to_string());
+        log.lock().expect("a lock").push_str(&token.to_string());
         true
     };
-    check_takeover(write, || log.lock().unwrap().clone());
+    check_takeover(write, || log.lock().expect("a lock").clone());
 }
 
 #[test]

@@ -13,7 +13,8 @@ const ACCOUNTS: &str = "CREATE TABLE accounts (id int) PARTITION BY RANGE (id)";
 /// The manual's statement that creates this trigger.
 fn documented_trigger(name: &str) -> &'static str {
     let manual = include_str!("../../../../docs/fencing.md");
-    manual[manual.find(&format!("CREATE TRIGGER {name} ")).unwrap()..].split(';').next().unwrap()
+    let start = manual.find(&format!("CREATE TRIGGER {name} ")).expect("a documented trigger");
+    manual[start..].split(';').next().expect("a statement")
 }
 
 /// Installs the fence, and returns what psql prints. The caller's `search_path` must not change.
@@ -21,14 +22,14 @@ fn install(server: &Postgres, search_path: &str) -> String {
     let sql = format!("SET search_path = {search_path}; {} SHOW search_path", fence::POSTGRES);
     let mut psql = Command::new("psql");
     psql.args(["-XqAt", "-h", "127.0.0.1", "-U", "postgres", "-p", &server.port().to_string()]);
-    let output = psql.args(["-c", &sql]).output().unwrap();
+    let output = psql.args(["-c", &sql]).output().expect("psql");
     assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), search_path, "{output:?}");
     output_text(&output)
 }
 
 #[track_caller]
 fn assert_stale(server: &Postgres, sql: &str) {
-    let error = server.sql(&format!("SET LOCAL tenure.token = '7'; {sql}")).unwrap_err();
+    let error = server.sql(&format!("SET LOCAL tenure.token = '7'; {sql}")).expect_err(sql);
     assert!(error.to_string().contains("is stale"), "{error}");
 }
 
