@@ -22,6 +22,8 @@ pub(crate) struct LeaderTracker {
     pub(crate) has_slots: bool,
     /// The known leader of each slot. Empty unless they are observed, as with `--no-wait`.
     slot_leaders: Vec<Option<CandidateId>>,
+    /// A slot has lost its leader during this campaign.
+    has_slot_changed: bool,
     is_queued: bool,
     observation: Option<Sighting>,
     refusal_reason: Option<String>,
@@ -42,6 +44,7 @@ impl LeaderTracker {
             grant_overdue: false,
             has_slots,
             slot_leaders: vec![None; observed_slots],
+            has_slot_changed: false,
             is_queued: false,
             observation: None,
             refusal_reason: None,
@@ -56,6 +59,7 @@ impl LeaderTracker {
         (self.is_queued, self.refusal_reason, self.outage_reported) = (false, None, false);
         (self.has_duplicate_id, self.grant_overdue) = (false, false);
         self.slot_leaders.fill(None);
+        self.has_slot_changed = false;
     }
 
     /// This process has joined the queue.
@@ -92,6 +96,8 @@ impl LeaderTracker {
     }
 
     pub(crate) fn on_slot_leader(&mut self, slot: usize, leader: Option<CandidateId>) {
+        self.has_slot_changed |=
+            self.slot_leaders[slot].is_some() && self.slot_leaders[slot] != leader;
         self.slot_leaders[slot] = leader;
     }
 
@@ -104,7 +110,9 @@ impl LeaderTracker {
 
     /// Whether another candidate is known to lead.
     pub(crate) fn has_other_leader(&self) -> bool {
-        if self.slot_leaders.contains(&None) {
+        // If one id keeps several slots until the timeout, several holders share that id.
+        if self.slot_leaders.contains(&None) || (self.has_slot_changed && !self.are_slots_settled())
+        {
             return false;
         }
         match self.observation.as_ref().map(|observation| &observation.view) {
@@ -199,6 +207,16 @@ impl LeaderTracker {
             (format!("{store} was not reached"), "check --url, and that the store is running")
         } else if let Some(refusal_reason) = &self.refusal_reason {
             (format!("this candidate was refused: {refusal_reason}"), "see tenure status")
+        } else if is_vacant && self.has_slots {
+            return Failure::new(
+                Exit::Unavailable,
+                "not elected in time, although a slot may be free: nothing ran",
+                idle_reason.map_or_else(
+                    || format!("{store} is slow, or a slot is paused"),
+                    |reason| format!("{store} is slow, or {reason}"),
+                ),
+                "allow more time with --timeout or --wait",
+            );
         } else if is_vacant {
             return Failure::new(
                 Exit::Unavailable,
@@ -336,9 +354,11 @@ mod tests {
         tracker.on_queued();
         tracker.on_slot_leader(0, id("a"));
         assert!(!tracker.has_other_leader());
-        for leader in [id("a"), None, id("me")] {
+        tracker.on_slot_leader(1, id("a"));
+        assert!(tracker.has_other_leader() && !tracker.can_give_up(), "holders may share an id");
+        for leader in [None, id("a"), id("me")] {
             tracker.on_slot_leader(1, leader);
-            assert!(!tracker.can_give_up());
+            assert!(!tracker.has_other_leader() && !tracker.can_give_up());
         }
         tracker.on_slot_leader(1, id("b"));
         assert!(tracker.can_give_up());

@@ -3,7 +3,6 @@
 use std::{
     io::{BufRead, BufReader},
     process::{Child, Stdio},
-    time::Duration,
 };
 
 use tenure_testkit::{assert_safe, servers::Redis};
@@ -14,8 +13,7 @@ const SLOTS: usize = 4;
 
 /// Returns the callers whose command runs. Each holds its slot until its stdin is closed.
 fn call_together(url: &str, callers: usize) -> Vec<Child> {
-    let args =
-        format!("lock gpu --slots {SLOTS} -n -q --ttl 3s --timeout 30s --url {url} -- sh -c");
+    let args = format!("lock gpu --slots {SLOTS} -n -q --timeout 30s --url {url} -- sh -c");
     let start = |_| {
         let mut command = program();
         command.args(args.split(' ')).arg("echo runs; exec cat");
@@ -73,5 +71,5 @@ fn every_slot_is_used_on_files() {
 fn every_slot_is_used_on_redis() {
     let dir = tempfile::tempdir().unwrap();
     let redis = Redis::start(dir.path(), &["save", ""]).unwrap();
-    assert_every_slot_is_used(&redis.url_for(Duration::from_secs(3)));
+    assert_every_slot_is_used(&redis.url());
 }
