@@ -95,6 +95,13 @@ groups:
         annotations:
           summary: "The command of {{ $labels.election }} keeps exiting"
           description: "No instance keeps this service running. See its last exit status and its leader, and read the log there: tenure status {{ $labels.election }}"
+      - alert: ServiceFailing
+        expr: max by (job, election) (max_over_time(tenure_service_failing[1m])) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.election }} has failed repeatedly"
+          description: "It may be running now. See where and why it last failed, and read the log there: tenure status {{ $labels.election }}"
       - alert: JobsNotWatched
         expr: max by (job) (tenure_jobs_left_out or tenure_job_last_result{result="unreadable"}) == 1
         for: 10m

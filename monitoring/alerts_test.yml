@@ -414,6 +414,22 @@ tests:
               summary: The command of loop keeps exiting
               description: "No instance keeps this service running. See its last exit status and its leader, and read the log there: tenure status loop"
 
+  - name: repeated failures alert through a hand-over
+    interval: 15s
+    input_series:
+      - series: 'tenure_service_failing{job="t", instance="n1", election="healthy"}'
+        values: '0x20'
+      - series: 'tenure_service_failing{job="t", instance="n1", election="web"}'
+        values: '1x6 stale 1x10'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: ServiceFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: t, election: web}
+            exp_annotations:
+              summary: web has failed repeatedly
+              description: "It may be running now. See where and why it last failed, and read the log there: tenure status web"
+
   - name: jobs without metrics are reported, and a busy lock does not flap
     interval: 1m
     input_series:

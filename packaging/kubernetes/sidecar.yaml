@@ -59,7 +59,9 @@ spec:
       initContainers:
         - name: elector
           image: tenure:latest
-          # Kubernetes stops the sidecar after the program, so the pod resigns only once its work has stopped.
+          # Kubernetes stops the sidecar after the program, but the pod resigns as soon as its check fails. A program that
+          # closes its port and then finishes its work overlaps with its successor. To avoid that, keep the port open until
+          # the work has stopped, or use `tenure run` (worker.yaml).
           restartPolicy: Always
           args:
             - campaign
@@ -70,6 +72,10 @@ spec:
             # Contend only while the program is healthy; http://127.0.0.1:8080/healthz works too. Without --check, the
             # port of --service must accept connections at POD_IP.
             - --check=tcp://127.0.0.1:8080
+            # The Service points at a closed port until this many checks have failed: half a second. The interval is also
+            # the time limit of a check, so raise it for a slow HTTP handler.
+            - --check-interval=250ms
+            - --check-fail=2
             # For `kubectl logs -l role=leader`. Also enable the last rule of the Role.
             #- --label=role=leader
             # IPv4 and IPv6. If the kernel has no IPv6, use 0.0.0.0.

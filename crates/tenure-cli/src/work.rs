@@ -1,6 +1,6 @@
 //! Text summaries of jobs and services, and access to job records in external stores.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use tenure::{Elector, Error};
 use tenure_command::{
@@ -8,6 +8,7 @@ use tenure_command::{
     global::GlobalArgs,
     output::{
         human::{Styler, count},
+        plain::escape_invisible,
         time,
     },
     store,
@@ -15,9 +16,12 @@ use tenure_command::{
 use tenure_core::{
     ElectionName, View, WallTime,
     backend::{StoreError, StoreUrl},
-    work::{Job, JobHealth, Run, RunResult, ServiceStatus},
+    work::{FailureHistory, FailureReason, Job, JobHealth, Run, RunResult, ServiceStatus},
 };
 use tenure_serve::work::{WorkView, summary_run};
+
+/// How long a service's last failure is shown.
+const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// A job's record, or why it is unreadable.
 pub(crate) type JobRecord = Result<Job, String>;
@@ -32,7 +36,7 @@ pub(crate) struct WorkSummary {
 impl WorkSummary {
     pub(crate) fn new(work: WorkView<'_>, now: WallTime) -> Self {
         let text = match work {
-            WorkView::Service(status) => describe_service(status, now),
+            WorkView::Service(status, failures) => describe_service(status, failures, now),
             WorkView::Stopped => String::from("stopped"),
             WorkView::Job(record) => job(record, now),
             WorkView::Lock => String::from("lock"),
@@ -56,12 +60,27 @@ impl WorkSummary {
     }
 }
 
-fn describe_service(status: &ServiceStatus, now: WallTime) -> String {
+fn describe_service(status: &ServiceStatus, failures: &FailureHistory, now: WallTime) -> String {
     let state = if status.is_restarting(now) { "restarting" } else { status.state.as_str() };
     let mut parts = vec![state.to_owned()];
     parts.extend(status.last_exit.map(|exit| format!("last exit with {exit}")));
     if status.restarts > 0 {
         parts.push(count(status.restarts as usize, "restart"));
+    }
+    if failures.is_failing(now) {
+        parts.push(String::from("repeated failures"));
+    }
+    if let Some(last) =
+        failures.as_slice().last().filter(|last| now.since(last.at) < FAILURE_SHOWN_FOR)
+    {
+        let reason = match (last.reason, last.exit) {
+            (FailureReason::CheckFailed, _) => String::from("health check failed"),
+            (FailureReason::PromoteFailed, _) => String::from("--on-promote failed"),
+            (_, Some(exit)) if last.exit != status.last_exit => format!("failed with {exit}"),
+            _ => String::from("failed"),
+        };
+        let age = time::span(now.since(last.at));
+        parts.push(format!("{reason} on {} {age} ago", escape_invisible(last.id.as_str())));
     }
     parts.join(", ")
 }

@@ -416,7 +416,7 @@ pub fn refusal_failure(refusal: &Refusal) -> Failure {
             (Exit::Negative, "tenure status ELECTION lists the waiting candidates")
         }
         Refusal::NoSuccessor { .. } | Refusal::NothingReserved { .. } => {
-            (Exit::Negative, "start another candidate first: tenure campaign ELECTION")
+            (Exit::Negative, "start another candidate first")
         }
         Refusal::TokenChanged { .. } | Refusal::NotLeader { .. } | Refusal::Leads { .. } => {
             (Exit::Conflict, "check the current leader with tenure leader ELECTION, then retry")

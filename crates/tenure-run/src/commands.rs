@@ -1,6 +1,6 @@
 //! The command lines of `tenure run`, `tenure lock` and `tenure address`, which all describe a job.
 
-use clap::{ArgMatches, Args, Subcommand};
+use clap::{ArgMatches, Args, Subcommand, parser::ValueSource};
 use tenure_command::{args, global::GlobalArgs, help::epilogue_with_codes};
 use tenure_core::ElectionName;
 
@@ -130,7 +130,7 @@ pub enum Job {
 
 impl Job {
     /// Decides whether `--url` or `--peers` selects the store, and rejects flags that would then
-    /// have no effect. `matches` holds the matches of this subcommand.
+    /// have no effect. Also notes whether `--backoff` was given. `matches` belongs to this subcommand.
     pub fn resolve_store_flags(
         &mut self,
         global: &mut GlobalArgs,
@@ -141,6 +141,8 @@ impl Job {
             Self::Lock(args) => &mut args.options,
             Self::Address(args) => &mut args.options,
         };
+        options.restart.has_explicit_backoff =
+            matches.value_source("backoff") == Some(ValueSource::CommandLine);
         options.member.resolve_store_flags(global, matches)
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure_core::Moment;
 
-use crate::{children::ChildKind, machine::Phase, options::Options, settings::Settings};
+use crate::{children::ChildKind, machine::Phase, settings::Settings};
 
 /// The message for an instance that is not ready to campaign.
 pub(crate) const NOT_READY: &str = "--ready-check fails; tenure keeps trying";
@@ -34,20 +34,14 @@ pub(crate) struct Health {
     is_running: bool,
     /// This instance is waiting for the link of an `--address` device.
     pub(crate) link_down: bool,
-    /// The election is known to have no leader.
-    pub(crate) is_vacant: bool,
-    /// A check may probe the command itself, and then cannot succeed while the command is stopped.
-    /// So if the election is vacant, a service campaigns again this long after its check last
-    /// failed as the leader.
-    retry_delay: Option<Duration>,
-    failed_at: Moment,
+    start_period: Duration,
+    /// The end of the start period, until a check succeeds.
+    starting_until: Option<Moment>,
 }
 
 impl Health {
     pub(crate) fn new(settings: &Settings) -> Self {
         let health = &settings.options.health;
-        let Options { restart, command, child, .. } = &settings.options;
-        let has_command = !command.is_empty() || child.shell.is_some();
         Self {
             has_leader_check: settings.hooks.check.is_some(),
             has_ready_check: settings.hooks.ready_check.is_some(),
@@ -58,16 +52,14 @@ impl Health {
             next_check_at: Moment::default(),
             is_running: false,
             link_down: false,
-            is_vacant: false,
-            retry_delay: (restart.forever && has_command).then_some(restart.backoff.1),
-            failed_at: Moment::default(),
+            start_period: health.check_start_period,
+            starting_until: None,
         }
     }
 
     fn applies(&self, phase: Phase) -> bool {
         match phase {
             Phase::Running | Phase::Holding => self.has_leader_check,
-            // An instance that failed as the leader must pass its check before it campaigns again.
             Phase::Preparing => self.has_ready_check || self.has_failed(),
             _ => false,
         }
@@ -127,11 +119,11 @@ impl Health {
                 should_report.then_some(CheckOutcome::NotReady)
             };
         }
-        if phase != Phase::Preparing {
-            self.failed_at = now;
+        self.starting_until.take_if(|until| succeeded || now >= *until);
+        if self.starting_until.is_some() {
+            self.cancel();
+            return None;
         }
-        let is_retry_due = self.retry_delay.is_some_and(|delay| now >= self.failed_at + delay);
-        let succeeded = succeeded || (phase == Phase::Preparing && self.is_vacant && is_retry_due);
         let failures = self.record_result(succeeded);
         match phase {
             // A recovered instance may still have to pass the ready check.
@@ -143,6 +135,12 @@ impl Health {
     /// Gives a newly started command one interval to become healthy.
     pub(crate) fn command_started(&mut self, now: Moment) {
         (self.failures, self.next_check_at) = (0, now + self.interval);
+        self.starting_until = Some(now + self.start_period);
+    }
+
+    /// Lets this instance campaign without passing the leader's check first.
+    pub(crate) fn clear_failures(&mut self) {
+        self.failures = 0;
     }
 
     /// Records a result, and returns the number of consecutive failures.
@@ -152,7 +150,7 @@ impl Health {
         self.failures
     }
 
-    /// Discards the result of an interrupted check.
+    /// Discards the result of a check.
     fn cancel(&mut self) {
         self.is_running = false;
     }
@@ -189,25 +187,28 @@ mod tests {
             next_check_at,
             is_running: false,
             link_down: false,
-            is_vacant: false,
-            retry_delay: Some(Duration::from_millis(100)),
-            failed_at: at(0),
+            start_period: Duration::from_millis(100),
+            starting_until: None,
         }
     }
 
     #[test]
-    fn service_with_failing_check_retries_only_while_election_is_vacant() {
+    fn start_period_ignores_failures_until_it_ends_or_a_check_succeeds() {
         let mut health = health(false);
-        for _ in 0..2 {
-            health.on_result(ChildKind::Check, Phase::Running, false, at(50));
+        for (started_at, first_succeeds, second_after) in [(0, false, 100), (200, true, 30)] {
+            health.command_started(at(started_at));
+            let mut check = |succeeded, millis: u64| {
+                health.on_result(
+                    ChildKind::Check,
+                    Phase::Running,
+                    succeeded,
+                    at(started_at + millis),
+                )
+            };
+            assert_eq!(check(false, 10), None);
+            assert_eq!(check(first_succeeds, 20), None);
+            assert_eq!(check(false, second_after), Some(CheckOutcome::Failures(1)));
         }
-        let mut check = |is_vacant, millis| {
-            health.is_vacant = is_vacant;
-            health.on_result(ChildKind::Check, Phase::Preparing, false, at(millis))
-        };
-        assert_eq!(check(true, 149), None);
-        assert_eq!(check(false, 150), None);
-        assert_eq!(check(true, 150), Some(CheckOutcome::Ready));
     }
 
     #[test]

@@ -28,7 +28,10 @@ use tenure_command::{
 use tenure_core::Moment;
 use tenure_quorum::clock;
 
-use crate::{machine::FAILED, signals, systemd};
+use crate::{
+    machine::{FAILED, LOST},
+    signals, systemd,
+};
 
 /// First argument of the launcher process.
 pub(crate) const SUBCOMMAND: &str = "__launch";
@@ -98,12 +101,6 @@ impl LaunchSpec {
             // the background.
             let _ = rustix::termios::tcsetpgrp(io::stdin(), getpgrp());
         }
-        // Check the deadline as late as possible: the host may have been suspended since the
-        // supervisor decided to start the command.
-        if self.deadline.is_some_and(|deadline| clock::moment() >= deadline) {
-            let error = io::Error::other("the lease is about to expire");
-            return Err(to_failure("it is too late to start the command", error));
-        }
         signals::restore_mask(self.signal_mask)
             .map_err(|error| to_failure("cannot restore the command's signal mask", error))
     }
@@ -125,6 +122,13 @@ pub(crate) fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     let error_fd = launch.error_fd.and_then(reopen_cloexec);
     let (code, failure) = match launch.prepare() {
         Err(failure) => (FAILED, failure),
+        // Check the deadline as late as possible: the host may have been suspended since the
+        // supervisor decided to start the command.
+        Ok(()) if launch.deadline.is_some_and(|deadline| clock::moment() >= deadline) => {
+            let summary = "it is too late to start the command";
+            let advice = "if this happens often, raise --ttl";
+            (LOST, Failure::new(Exit::Internal, summary, "the lease is about to expire", advice))
+        }
         Ok(()) => {
             let error =
                 exec(Path::new(&program), &[arg0].into_iter().chain(args).collect::<Vec<_>>());

@@ -139,7 +139,7 @@ impl StateMachine {
     /// While waiting to restart: the number of restarts, and the delay.
     pub(crate) fn restart_backoff(&self) -> (u32, Duration) {
         match self.phase {
-            Phase::RestartPending { .. } => (self.restarts, self.failures.delay),
+            Phase::RestartPending { .. } => (self.restarts, self.restart_delay()),
             _ => (0, Duration::ZERO),
         }
     }
@@ -409,7 +409,9 @@ impl StateMachine {
         debug_assert!(!self.has_processes, "leadership is released only when no process is left");
         (self.deadline, self.last_kill_at, self.kill_count) = (None, None, 0);
         self.phase = Phase::Releasing;
+        let has_new_priority = self.update_priority();
         let may_contend = !self.config.has_checks
+            && !has_new_priority
             && self.cause != Some(StopCause::AddressLost)
             && !self.steps_aside();
         self.stays_queued = matches!(self.next_step(), NextStep::CampaignAgain) && may_contend;

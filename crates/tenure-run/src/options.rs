@@ -142,11 +142,15 @@ pub(crate) struct RestartArgs {
     /// What to do when the command ends by itself
     #[arg(long, value_enum, value_name = "WHAT", default_value_t = OnExit::Resign)]
     pub(crate) on_exit: OnExit,
-    /// Minimum and maximum delay before a restart or another attempt; it doubles in between
+    /// Minimum and maximum delay before a restart or another attempt; it doubles in between. Without
+    /// this flag, the first restart is immediate
     #[arg(long, value_name = "DUR..DUR", default_value = "1s..30s", value_parser = args::duration_range)]
     pub(crate) backoff: (Duration, Duration),
+    /// `--backoff` was given.
+    #[arg(skip)]
+    pub(crate) has_explicit_backoff: bool,
     /// Resign and exit after this many restarts in one tenure [default: never exit; let a standby
-    /// try after three consecutive runs shorter than a minute]
+    /// try after three failures in a row]
     #[arg(long, value_name = "N")]
     pub(crate) max_restarts: Option<u32>,
     /// For services: restart the command when it ends, and contend again after a loss (--on-lost
@@ -229,8 +233,8 @@ pub(crate) enum StdinFrom {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Health")]
 pub(crate) struct HealthArgs {
-    /// Resign if this check fails while leading, and contend again when it succeeds: a command,
-    /// http://HOST:PORT/PATH or tcp://HOST:PORT
+    /// Resign if this check fails while leading: a command, http://HOST:PORT/PATH or
+    /// tcp://HOST:PORT
     #[arg(long, value_name = "CMD|URL", value_parser = check::parse)]
     pub(crate) check: Option<Check>,
     /// Time between two checks, and the time limit of each
@@ -240,6 +244,10 @@ pub(crate) struct HealthArgs {
     #[arg(long, value_name = "N", default_value_t = 3,
           value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) check_fail: u32,
+    /// Ignore failures of --check for this long after the command starts, until it first succeeds
+    #[arg(long, value_name = "DUR", default_value = "0s", value_parser = args::duration,
+          requires = "check")]
+    pub(crate) check_start_period: Duration,
     /// Do not contend until this check succeeds
     #[arg(long, value_name = "CMD|URL", value_parser = check::parse)]
     pub(crate) ready_check: Option<Check>,

@@ -14,6 +14,7 @@ use tenure_core::{
     job::JobSpec,
     partitions::partition_name,
     timing::{Ttl, adaptive::TtlRange},
+    work::FailureHistory,
 };
 use tenure_quorum::clock;
 
@@ -21,7 +22,7 @@ use crate::{
     address,
     budget::{Budget, Defaults},
     hooks::{self, Hooks},
-    machine::{Config, OnExit},
+    machine::{Config, OnExit, SIGNAL_DEBOUNCE},
     options::{self as args, OnLost, Options, RestartArgs},
     parse::ListenAddress,
     program::{Program, StartError, resolve_program},
@@ -245,6 +246,8 @@ impl Settings {
     pub(crate) fn machine_config(&self, is_on_terminal: bool) -> Config {
         let Options { timing, restart, child, .. } = &self.options;
         let restart_policy = OnExit::Restart { max_restarts: restart.max_restarts };
+        // A command can exit on Ctrl-C before the supervisor learns of the key press.
+        let first_restart_delay = if is_on_terminal { SIGNAL_DEBOUNCE } else { Duration::ZERO };
         Config {
             budget: self.budget,
             // Only a fallback: a store that knows the leader responds sooner.
@@ -265,6 +268,9 @@ impl Settings {
             lost_code: restart.lost_code,
             forwarded_signals: child.forward.0.clone(),
             backoff: restart.backoff,
+            first_restart_delay: (!restart.has_explicit_backoff).then_some(first_restart_delay),
+            recovered_after: FailureHistory::RECOVERED_AFTER,
+            has_command: !self.options.command.is_empty() || child.shell.is_some(),
             time_limit: self.options.job.time_limit,
             is_forever: restart.forever,
             is_partition: self.partition.is_some(),

@@ -120,7 +120,9 @@ pub(crate) async fn serve(
     };
     while let Some(command) = commands.recv().await {
         match command {
-            StoreCommand::Campaign => campaigner.contend(&mut commands).await,
+            StoreCommand::Campaign { has_priority } => {
+                campaigner.contend(has_priority, &mut commands).await;
+            }
             StoreCommand::Release { .. } => campaigner.leave_queues().await,
             StoreCommand::Finished(_) => {}
         }

@@ -43,7 +43,7 @@ use crate::{
     http::SharedStatus,
     ipc::{Message, RecvResult},
     lease_watch::LeaseWatch,
-    machine::{Effect, End, FAILED, Input, Phase, StateMachine, StopCause},
+    machine::{Effect, End, FAILED, Input, LOST, Phase, StateMachine, StopCause},
     process_tree::{self, WaitResult},
     report::{Event, EventLog},
     settings::Settings,
@@ -222,12 +222,11 @@ impl Supervisor {
         let token = self.tenure.token;
         let cause = self.machine.cause();
         match effect {
-            Effect::Prepare if self.health.next_deadline(Phase::Preparing).is_some() => {}
-            Effect::Prepare => self.campaign_if_link_up(),
+            Effect::Prepare => self.prepare(),
             Effect::Campaign => {
                 self.event_log.emit(&Event::Campaigning);
                 if self.candidacy.begin_campaign() {
-                    self.send_command(StoreCommand::Campaign);
+                    self.send_campaign();
                 }
                 self.workload.front.notify("READY=1\nSTATUS=waits to lead");
             }
@@ -277,7 +276,8 @@ impl Supervisor {
                     matches!(cause, Some(StopCause::TimedOut | StopCause::LeaderUnknown));
                 let code = if timed_out && self.candidacy.fail_if_denied() { FAILED } else { code };
                 let reason = cause.map_or("failed", StopCause::as_str);
-                let exit_message = self.machine.effective_cause();
+                let exit_message =
+                    self.machine.effective_cause().filter(|_| !self.machine.has_service_failed());
                 let exit_message = exit_message.and_then(|cause| {
                     messages::early_exit_message(&self.settings, &self.tenure, cause, code)
                 });
@@ -286,6 +286,19 @@ impl Supervisor {
                 self.exit_code = Some(code);
             }
         }
+    }
+
+    fn prepare(&mut self) {
+        if !self.machine.waits_for_failed_check() {
+            self.health.clear_failures();
+        }
+        if self.health.next_deadline(Phase::Preparing).is_none() {
+            self.campaign_if_link_up();
+        }
+    }
+
+    fn send_campaign(&mut self) {
+        self.send_command(StoreCommand::Campaign { has_priority: self.machine.has_priority() });
     }
 
     /// Reports, once in a tenure, that the kernel refuses signals to these processes.
@@ -424,6 +437,9 @@ impl Supervisor {
                     self.handle(Input::AttemptsLeft(false));
                 }
                 self.event_log.emit(&Event::ChildExited { token: self.tenure.token, code, signal });
+                if !self.tenure.has_started && code == Some(LOST) {
+                    self.handle(Input::StartFailed(LOST));
+                }
                 self.handle(Input::ChildExited(status));
                 // Ctrl-C can come before the process that listens for it has started.
                 let killed_by_ctrl_c =

@@ -3,7 +3,10 @@
 use serde_json::{Value, json};
 use tenure_core::{
     ElectionName, View, WallTime,
-    work::{ExitStatus, Job, JobHealth, Run, RunResult, ServiceState, ServiceStatus, Work},
+    work::{
+        ExitStatus, FailureHistory, Job, JobHealth, Run, RunResult, ServiceState, ServiceStatus,
+        Work,
+    },
 };
 use tenure_quorum::wire::ElectionSummary;
 
@@ -13,7 +16,7 @@ use crate::json::{millis, rfc3339, with};
 #[derive(Debug, Clone, Copy)]
 pub enum WorkView<'a> {
     /// A service with the status that its leader reports, or whose last instance is backing off.
-    Service(&'a ServiceStatus),
+    Service(&'a ServiceStatus, &'a FailureHistory),
     /// A service that no instance leads.
     Stopped,
     /// A job with run records.
@@ -39,7 +42,9 @@ impl<'a> WorkView<'a> {
             status.state == ServiceState::Exited && status.last_exit == Some(ExitStatus::Code(0))
         };
         let is_stopped = leader.is_none() && !work.service.as_ref().is_none_or(is_finished);
-        work.current_service(leader, now).map(Self::Service).or(is_stopped.then_some(Self::Stopped))
+        work.current_service(leader, now)
+            .map(|status| Self::Service(status, &work.failures))
+            .or(is_stopped.then_some(Self::Stopped))
     }
 
     /// The work of an election in a list.
@@ -60,7 +65,9 @@ impl<'a> WorkView<'a> {
     /// Whether the work needs an operator's attention.
     pub fn is_problem(self, now: WallTime) -> bool {
         match self {
-            Self::Service(status) => status.is_restarting(now),
+            Self::Service(status, failures) => {
+                status.is_restarting(now) || failures.is_failing(now)
+            }
             Self::Stopped => true,
             Self::Job(job) => job.health(now).is_problem(),
             Self::Lock => false,
@@ -83,7 +90,7 @@ pub fn summary_run(job: &Job) -> Option<&Run> {
 pub fn field(work: Option<WorkView<'_>>, now: WallTime) -> Value {
     let value = work.map(|work| {
         let fields = match work {
-            WorkView::Service(status) => service(status),
+            WorkView::Service(status, failures) => service(status, failures, now),
             WorkView::Stopped => json!({ "kind": "service", "state": "stopped" }),
             WorkView::Job(job) => with(json!({ "kind": "job" }), job_summary(job, now)),
             WorkView::Lock => json!({ "kind": "lock" }),
@@ -121,12 +128,19 @@ pub fn sort_jobs(jobs: &mut [JobEntry], now: WallTime) {
     });
 }
 
-fn service(status: &ServiceStatus) -> Value {
+fn service(status: &ServiceStatus, failures: &FailureHistory, now: WallTime) -> Value {
+    let last_failure = failures.as_slice().last().map(|last| {
+        let fields = json!({ "id": last.id, "at": rfc3339(last.at), "reason": last.reason });
+        with(fields, exit_fields(last.exit))
+    });
     let fields = json!({
         "kind": "service",
         "state": status.state.as_str(),
         "since": rfc3339(status.since),
         "restarts": status.restarts,
+        "restarting": status.is_restarting(now),
+        "failing": failures.is_failing(now),
+        "last_failure": last_failure,
     });
     with(fields, exit_fields(status.last_exit))
 }

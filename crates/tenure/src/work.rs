@@ -30,8 +30,8 @@ use std::sync::Arc;
 #[cfg(has = "client")]
 use tenure_core::ledger::{Outcome, Refusal};
 pub use tenure_core::work::{
-    Deadline, ExitStatus, Job, JobHealth, Run, RunReason, RunResult, ServiceState, ServiceStatus,
-    Work, WorkReport,
+    Deadline, ExitStatus, FailureHistory, FailureReason, Job, JobHealth, Run, RunReason, RunResult,
+    ServiceFailure, ServiceState, ServiceStatus, Work, WorkReport,
 };
 use tenure_core::{ElectionName, Token, backend::StoreError};
 #[cfg(has = "client")]

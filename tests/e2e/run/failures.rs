@@ -55,7 +55,7 @@ const FAILURES: [Failure; 6] = [
         name: "fails-its-check",
         broken_flags: "--check false --check-interval 1s",
         script: "exec sleep 1000",
-        event: ("demoting", "check_failed"),
+        event: ("stepping_aside", "check_failed"),
         max_starts: 1,
         ..CRASH_LOOP
     },
@@ -140,6 +140,80 @@ fn eventually(description: &str, check: impl Fn() -> bool) {
         assert!(Instant::now() < deadline, "timed out waiting until {description}");
         std::thread::sleep(Duration::from_millis(50));
     }
+}
+
+#[test]
+fn three_instances_hang_in_turn_and_then_one_works_and_two_wait() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let detector = OverlapDetector::new(cluster.path());
+    let marker = |id: &str| cluster.path().join(format!("{id}.up"));
+    let instances = [("w1", "elected"), ("w2", "standby"), ("w3", "standby")].map(|(id, event)| {
+        let up = marker(id).display().to_string();
+        let check = cluster.path().join(format!("{id}.check"));
+        std::fs::write(&check, format!("#!/bin/sh\ntest -e {up} && touch {up}.seen\n")).unwrap();
+        make_executable(&check);
+        let flags = format!(
+            "--ttl 20s --forever --check {} --check-interval 1s --check-fail 2 --check-start-period 1h",
+            check.display()
+        );
+        // Without the start period, the check would fail before the command is up.
+        let script = format!("sleep {}; touch {up}; {SLEEPER}", if id == "w2" { 3 } else { 0 });
+        let instance = Wrapper::with_args(&cluster, id, &flags, &detector.script(&script));
+        instance.wait_for(event);
+        (id, instance)
+    });
+    for (id, instance) in &instances {
+        eventually("the check passes", || marker(id).with_extension("up.seen").exists());
+        std::fs::remove_file(marker(id)).unwrap();
+        assert_eq!(instance.wait_for("stepping_aside").text("reason"), "check_failed");
+    }
+    eventually("one works and two wait", || {
+        let status = cluster.tenure(&format!("status {DEMO} --json")).run().json();
+        status["work"]["state"] == "running" && status["waiting"][1].is_object()
+    });
+    let check = cluster.tenure(&format!("check {DEMO}")).run().expect(1);
+    assert!(check.out.contains("repeated failures, health check failed on w3"), "{check:?}");
+    detector.assert_no_overlap();
+}
+
+#[test]
+fn broken_instance_returns_without_its_priority_and_stays_visible() {
+    let cluster = ClusterSpec::new(1).without_candidates().start();
+    let [healthy_port, broken_port] = [free_address(), free_address()];
+    let flags = format!("--ttl 20s --forever --http {healthy_port}");
+    let healthy = Wrapper::with_args(&cluster, "healthy", &flags, SLEEPER);
+    healthy.wait_for_output("runs");
+    let flags = format!("--ttl 20s --forever --priority 9 --preempt --http {broken_port}");
+    let _broken = Wrapper::with_args(&cluster, "broken", &flags, "exit 3");
+    eventually("the broken instance is an ordinary standby", || {
+        let status = cluster.tenure(&format!("status {DEMO} --json")).run().json();
+        let standby = &status["waiting"][0];
+        standby["id"] == "broken" && standby["priority"] == 0
+    });
+    let check = cluster.tenure(&format!("check {DEMO}")).run().expect(1);
+    assert!(check.out.contains("failed with code 3 on broken"), "{check:?}");
+    for port in [healthy_port, broken_port].map(HttpClient) {
+        let series = format!("tenure_service_failing{{election=\"{DEMO}\"}} 1");
+        eventually("the metric is set", || port.get("/metrics").text.contains(&series));
+    }
+}
+
+#[test]
+fn first_restart_is_immediate_unless_backoff_is_given() {
+    for (flag, pause_ms) in [("", 0), ("--backoff 1s..30s", 1000)] {
+        let dir = tempfile::tempdir().unwrap();
+        let flags = format!("--url {} --forever {flag}", file_url(dir.path()));
+        let service =
+            Wrapper::spawn(dir.path(), &Arc::default(), "w1", DEMO, &flags, "sleep 1; exit 1");
+        assert_eq!(service.wait_for("restarts").number("pause_ms"), pause_ms);
+    }
+}
+
+#[test]
+fn lease_that_ends_just_before_exec_counts_as_lost() {
+    // The deadline is one nanosecond after boot.
+    let launch = format!("__launch -1 {} 1 - - 0 /bin/true true", std::process::id());
+    tenure(&launch).run().expect(120).assert_error(&["too late"]);
 }
 
 #[test]

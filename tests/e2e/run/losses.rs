@@ -105,7 +105,7 @@ fn handover_waits_for_command_and_keeps_old_leader_queued() {
 }
 
 #[test]
-fn unhealthy_leader_resigns_and_campaigns_only_when_healthy() {
+fn unhealthy_leader_resigns_and_campaigns_only_when_ready() {
     let cluster = ClusterSpec::new(1).without_candidates().start();
     let detector = OverlapDetector::new(cluster.path());
     let health_marker = cluster.path().join("well");
@@ -115,7 +115,7 @@ fn unhealthy_leader_resigns_and_campaigns_only_when_healthy() {
         .unwrap();
     crate::support::wrapper::make_executable(&check);
     let extra_args = "--on-lost standby --check-interval 300ms --check-fail 2 --check";
-    let extra_args = format!("{extra_args} {}", check.display());
+    let extra_args = format!("{extra_args} {0} --ready-check {0}", check.display());
     let first = Wrapper::start(&cluster, "w1", &extra_args, &detector.script(SLEEPER));
     first.wait_for_output("runs");
     let second = Wrapper::start(&cluster, "w2", "", &detector.script(SLEEPER));

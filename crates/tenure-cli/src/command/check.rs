@@ -224,9 +224,12 @@ fn evaluate(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime) -> CheckRe
             finding.text = format!("lock {election} is free");
         }
         Some(WorkView::Job(_)) if is_between_runs => finding.state = CheckState::Ok,
-        Some(work @ WorkView::Service(status)) => {
+        Some(work @ WorkView::Service(status, failures)) => {
             let summary = WorkSummary::new(work, now);
             finding.state = finding.state.max(evaluate_service(status, now));
+            if failures.is_failing(now) {
+                finding.state = finding.state.max(CheckState::Warning);
+            }
             if status.state != ServiceState::Running || summary.is_problem {
                 finding.text = format!("{}, {}", finding.text, summary.text);
             }

@@ -9,10 +9,10 @@
 //! half of the other partitions are stable. Both conditions must have persisted, because the other
 //! participants may be slower to notice the outage of a shared dependency.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
-use crate::{Moment, Token};
+use crate::{Moment, Token, work::FailureHistory};
 
 /// How long a failure or a tenure must last to count as persistent.
 pub(super) const STABILITY_WINDOW: Duration = Duration::from_secs(30);
@@ -30,6 +30,8 @@ pub(super) struct HealthTracker {
     contending_since: BTreeMap<u32, Moment>,
     /// For each repeatedly failing partition: the first failure, and the retry time after the last.
     failures: BTreeMap<u32, (Moment, Moment)>,
+    /// Partitions whose work has failed again after it had run for the stability window.
+    relapsed: BTreeSet<u32>,
     /// The end of the current or last period of standing aside.
     aside_until: Option<Moment>,
     /// While standing aside: since when no partition has been stable.
@@ -59,8 +61,12 @@ impl HealthTracker {
     pub(super) fn on_failed(&mut self, partition: u32, retry_at: Moment, now: Moment) {
         self.contending_since.remove(&partition);
         let (first_failed_at, last_retry_at) = self.failures.entry(partition).or_insert((now, now));
-        if now.since(*last_retry_at) >= STABILITY_WINDOW {
-            // The work succeeded in between, so this failure counts as the first.
+        let run_time = now.since(*last_retry_at);
+        if run_time >= FailureHistory::RECOVERED_AFTER {
+            self.relapsed.remove(&partition);
+            *first_failed_at = now;
+        } else if run_time >= STABILITY_WINDOW && self.relapsed.insert(partition) {
+            // The work ran in between, so this failure counts as the first. The next one does not.
             *first_failed_at = now;
         }
         *last_retry_at = retry_at;
@@ -70,6 +76,7 @@ impl HealthTracker {
     pub(super) fn on_ended(&mut self, partition: u32) {
         self.contending_since.remove(&partition);
         self.failures.remove(&partition);
+        self.relapsed.remove(&partition);
     }
 
     /// Whether this participant is at fault: all its partitions fail, and at least half of the
@@ -129,6 +136,7 @@ impl HealthTracker {
         self.aside_until = Some(now + STEP_ASIDE_DURATION);
         self.stalled_since = None;
         self.failures.clear();
+        self.relapsed.clear();
     }
 
     /// Whether the other participants' work is failing too, or cannot be observed.
@@ -161,5 +169,23 @@ impl HealthTracker {
             own_partitions.any(|partition| self.contended_vacant_since(partition).is_some());
         let needs_recheck = has_vacancy || self.aside_deadline(now).is_some();
         needs_recheck.then(|| now + RECHECK_INTERVAL)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn third_slow_failure_without_a_recovery_is_persistent() {
+        for (period, expected) in [(70, [false, false, true]), (600, [false; 3])] {
+            let mut health = HealthTracker::default();
+            let is_failing = [1, 2, 3].map(|count| {
+                let now = Moment::default() + Duration::from_secs(count * period);
+                health.on_failed(0, now, now);
+                health.is_failing(0, now)
+            });
+            assert_eq!(is_failing, expected, "every {period} s");
+        }
     }
 }

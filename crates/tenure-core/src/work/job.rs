@@ -196,7 +196,7 @@ impl Run {
     }
 }
 
-fn truncate_text(text: &str) -> Value {
+pub(super) fn truncate_text(text: &str) -> Value {
     let mut truncated = String::new();
     for character in text.chars().filter(|character| !character.is_control()) {
         if truncated.len() + character.len_utf8() > Run::MAX_TEXT_LEN {

@@ -6,6 +6,7 @@
 //! **Invariant:** a record never decides who leads.
 //! **Invariant:** merging is idempotent, and a late report never replaces a newer one.
 
+mod failures;
 mod job;
 mod service;
 #[cfg(test)]
@@ -14,6 +15,7 @@ mod tests;
 use core::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
+pub use failures::{FailureHistory, FailureReason, ServiceFailure};
 pub use job::{Deadline, Job, JobHealth, Run, RunReason, RunResult};
 pub use service::{ServiceState, ServiceStatus};
 
@@ -73,6 +75,8 @@ pub enum WorkReport {
         /// The change to the job's deadline. Ignored for a backfill.
         deadline: Deadline,
     },
+    /// A service has failed. A cluster below version 5 refuses this report.
+    ServiceFailure(ServiceFailure),
 }
 
 impl WorkReport {
@@ -81,7 +85,7 @@ impl WorkReport {
     pub fn run(&self) -> Option<&Run> {
         match self {
             Self::Run { run, .. } | Self::JobRun { run, .. } => Some(run),
-            Self::Service(_) | Self::Lock => None,
+            Self::Service(_) | Self::ServiceFailure(_) | Self::Lock => None,
         }
     }
 
@@ -90,7 +94,7 @@ impl WorkReport {
     #[must_use]
     pub fn min_version(&self) -> u16 {
         let has_new_fields = self.run().is_some_and(|run| run.reason.is_some() || run.is_backfill);
-        if has_new_fields || matches!(self, Self::JobRun { .. }) {
+        if has_new_fields || matches!(self, Self::JobRun { .. } | Self::ServiceFailure(_)) {
             Versions::JOB_RUNS
         } else {
             Versions::WORK_REPORTS
@@ -98,7 +102,8 @@ impl WorkReport {
     }
 
     /// The report for a cluster of version 4, given the job's [`Job::expect_every`] there. The
-    /// reason is dropped. `None` for a backfill, which would count as a regular run.
+    /// reason is dropped. `None` for a backfill, which would count as a regular run, and for a
+    /// service failure.
     #[doc(hidden)]
     #[must_use]
     pub fn for_version_4(self, recorded: Option<Duration>) -> Option<Self> {
@@ -106,6 +111,7 @@ impl WorkReport {
             Self::Run { run, expect_every } => (run, expect_every.or(recorded)),
             Self::JobRun { run, deadline } => (run, deadline.resolve(recorded)),
             Self::Service(_) | Self::Lock => return Some(self),
+            Self::ServiceFailure(_) => return None,
         };
         // Without its reason, a failed start with a slot would count as an attempt at that slot.
         let slot = if run.took_slot() { run.slot.clone() } else { Value::default() };
@@ -121,6 +127,9 @@ impl WorkReport {
                 run.token == token && run.is_within_bounds()
             }
             Self::Service(status) => status.token == token,
+            Self::ServiceFailure(failure) => {
+                failure.token == token && failure.id.as_str().len() <= Run::MAX_TEXT_LEN
+            }
             Self::Lock => true,
         }
     }
@@ -148,6 +157,9 @@ pub struct Work {
     /// Whether the latest tenure used the election as a lock.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_lock: bool,
+    /// The latest failures of a service.
+    #[serde(default, skip_serializing_if = "FailureHistory::is_empty")]
+    pub failures: FailureHistory,
 }
 
 impl Work {
@@ -176,6 +188,7 @@ impl Work {
                     self.is_lock = false;
                 }
             }
+            WorkReport::ServiceFailure(failure) => self.failures.record(failure),
             WorkReport::Lock => self.is_lock = true,
         }
     }
@@ -214,6 +227,7 @@ impl Work {
             job: self.job.as_ref().map(Job::summary),
             service: self.service.clone(),
             is_lock: self.is_lock,
+            failures: self.failures.clone(),
         }
     }
 }

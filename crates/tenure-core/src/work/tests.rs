@@ -208,3 +208,32 @@ proptest! {
         );
     }
 }
+
+/// A failure of the tenure with this token, at that minute.
+fn failure_report(token: u64) -> WorkReport {
+    let at = WallTime::from_micros(token * 60_000_000);
+    WorkReport::ServiceFailure(ServiceFailure::new(
+        Token::new(token),
+        1,
+        "a",
+        at,
+        FailureReason::Crashed,
+    ))
+}
+
+#[test]
+fn service_is_failing_after_three_failures_without_a_recovery() {
+    let is_failing =
+        |minutes: [u64; 3]| merged(minutes.map(failure_report)).failures.is_failing(hours(1));
+    assert!(is_failing([40, 49, 58]));
+    assert!(!is_failing([58, 58, 58]), "one failure, reported three times");
+    assert!(!is_failing([40, 50, 58]), "it recovered in between");
+    assert!(!is_failing([48, 49, 50]), "it has recovered since");
+    assert_eq!(merged([4, 2, 3, 1].map(failure_report)), merged([2, 3, 4].map(failure_report)));
+}
+
+#[test]
+fn service_failure_is_never_sent_to_a_cluster_of_version_4() {
+    assert_eq!(failure_report(1).min_version(), 5);
+    assert_eq!(failure_report(1).for_version_4(None), None);
+}

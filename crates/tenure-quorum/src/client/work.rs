@@ -32,6 +32,9 @@ impl Client {
             if cluster.status.version < Versions::WORK_REPORTS {
                 return Err(version_error(&cluster, "keeps no run records"));
             }
+            if matches!(report, WorkReport::ServiceFailure(_)) {
+                return Err(version_error(&cluster, "records no service failures"));
+            }
             let downgraded = report.for_version_4(self.recorded_deadline(&election).await?);
             report = downgraded.ok_or_else(|| version_error(&cluster, "records no backfill"))?;
         }

@@ -24,7 +24,7 @@ pub(crate) const FAILED: u8 = 125;
 pub(crate) enum StopCause {
     /// The command has exited.
     Exited,
-    /// The command keeps exiting soon after its start.
+    /// The command keeps exiting.
     CrashLoop,
     /// The command has run for longer than `--time-limit`.
     TimeLimit,
@@ -153,6 +153,9 @@ impl StateMachine {
             Some(StopCause::TimedOut) => exit_without_run(self.config.timeout_code),
             Some(StopCause::LeaderUnknown) => exit_without_run(LEADER_UNKNOWN),
             Some(StopCause::TimeLimit) => NextStep::Exit(TIME_LIMIT),
+            Some(StopCause::CheckFailed) if self.config.is_partition => {
+                NextStep::Exit(self.loss_code())
+            }
             Some(StopCause::CrashLoop) => {
                 NextStep::Exit(command_code.filter(|code| *code != 0).unwrap_or(FAILED))
             }

@@ -1,17 +1,20 @@
 //! What follows when the work fails while the lease is healthy: restart the command, step aside
 //! (leave the queue for a while, so that another instance can lead), or retry.
+//!
+//! **Invariant:** a service that has failed on this instance steps aside, backs off, and returns to
+//! the queue without its priority.
 
 use std::time::Duration;
 
 use tenure_core::{
     Moment,
     job::RunEnd,
-    work::{RunReason, RunResult, ServiceState, ServiceStatus},
+    work::{FailureReason, RunReason, RunResult, ServiceState, ServiceStatus},
 };
 
 use super::{End, OnExit, Phase, StateMachine, StopCause};
 
-/// After this many consecutive short runs, an instance lets another one try.
+/// After this many failures without a recovery, an instance lets another one try.
 const CRASH_LOOP_THRESHOLD: u32 = 3;
 /// Minimum time out of the queue. On a store without a queue, a standby needs this time to win the
 /// election.
@@ -22,6 +25,14 @@ const MIN_STEP_ASIDE_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct Failures {
     /// Consecutive starts that failed, or ended early.
     pub(crate) consecutive: u32,
+    /// Failures and short runs since the last recovery.
+    pub(crate) recent: u32,
+    /// The service has stepped aside, and has not recovered since.
+    pub(crate) has_stepped_aside: bool,
+    /// The next restart gets `first_restart_delay`.
+    pub(crate) skips_backoff: bool,
+    /// The number and reason of the last failure. An exit with 0 is never reported as one.
+    pub(crate) last: Option<(u32, FailureReason)>,
     /// Restarts over all tenures.
     pub(crate) restarts: u32,
     /// The current backoff.
@@ -41,6 +52,16 @@ impl StateMachine {
         if run_time > self.config.backoff.1 {
             self.failures.delay = Duration::ZERO;
         }
+        if run_time >= self.config.recovered_after || self.has_exited_normally() {
+            self.failures.recent = 0;
+        }
+        self.failures.skips_backoff =
+            self.failures.delay.is_zero() && run_time >= self.config.backoff.0;
+    }
+
+    /// Whether the command exited only to be restarted, as a worker with a memory limit does.
+    fn has_exited_normally(&self) -> bool {
+        self.ran_stably && self.exit_status == Some(End::Code(0))
     }
 
     /// Nothing runs any more. Returns the next phase if this instance keeps leading.
@@ -54,8 +75,17 @@ impl StateMachine {
             (StopCause::Exited, OnExit::Restart { max_restarts }) => {
                 self.restart(max_restarts, now)
             }
-            (StopCause::CheckFailed, _) => {
-                self.failures.consecutive = self.failures.consecutive.saturating_add(1);
+            (StopCause::CheckFailed, _) if !self.is_job => {
+                // The command may have hung for most of its run, and the stop signal is not the cause.
+                self.ran_stably = false;
+                self.failures.last_exit = None;
+                self.report_failure(FailureReason::CheckFailed);
+                self.count_failure();
+                None
+            }
+            (StopCause::PromoteFailed, _) if self.has_service_failed() => {
+                self.report_failure(FailureReason::PromoteFailed);
+                self.count_failure();
                 None
             }
             // A lost run is retried at once.
@@ -72,25 +102,73 @@ impl StateMachine {
     }
 
     fn restart(&mut self, max_restarts: Option<u32>, now: Moment) -> Option<Phase> {
+        if self.exit_status != Some(End::Code(0)) {
+            self.report_failure(FailureReason::Crashed);
+        }
         if max_restarts.is_some_and(|max| self.restarts >= max) {
             return None;
         }
         self.count_failure();
         self.failures.restarts = self.failures.restarts.saturating_add(1);
-        if max_restarts.is_none() && self.failures.consecutive >= CRASH_LOOP_THRESHOLD {
+        if max_restarts.is_none() && self.failures.recent >= CRASH_LOOP_THRESHOLD {
             self.cause = Some(StopCause::CrashLoop);
             return None;
         }
         self.restarts += 1;
-        Some(Phase::RestartPending { until: now + self.failures.delay })
+        Some(Phase::RestartPending { until: now + self.restart_delay() })
+    }
+
+    pub(super) fn restart_delay(&self) -> Duration {
+        let first_delay = self.config.first_restart_delay.filter(|_| self.failures.skips_backoff);
+        first_delay.unwrap_or(self.failures.delay)
+    }
+
+    fn report_failure(&mut self, reason: FailureReason) {
+        let count = self.failures.last.map_or(0, |(count, _)| count);
+        self.failures.last = Some((count.saturating_add(1), reason));
     }
 
     fn count_failure(&mut self) {
         let (min, max) = self.config.backoff;
         self.failures.delay = self.failures.delay.saturating_mul(2).clamp(min, max);
+        if !self.has_exited_normally() {
+            self.failures.recent = self.failures.recent.saturating_add(1);
+        }
         if !self.ran_stably {
             self.failures.consecutive = self.failures.consecutive.saturating_add(1);
         }
+    }
+
+    /// Whether the tenure ends because the service failed here, and should be tried again.
+    pub(crate) fn has_service_failed(&self) -> bool {
+        match self.effective_cause() {
+            Some(StopCause::CrashLoop) => true,
+            Some(StopCause::PromoteFailed) => self.config.is_forever,
+            Some(StopCause::CheckFailed) => {
+                self.config.standby_after_loss && !self.waits_for_failed_check()
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a failed check must pass before the next campaign. A service's check cannot, because
+    /// its command runs only on the leader.
+    pub(crate) fn waits_for_failed_check(&self) -> bool {
+        !self.config.has_command || self.is_job
+    }
+
+    /// Whether `--priority` and `--preempt` apply to the next campaign. With its priority, a broken
+    /// instance would keep displacing a healthy leader, or overtaking a healthy standby.
+    pub(crate) fn has_priority(&self) -> bool {
+        !self.failures.has_stepped_aside
+    }
+
+    /// Call at a release. Returns whether [`Self::has_priority`] has changed.
+    pub(super) fn update_priority(&mut self) -> bool {
+        let had_priority = self.has_priority();
+        self.failures.has_stepped_aside =
+            self.has_service_failed() || (!had_priority && self.failures.recent > 0);
+        self.has_priority() != had_priority
     }
 
     /// Whether this instance leaves the queue, backs off, and then contends again.
@@ -99,8 +177,7 @@ impl StateMachine {
             _ if self.alarm_raised => false,
             // For a partition, the parent process backs off instead, and can move the partition to
             // another instance.
-            Some(StopCause::CrashLoop) => !self.config.is_partition,
-            Some(StopCause::PromoteFailed) => self.config.is_forever && !self.config.is_partition,
+            _ if self.has_service_failed() => !self.config.is_partition,
             Some(StopCause::Exited) => {
                 self.has_attempts_left && self.exit_status != Some(End::Code(0))
             }

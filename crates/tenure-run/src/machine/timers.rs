@@ -96,9 +96,9 @@ impl StateMachine {
                 self.give_up(now);
             }
             Phase::Promoting { until } if now >= until => self.stop(StopCause::PromoteFailed, now),
-            Phase::Delaying { until } | Phase::RestartPending { until } if now >= until => {
-                self.start(now);
-            }
+            Phase::Delaying { until } if now >= until => self.start(now),
+            // A pending signal or loss must be able to prevent an immediate restart.
+            Phase::RestartPending { until } if is_tick && now >= until => self.start(now),
             Phase::Running if self.time_limit_at().is_some_and(|limit| now >= limit) => {
                 self.stop(StopCause::TimeLimit, now);
             }

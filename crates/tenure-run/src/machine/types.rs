@@ -28,6 +28,12 @@ pub(crate) struct Config {
     pub(crate) forwarded_signals: Vec<i32>,
     /// Minimum and maximum delay before a restart or another attempt.
     pub(crate) backoff: (Duration, Duration),
+    /// Replaces the first backoff, unless the command exited at once.
+    pub(crate) first_restart_delay: Option<Duration>,
+    /// A run of this length clears the earlier failures.
+    pub(crate) recovered_after: Duration,
+    /// False if this instance only holds an address.
+    pub(crate) has_command: bool,
     /// Stop a command that has run for this long.
     pub(crate) time_limit: Option<Duration>,
     /// `--forever`: a promote hook that fails does not end this instance.

@@ -18,6 +18,7 @@ impl Event {
             || matches!(self, Self::SlotTaken { taken_by_self: true, .. } | Self::SlotUndone { .. })
             || matches!(self, Self::SlotAdvanced { .. } | Self::SlotMismatch { .. })
             || matches!(self, Self::RunNotRecorded { .. } | Self::LeftBehind { is_job: true, .. })
+            || matches!(self, Self::Rerun { warning: Some(_), .. })
             || matches!(self, Self::AttemptDelayed { will_wait: false, .. })
     }
 
@@ -79,7 +80,10 @@ impl Event {
                 "runs slot {slot}, but the previous run was for {previous}, in another period or time \
                  zone. If the hosts differ, the job can run twice: give all of them one zone, as in 1d@UTC"
             ),
-            Self::Rerun { slot, backfill: false } => format!("reruns slot {slot}"),
+            Self::Rerun { slot, warning: Some(warning), .. } => {
+                format!("runs slot {slot}, although {warning}")
+            }
+            Self::Rerun { slot, backfill: false, .. } => format!("reruns slot {slot}"),
             Self::Rerun { slot, .. } => {
                 format!("runs the past slot {slot}; the newest slot stays as it is")
             }
@@ -106,7 +110,7 @@ impl Event {
             ),
             Self::SlotPassed { slot, later: later_slot, slot_token, rerun, .. } => format!(
                 "slot {slot} comes before {later_slot}, which was taken before (token {slot_token}): \
-                 nothing ran, and perhaps no host ever ran it; {rerun} does"
+                 nothing ran, and perhaps no host ever ran it. If `tenure jobs` shows no success, {rerun} runs it"
             ),
             Self::SlotGivenBack { slot, reason: None, .. } => {
                 format!("slot {slot} is free again: its command was not started")
@@ -121,6 +125,9 @@ impl Event {
                 if *is_job { ". To let them finish, end the script with `wait`" } else { "" }
             ),
             // Report restarts at exponentially growing intervals.
+            Self::Restarts { restarts, pause_ms: 0, code, .. } => format!(
+                "the command ended with code {code}: starts it again (restart {restarts}), and goes on leading"
+            ),
             Self::Restarts { restarts, pause_ms, code, .. }
                 if restarts.is_power_of_two() || *pause_ms >= 10_000 =>
             {
@@ -161,6 +168,7 @@ impl Event {
                         format!("the command keeps exiting (code {code})")
                     }
                     ("exited", Some(code)) => format!("the run failed with code {code}"),
+                    ("check_failed", _) => String::from("--check failed"),
                     ("promote_failed", _) => String::from("--on-promote failed"),
                     ("time_limit", _) => String::from("the run exceeded --time-limit"),
                     _ => String::from("the run was lost"),

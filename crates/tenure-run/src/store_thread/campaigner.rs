@@ -84,7 +84,11 @@ enum Retry {
 
 impl Campaigner {
     /// Campaigns until one tenure has ended, or the wait is cancelled.
-    pub(super) async fn contend(&mut self, commands: &mut UnboundedReceiver<StoreCommand>) {
+    pub(super) async fn contend(
+        &mut self,
+        has_priority: bool,
+        commands: &mut UnboundedReceiver<StoreCommand>,
+    ) {
         let mut last_reason = None;
         let mut duplicate_seen_at = None;
         self.events.send_after_timeout(StoreEvent::Unresponsive { is_campaigning: true });
@@ -103,11 +107,12 @@ impl Campaigner {
         loop {
             // Finish withdrawing first, to avoid joining a queue twice.
             self.withdrawals.shutdown().await;
-            if let Err(error) = self.start_campaigns() {
+            if let Err(error) = self.start_campaigns(has_priority) {
                 self.events.send(StoreEvent::Failed(self.settings.store.to_failure(&error)));
                 return self.await_release(commands).await;
             }
-            let preempt_task = self.settings.options.candidate.preempt.then(|| {
+            let may_preempt = has_priority && self.settings.options.candidate.preempt;
+            let preempt_task = may_preempt.then(|| {
                 let elector = self.elector.clone();
                 let election = self.settings.election.clone();
                 AbortOnDrop(tokio::spawn(preempt(elector, election, self.candidate.clone())))
@@ -180,15 +185,16 @@ impl Campaigner {
     }
 
     /// Starts the missing campaigns: one may still be queued after a handover.
-    fn start_campaigns(&mut self) -> Result<(), Error> {
+    fn start_campaigns(&mut self, has_priority: bool) -> Result<(), Error> {
         let args = &self.settings.options.candidate;
         let value = args.value.as_ref().map_or(self.candidate.as_str(), |value| value.as_str());
+        let priority = if has_priority { i32::from(args.priority) } else { 0 };
         for election in self.settings.elections() {
             if self.campaigns.iter().any(|campaign| *campaign.election() == election) {
                 continue;
             }
             let campaign = self.elector.campaign(election.as_str(), self.candidate.as_str());
-            let campaign = campaign.value(value).priority(i32::from(args.priority)).start()?;
+            let campaign = campaign.value(value).priority(priority).start()?;
             self.campaigns.push(campaign);
         }
         Ok(())
@@ -286,7 +292,7 @@ impl Campaigner {
                         break stay_queued;
                     }
                     Some(StoreCommand::Finished(end)) => self.job.finish(&leadership, end).await,
-                    Some(StoreCommand::Campaign) => {}
+                    Some(StoreCommand::Campaign { .. }) => {}
                     // The supervisor is exiting without a release, so the lease must expire by
                     // itself. The code after this loop would release it.
                     None => core::future::pending::<()>().await,

@@ -71,14 +71,12 @@ pub(crate) enum StoreEvent {
 /// A command from the supervisor.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum StoreCommand {
-    Campaign,
+    /// Without `has_priority`, ignore `--priority` and `--preempt`.
+    Campaign { has_priority: bool },
     /// The command of a job has exited by itself.
     Finished(RunEnd),
     /// The work has stopped. With `stay_queued`, keep the queue position.
-    Release {
-        stay_queued: bool,
-        end: RunEnd,
-    },
+    Release { stay_queued: bool, end: RunEnd },
 }
 
 /// Sends commands to the store thread.

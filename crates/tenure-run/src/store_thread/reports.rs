@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tenure::{
     Error, Lead,
-    work::{ServiceState, ServiceStatus, WorkReport},
+    work::{FailureHistory, ServiceState, ServiceStatus, WorkReport},
 };
 use tenure_core::Backoff;
 use tokio::{
-    sync::watch,
+    sync::{oneshot, watch},
     time::{sleep, timeout},
 };
 
@@ -19,7 +19,11 @@ const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The latest state of the service, as the supervisor publishes it.
-pub(crate) type ServiceUpdates = watch::Receiver<Option<ServiceStatus>>;
+#[derive(Clone)]
+pub(crate) struct ServiceUpdates {
+    pub(crate) status: watch::Receiver<Option<ServiceStatus>>,
+    pub(crate) failures: watch::Receiver<FailureHistory>,
+}
 
 /// The reports of one tenure.
 pub(super) struct Reporter {
@@ -27,6 +31,9 @@ pub(super) struct Reporter {
     kind: WorkKind,
     updates: ServiceUpdates,
     background_task: Option<AbortOnDrop>,
+    failure_task: AbortOnDrop,
+    /// Dropping this lets the failure task finish.
+    close_tx: oneshot::Sender<()>,
 }
 
 impl Reporter {
@@ -38,12 +45,26 @@ impl Reporter {
             WorkKind::Lock => Some(tokio::spawn(mark_as_lock(leadership.clone()))),
             WorkKind::Job => None,
         };
-        Self { leadership, kind, updates, background_task: task.map(AbortOnDrop) }
+        let (close_tx, close_rx) = oneshot::channel();
+        let failure_task = report_failures(leadership.clone(), updates.failures.clone(), close_rx);
+        let failure_task = AbortOnDrop(tokio::spawn(failure_task));
+        Self {
+            leadership,
+            kind,
+            updates,
+            failure_task,
+            close_tx,
+            background_task: task.map(AbortOnDrop),
+        }
     }
 
     /// Waits briefly for the reports that matter after the release. A handover does not wait.
-    pub(super) async fn flush(self) {
-        let status = self.updates.borrow().clone();
+    pub(super) async fn flush(mut self) {
+        drop(self.close_tx);
+        if self.leadership.check().is_ok() {
+            let _ = timeout(RELEASE_TIMEOUT, &mut self.failure_task.0).await;
+        }
+        let status = self.updates.status.borrow().clone();
         let final_status = status.filter(|status| {
             matches!(status.state, ServiceState::Restarting | ServiceState::Exited)
         });
@@ -66,10 +87,35 @@ async fn mark_as_lock(leadership: Lead) {
     }
 }
 
+/// Reports each failure of this tenure once.
+async fn report_failures(
+    leadership: Lead,
+    mut failures: watch::Receiver<FailureHistory>,
+    mut closed: oneshot::Receiver<()>,
+) {
+    let mut last_sent = 0;
+    loop {
+        let history = failures.borrow_and_update().as_slice().to_vec();
+        for failure in history {
+            if failure.token == leadership.token() && failure.sequence > last_sent {
+                last_sent = failure.sequence;
+                if let Err(error) = leadership.report(WorkReport::ServiceFailure(failure)).await {
+                    tracing::debug!(%error, "the failure of the service was not recorded");
+                }
+            }
+        }
+        tokio::select! {
+            biased;
+            Ok(()) = failures.changed() => {}
+            _ = &mut closed => return,
+        }
+    }
+}
+
 /// Reports each new state of this tenure. A newer state replaces one that is not recorded yet.
 async fn report_service_states(leadership: Lead, mut updates: ServiceUpdates) {
     loop {
-        let status = updates.borrow_and_update().clone();
+        let status = updates.status.borrow_and_update().clone();
         let send = async {
             if let Some(status) = status.filter(|status| status.token == leadership.token()) {
                 send_with_retries(&leadership, WorkReport::Service(status)).await;
@@ -77,7 +123,7 @@ async fn report_service_states(leadership: Lead, mut updates: ServiceUpdates) {
             std::future::pending().await
         };
         let changed = tokio::select! {
-            changed = updates.changed() => changed,
+            changed = updates.status.changed() => changed,
             never = send => never,
         };
         if changed.is_err() {

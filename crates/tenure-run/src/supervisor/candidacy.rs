@@ -8,7 +8,10 @@ use tenure_command::{
     error::{CliResult, Failure},
     runtime::block_on,
 };
-use tenure_core::{CandidateId, Sighting, View, work::ServiceStatus};
+use tenure_core::{
+    CandidateId, Sighting, View,
+    work::{FailureHistory, ServiceFailure, ServiceStatus},
+};
 use tenure_serve::http::Leads;
 use tokio::sync::watch;
 
@@ -20,7 +23,8 @@ use crate::{
     shared_deadline::SharedDeadline,
     store::StoreTarget,
     store_thread::{
-        self, CommandSender, EventSender, Shared, SharedLease, StoreCommand, StoreEvent, Waker,
+        self, CommandSender, EventSender, ServiceUpdates, Shared, SharedLease, StoreCommand,
+        StoreEvent, Waker,
     },
 };
 
@@ -36,6 +40,7 @@ pub(super) struct Candidacy {
     pub(super) knows_leader: bool,
     leadership_registry: Leads,
     service: watch::Sender<Option<ServiceStatus>>,
+    failures: watch::Sender<FailureHistory>,
     campaign_pending: bool,
     /// Why the embedded node is not voting.
     pub(super) not_voting_reason: Option<String>,
@@ -60,13 +65,14 @@ impl Candidacy {
         let (event_tx, events) = mpsc::channel();
         let (commands, command_rx) = tokio::sync::mpsc::unbounded_channel();
         let sender = EventSender { sender: event_tx, waker: waker.clone() };
-        let (service, updates) = watch::channel(None);
+        let (service, status_rx) = watch::channel(None);
+        let (failures, failures_rx) = watch::channel(FailureHistory::default());
         let leadership_registry = Leads::default();
         leadership_registry.set_work(None, false);
         let shared = Shared {
             lease: lease.clone(),
             leadership_registry: leadership_registry.clone(),
-            updates,
+            updates: ServiceUpdates { status: status_rx, failures: failures_rx },
         };
         let captured = (settings.clone(), id.clone());
         let run = move || {
@@ -111,6 +117,7 @@ impl Candidacy {
             knows_leader: true,
             leadership_registry,
             service,
+            failures,
             campaign_pending: false,
             not_voting_reason: None,
             failure: None,
@@ -148,6 +155,11 @@ impl Candidacy {
         let latest = self.service.borrow().clone();
         self.leadership_registry.set_work(latest.clone(), is_serving);
         latest
+    }
+
+    pub(super) fn publish_failure(&self, failure: ServiceFailure) {
+        self.failures.send_modify(|failures| failures.record(failure));
+        self.leadership_registry.set_failures(self.failures.borrow().clone());
     }
 
     /// Starts a campaign. Returns whether the campaign command can be sent to the store thread now.

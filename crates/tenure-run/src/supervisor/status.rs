@@ -10,7 +10,10 @@ use crate::{
 };
 
 impl Supervisor {
-    pub(super) fn publish_status(&self) {
+    pub(super) fn publish_status(&mut self) {
+        if let Some(failure) = self.tenure.take_failure(&self.machine) {
+            self.candidacy.publish_failure(failure);
+        }
         let phase = self.machine.phase();
         let command_pid = self.workload.children.command_pid();
         let is_serving = match phase {

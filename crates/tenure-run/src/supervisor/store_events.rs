@@ -11,7 +11,7 @@ use crate::{
     machine::{Input, Phase},
     report::Event,
     slots::rerun_flag,
-    store_thread::{StoreCommand, StoreEvent},
+    store_thread::StoreEvent,
 };
 
 impl Supervisor {
@@ -27,7 +27,7 @@ impl Supervisor {
             }
             StoreEvent::Connected => {
                 if candidacy.on_connected() && is_campaigning {
-                    self.send_command(StoreCommand::Campaign);
+                    self.send_campaign();
                 }
             }
             // A slow release has its own event.
@@ -82,7 +82,7 @@ impl Supervisor {
                 self.handle(Input::AttemptsLeft(has_attempts_left));
             }
             StoreEvent::RunRefused(error) => {
-                let failure = messages::start_failure(&settings.job, error);
+                let failure = messages::start_failure(error);
                 self.on_store_event(StoreEvent::Failed(failure));
             }
             StoreEvent::AttemptDelayed(delay) => {
@@ -150,7 +150,6 @@ impl Supervisor {
 
     fn on_observation(&mut self, observation: &Sighting) {
         self.event_log.emit_all(self.candidacy.on_observation(observation));
-        self.health.is_vacant = observation.view == View::Vacant;
         self.update_other_leader();
         let observed_leader =
             observation.view.leader().map(|leader| (leader.id.clone(), leader.token));

@@ -4,8 +4,9 @@ use tenure_command::output::time;
 use tenure_core::{
     CandidateId, ElectionName, Token,
     job::{RunEnd, Start},
-    work::RunReason,
+    work::{FailureReason, RunReason, ServiceFailure},
 };
+use tenure_quorum::clock;
 
 use crate::{
     environment::HookContext,
@@ -34,6 +35,8 @@ pub(super) struct TenureState {
     pub(super) kill_denial_reported: bool,
     /// The number of restarts that have been reported.
     reported_restarts: u32,
+    /// The number of failures that have been reported.
+    reported_failures: u32,
     /// The last observed leader, and the one before it.
     leader: Option<CandidateId>,
     previous_leader: Option<CandidateId>,
@@ -57,6 +60,7 @@ impl TenureState {
             is_finished: false,
             kill_denial_reported: false,
             reported_restarts: 0,
+            reported_failures: 0,
             leader,
             previous_leader,
         }
@@ -68,6 +72,7 @@ impl TenureState {
         self.had_leftovers = false;
         self.is_finished = false;
         self.kill_denial_reported = false;
+        self.reported_restarts = 0;
     }
 
     /// How the run ended. An instance that gives up waiting may have just been elected without
@@ -98,6 +103,17 @@ impl TenureState {
         let pause_ms = time::millis(delay);
         let code = machine.exit_status().map_or(0, End::code);
         is_new.then_some(Event::Restarts { token: self.token, restarts, pause_ms, code })
+    }
+
+    /// The failure that was not reported yet.
+    pub(super) fn take_failure(&mut self, machine: &StateMachine) -> Option<ServiceFailure> {
+        let (count, reason) =
+            machine.failures().last.filter(|(count, _)| *count > self.reported_failures)?;
+        self.reported_failures = count;
+        let mut failure =
+            ServiceFailure::new(self.token?, count, self.id.as_str(), clock::wall_time(), reason);
+        failure.exit = machine.failures().last_exit.filter(|_| reason == FailureReason::Crashed);
+        Some(failure)
     }
 
     /// The context for a process that starts now.

@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tenure::{Elector, Lead};
-use tenure_core::{ElectionName, Token, work::ServiceStatus};
+use tenure_core::{
+    ElectionName, Token,
+    work::{FailureHistory, ServiceStatus},
+};
 use tenure_quorum::wire::LatencyHistogram;
 
 /// One election that this process leads now.
@@ -48,6 +51,7 @@ impl std::panic::RefUnwindSafe for Leads {}
 struct OwnWork {
     status: Option<ServiceStatus>,
     is_down: bool,
+    failures: FailureHistory,
 }
 
 impl Leads {
@@ -62,7 +66,17 @@ impl Leads {
     /// with 503.
     pub fn set_work(&self, status: Option<ServiceStatus>, is_serving: bool) {
         let mut work = self.work.lock();
-        *work = OwnWork { status, is_down: !is_serving };
+        work.status = status;
+        work.is_down = !is_serving;
+    }
+
+    /// Sets the latest failures of this process's command.
+    pub fn set_failures(&self, failures: FailureHistory) {
+        self.work.lock().failures = failures;
+    }
+
+    pub(crate) fn failures(&self) -> FailureHistory {
+        self.work.lock().failures.clone()
     }
 
     /// The state of this process's command in its current tenure, or in the last one.

@@ -27,7 +27,7 @@ use prometheus_client::{
 use tenure_core::{
     ElectionName, View, WallTime,
     ledger::{EndReason, Event, EventKind},
-    work::ServiceStatus,
+    work::{FailureHistory, ServiceStatus},
 };
 use tenure_quorum::wire::{ClusterView, ElectionSummary, LatencyHistogram};
 
@@ -102,6 +102,8 @@ pub(crate) struct ScrapeSnapshot {
     pub(crate) omits_jobs: bool,
     /// The service that this process runs.
     pub(crate) own_service: Option<(ElectionName, ServiceStatus)>,
+    /// The latest failures of this process's command, even if it no longer leads.
+    pub(crate) own_failures: FailureHistory,
     pub(crate) now: WallTime,
 }
 

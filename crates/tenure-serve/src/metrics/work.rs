@@ -21,6 +21,7 @@ pub(super) struct WorkMetrics {
     jobs_left_out: Gauge,
     state: Family<Labels, Gauge>,
     restarting: Family<Labels, Gauge>,
+    failing: Family<Labels, Gauge>,
     restarts: Family<Labels, Gauge>,
     last_exit_code: Family<Labels, Gauge>,
     intermittent: Family<Labels, Gauge>,
@@ -48,6 +49,9 @@ impl WorkMetrics {
         group.add("tenure_service_state", help, self.state.clone());
         let help = "Whether a service waits for a restart, or has run less than a minute after one";
         group.add("tenure_service_restarting", help, self.restarting.clone());
+        let help =
+            "Whether a service has failed three times, with no ten healthy minutes since the first";
+        group.add("tenure_service_failing", help, self.failing.clone());
         let help = "How often the leading instance of a service has restarted its command";
         group.add("tenure_service_restarts", help, self.restarts.clone());
         let help = "Last exit code of the command of a service, or 128 plus the signal";
@@ -62,7 +66,7 @@ impl WorkMetrics {
         {
             family.clear();
         }
-        for family in [&self.last_result, &self.attempt, &self.intermittent] {
+        for family in [&self.last_result, &self.attempt, &self.intermittent, &self.failing] {
             family.clear();
         }
         for family in [&self.state, &self.restarting, &self.restarts, &self.last_exit_code] {
@@ -83,14 +87,23 @@ impl WorkMetrics {
             let name = &summary.election;
             let is_own = snapshot.own_service.as_ref().is_some_and(|(own, _)| own == name);
             match WorkView::of(summary, snapshot.now) {
-                Some(WorkView::Service(status)) if !is_own => {
-                    self.set_service(name, status, snapshot.now);
+                Some(WorkView::Service(status, failures)) => {
+                    let is_failing = failures.is_failing(snapshot.now);
+                    self.failing.get_or_create(&labels(name)).set(i64::from(is_failing));
+                    if !is_own {
+                        self.set_service(name, status, snapshot.now);
+                    }
                 }
                 Some(WorkView::Job(_) | WorkView::Lock) => {
                     self.intermittent.get_or_create(&labels(name)).set(1);
                 }
                 _ => {}
             }
+        }
+        if let Some((name, _)) = snapshot.own_candidates.first()
+            && snapshot.own_failures.is_failing(snapshot.now)
+        {
+            self.failing.get_or_create(&labels(name)).set(1);
         }
     }
 

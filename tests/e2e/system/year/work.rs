@@ -20,6 +20,7 @@ fn work_that_does_not_run_raises_an_alert() {
     let prometheus = Prometheus::start(&[&fleet.machines["n1"].http], &[], fleet.path());
 
     prometheus.wait_for_alert("ServiceRestarting", r#"election="web""#);
+    prometheus.wait_for_alert("ServiceFailing", r#"election="web""#);
     prometheus.wait_for_alert("JobFailed", r#"election="invoices", result="failed""#);
     prometheus.wait_for_alert("JobFailed", r#"election="backup", result="timed_out""#);
     prometheus.wait_for_alert("JobOverdue", r#"election="reports""#);

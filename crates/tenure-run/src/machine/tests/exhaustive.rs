@@ -21,6 +21,7 @@ fn base_config() -> Config {
             ..config.budget
         },
         backoff: (TICK, TICK),
+        recovered_after: TICK * 3,
         hook_timeout: TICK,
         ..config
     }
@@ -45,7 +46,8 @@ fn check(name: &str, config: Config, has_slots: bool) {
 
 #[test]
 fn service() {
-    check("service", service_config(), false);
+    let first_restart_delay = Some(Duration::ZERO);
+    check("service", Config { first_restart_delay, ..service_config() }, false);
 }
 
 #[test]
@@ -97,6 +99,17 @@ fn planted_bugs_are_caught() {
     ];
     for (bug, violation) in cases {
         let counterexample = explore(System::new(base_config(), false, Some(bug))).unwrap_err();
+        assert_eq!(counterexample.violation, violation, "{bug:?}: {counterexample}");
+    }
+}
+
+#[test]
+fn planted_bugs_after_a_failure_are_caught() {
+    for (bug, violation) in
+        [(Bug::AlwaysPreempts, model::PREEMPTS), (Bug::WaitsForFailedCheck, model::NO_RECOVERY)]
+    {
+        let config = Config { has_checks: true, ..service_config() };
+        let counterexample = explore(System::new(config, false, Some(bug))).unwrap_err();
         assert_eq!(counterexample.violation, violation, "{bug:?}: {counterexample}");
     }
 }

@@ -64,15 +64,72 @@ fn instance_resigns_after_third_and_every_later_short_run() {
 }
 
 #[test]
-fn run_of_a_minute_clears_the_earlier_failures() {
+fn run_of_ten_minutes_clears_the_earlier_failures() {
     let mut scenario = Scenario::leading_with_long_lease(forever_config());
     scenario.run_crash_loop();
     scenario.run_backoff();
     scenario.handle(Input::Elected(at(FAR_DEADLINE)));
-    scenario.now += 60_000;
+    scenario.now += 600_000;
     assert_eq!(scenario.exit_command(1), []);
     assert_eq!(scenario.machine.failures().consecutive, 0);
     assert_eq!(scenario.machine.restart_backoff(), (1, ms(1000)));
+}
+
+#[test]
+fn third_slow_crash_steps_aside_but_regular_exits_with_zero_do_not() {
+    for code in [0, 1] {
+        let mut scenario = Scenario::leading_with_long_lease(forever_config());
+        for count in 1..=3 {
+            scenario.run_until(scenario.now + 70_000);
+            assert_eq!(scenario.exit_command(code) == [RESIGN], code == 1 && count == 3);
+        }
+        assert_eq!(scenario.machine.failures().last.is_some(), code == 1);
+    }
+}
+
+#[test]
+fn only_the_first_restart_after_a_stable_run_is_immediate() {
+    let config = Config { first_restart_delay: Some(Duration::ZERO), ..forever_config() };
+    Scenario::leading_with_long_lease(config.clone()).run_crash_loop();
+    let mut scenario = Scenario::leading_with_long_lease(config);
+    for (run_time, delay) in [(1000, 0), (1000, 2000), (600_000, 0)] {
+        scenario.now += run_time;
+        assert_eq!(scenario.exit_command(1), []);
+        let restart_at = scenario.now + delay;
+        assert_eq!(scenario.run_until(restart_at), [(restart_at, Effect::Start)]);
+    }
+}
+
+#[test]
+fn priority_returns_after_a_run_of_ten_minutes() {
+    for (run_time, has_priority) in [(599_000, false), (600_000, true)] {
+        let mut scenario = Scenario::leading_with_long_lease(forever_config());
+        scenario.run_crash_loop();
+        scenario.run_backoff();
+        scenario.handle(Input::Elected(at(FAR_DEADLINE)));
+        scenario.now += run_time;
+        scenario.handle(Input::HandoverRequested);
+        assert_eq!(scenario.exit_command(1), [Effect::Release { stay_queued: !has_priority }]);
+        assert_eq!(scenario.machine.has_priority(), has_priority);
+    }
+}
+
+#[test]
+fn failed_check_backs_off_a_service_ends_a_partition_and_blocks_an_address() {
+    let service = Config { has_checks: true, ..forever_config() };
+    for (config, effect) in [
+        (Config { is_partition: true, ..service.clone() }, Some(Effect::Exit(120))),
+        (Config { has_command: false, ..service.clone() }, Some(Effect::Prepare)),
+        (service, None),
+    ] {
+        let is_address = !config.has_command;
+        let mut scenario = Scenario::leading_with_long_lease(config);
+        scenario.handle(Input::CheckFailed);
+        assert_eq!(scenario.exit_command(0), [RESIGN]);
+        assert_eq!(scenario.handle(Input::Released).pop(), effect);
+        assert_eq!(scenario.machine.waits_for_failed_check(), is_address);
+        assert_eq!(scenario.machine.has_priority(), is_address);
+    }
 }
 
 #[test]

@@ -39,7 +39,7 @@
  *   last_run?: Run | null, backfill?: Run | null, last_success?: Run | null, expect_every_ms?: number | null, overdue_at?: string | null,
  * }} Job
  */
-/** @typedef {{state: string, problem: boolean, restarts?: number, exit_code?: number | null, signal?: number | null}} Service */
+/** @typedef {{state: string, problem: boolean, restarts?: number, restarting?: boolean, failing?: boolean, last_failure?: {id: string, at: string, reason: string} | null, exit_code?: number | null, signal?: number | null}} Service */
 
 export const model = {
   /** The latest state of each election, by name. @type {Map<string, Election>} */

@@ -12,6 +12,8 @@ import { timestamp, stat, electionUrl, el, elapsed, formatDuration, table } from
 const MAX_CHARTS = 60;
 /** Number of runs that a node keeps per job. */
 const MAX_RUNS = 32;
+/** How long a service's last failure is shown. */
+const FAILURE_SHOWN_MS = 86_400_000;
 /** A symbol for each result, so that colour is never the only cue. @type {Record<Run['result'], string>} */
 const RESULT_SYMBOLS = { succeeded: '', running: '▸', failed: '✕', timed_out: 'T', lost: '?' };
 
@@ -48,7 +50,10 @@ function serviceState(service) {
   if (service.state === 'stopped') return el('span', { class: 'bad' }, '✕ stopped');
   const showsExit = service.problem || service.state === 'exited';
   const details = [showsExit && exitStatus(service), service.restarts && `${service.restarts} ${service.restarts === 1 ? 'restart' : 'restarts'}`].filter(Boolean);
-  const text = [service.problem ? '↻ restarting' : service.state, ...details].join(', ');
+  const failure = service.last_failure;
+  if (service.failing) details.push('repeated failures');
+  if (failure && Date.now() - Date.parse(failure.at) < FAILURE_SHOWN_MS) details.push(`${failure.reason.replace('_', ' ')} on ${failure.id}`);
+  const text = [service.restarting ? '↻ restarting' : service.state, ...details].join(', ');
   return el('span', { class: service.problem ? 'bad' : 'quiet', title: text }, text);
 }
 

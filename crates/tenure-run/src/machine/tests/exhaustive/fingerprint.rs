@@ -3,11 +3,11 @@
 
 use std::{mem::discriminant, time::Duration};
 
-use tenure_core::{Moment, work::ServiceStatus};
+use tenure_core::Moment;
 use tenure_explore::fingerprint_hash;
 
 use super::model::TICK;
-use crate::machine::{End, OnExit, Phase, StateMachine, restart::Failures};
+use crate::machine::{End, OnExit, Phase, StateMachine, StopCause, restart::Failures};
 
 /// Larger numbers of consecutive failures are merged. Must not be below `CRASH_LOOP_THRESHOLD`.
 const MAX_CONSECUTIVE_FAILURES: u32 = 3;
@@ -36,8 +36,18 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         started_at,
         ran_stably,
         restarts,
-        // The total of restarts and the last exit status are only displayed.
-        failures: Failures { consecutive, delay, restarts: _, last_exit: _ },
+        // The ignored fields are only displayed.
+        failures:
+            Failures {
+                recent,
+                has_stepped_aside,
+                skips_backoff,
+                delay,
+                consecutive: _,
+                last: _,
+                restarts: _,
+                last_exit: _,
+            },
         is_job,
         has_finished,
         has_attempts_left,
@@ -55,7 +65,7 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         | Phase::Demoting { until }
         | Phase::BackingOff { until } => remaining(until),
         Phase::Running => {
-            let cap = ServiceStatus::STABLE_AFTER.max(config.backoff.1 + TICK);
+            let cap = config.recovered_after.max(config.backoff.1 + TICK);
             // Every start sets `started_at`, and no other phase reads it.
             age(*started_at, cap.max(config.time_limit.unwrap_or_default()))
         }
@@ -80,9 +90,19 @@ pub(super) fn fingerprint(machine: &StateMachine, now: Moment) -> u64 {
         first_signal_at.map(|at| age(at, TICK)),
         delay.as_secs(),
     );
-    let counters =
-        [(*kill_count).min(1), (*restarts).min(max_restarts), (*consecutive).min(max_consecutive)];
+    let counters = [
+        (*kill_count).min(1),
+        (*restarts).min(max_restarts),
+        (*recent).min(max_consecutive.max(u32::from(config.is_forever || config.has_checks))),
+    ];
+    // Only the restart after this stop reads it.
+    let skips_backoff = *skips_backoff
+        && config.first_restart_delay.is_some()
+        && *cause == Some(StopCause::Exited)
+        && matches!(phase, Phase::Stopping { .. });
     let flags = [
+        has_stepped_aside,
+        &skips_backoff,
         has_processes,
         stop_reported,
         was_killed,

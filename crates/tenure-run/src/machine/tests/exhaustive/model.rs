@@ -9,6 +9,7 @@ use tenure_explore::{Model, fingerprint_hash};
 use super::fingerprint::fingerprint;
 use crate::machine::{
     Config, Effect, End, Input, LOST, OnExit, Phase, SIGHUP, SIGINT, STOP_SIGNALS, StateMachine,
+    StopCause,
 };
 
 /// The unit of time. It is long enough for a run of two ticks to count as stable.
@@ -27,6 +28,7 @@ pub(super) const LATE_START: &str = "work starts without time to stop it";
 pub(super) const UNGUARDED: &str = "work is alive, and the safeguards lack its deadline";
 pub(super) const LATE_SOFT_STOP: &str = "the command is not asked to stop in time";
 pub(super) const LATE_KILL: &str = "work is not killed before the lease ends";
+pub(super) const PREEMPTS: &str = "an instance that has failed campaigns with its priority";
 pub(super) const NO_RECOVERY: &str = "the instance neither runs its command nor exits";
 
 /// A bug in the code around the machine.
@@ -44,6 +46,10 @@ pub(super) enum Bug {
     ShortKillMargin,
     /// The command's exit is not reported.
     ExitNotReported,
+    /// Every campaign uses `--preempt`.
+    AlwaysPreempts,
+    /// A service must pass its failed check before it campaigns again.
+    WaitsForFailedCheck,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -86,6 +92,10 @@ struct Environment {
     alarm_raised: bool,
     exit_requested: bool,
     has_exited: bool,
+    /// The check probes the command, so it keeps failing until the next start.
+    is_check_failing: bool,
+    /// The service has resigned because of a failure, and has not been started since.
+    has_failed: bool,
 }
 
 impl Environment {
@@ -113,6 +123,7 @@ impl Environment {
             }
             Input::StartFailed(_) if self.hook == Tree::Running => self.hook = Tree::Orphans,
             Input::StartFailed(_) | Input::ChildExited(_) => self.command = Tree::Orphans,
+            Input::CheckFailed => self.is_check_failing |= self.command == Tree::Running,
             Input::HookDone { .. } => self.hook = Tree::Orphans,
             Input::TreeEmpty => {
                 self.command = Tree::Empty;
@@ -240,6 +251,39 @@ impl System {
     fn execute_effects(&mut self) -> Result<(), String> {
         while let Some(effect) = self.machine.poll() {
             self.environment.execute(effect)?;
+            self.check_failed_service(effect)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a failed service neither exits nor preempts. `check_recovery` then shows that it
+    /// returns to the queue.
+    fn check_failed_service(&mut self, effect: Effect) -> Result<(), String> {
+        use StopCause::{CheckFailed, CrashLoop, PromoteFailed};
+        let Self { machine, environment, bug, .. } = self;
+        let config = &machine.config;
+        let is_service = config.standby_after_loss && !config.is_partition;
+        let has_failed = match machine.effective_cause() {
+            Some(CrashLoop | CheckFailed) => is_service,
+            Some(PromoteFailed) => config.is_forever && !config.is_partition,
+            _ => false,
+        };
+        match effect {
+            Effect::Start => {
+                environment.has_failed = false;
+                environment.is_check_failing = false;
+            }
+            Effect::Release { stay_queued } if has_failed => {
+                require(!stay_queued, "a failed instance keeps its place in the queue")?;
+                environment.has_failed = true;
+            }
+            Effect::Campaign if environment.has_failed => {
+                require(!machine.has_priority() && *bug != Some(Bug::AlwaysPreempts), PREEMPTS)?;
+            }
+            Effect::Exit(_) if has_failed => {
+                require(environment.alarm_raised, "a failed service exits")?
+            }
+            _ => {}
         }
         Ok(())
     }
@@ -279,11 +323,16 @@ impl System {
     fn next_healthy_input(&self) -> Option<Input> {
         let environment = &self.environment;
         let needs_renewal = environment.lease_left.is_some_and(|left| left < LEASE);
+        let waits_for_check =
+            self.machine.waits_for_failed_check() || self.bug == Some(Bug::WaitsForFailedCheck);
         Some(match environment.pending {
             _ if self.is_timer_due() => Input::Tick,
             _ if environment.kill_sent => Input::TreeEmpty,
             _ if environment.hook == Tree::Running => Input::HookDone { succeeded: true },
             _ if needs_renewal && !environment.is_lost => Input::Renewed(self.after_ticks(LEASE)),
+            Some(Request::Prepare) if waits_for_check && environment.is_check_failing => {
+                return None;
+            }
             Some(Request::Prepare) => Input::Prepared,
             Some(Request::Campaign) => Input::Elected(self.after_ticks(LEASE)),
             Some(Request::Release) => Input::Released,
