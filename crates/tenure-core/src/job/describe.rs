@@ -32,6 +32,10 @@ impl SlotRequest {
                     DAY => format!("the day of {day}"),
                     length => format!("the {} from {start_text}", format_duration(length)),
                 };
+                // A run record, or an older version, gives only the start of the period.
+                if ran_at == *period_start {
+                    return format!("ran for {slot} ({owner})");
+                }
                 format!("ran at {} for {slot} ({owner})", zone.format(ran_at, time_format))
             }
             (Cadence::MinInterval(length), Some(_)) => {

@@ -26,11 +26,18 @@ const MAX_CONFLICTS: u8 = 8;
 pub struct JobMachine {
     spec: JobSpec,
     memory: Memory,
-    /// The tenure that had taken the slot when this instance began to wait, and the end of the wait.
-    wait: Option<(Token, Moment)>,
+    /// The latest wait, and its end.
+    wait: Option<(WaitCause, Moment)>,
     /// The run that a person asked for, once it has ended. It is not repeated in a later tenure.
     manual_run: Option<Skip>,
     tenure: Tenure,
+}
+
+/// Why an instance waits, with the tenure that had taken the slot then.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WaitCause {
+    Backoff(Token),
+    Yield(Token),
 }
 
 #[derive(Debug, Clone)]
@@ -56,8 +63,8 @@ impl Tenure {
 #[derive(Debug, Clone)]
 enum Phase {
     Elected,
-    ReadingSlot,
-    ReadingRuns(Slot),
+    ReadingRuns,
+    ReadingSlot(Result<Option<Job>, StoreError>),
     TakingSlot(Start),
     RecordingStart(Start),
     Decided(Decision),
@@ -106,7 +113,7 @@ impl JobMachine {
     pub fn on_slot_observed(&mut self, slot: &Slot, now: Now) {
         if let (Some(request), Some(last)) = (&self.spec.slot, SlotRecord::newest(slot)) {
             let delay = request.yield_delay(Some(last), now.wall);
-            self.wait_once(last.token.unwrap_or(slot.token), delay, now.moment);
+            self.wait_once(WaitCause::Yield(last.token.unwrap_or(slot.token)), delay, now.moment);
         }
     }
 
@@ -164,6 +171,12 @@ impl JobMachine {
         next
     }
 
+    /// The slot record is read last, because `forget` copies a success there before it removes the
+    /// run record, and takes no lease.
+    fn read_slot(&mut self, job: Result<Option<Job>, StoreError>) -> Phase {
+        self.send(Request::TakeSlot(MIN_SLOT.into()), Phase::ReadingSlot(job))
+    }
+
     /// Returns the next phase, after the request of this one has completed.
     fn advance(&mut self, phase: Phase, now: Now) -> Phase {
         let response = self.tenure.requests.pop().map(|(_, response)| response);
@@ -173,21 +186,17 @@ impl JobMachine {
             }
             (Phase::Elected, _) => match self.manual_run.clone() {
                 Some(skip) => Phase::Decided(Decision::Skip(skip)),
-                None => self.send(Request::TakeSlot(MIN_SLOT.into()), Phase::ReadingSlot),
+                None => self.send(Request::ReadRuns, Phase::ReadingRuns),
             },
-            (Phase::ReadingSlot, Some(Ok(Response::Slot(slot)))) => {
-                self.send(Request::ReadRuns, Phase::ReadingRuns(slot))
-            }
-            (Phase::ReadingRuns(slot), Some(Ok(Response::Runs(job)))) => {
-                self.decide(&slot, Ok(job.as_ref()), now)
-            }
+            (Phase::ReadingRuns, Some(Ok(Response::Runs(job)))) => self.read_slot(Ok(job)),
             // An unreadable record counts as none: it must not block the job.
-            (Phase::ReadingRuns(slot), Some(Err(StoreError::Refused { .. }))) => {
-                self.decide(&slot, Ok(None), now)
+            (Phase::ReadingRuns, Some(Err(StoreError::Refused { .. }))) => self.read_slot(Ok(None)),
+            (Phase::ReadingRuns, Some(Err(error))) => self.read_slot(Err(error)),
+            (Phase::ReadingSlot(job), Some(Ok(Response::Slot(slot)))) => {
+                self.decide(&slot, job.as_ref().map(Option::as_ref).map_err(Clone::clone), now)
             }
-            (Phase::ReadingRuns(slot), Some(Err(error))) => self.decide(&slot, Err(error), now),
             (Phase::TakingSlot(start), Some(Ok(Response::Slot(slot)))) => {
-                self.on_taken(start, slot, now)
+                self.on_taken(start, &slot, now)
             }
             (Phase::TakingSlot(_), Some(Err(error))) => failed(StartError::Take(error)),
             (Phase::RecordingStart(start), Some(Err(error)))
@@ -220,7 +229,7 @@ impl JobMachine {
                 (start, (String::new(), planner.holder.slot.clone()), delay, true)
             }
             (Plan::Extra(start), _) => return self.start(start, None, now),
-            (Plan::NothingFailed(slot), _) => return failed(StartError::NothingFailed(slot)),
+            (Plan::Refuse(error), _) => return failed(error),
             (Plan::Skip(skip), _) => {
                 // Complete an abandoned slot record, so that others learn the result without leading.
                 let text = planner.last.and_then(|last| last.with_result(!planner.has_failed()));
@@ -237,7 +246,9 @@ impl JobMachine {
         );
         self.memory.unused.retain(|(token, _)| *token == holder);
         if !delay.is_zero() && self.spec.start_failure.is_none() {
-            let remaining = self.wait_once(holder, delay, now.moment);
+            let cause =
+                if is_retry { WaitCause::Backoff(holder) } else { WaitCause::Yield(holder) };
+            let remaining = self.wait_once(cause, delay, now.moment);
             if !remaining.is_zero() {
                 let wait = if is_retry { Wait::Backoff(remaining) } else { Wait::Yield };
                 return Phase::Decided(Decision::Wait(wait));
@@ -246,11 +257,11 @@ impl JobMachine {
         self.start(start, Some(records), now)
     }
 
-    /// Waits once for each holder of the slot, so that its wall clock cannot prolong the wait.
+    /// Waits once for each cause, so that another host's wall clock cannot prolong the wait.
     /// Returns the remaining time.
-    fn wait_once(&mut self, holder: Token, delay: Duration, now: Moment) -> Duration {
-        if self.wait.is_none_or(|(known, _)| known != holder) {
-            self.wait = Some((holder, now + delay));
+    fn wait_once(&mut self, cause: WaitCause, delay: Duration, now: Moment) -> Duration {
+        if self.wait.is_none_or(|(known, _)| known != cause) {
+            self.wait = Some((cause, now + delay));
         }
         self.wait_time(now)
     }
@@ -273,7 +284,7 @@ impl JobMachine {
         self.send(self.report(run), Phase::RecordingStart(start))
     }
 
-    fn on_taken(&mut self, start: Start, slot: Slot, now: Now) -> Phase {
+    fn on_taken(&mut self, start: Start, slot: &Slot, now: Now) -> Phase {
         let tenure = &mut self.tenure;
         let expected = tenure.records.as_ref().map(|records| records.started.as_str());
         if slot.token == tenure.token && Some(slot.name.as_str()) == expected {
@@ -284,7 +295,7 @@ impl JobMachine {
         if tenure.conflicts >= MAX_CONFLICTS {
             return failed(StartError::Read(refused("another process keeps changing the slot")));
         }
-        self.send(Request::ReadRuns, Phase::ReadingRuns(slot))
+        self.send(Request::ReadRuns, Phase::ReadingRuns)
     }
 
     /// Only this instance knows that the work has not started, so it takes the slot over in its next

@@ -4,9 +4,9 @@ use alloc::{borrow::ToOwned, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::{
-    JobSpec, Mode, Skip, SkipReason, SlotHolder, SlotRequest, Start, Warning, calendar,
+    JobSpec, Mode, Skip, SkipReason, SlotHolder, SlotRequest, Start, StartError, Warning, calendar,
     record::{RunStatus, SlotRecord},
-    slot::Position,
+    slot::{Cadence, Position},
 };
 use crate::{
     Token, WallTime,
@@ -32,7 +32,7 @@ pub(super) enum Plan {
     /// Run, and leave the slot record as it is.
     Extra(Start),
     Skip(Skip),
-    NothingFailed(Option<String>),
+    Refuse(StartError),
 }
 
 /// The two records, read together.
@@ -80,19 +80,63 @@ impl<'a> Planner<'a> {
         self.last.is_some_and(|last| matches!(last.status, RunStatus::Started | RunStatus::Failed))
             && self.memory.succeeded != Some(self.holder.token)
             && self.attempts().all(|run| run.result != RunResult::Succeeded)
+            && self.recorded_success(&self.label).is_none()
+    }
+
+    fn recorded_success(&self, label: &str) -> Option<SlotHolder> {
+        let run =
+            self.runs().find(|run| run.result == RunResult::Succeeded && is_for(run, label))?;
+        Some(SlotHolder {
+            slot: label.to_owned(),
+            token: run.token,
+            owner: run.host.as_str().to_owned(),
+        })
+    }
+
+    /// The newest slot if its start failed. It is still free, so only the run record names it.
+    fn unstarted(&self) -> Option<&'a str> {
+        let latest = self.runs().find(|run| !run.is_backfill && !run.slot.as_str().is_empty())?;
+        let is_whole = latest.slot.as_str().len() + size_of::<char>() <= Run::MAX_TEXT_LEN;
+        (latest.reason == Some(RunReason::StartFailed) && is_whole).then(|| latest.slot.as_str())
+    }
+
+    /// The newest slot as its own host named it, if this host has another period or time zone.
+    fn foreign_slot(&self) -> Option<&'a str> {
+        if let Some(slot) = self.unstarted() {
+            return self.request.is_of_other_calendar(slot).then_some(slot);
+        }
+        let slot = self.attempts().next()?.slot.as_str();
+        (calendar::parse(slot) != calendar::parse(&self.label)).then_some(slot)
     }
 
     pub(super) fn plan(&self, now: WallTime) -> Plan {
         let mode = self.spec.mode;
-        if mode == Mode::RerunFailed {
-            return self.rerun_failed(now);
+        match (mode, self.foreign_slot()) {
+            (Mode::Rerun | Mode::RerunFailed, Some(slot)) => {
+                return Plan::Refuse(StartError::ForeignSlot(slot.to_owned()));
+            }
+            (Mode::RerunFailed, None) => return self.rerun_failed(now),
+            (Mode::Rerun, None)
+                if self.unstarted().is_some_and(|slot| self.request.precedes(slot)) =>
+            {
+                return self.extra(true);
+            }
+            _ => {}
         }
         match (self.request.position(self.last, now), mode) {
             (Position::Newer, _) => self.take_new(self.request, now),
             (Position::Same, _) if self.has_failed() => self.retry(now),
             (Position::Same, Mode::Scheduled) => self.skip(SkipReason::Done),
             (Position::Same, _) => self.extra(false),
-            (Position::Older, Mode::Scheduled) => self.skip(SkipReason::Superseded),
+            (Position::Older, Mode::Scheduled) => {
+                match self.recorded_success(self.request.name()) {
+                    // An older name is an older version of the job, whose caller must hear of that.
+                    Some(holder) if self.request.cadence != Cadence::Named => {
+                        Plan::Skip(Skip { reason: SkipReason::Done, holder })
+                    }
+                    _ => self.skip(SkipReason::Superseded),
+                }
+            }
             (Position::Older, _) | (_, Mode::Rerun) => self.extra(true),
             // After `forget`, a job may change its kind of slot.
             (Position::OtherKind, _) if !self.has_failed() && self.job.is_some() => {
@@ -104,37 +148,33 @@ impl<'a> Planner<'a> {
     }
 
     fn rerun_failed(&self, now: WallTime) -> Plan {
-        // A failed start leaves its slot free, so only the run record names it.
-        let latest = self.runs().find(|run| !run.is_backfill && !run.slot.as_str().is_empty());
-        let unstarted = latest
-            .filter(|run| run.reason == Some(RunReason::StartFailed))
-            .filter(|run| run.slot.as_str().len() + size_of::<char>() <= Run::MAX_TEXT_LEN)
-            .and_then(|run| self.request.select(run.slot.as_str()).ok())
-            .filter(|request| request.position(self.last, now) == Position::Newer);
-        match unstarted {
+        let unstarted = self.unstarted().and_then(|slot| self.request.select(slot).ok());
+        let is_own =
+            matches!(self.request.position(self.last, now), Position::Newer | Position::Same);
+        match unstarted.filter(|request| request.position(self.last, now) == Position::Newer) {
             Some(request) => self.take_new(&request, now),
-            None if self.has_failed() => self.retry(now),
-            None => Plan::NothingFailed(self.last.map(|_| self.label.clone())),
+            None if !self.has_failed() => {
+                Plan::Refuse(StartError::NothingFailed(self.last.map(|_| self.label.clone())))
+            }
+            None if is_own => self.retry(now),
+            None => Plan::Refuse(StartError::ForeignSlot(self.label.clone())),
         }
     }
 
     fn take_new(&self, request: &SlotRequest, now: WallTime) -> Plan {
         let names = request.recorded_names(now);
         let label = request.label(&names.1);
-        let success =
-            self.runs().find(|run| run.result == RunResult::Succeeded && is_for(run, &label));
-        if let Some(run) = success.filter(|_| !matches!(self.spec.mode, Mode::Again | Mode::Rerun))
-        {
-            let owner = run.host.as_str().to_owned();
-            let holder = SlotHolder { slot: label, token: run.token, owner };
-            return Plan::Skip(Skip { reason: SkipReason::Done, holder });
-        }
-        let warning = if self.spec.mode == Mode::Again && self.has_failed() {
-            Some(Warning::SkipsFailedSlot(self.label.clone()))
-        } else {
-            let previous = self.runs().find(|run| run.took_slot()).map(|run| run.slot.as_str());
-            let foreign = previous.filter(|slot| request.is_of_other_calendar(slot));
-            foreign.map(|slot| Warning::OtherCalendar(slot.to_owned()))
+        let warning = match (self.spec.mode, self.recorded_success(&label)) {
+            (Mode::Scheduled | Mode::RerunFailed, Some(holder)) => {
+                return Plan::Skip(Skip { reason: SkipReason::Done, holder });
+            }
+            (Mode::Again, _) if self.has_failed() => {
+                Some(Warning::SkipsFailedSlot(self.label.clone()))
+            }
+            (Mode::Rerun, _) if self.last.is_none() && self.job.is_none() => {
+                Some(Warning::UnknownJob)
+            }
+            _ => self.foreign_slot().map(|slot| Warning::OtherCalendar(slot.to_owned())),
         };
         Plan::New(Start { warning, ..self.start(label, 1) }, names)
     }
@@ -155,7 +195,14 @@ impl<'a> Planner<'a> {
     }
 
     fn remaining_backoff(&self, now: WallTime) -> Duration {
-        match self.attempts().next() {
+        // A tenure that gives a later slot back leaves its token on this one. Unless its failed
+        // start is recorded, only the name shows that its run was not a lost attempt at this slot.
+        let is_certain = |run: &&Run| {
+            !matches!(run.result, RunResult::Running | RunResult::Lost)
+                || run.is_for(&self.label)
+                || is_for(run, &self.label)
+        };
+        match self.attempts().find(is_certain) {
             Some(Run { ended: Some(ended), attempt, result, .. }) if *result != RunResult::Lost => {
                 let (min, max) = self.spec.backoff;
                 let factor = 2u32.saturating_pow(u32::from(attempt.saturating_sub(1)));

@@ -159,6 +159,14 @@ impl SlotRequest {
         calendar::parse(label) != calendar::parse(&self.label(label))
     }
 
+    /// Whether this slot is older than a run's.
+    pub(super) fn precedes(&self, label: &str) -> bool {
+        match (&self.cadence, calendar::parse(label)) {
+            (Cadence::Period { start, .. }, at) => at > Some(*start),
+            _ => order::compare(&self.name, label).is_lt(),
+        }
+    }
+
     pub(super) fn position(&self, last: Option<SlotRecord<'_>>, now: WallTime) -> Position {
         let Some(last) = last else { return Position::Newer };
         match (&self.cadence, calendar::parse(last.slot)) {

@@ -98,6 +98,8 @@ pub enum Warning {
     Repeats(SlotHolder),
     /// [`Mode::Again`] took a new slot instead of repeating this failed one.
     SkipsFailedSlot(String),
+    /// A person named a slot of a job that the store does not know.
+    UnknownJob,
     /// The previous run was for this slot, which is not a period of this host's calendar.
     OtherCalendar(String),
 }
@@ -160,6 +162,9 @@ pub enum StartError {
     Attempt(u16, StoreError),
     /// [`Mode::RerunFailed`] found no failed slot. Contains the newest slot, if there is one.
     NothingFailed(Option<String>),
+    /// A rerun would change this recorded slot, which is later than the caller's own, or of another
+    /// period or time zone.
+    ForeignSlot(String),
     /// See [`JobSpec::start_failure`].
     CannotStart,
 }

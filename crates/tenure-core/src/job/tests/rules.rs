@@ -69,6 +69,51 @@ fn backoff_doubles_across_hosts_and_a_lost_run_has_none() {
 }
 
 #[test]
+fn instance_that_yielded_to_a_run_backs_off_after_its_failure() {
+    let line = |started| JobSpec { max_attempts: 2, backoff: (HOUR, DAY), ..daily(started) };
+    let mut store = Store::default();
+    let (mut machine, decision) = store.begin(&line("2026-12-17T11:59:00Z"), NOON);
+    assert_eq!(decision, Decision::Wait(Wait::Yield));
+    store.run(&line(NOON), NOON, FAILED).unwrap();
+    let now = Now { moment: store.now, wall: store.wall(), is_leader: false };
+    machine.on_slot_observed(store.slot.as_ref().unwrap(), now);
+    assert_eq!(store.elect(&mut machine), Decision::Wait(Wait::Backoff(HOUR)));
+}
+
+#[test]
+fn unrecorded_start_failure_of_a_later_slot_does_not_end_the_backoff() {
+    let line = JobSpec { max_attempts: 2, backoff: (HOUR, DAY), ..named("v1") };
+    let mut store = Store::default();
+    store.run(&line, NOON, FAILED).unwrap();
+    let (mut machine, _) = store.begin(&named("v2"), NOON);
+    let without_result = store.work.clone();
+    store.finish(&mut machine, RunEnd::NOT_STARTED);
+    store.work = without_result;
+    assert_eq!(store.begin(&line, NOON).1, Decision::Wait(Wait::Backoff(HOUR)));
+}
+
+#[test]
+fn forget_between_the_two_reads_does_not_hide_a_success() {
+    let line = three_attempts(daily(NOON));
+    let mut store = Store::default();
+    let (mut machine, _) = store.begin(&line, NOON);
+    store.lease_requests = Some(0);
+    store.finish(&mut machine, OK);
+    store.lease_requests = None;
+
+    let mut machine = JobMachine::new(line, None);
+    store.token += 1;
+    machine.on_elected(Token::new(store.token), TTL);
+    let now = Now { moment: store.now, wall: store.wall(), is_leader: true };
+    let Step::Send(first_read, _) = machine.poll(now) else { panic!("nothing is read") };
+    machine.on_response(store.execute(first_read));
+    store.slot = unrecorded_success(store.slot.as_ref().unwrap(), store.job());
+    store.work.job = None;
+    let decision = store.drive(&mut machine);
+    assert!(matches!(decision, Decision::Skip(Skip { reason: SkipReason::Done, .. })));
+}
+
+#[test]
 fn attempts_are_counted_in_any_time_zone_and_for_long_names() {
     let long = |suffix| named(&format!("{}-{suffix}", "x".repeat(70)));
     let hourly = |zone: &Calendar| period(HOUR, zone, NOON);
@@ -158,4 +203,45 @@ fn start_warns_of_a_skipped_failure_and_of_another_time_zone() {
         |now: &str| store.run(&period(DAY, &berlin(), now), now, OK).unwrap().warning;
     assert_eq!(in_berlin(&day(19)), Some(Warning::OtherCalendar(start.slot)));
     assert_eq!(in_berlin("2027-06-01T12:00:00Z"), None);
+}
+
+/// Regression: the rerun worked on another day or version, and marked the failed one as done.
+#[test]
+fn rerun_is_refused_from_another_zone_period_or_older_version() {
+    let in_berlin = period(DAY, &berlin(), NOON);
+    for (line, wrong_line) in [
+        (daily(NOON), rerun_failed(in_berlin.clone())),
+        (daily(NOON), rerun(in_berlin, "2026-12-17")),
+        (daily(NOON), rerun_failed(period(HOUR, &Calendar::UTC, NOON))),
+        (named("v10"), rerun_failed(named("v9"))),
+    ] {
+        let mut store = Store::default();
+        let slot = store.run(&line, NOON, FAILED).unwrap().slot;
+        assert_eq!(
+            store.begin(&wrong_line, NOON).1,
+            Decision::Failed(StartError::ForeignSlot(slot))
+        );
+    }
+}
+
+#[test]
+fn repairing_an_older_slot_does_not_hide_a_failed_start() {
+    for end in [FAILED.into(), RunEnd::NOT_STARTED] {
+        let mut store = Store::default();
+        store.run(&named("v1"), NOON, end).unwrap();
+        store.run(&named("v2"), NOON, RunEnd::NOT_STARTED).unwrap();
+        store.run(&rerun(named("v3"), "v1"), NOON, OK).unwrap();
+        assert_eq!(store.job().health(store.wall()), JobHealth::Failed);
+        assert_eq!(store.run_named("v1"), Err(SkipReason::Done));
+        assert_eq!(store.run(&rerun_failed(named("v3")), NOON, OK).unwrap().slot, "v2");
+    }
+}
+
+#[test]
+fn overtaken_period_that_has_succeeded_is_done() {
+    let mut store = Store::default();
+    let first = store.run(&rerun(daily(NOON), "2026-12-17"), NOON, OK).unwrap();
+    assert_eq!(first.warning, Some(Warning::UnknownJob));
+    store.run(&daily(&day(18)), &day(18), OK).unwrap();
+    assert_eq!(store.run(&daily(NOON), &day(18), OK), Err(SkipReason::Done));
 }
