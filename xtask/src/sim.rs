@@ -31,6 +31,9 @@ pub(crate) struct SimArgs {
     /// Only over this modelled store (an unknown name lists them)
     #[arg(long)]
     store: Option<String>,
+    /// Only the job series, whose seeds choose the quorum or a modelled store
+    #[arg(long, conflicts_with_all = ["store", "sessions"])]
+    jobs: bool,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -74,7 +77,12 @@ pub(crate) fn run(args: &SimArgs) -> Outcome {
             cargo.arg(name).arg(number.to_string());
         }
     }
-    let flags = [("--mutants", args.mutants), ("--quiet", args.quiet), ("--json", args.json)];
+    let flags = [
+        ("--mutants", args.mutants),
+        ("--jobs", args.jobs),
+        ("--quiet", args.quiet),
+        ("--json", args.json),
+    ];
     for (name, wanted) in flags {
         if wanted {
             cargo.arg(name);

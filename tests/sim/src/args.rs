@@ -2,10 +2,10 @@
 
 use std::str::FromStr;
 
-use tenure_sim::{Mutant, Store, StoreMutant};
+use tenure_sim::{JobMutant, Mutant, Store, StoreMutant};
 
 pub(crate) const USAGE: &str = "usage: tenure-sim --seeds N [--from S] | --minutes M | --seed S \
-    [--quiet] | --mutants   [--outlive] [--store NAME] [--mutant NAME] [--threads T] [--json]
+    [--quiet] | --mutants   [--outlive | --store NAME | --jobs] [--mutant NAME] [--threads T] [--json]
        tenure-sim scale [--sessions N,...] [--elections N,...] [--members M] [--ttl MS] [--rest S]
                         [--json]";
 
@@ -23,6 +23,9 @@ pub(crate) struct Args {
     pub(crate) store: Option<Store>,
     pub(crate) mutant: Option<Mutant>,
     pub(crate) store_mutant: Option<StoreMutant>,
+    /// Run only the job series.
+    pub(crate) jobs: bool,
+    pub(crate) job_mutant: Option<JobMutant>,
     pub(crate) quiet: bool,
     pub(crate) json: bool,
 }
@@ -40,6 +43,7 @@ impl Args {
                 "--threads" => args.threads = parse_value(&arg, argv.next())?,
                 "--mutants" => args.check_mutants = true,
                 "--outlive" => args.single_survivor = true,
+                "--jobs" => args.jobs = true,
                 "--quiet" => args.quiet = true,
                 "--json" => args.json = true,
                 "--mutant" => mutant_name = Some(argv.next().unwrap_or_default()),
@@ -52,6 +56,9 @@ impl Args {
                 }
                 _ => return Err(format!("unknown argument {arg}")),
             }
+        }
+        if args.jobs && (args.store.is_some() || args.single_survivor) {
+            return Err(String::from("--jobs cannot be combined with --store or --outlive"));
         }
         if let Some(name) = mutant_name {
             args.set_mutant(&name)?;
@@ -67,17 +74,17 @@ impl Args {
     }
 
     fn set_mutant(&mut self, name: &str) -> Result<(), String> {
-        match self.store {
-            Some(_) => self.store_mutant = StoreMutant::named(name),
-            None => self.mutant = Mutant::named(name),
-        }
-        if self.mutant.is_none() && self.store_mutant.is_none() {
-            let quorum_mutants = Mutant::ALL.iter().map(|mutant| mutant.as_str());
-            let store_mutants = StoreMutant::ALL.iter().map(|mutant| mutant.as_str());
-            let names: Vec<_> = match self.store {
-                Some(_) => store_mutants.collect(),
-                None => quorum_mutants.collect(),
-            };
+        let names: Vec<_> = if self.jobs {
+            self.job_mutant = JobMutant::named(name);
+            JobMutant::ALL.iter().map(|mutant| mutant.as_str()).collect()
+        } else if self.store.is_some() {
+            self.store_mutant = StoreMutant::named(name);
+            StoreMutant::ALL.iter().map(|mutant| mutant.as_str()).collect()
+        } else {
+            self.mutant = Mutant::named(name);
+            Mutant::ALL.iter().map(|mutant| mutant.as_str()).collect()
+        };
+        if !names.contains(&name) {
             return Err(format!("unknown mutant {name}; expected one of: {}", names.join(", ")));
         }
         Ok(())

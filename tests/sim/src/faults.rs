@@ -24,7 +24,13 @@ macro_rules! kinds {
             /// Whether this fault applies to the modelled stores rather than the quorum.
             #[must_use]
             pub fn is_of_stores(self) -> bool {
-                self >= Self::ResponseLate
+                self >= Self::ResponseLate && !self.is_of_jobs()
+            }
+
+            /// Whether this fault occurs only in the job series.
+            #[must_use]
+            pub fn is_of_jobs(self) -> bool {
+                self >= Self::AtReadingRuns
             }
         }
     };
@@ -197,6 +203,56 @@ kinds! {
     ResignedToStore = "store: leader resigned",
     /// A candidate of a store permanently left one of its elections.
     QuitStore = "store: candidate left for good",
+    /// A host was cut off as it read the run record.
+    AtReadingRuns = "job: outage at reading runs",
+    /// A host was cut off as it read the slot record.
+    AtReadingSlot = "job: outage at reading slot",
+    /// A host was cut off as it took the slot.
+    AtTakingSlot = "job: outage at taking slot",
+    /// A host was cut off as it recorded the start.
+    AtRecordingStart = "job: outage at start record",
+    /// A host was cut off as its work began.
+    AtWork = "job: outage during work",
+    /// A host was cut off as it wrote its result to the run record.
+    AtRecordingResult = "job: outage at result record",
+    /// A host was cut off as it wrote its result to the slot record.
+    AtFinishingSlot = "job: outage at slot result",
+    /// A host was cut off as it released.
+    AtRelease = "job: outage at release",
+    /// A host was cut off during `forget`.
+    AtForget = "job: outage during forget",
+    /// A process was killed at one of these steps.
+    JobHostKilled = "job: killed at a step",
+    /// A process was stopped for a while at one of these steps.
+    JobHostPaused = "job: stopped at a step",
+    /// The work failed.
+    JobFailed = "job: work failed",
+    /// The work hung until its time limit.
+    JobHung = "job: work hung",
+    /// The work was told to stop.
+    JobInterrupted = "job: work interrupted",
+    /// The work could not start after its slot was taken.
+    JobStartFailed = "job: start failed",
+    /// The work was known not to start.
+    JobCommandMissing = "job: command missing",
+    /// A person used `--rerun`.
+    JobRerunFailed = "job: rerun of a failure",
+    /// A person used `--rerun` with the current slot.
+    JobRerun = "job: rerun of current slot",
+    /// A person used `--rerun` with a past slot.
+    JobBackfill = "job: backfill",
+    /// A person used `--again`.
+    JobAgain = "job: run again",
+    /// A person ran the job without a slot.
+    JobSlotless = "job: run without a slot",
+    /// The job's name was used for a lock.
+    JobUsedAsLock = "job: name used as a lock",
+    /// The job's name was used for a service.
+    JobUsedAsService = "job: name used as a service",
+    /// A person paused the job for a while.
+    JobPaused = "job: pause",
+    /// A person tried to forget the job.
+    JobForget = "job: forget",
 }
 
 /// How often each kind was applied.

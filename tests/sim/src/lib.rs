@@ -7,7 +7,9 @@
 //! - `invariants`: one file per invariant, checked against true time;
 //! - `mutant`: deliberately injected bugs, each of which must be caught;
 //! - `stores`: the contender and the store adapter on modelled lease stores;
-//! - [`run`] and [`run_store`] run one seed, [`run_seeds`] runs many, and [`Report`] sums them up;
+//! - `jobs`: the job machine on both, with the people who operate a job;
+//! - [`run`], [`run_store`] and [`run_jobs`] run one seed, [`run_seeds`] runs many, and [`Report`]
+//!   sums them up;
 //! - [`run_scale`]: measures the cost of a healthy cluster with very many sessions.
 //!
 //! **Invariant:** a run depends only on its seed, never on the host's clock, thread scheduling or
@@ -16,6 +18,7 @@
 mod event;
 mod faults;
 mod invariants;
+mod jobs;
 mod mutant;
 mod parallel;
 mod partition;
@@ -29,6 +32,7 @@ mod world;
 
 pub use faults::{FaultCounts, Kind};
 pub use invariants::Violation;
+pub use jobs::{JobMutant, run_jobs};
 pub use mutant::Mutant;
 pub use parallel::run_seeds;
 pub use partition::{ELECTION_TIMEOUT_MS, Partition, PartitionRecovery, run_partition};

@@ -36,6 +36,8 @@ pub struct Report {
     pub elapsed: Duration,
     /// Whether the runs used modelled stores instead of the quorum.
     pub uses_stores: bool,
+    /// Whether the runs belong to the job series.
+    pub has_jobs: bool,
 }
 
 /// Maximum number of failed runs to keep. Further ones are only counted.
@@ -45,6 +47,7 @@ impl Report {
     pub(crate) fn add(&mut self, outcome: RunOutcome) {
         self.seeds += 1;
         self.uses_stores |= outcome.store.is_some();
+        self.has_jobs |= outcome.has_jobs;
         self.events += outcome.events;
         self.simulated_ns += u128::from(outcome.simulated_ns);
         self.faults.merge(&outcome.faults);
@@ -77,7 +80,7 @@ impl Report {
     }
 
     fn is_relevant(&self, kind: Kind) -> bool {
-        kind.is_of_stores() == self.uses_stores
+        (kind.is_of_stores(), kind.is_of_jobs()) == (self.uses_stores, self.has_jobs)
     }
 
     /// The report as JSON.
@@ -138,12 +141,14 @@ impl fmt::Display for Report {
         writeln!(f, "elections held      {}", self.grants)?;
         writeln!(f, "stale writes fenced {}", self.fenced_writes)?;
         let ms = |nanos: u64| nanos / 1_000_000;
-        writeln!(
-            f,
-            "worst failover      {} ms (seed {})",
-            ms(self.worst_failover.0),
-            self.worst_failover.1
-        )?;
+        if !self.has_jobs {
+            writeln!(
+                f,
+                "worst failover      {} ms (seed {})",
+                ms(self.worst_failover.0),
+                self.worst_failover.1
+            )?;
+        }
         writeln!(
             f,
             "worst recovery      {} ms (seed {}); at most {:.0} % of a run's bound",

@@ -43,6 +43,8 @@ pub struct RunOutcome {
     pub mutant: Option<&'static str>,
     /// Name of the modelled store, or `None` for the quorum.
     pub store: Option<&'static str>,
+    /// Whether the run belongs to the job series, whose seeds choose their own store.
+    pub has_jobs: bool,
 }
 
 impl RunOutcome {
@@ -72,7 +74,8 @@ impl RunOutcome {
     /// The command that replays this run event for event and prints its trace.
     #[must_use]
     pub fn replay_command(&self) -> String {
-        let mut line = format!("cargo xtask sim --seed {}", self.seed);
+        let series = if self.has_jobs { " --jobs" } else { "" };
+        let mut line = format!("cargo xtask sim{series} --seed {}", self.seed);
         for (option, value) in [("--store", self.store), ("--mutant", self.mutant)] {
             if let Some(value) = value {
                 line = format!("{line} {option} {value}");
@@ -132,5 +135,6 @@ pub fn run(seed: u64, mutant: Option<Mutant>, keep_trace: bool) -> RunOutcome {
         trace: world.trace.take_lines(),
         mutant: mutant.map(Mutant::as_str),
         store: None,
+        has_jobs: false,
     }
 }

@@ -2,7 +2,9 @@
 //! (The practice of D. Ongaro and openraft: a check that has never failed proves nothing.)
 #![allow(clippy::print_stdout)] // the tests report which invariant catches each mutant
 
-use tenure_sim::{Mutant, Report, RunOutcome, StoreMutant, run, run_seeds, run_store};
+use tenure_sim::{
+    JobMutant, Mutant, Report, RunOutcome, StoreMutant, run, run_jobs, run_seeds, run_store,
+};
 
 /// The first seed known to catch each mutant. If a simulator change invalidates one, or a mutant is
 /// not listed, the test searches for a seed, which only takes longer.
@@ -47,6 +49,21 @@ const KNOWN_SEEDS: &[(Mutant, u64)] = &[
     (Mutant::RecordsNotReplicated, 2),
 ];
 
+/// The same for the job series.
+const KNOWN_JOB_SEEDS: &[(JobMutant, u64)] = &[
+    (JobMutant::ResultGivenUp, 9),
+    (JobMutant::InterruptionSucceeds, 10),
+    (JobMutant::RunRecordIgnored, 12),
+    (JobMutant::ForgetDropsSuccess, 5),
+    (JobMutant::BackfillTakesSlot, 16),
+    (JobMutant::RerunTakesNextSlot, 76),
+    (JobMutant::AttemptsNotCounted, 6),
+    (JobMutant::BackoffPerHost, 16),
+    (JobMutant::FailedStartKeepsSlot, 19),
+    (JobMutant::ServiceUnreported, 6),
+    (JobMutant::BackfillResetsDeadline, 11),
+];
+
 /// Number of seeds to try if the recorded one does not catch the mutant.
 const MAX_SEEDS: u64 = 1600;
 
@@ -82,6 +99,18 @@ fn every_quorum_mutant_is_caught() {
         let known_seed =
             KNOWN_SEEDS.iter().find(|(known, _)| known == mutant).map_or(0, |entry| entry.1);
         let run_mutant = |seed: u64| run(seed, Some(*mutant), false);
+        check_mutant(mutant.as_str(), known_seed, mutant.caught_by(), &run_mutant)
+    });
+    let survivors: Vec<String> = survivors.collect();
+    assert!(survivors.is_empty(), "surviving mutants:\n{}", survivors.join("\n"));
+}
+
+#[test]
+fn every_job_mutant_is_caught() {
+    let survivors = JobMutant::ALL.iter().filter_map(|mutant| {
+        let known_seed =
+            KNOWN_JOB_SEEDS.iter().find(|(known, _)| known == mutant).map_or(0, |entry| entry.1);
+        let run_mutant = |seed: u64| run_jobs(seed, Some(*mutant), false);
         check_mutant(mutant.as_str(), known_seed, mutant.caught_by(), &run_mutant)
     });
     let survivors: Vec<String> = survivors.collect();

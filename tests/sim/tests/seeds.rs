@@ -1,9 +1,10 @@
 //! Runs a few hundred seeds on every change. `cargo xtask sim` runs more.
 #![allow(clippy::print_stdout)] // the report is read when a seed fails
 
-use tenure_sim::{Report, Scenario, Store, run, run_seeds, run_store};
+use tenure_sim::{Report, Scenario, Store, run, run_jobs, run_seeds, run_store};
 
 const SEEDS: u64 = 150;
+const JOB_SEEDS: u64 = 100;
 
 /// Seeds that exposed bugs which have since been fixed.
 #[rustfmt::skip]
@@ -53,6 +54,15 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
     (Store::Combined, 159_668),
 ];
 
+/// Regression seeds of the job series.
+#[rustfmt::skip]
+const JOB_REGRESSION_SEEDS: &[u64] = &[
+    // An instance that had yielded to a run skipped the backoff after that run failed.
+    1309, 1697,
+    // A later slot was given back, and its run passed for a lost attempt at the earlier one.
+    5337,
+];
+
 #[test]
 fn all_invariants_hold_on_the_first_seeds() {
     let stop = |seed: u64, _: &Report| seed >= SEEDS;
@@ -92,6 +102,28 @@ fn all_invariants_hold_over_every_modelled_store() {
         let report = run_seeds(0, 2, &|seed| run_store(*store, seed, None, false), &stop);
         assert_eq!(report.failures, 0, "{}:\n{report}", store.as_str());
         assert!(report.grants > SEEDS && report.fenced_writes > 0, "{}:\n{report}", store.as_str());
+    }
+}
+
+#[test]
+fn job_rules_hold_under_every_kind_of_fault() {
+    let stop = |seed: u64, _: &Report| seed >= JOB_SEEDS;
+    let report = run_seeds(0, 2, &|seed| run_jobs(seed, None, false), &stop);
+    assert_eq!(report.failures, 0, "{report}");
+    assert_eq!(report.never_applied(), [], "{report}");
+    for seed in JOB_REGRESSION_SEEDS {
+        let outcome = run_jobs(*seed, None, false);
+        assert_eq!(outcome.violation, None, "{}", outcome.replay_command());
+    }
+}
+
+#[test]
+fn job_seed_replays_exactly() {
+    for seed in [2, 3] {
+        let outcome = run_jobs(seed, None, true);
+        assert_eq!(outcome.trace, run_jobs(seed, None, true).trace);
+        assert_eq!(outcome.hash, run_jobs(seed, None, false).hash);
+        assert_eq!(outcome.replay_command(), format!("cargo xtask sim --jobs --seed {seed}"));
     }
 }
 

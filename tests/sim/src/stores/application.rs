@@ -10,6 +10,9 @@ use crate::{event::Write, faults::Kind};
 
 impl World {
     pub(super) fn start_application(&mut self, index: usize) {
+        if self.jobs.is_some() {
+            return;
+        }
         for election in self.elections.clone() {
             let delay = self.rng.below(100 * MS);
             self.schedule_action(index, delay, AppAction::Campaign(election));
@@ -58,6 +61,9 @@ impl World {
 
     pub(super) fn on_notice(&mut self, index: usize, notice: Notice) {
         self.trace.line(self.now, || format!("p{index}: {notice:?}"));
+        if self.jobs.is_some() {
+            return self.on_job_notice(index, notice);
+        }
         match notice {
             Notice::Elected { election, token } => self.on_elected(index, election, token),
             Notice::Waiting { .. } => {}
@@ -82,7 +88,7 @@ impl World {
         }
     }
 
-    fn on_elected(&mut self, index: usize, election: ElectionName, token: Token) {
+    pub(super) fn on_elected(&mut self, index: usize, election: ElectionName, token: Token) {
         let process = &mut self.processes[index];
         process.held_tenures.insert(election.clone(), (token, true));
         process.running_work.insert(election.clone(), token);

@@ -353,6 +353,8 @@ impl World {
         self.trace.line(self.now, || format!("the lease of {election} is deleted"));
         self.cas_store.leases.remove(&election);
         self.cas_store.deleted_at = self.now;
+        // A job's records are part of its lease object.
+        self.lose_job_writes(0);
         self.send_hints(&election, || {
             ProcessInput::Cas(CasMessage::Event(election.clone(), None).into())
         });

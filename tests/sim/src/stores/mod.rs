@@ -5,6 +5,7 @@
 mod application;
 mod cas;
 mod inject;
+mod jobs;
 mod model;
 mod mutant;
 mod process;
@@ -14,7 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::{RunOutcome, run::split_result};
 pub use mutant::StoreMutant;
-use world::World;
+pub(crate) use world::World;
 
 /// A modelled store, named after its weakness. All of them are sometimes slow, lose packets and
 /// fail over. All expire a lease after exactly its TTL on their own clock.
@@ -119,5 +120,6 @@ pub fn run_store(
         trace: world.trace.take_lines(),
         mutant: mutant.map(StoreMutant::as_str),
         store: Some(store.as_str()),
+        has_jobs: false,
     }
 }

@@ -16,7 +16,7 @@ use super::{
     cas::CasClient,
     world::{Event, MS, ProcessInput, StoreRequest, World},
 };
-use crate::{faults::Kind, trace::hash_bytes};
+use crate::{faults::Kind, jobs::JobEvent, trace::hash_bytes};
 
 pub(super) struct Process {
     pub(super) candidate: CandidateId,
@@ -155,6 +155,9 @@ impl World {
             }
             ProcessInput::Hint(change) => self.processes[index].adapter.changed(change, now),
             ProcessInput::Cas(message) => self.on_cas_message(index, *message),
+            ProcessInput::Job(number, reply) => {
+                self.job_port().events.push_back(JobEvent::Reply(index, number, reply));
+            }
             ProcessInput::AppAction(act) => self.act(index, act),
         }
     }

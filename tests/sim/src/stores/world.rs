@@ -14,6 +14,7 @@ use tenure_world::{Clock, Rng, Schedule};
 use super::{
     Store, StoreMutant,
     cas::{CasMessage, CasRequest, CasStore},
+    jobs::JobPort,
     model::{Change, LeaseStore},
     process::Process,
 };
@@ -21,6 +22,7 @@ use crate::{
     event::Write,
     faults::{FaultCounts, Kind},
     invariants::{Invariants, Violation},
+    jobs::{Operation, Reply},
     trace::Trace,
 };
 
@@ -37,6 +39,7 @@ pub(super) enum ProcessInput {
     Timeout(u64),
     Hint(Hint),
     Cas(Box<CasMessage>),
+    Job(u64, Reply),
     AppAction(AppAction),
 }
 
@@ -53,6 +56,7 @@ pub(super) enum AppAction {
 pub(super) enum StoreRequest {
     Operation(StoreOperation),
     Cas(CasRequest),
+    Job(Box<Operation>),
 }
 
 #[derive(Debug)]
@@ -81,7 +85,7 @@ pub(super) struct StoreFaultConfig {
     pub(super) fault_interval: u64,
 }
 
-pub(super) struct World {
+pub(crate) struct World {
     pub(super) store: Store,
     pub(super) mutant: Option<StoreMutant>,
     pub(super) rng: Rng,
@@ -95,7 +99,10 @@ pub(super) struct World {
     pub(super) faults_stopped: bool,
     model: LeaseStore,
     pub(super) cas_store: CasStore,
-    history: VecDeque<LeaseStore>,
+    /// Set if the job simulation controls the candidates.
+    pub(super) jobs: Option<JobPort>,
+    /// Past states, each with its true time.
+    history: VecDeque<(u64, LeaseStore)>,
     epoch: u64,
     pub(super) clock: Clock,
     pub(super) store_up: bool,
@@ -153,6 +160,7 @@ impl World {
             faults_stopped: false,
             model,
             cas_store: CasStore::default(),
+            jobs: None,
             history: VecDeque::new(),
             epoch: 0,
             clock: Clock::new(0, 0, 0),
@@ -245,21 +253,25 @@ impl World {
     }
 
     fn run_until(&mut self, end: u64) -> Result<(), Violation> {
-        while let Some((time, event)) = self.queue.next(end) {
-            self.now = time;
-            self.trace.count_event();
-            self.dispatch(event);
-            if self.trace.events() > MAX_EVENTS {
-                self.invariants
-                    .machine_runs
-                    .record(time, format!("still running after {MAX_EVENTS} events"));
-            }
-            if let Some(violation) = self.invariants.first_violation() {
-                return Err(violation);
-            }
-        }
-        self.now = end;
+        while self.step(end)? {}
         self.invariants.first_violation().map_or(Ok(()), Err)
+    }
+
+    /// Handles the next event. If none is due by `end`, moves true time there and returns false.
+    pub(super) fn step(&mut self, end: u64) -> Result<bool, Violation> {
+        let Some((time, event)) = self.queue.next(end) else {
+            self.now = end;
+            return Ok(false);
+        };
+        self.now = time;
+        self.trace.count_event();
+        self.dispatch(event);
+        if self.trace.events() > MAX_EVENTS {
+            self.invariants
+                .machine_runs
+                .record(time, format!("still running after {MAX_EVENTS} events"));
+        }
+        self.invariants.first_violation().map_or(Ok(true), Err)
     }
 
     fn dispatch(&mut self, event: Event) {
@@ -319,6 +331,9 @@ impl World {
             StoreRequest::Operation(request) => {
                 ProcessInput::Response(number, self.model.execute(request, moment))
             }
+            StoreRequest::Job(operation) => {
+                ProcessInput::Job(number, self.execute_job_operation(*operation))
+            }
             StoreRequest::Cas(cas_request) => {
                 ProcessInput::Cas(self.handle_cas_request(from, number, cas_request).into())
             }
@@ -372,7 +387,7 @@ impl World {
             self.history.pop_front();
         }
         if self.store == Store::RollsBack {
-            self.history.push_back(self.model.clone());
+            self.history.push_back((self.now, self.model.clone()));
         }
     }
 
@@ -421,8 +436,9 @@ impl World {
             if steps_back > 0 {
                 self.fault_counts.add(Kind::StoreRolledBack);
                 self.rolled_back_at = Some(self.now);
+                self.lose_job_writes(self.history[restored_index + 1].0);
             }
-            self.model = self.history[restored_index].clone();
+            self.model = self.history[restored_index].1.clone();
             self.history.truncate(restored_index + 1);
         }
         self.clock = self.random_clock();
@@ -441,6 +457,11 @@ impl World {
         self.clock.set_rate(self.now, ppm);
     }
 
+    pub(super) fn held_token(&self, election: &ElectionName) -> Option<Token> {
+        let holder = self.model.holding(election, self.clock.at(self.now)).holder;
+        holder.map(|(_, leader)| leader.token).or(self.cas_store.held_token(election))
+    }
+
     // Liveness checks
 
     pub(super) fn leaders(&self) -> BTreeMap<ElectionName, (usize, Token)> {
@@ -454,11 +475,7 @@ impl World {
             let Some((leader, token)) = leaders.get(election) else {
                 return Some(format!("nobody leads {election}"));
             };
-            let holding = self.model.holding(election, self.clock.at(self.now));
-            let held = holding
-                .holder
-                .map(|(_, leader)| leader.token)
-                .or(self.cas_store.held_token(election));
+            let held = self.held_token(election);
             if held != Some(*token) {
                 return Some(format!("p{leader} leads {election} with {token}, not {held:?}"));
             }

@@ -16,6 +16,7 @@ use crate::{event::AppAction, faults::Kind, mutant::Mutant};
 impl World {
     pub(crate) fn start_application(&mut self, index: usize) {
         match self.processes[index].role {
+            Role::Candidate if self.jobs.is_some() => {}
             Role::Candidate => {
                 for election in self.setup.elections.clone() {
                     let delay = self.rng.below(200 * MS);
@@ -118,6 +119,9 @@ impl World {
 
     pub(crate) fn on_notice(&mut self, index: usize, notice: Notice) {
         self.trace.line(self.now, || format!("p{index}: {notice:?}"));
+        if self.jobs.is_some() {
+            return self.on_job_notice(index, notice);
+        }
         match notice {
             Notice::Elected { election, token } => self.on_elected(index, election, token),
             Notice::Waiting { election, .. } => {
@@ -144,7 +148,7 @@ impl World {
         }
     }
 
-    fn on_elected(&mut self, index: usize, election: ElectionName, token: Token) {
+    pub(super) fn on_elected(&mut self, index: usize, election: ElectionName, token: Token) {
         let process = &mut self.processes[index];
         if process.moved_tenure.is_some_and(|(moved, _)| moved == token)
             && !process.held_tenures.is_empty()

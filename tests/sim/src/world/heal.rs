@@ -89,7 +89,7 @@ impl World {
 
     /// Does what an operator would do after the faults: resumes elections, removes members that
     /// lost their disks, and stops nodes that never learned of their removal.
-    fn run_operator_cleanup(&mut self) {
+    pub(super) fn run_operator_cleanup(&mut self) {
         let Some(ledger) = self.newest_ledger() else { return };
         let mut writes = Vec::new();
         for (election, state) in ledger.elections("") {

@@ -10,6 +10,7 @@ pub(crate) mod disk;
 mod etcd_client;
 mod heal;
 mod inject;
+mod jobs;
 mod link;
 pub(crate) mod moves;
 mod net;
@@ -77,6 +78,8 @@ pub(crate) struct World {
     upgrade_rng: Option<Rng>,
     /// State of the disk stalls, in runs that have them.
     stalls: Option<stalls::Stalls>,
+    /// Set if the job simulation controls the candidates.
+    jobs: Option<jobs::JobPort>,
     /// Whether founders check with each other that the cluster is new.
     founder_check: bool,
     pub(crate) net: Net,
@@ -133,21 +136,25 @@ impl World {
 
     /// Runs until true time `end`, or until an invariant is violated.
     pub(crate) fn run_until(&mut self, end: u64) -> Result<(), Violation> {
-        while let Some((time, event)) = self.queue.next(end) {
-            self.now = time;
-            self.trace.count_event();
-            self.dispatch(event);
-            if self.trace.events() > MAX_EVENTS {
-                self.invariants
-                    .machine_runs
-                    .record(time, format!("still running after {MAX_EVENTS} events"));
-            }
-            if let Some(violation) = self.invariants.first_violation() {
-                return Err(violation);
-            }
-        }
-        self.now = end;
+        while self.step(end)? {}
         Ok(())
+    }
+
+    /// Handles the next event. If none is due by `end`, moves true time there and returns false.
+    fn step(&mut self, end: u64) -> Result<bool, Violation> {
+        let Some((time, event)) = self.queue.next(end) else {
+            self.now = end;
+            return Ok(false);
+        };
+        self.now = time;
+        self.trace.count_event();
+        self.dispatch(event);
+        if self.trace.events() > MAX_EVENTS {
+            self.invariants
+                .machine_runs
+                .record(time, format!("still running after {MAX_EVENTS} events"));
+        }
+        self.invariants.first_violation().map_or(Ok(true), Err)
     }
 
     fn dispatch(&mut self, event: Event) {

@@ -21,6 +21,7 @@ impl World {
         if self.nodes[index].replica.is_none() {
             return;
         }
+        self.observe_job(index);
         self.with_voter(index, |voter, replica, now| voter.flush(replica, now.moment));
         if !is_idle {
             self.invariants.check_node_position(self.now, &self.nodes[index]);

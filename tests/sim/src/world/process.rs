@@ -210,6 +210,9 @@ impl World {
     }
 
     fn on_node_frame(&mut self, index: usize, frame: NodeFrame) {
+        if self.on_job_frame(index, &frame) {
+            return;
+        }
         let now = self.moment(index);
         let contests = match frame {
             NodeFrame::Answer { number, reply } => {

@@ -184,6 +184,7 @@ impl World {
             restart_rng: None,
             upgrade_rng: None,
             stalls: None,
+            jobs: None,
             founder_check: false,
             net: Net::default(),
             nodes: Vec::new(),
