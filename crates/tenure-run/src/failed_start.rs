@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure::job::driver::JobDriver;
 use tenure_command::{args, error::CliResult, output::Output, runtime, store};
 use tenure_core::{
-    job::{Decision, JobMachine, JobSpec, RunEnd, StartError},
+    job::{Decision, JobMachine, JobSpec, Mode, RunEnd, StartError},
     work::ExitStatus,
 };
 use tokio::time::{sleep, timeout};
@@ -23,7 +23,10 @@ const START_DELAY: Duration = Duration::from_secs(2);
 pub(crate) fn record(settings: &Settings, code: u8, output: Output) {
     let options = &settings.options;
     let has_command = !options.command.is_empty() || options.child.shell.is_some();
-    if settings.work_kind() != WorkKind::Job || options.dry_run || !has_command {
+    // A typo in a rerun says nothing about the job, and its author sees the error.
+    let is_scheduled =
+        settings.work_kind() == WorkKind::Job && settings.job.mode == Mode::Scheduled;
+    if !is_scheduled || options.dry_run || !has_command {
         return;
     }
     let result = runtime::block_on(contend_and_record(settings, code));

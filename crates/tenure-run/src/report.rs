@@ -124,7 +124,12 @@ pub(crate) enum Event {
     /// The previous run had another period or time zone.
     SlotMismatch { slot: String, previous: String },
     /// `--rerun` runs this slot. A backfill is older than the newest slot.
-    Rerun { slot: String, backfill: bool },
+    Rerun {
+        slot: String,
+        backfill: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        warning: Option<&'static str>,
+    },
     /// The last attempt failed, and the next is not due yet.
     AttemptDelayed {
         pause_ms: u64,

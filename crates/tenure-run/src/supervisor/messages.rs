@@ -115,8 +115,12 @@ pub(super) fn start_event(job: &JobSpec, run: &Start) -> Option<Event> {
     let slot = run.slot.clone();
     Some(match run.warning.clone() {
         Some(Warning::OtherCalendar(previous)) => Event::SlotMismatch { slot, previous },
-        _ if matches!(job.mode, Mode::Rerun | Mode::RerunFailed) => {
-            Event::Rerun { slot, backfill: run.is_backfill }
+        warning if matches!(job.mode, Mode::Rerun | Mode::RerunFailed) => {
+            let warning = warning.filter(|_| !run.is_backfill).map(|warning| match warning {
+                Warning::UnknownJob => "this store has no such job: check the name and the URL",
+                _ => "it has already succeeded",
+            });
+            Event::Rerun { slot, backfill: run.is_backfill, warning }
         }
         Some(Warning::Repeats(holder)) => {
             Event::SlotAgain { slot: holder.slot, slot_token: holder.token, requested_slot: slot }
@@ -124,12 +128,12 @@ pub(super) fn start_event(job: &JobSpec, run: &Start) -> Option<Event> {
         Some(Warning::SkipsFailedSlot(failed)) => {
             Event::SlotAdvanced { slot, rerun: rerun_flag(job, &failed), failed }
         }
-        None => return None,
+        Some(Warning::UnknownJob) | None => return None,
     })
 }
 
 /// The error for a run that must not start.
-pub(super) fn start_failure(job: &JobSpec, error: StartError) -> Failure {
+pub(super) fn start_failure(error: StartError) -> Failure {
     const NOT_TAKEN: &str = "the slot of --once-per could not be taken, and nothing was started";
     let unavailable = |summary: &str, error, advice: &str| {
         Failure::new(Exit::Unavailable, summary, error, advice)
@@ -155,7 +159,13 @@ pub(super) fn start_failure(job: &JobSpec, error: StartError) -> Failure {
         ),
         StartError::NothingFailed(Some(slot)) => nothing_to_rerun(
             &format!("the newest slot, {slot}, is done"),
-            &format!("name the slot to run, as in {}", rerun_flag(job, &slot)),
+            "to make up for one that was missed, give --rerun its name, date or time",
+        ),
+        StartError::ForeignSlot(slot) => Failure::new(
+            Exit::Internal,
+            "this command line does not match the job's newest slot",
+            format!("{slot} is later than its own, or has another period or time zone"),
+            "use the job's own --once-per and time zone, as in 1d@Europe/Berlin; cron's TZ may differ from yours",
         ),
         StartError::NothingFailed(None) | StartError::CannotStart => nothing_to_rerun(
             "this store has no slot of this job",

@@ -143,6 +143,9 @@ fn to_error(error: StartError) -> Error {
         StartError::Take(error) => Error::Slot(error),
         StartError::Read(error) | StartError::Attempt(_, error) => Error::Work(error),
         StartError::NothingFailed(_) => Error::Job("its newest slot has not failed".into()),
+        StartError::ForeignSlot(slot) => Error::Job(format!(
+            "its newest slot, {slot}, is later, or of another period or time zone"
+        )),
         StartError::CannotStart => Error::Job("its work cannot start".into()),
     }
 }
