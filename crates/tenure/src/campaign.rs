@@ -13,6 +13,7 @@ use crate::{
     testing,
 };
 pub use run::Runner;
+pub(crate) use run::partition_result;
 
 /// How long to wait for the store to confirm a withdrawal.
 pub(crate) const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,7 +73,8 @@ impl Campaign {
         loop {
             let update = self.updates.recv().await;
             match *update.ok_or_else(|| self.closed_error())? {
-                CampaignUpdate::Elected(leadership) => {
+                CampaignUpdate::Elected(lead) => {
+                    let Some(leadership) = Leadership::claim(lead) else { continue };
                     self.elector.shared().register_lead(leadership.lead());
                     return Ok(leadership);
                 }

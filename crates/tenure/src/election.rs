@@ -275,7 +275,7 @@ impl Candidate {
     /// Starts the campaign. If the store rejects it, [`Campaign::elected`] returns the error.
     ///
     /// An elector has one campaign per election. A later campaign replaces the earlier one, once
-    /// the earlier one's tenure, if any, has ended.
+    /// the earlier one's tenure, if any, has ended. A grant that it has not claimed is released.
     ///
     /// # Errors
     /// [`Error::Name`] for an invalid name, id or value; [`Error::Closed`] if the elector is

@@ -1,5 +1,6 @@
 //! An elector's campaign events, for metrics and logs.
 
+mod deferred;
 mod dispatcher;
 
 use core::{

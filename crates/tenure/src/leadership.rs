@@ -82,7 +82,7 @@ impl Lead {
     /// closes that gap.
     ///
     /// # Errors
-    /// [`Lost`] when the lease is lost, or was given up.
+    /// [`Lost`] when the lease is lost, or was given up. Every later check fails too.
     pub fn check(&self) -> Result<Token, Lost> {
         self.tenure.record_check();
         self.validate()
@@ -108,17 +108,24 @@ impl Lead {
     /// work to stop.
     #[must_use]
     pub fn remaining(&self) -> Option<Duration> {
-        // Read the deadline before the status: after a loss, the session may be renewed or
-        // replaced.
-        let session_deadline = self.shared.lease.deadline();
-        let TenureState { status, is_released, .. } = self.tenure.state();
-        let deadline = match status {
-            _ if is_released => return None,
-            TenureStatus::Leading | TenureStatus::HandoverRequested => session_deadline,
-            TenureStatus::Lost(_, deadline) => deadline,
-        };
-        let remaining = deadline.since(system::moment());
-        (!remaining.is_zero()).then_some(remaining)
+        loop {
+            // Read the deadline before the status: after a loss, the session may be renewed or
+            // replaced.
+            let session_deadline = self.shared.lease.deadline();
+            let TenureState { status, is_released, .. } = self.tenure.state();
+            let deadline = match status {
+                _ if is_released => return None,
+                TenureStatus::Leading | TenureStatus::HandoverRequested => session_deadline,
+                TenureStatus::Lost(_, deadline) => deadline,
+            };
+            let remaining = deadline.since(system::moment());
+            if !remaining.is_zero() {
+                return Some(remaining);
+            }
+            if matches!(status, TenureStatus::Lost(..)) || self.shared.lease.expire(deadline) {
+                return None;
+            }
+        }
     }
 
     /// The current lease TTL, fixed or adaptive ([`crate::ElectorBuilder::adaptive_ttl`]).
@@ -329,8 +336,11 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    pub(crate) fn new(lead: Lead, commands: UnboundedSender<WorkerCommand>) -> Self {
-        Self { lead, successor: None, _commands: commands }
+    /// Takes ownership of a granted tenure, unless it already has an owner. The campaign claims a
+    /// grant to lead, and the lease worker to release it.
+    pub(crate) fn claim(lead: Lead) -> Option<Self> {
+        let commands = lead.shared.command_sender()?;
+        lead.tenure.claim().then(|| Self { lead, successor: None, _commands: commands })
     }
 
     /// Returns a handle for other tasks. Its checks fail as soon as this value is dropped.

@@ -12,6 +12,8 @@ mod input;
 mod observers;
 #[cfg(has = "client")]
 mod quorum;
+#[cfg(test)]
+mod schedules;
 mod start;
 mod store;
 mod watchdog;
@@ -22,11 +24,11 @@ use core::time::Duration;
 use tenure_core::{
     CandidateId, ElectionName, Moment, SessionId, Token,
     backend::{Backend, Capabilities, ElectionUpdate, StoreEvent},
-    candidate::{Action, Contender, Notice, Phase, Ticket},
+    candidate::{Action, Contender, Loss, Notice, Phase, Ticket},
 };
 #[cfg(has = "client")]
 use tenure_quorum::client::Client;
-use tokio::sync::{mpsc::UnboundedReceiver, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 use crate::{
     Event, EventKind,
@@ -35,6 +37,7 @@ use crate::{
     tenure::{TenureState, TenureStatus},
 };
 use campaigns::CampaignTable;
+use command::CommandReceiver;
 pub(crate) use command::{CampaignRequest, CampaignUpdate, SettingWrite, WorkerCommand};
 use connection::Connection;
 use input::StoreInput;
@@ -72,6 +75,8 @@ struct LeaseWorker {
     shared: Arc<ElectorState>,
     /// The latency of the last renewal. Receivers also see when the thread exits.
     renewal_latency: watch::Sender<Duration>,
+    /// The session and deadline that were last published to the handles.
+    published_lease: Option<(SessionId, Moment)>,
     campaigns: CampaignTable,
     /// Campaigns that wait for the previous campaign for the same election to end.
     postponed_campaigns: BTreeMap<ElectionName, CampaignRequest>,
@@ -91,7 +96,7 @@ const MAX_BATCH: usize = 64;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl LeaseWorker {
-    async fn run(mut self, mut commands: UnboundedReceiver<WorkerCommand>) {
+    async fn run(mut self, mut commands: CommandReceiver) {
         let mut timer = system::LeaseTimer::new();
         while !self.is_closed {
             let deadlines = [
@@ -108,14 +113,16 @@ impl LeaseWorker {
                     self.drain_election_updates();
                 }
                 // Once all handles are dropped, no work can be running.
-                command = commands.recv() => self.on_command(command.unwrap_or(WorkerCommand::Close)),
+                command = commands.0.recv() => self.on_command(command.unwrap_or(WorkerCommand::Close)),
                 () = timer.sleep_until(deadlines.into_iter().flatten().min()) => {}
                 // Yield to this thread's other tasks and poll the branches above once more.
                 () = tokio::task::yield_now(), if can_report_idle => self.idle_waiters.clear(),
             }
+            #[cfg(test)]
+            system::simulation::preempt().await;
             self.process_actions();
         }
-        self.shared.lease.set(None, self.contender.ttl());
+        self.shared.lease.set_deadline(None);
         self.connection.discard_unsent();
         // Send the last requests before closing the connection. No caller waits for this.
         let deadline = tokio::time::Instant::now() + SHUTDOWN_TIMEOUT;
@@ -153,6 +160,9 @@ impl LeaseWorker {
         }
         while let Some(action) = self.contender.poll() {
             if !matches!(action, Action::Tell(_)) {
+                // Not before the first request: a program that only reads has no lease to lose, and
+                // might exit before its log is written.
+                self.shared.events.defer_thread_logs();
                 self.watchdog.on_request(self.contender.ttl(), now);
             }
             match action {
@@ -162,7 +172,9 @@ impl LeaseWorker {
             }
         }
         self.connection.tick(now, || self.campaigns.leads_any());
-        self.publish_deadline();
+        if !self.publish_deadline() {
+            return self.process_actions();
+        }
         if self.watchdog.next_deadline().is_some_and(|deadline| deadline <= now) {
             let was_reported = self
                 .campaigns
@@ -191,9 +203,25 @@ impl LeaseWorker {
         }
     }
 
-    fn publish_deadline(&self) {
-        let deadline = self.contender.validity().map(|(_, deadline)| deadline);
-        self.shared.lease.set(deadline, self.contender.ttl());
+    /// Publishes the lease to the handles. If one of them has already reported its expiry, gives up
+    /// the session instead and returns false: the contender then has new actions.
+    fn publish_deadline(&mut self) -> bool {
+        let lease = &self.shared.lease;
+        lease.set_ttl(self.contender.ttl());
+        let validity = self.contender.validity();
+        match (core::mem::replace(&mut self.published_lease, validity), validity) {
+            (Some((previous_session, previous)), Some((session, deadline)))
+                if previous_session == session =>
+            {
+                if previous != deadline && !lease.replace_deadline(previous, deadline) {
+                    self.campaigns.expire_all(Some(&EventKind::Lost(Loss::Expired)));
+                    self.contender.on_session_gone(session, system::moment());
+                    return false;
+                }
+            }
+            _ => lease.set_deadline(validity.map(|(_, deadline)| deadline)),
+        }
+        true
     }
 
     fn on_command(&mut self, command: WorkerCommand) {

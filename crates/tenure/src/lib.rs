@@ -114,6 +114,10 @@
 //! are warnings. [`Elector::events`] returns the same events as a stream, and [`EventKind`] lists
 //! them.
 //!
+//! Once an elector contends, a separate thread writes its log and its store driver's, so a blocked
+//! subscriber delays no renewal. This does not cover an embedded node, lines about spans, or a
+//! driver's lines that go to the `log` crate because there is no subscriber.
+//!
 //! # Tests
 //! `mem://NAME` needs no server. Use a separate name for each test, and a separate [`Elector`] for
 //! each simulated instance. [`testing`] covers lost leases, handovers and paused time.

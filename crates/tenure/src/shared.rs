@@ -108,8 +108,23 @@ impl SessionLease {
         Self { deadline: AtomicU64::default(), ttl: watch::Sender::new(ttl.get()), renewals }
     }
 
-    pub(crate) fn set(&self, deadline: Option<Moment>, ttl: Ttl) {
+    pub(crate) fn set_deadline(&self, deadline: Option<Moment>) {
         self.deadline.store(deadline.map_or(0, Moment::as_nanos), Ordering::Release);
+    }
+
+    /// Replaces the deadline if it is still `current`, and returns whether it was.
+    pub(crate) fn replace_deadline(&self, current: Moment, new: Moment) -> bool {
+        let (current, new) = (current.as_nanos(), new.as_nanos());
+        self.deadline.compare_exchange(current, new, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    }
+
+    /// Makes the expiry at `deadline` final: the lease worker can no longer extend it. Returns false
+    /// if the deadline has changed, in which case the caller must not report an expiry.
+    pub(crate) fn expire(&self, deadline: Moment) -> bool {
+        self.replace_deadline(deadline, Moment::default())
+    }
+
+    pub(crate) fn set_ttl(&self, ttl: Ttl) {
         let ttl = ttl.get();
         self.ttl.send_if_modified(|current| core::mem::replace(current, ttl) != ttl);
     }

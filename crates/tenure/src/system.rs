@@ -4,6 +4,8 @@ mod paused;
 #[cfg_attr(has = "linux", path = "system/linux.rs")]
 #[cfg_attr(not(has = "linux"), path = "system/portable.rs")]
 mod platform;
+#[cfg(test)]
+pub(crate) mod simulation;
 mod timers;
 
 use std::{
@@ -11,16 +13,23 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-pub(crate) use tenure_clock::{now as moment, wall_time};
+#[cfg(not(test))]
+pub(crate) use tenure_clock::now as moment;
+pub(crate) use tenure_clock::wall_time;
 use tenure_core::Incarnation;
 
+#[cfg(not(test))]
 pub(crate) use paused::paused_runtime;
 pub(crate) use platform::*;
+#[cfg(test)]
+pub(crate) use simulation::{LeaseTimer, moment, paused_runtime};
 pub(crate) use timers::Timers;
 
 /// Generates the unique id under which an elector opens sessions.
 pub(crate) fn random_incarnation() -> io::Result<Incarnation> {
     let random = getrandom::u64();
+    #[cfg(test)]
+    let random = simulation::random().map_or(random, Ok);
     let random =
         random.map_err(|error| io::Error::other(format!("cannot read random numbers: {error}")))?;
     Ok(Incarnation::from_random(random))

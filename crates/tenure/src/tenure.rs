@@ -50,6 +50,8 @@ pub(crate) struct Tenure {
     stall_detection: Option<(Duration, AtomicU64)>,
     /// Whether the work has observed a request to stop.
     is_stop_observed: AtomicBool,
+    /// Whether the tenure's `Leadership` has been created.
+    is_claimed: AtomicBool,
 }
 
 impl Tenure {
@@ -67,8 +69,22 @@ impl Tenure {
         });
         let stall_detection =
             stall_after.map(|timeout| (timeout, AtomicU64::new(system::moment().as_nanos())));
-        let is_stop_observed = AtomicBool::new(false);
-        Self { election, candidate, token, session, state, stall_detection, is_stop_observed }
+        let (is_stop_observed, is_claimed) = Default::default();
+        Self {
+            election,
+            candidate,
+            token,
+            session,
+            state,
+            stall_detection,
+            is_stop_observed,
+            is_claimed,
+        }
+    }
+
+    /// Returns true for the first caller only.
+    pub(crate) fn claim(&self) -> bool {
+        !self.is_claimed.swap(true, Ordering::Relaxed)
     }
 
     pub(crate) fn state(&self) -> TenureState {

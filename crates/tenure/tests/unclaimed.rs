@@ -4,8 +4,11 @@
 use core::time::Duration;
 use tenure::{Elector, Loss, View};
 
-async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), future).await.expect("timed out")
+#[track_caller]
+fn with_timeout<T>(future: impl Future<Output = T>) -> impl Future<Output = T> {
+    let caller = core::panic::Location::caller();
+    let result = tokio::time::timeout(Duration::from_secs(20), future);
+    async move { result.await.unwrap_or_else(|_| panic!("timed out at {caller}")) }
 }
 
 /// A grant that is still queued when its campaign is dropped would otherwise be held until the

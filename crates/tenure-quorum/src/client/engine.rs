@@ -55,6 +55,12 @@ pub(super) struct Engine {
     is_outage_reported: bool,
 }
 
+impl Drop for Engine {
+    fn drop(&mut self) {
+        super::close_and_drain(&mut self.commands);
+    }
+}
+
 impl Engine {
     pub(super) fn new(
         shared: Arc<ClientState>,

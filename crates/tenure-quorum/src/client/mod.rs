@@ -500,6 +500,19 @@ impl Client {
     }
 }
 
+/// Closes a channel and drops its messages, including those that are just being sent. Tokio would
+/// keep these until the last sender is dropped, and their callers would wait forever.
+pub(crate) fn close_and_drain<T>(receiver: &mut mpsc::UnboundedReceiver<T>) {
+    receiver.close();
+    loop {
+        match receiver.try_recv() {
+            Ok(_) => {}
+            Err(mpsc::error::TryRecvError::Empty) => std::thread::sleep(Duration::from_millis(1)),
+            Err(mpsc::error::TryRecvError::Disconnected) => return,
+        }
+    }
+}
+
 /// Returns this process's incarnation, generated on first use and again after a fork: a child's
 /// death must not be mistaken for its parent's.
 fn this_process() -> Result<Incarnation, ClientError> {

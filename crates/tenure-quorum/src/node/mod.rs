@@ -95,11 +95,17 @@ pub struct Node {
     address: String,
     socket: Option<String>,
     incarnation: Incarnation,
-    control: UnboundedSender<NodeCommand>,
+    thread: NodeThread,
     notices: Option<UnboundedReceiver<Notice>>,
     commits: Option<UnboundedReceiver<u64>>,
     is_excluded: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+}
+
+/// The thread of a node that is starting or running. Dropping it stops the thread and waits for it.
+#[derive(Debug)]
+struct NodeThread {
+    control: UnboundedSender<NodeCommand>,
+    handle: Option<JoinHandle<()>>,
 }
 
 impl Node {
@@ -108,6 +114,10 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`] when the data directory, the address or the cluster cannot be used.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops the node, and blocks until its directory and address are free. The
+    /// cluster may still accept a request to join that was already sent.
     pub async fn start(config: NodeConfig) -> Result<Self, NodeError> {
         let (notices_tx, notices) = unbounded_channel();
         let (commits_tx, commits) = unbounded_channel();
@@ -117,7 +127,7 @@ impl Node {
             commits: commits_tx,
             is_excluded: Arc::clone(&is_excluded),
         };
-        let (control, control_rx) = unbounded_channel();
+        let (control, mut control_rx) = unbounded_channel();
         let (ready_tx, ready_rx) = oneshot::channel();
         let thread = std::thread::Builder::new()
             .name(String::from("tenure-node"))
@@ -126,14 +136,18 @@ impl Node {
                 let build = || tokio::runtime::Builder::new_current_thread().enable_all().build();
                 match hook.and_then(|()| build()) {
                     Ok(runtime) => {
-                        runtime.block_on(run_node(config, notifier, ready_tx, control_rx));
+                        runtime.block_on(run_node(config, notifier, ready_tx, &mut control_rx));
+                        // Do not wait for a DNS lookup.
+                        runtime.shutdown_background();
                     }
                     Err(source) => {
                         let _ = ready_tx.send(Err(NodeError::Thread { source }));
                     }
                 }
+                crate::client::close_and_drain(&mut control_rx);
             })
             .map_err(|source| NodeError::Thread { source })?;
+        let thread = NodeThread { control, handle: Some(thread) };
         let info = ready_rx.await.map_err(|_| NodeError::Died)??;
         Ok(Self {
             id: info.id,
@@ -141,11 +155,10 @@ impl Node {
             incarnation: info.incarnation,
             address: info.address,
             socket: info.socket,
-            control,
+            thread,
             notices: Some(notices),
             commits: Some(commits),
             is_excluded,
-            thread: Some(thread),
         })
     }
 
@@ -210,7 +223,7 @@ impl Node {
     pub fn local_end_as(&self, process: Incarnation) -> LocalClient {
         let (client_end, node_end) = local_pair(process);
         // If the node has stopped, the client notices by itself.
-        let _ = self.control.send(NodeCommand::Attach(node_end));
+        let _ = self.thread.control.send(NodeCommand::Attach(node_end));
         client_end
     }
 
@@ -226,21 +239,17 @@ impl Node {
 
     /// Stops the node and waits for its last write. A quorum leader first hands over leadership,
     /// which takes at most one election timeout.
-    pub fn stop(mut self) {
-        self.shut_down();
-    }
-
-    fn shut_down(&mut self) {
-        let _ = self.control.send(NodeCommand::Stop);
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
+    pub fn stop(self) {
+        drop(self);
     }
 }
 
-impl Drop for Node {
+impl Drop for NodeThread {
     fn drop(&mut self) {
-        self.shut_down();
+        let _ = self.control.send(NodeCommand::Stop);
+        if let Some(handle) = self.handle.take() {
+            let _ = handle.join();
+        }
     }
 }
 
@@ -249,9 +258,15 @@ async fn run_node(
     config: NodeConfig,
     notifier: Notifier,
     ready_tx: oneshot::Sender<Result<NodeInfo, NodeError>>,
-    mut control_rx: UnboundedReceiver<NodeCommand>,
+    control_rx: &mut UnboundedReceiver<NodeCommand>,
 ) {
-    let mode = match start_node(config, &notifier).await {
+    let started = tokio::select! {
+        biased;
+        // Until the node has started, the only command is `Stop`.
+        _ = control_rx.recv() => return,
+        started = start_node(config, &notifier) => started,
+    };
+    let mode = match started {
         Ok(mode) => mode,
         // The caller may have stopped waiting.
         Err(error) => {
@@ -267,11 +282,11 @@ async fn run_node(
         return;
     }
     let reason = match mode {
-        NodeMode::Replica(driver) => return driver.run(&mut control_rx).await,
-        NodeMode::Relay(relay) => match relay.run(&mut control_rx).await {
+        NodeMode::Replica(driver) => return driver.run(control_rx).await,
+        NodeMode::Relay(relay) => match relay.run(control_rx).await {
             RelayExit::Stopped(reason) => reason,
             RelayExit::Promoted(handoff) => match become_replica(*handoff, &notifier) {
-                Ok(driver) => return driver.run(&mut control_rx).await,
+                Ok(driver) => return driver.run(control_rx).await,
                 Err(error) => Some(error.to_string()),
             },
         },

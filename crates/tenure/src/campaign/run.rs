@@ -349,6 +349,14 @@ impl<H> Runner<H> {
     }
 }
 
+/// [`final_result`] for the work of a partition. Call it before the tenure is released.
+pub(crate) fn partition_result<E>(
+    lead: &Lead,
+    work_result: Option<Result<(), E>>,
+) -> Option<Result<(), E>> {
+    final_result(lead, work_result, lead.validate().err(), false, None::<&mut NoHook<E>>)
+}
+
 /// Returns the result that ends the run after a tenure, or `None` to contend again. `work_result` is
 /// `None` if the work was dropped.
 fn final_result<T, E>(

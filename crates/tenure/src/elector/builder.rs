@@ -224,7 +224,7 @@ impl ElectorBuilder {
     /// [`Error::OtherCluster`] if the addresses previously belonged to another cluster.
     ///
     /// # Cancel safety
-    /// Safe: nothing is held, and the attempt ends by itself.
+    /// Safe: nothing is held, and the attempt is cancelled.
     pub async fn connect(self, url: &str) -> Result<Elector, Error> {
         loop {
             match self.clone().connect_once(url).await {

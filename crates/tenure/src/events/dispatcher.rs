@@ -17,7 +17,7 @@ use tokio::sync::{
 };
 use tracing::{Level, subscriber::NoSubscriber};
 
-use super::{Event, EventKind, Events};
+use super::{Event, EventKind, Events, deferred};
 use crate::system::lock;
 
 const TARGET: &str = "tenure::elections";
@@ -39,7 +39,7 @@ struct Subscriber {
 }
 
 #[derive(Debug, Default)]
-struct LogWriter {
+pub(super) struct LogWriter {
     queue: Mutex<LogQueue>,
     /// Whether the writer thread is running. Only changed while `queue` is locked.
     is_writing: watch::Sender<bool>,
@@ -47,8 +47,14 @@ struct LogWriter {
 
 #[derive(Debug, Default)]
 struct LogQueue {
-    pending: VecDeque<Event>,
+    pending: VecDeque<LogEntry>,
     missed: u64,
+}
+
+#[derive(Debug)]
+pub(super) enum LogEntry {
+    Campaign(Event),
+    Deferred(deferred::Record),
 }
 
 impl Default for EventDispatcher {
@@ -76,9 +82,18 @@ impl EventDispatcher {
     }
 
     pub(crate) fn log_event(&self, event: Event) {
-        if is_logged(&event.kind) {
-            self.log.enqueue(event);
+        #[cfg(test)]
+        if crate::system::simulation::is_active() {
+            return;
         }
+        if is_logged(&event.kind) {
+            self.log.enqueue(LogEntry::Campaign(event));
+        }
+    }
+
+    /// Routes everything that the current thread logs from now on through the log thread.
+    pub(crate) fn defer_thread_logs(&self) {
+        deferred::install(&self.log);
     }
 
     pub(crate) fn notify_subscribers(&self, event: &Event) {
@@ -102,10 +117,10 @@ impl EventDispatcher {
 }
 
 impl LogWriter {
-    fn enqueue(self: &Arc<Self>, event: Event) {
+    pub(super) fn enqueue(self: &Arc<Self>, entry: LogEntry) {
         let mut queue = lock(&self.queue);
         if queue.pending.len() < MAX_BACKLOG {
-            queue.pending.push_back(event);
+            queue.pending.push_back(entry);
         } else {
             queue.missed += 1;
         }
@@ -129,7 +144,12 @@ impl LogWriter {
             }
             let LogQueue { pending, missed } = core::mem::take(&mut *queue);
             drop(queue);
-            pending.iter().for_each(write_event);
+            for entry in pending {
+                match entry {
+                    LogEntry::Campaign(event) => write_event(&event),
+                    LogEntry::Deferred(record) => record.write(),
+                }
+            }
             if missed > 0 {
                 tracing::warn!(target: TARGET, missed, "the log cannot keep up: events were dropped");
             }

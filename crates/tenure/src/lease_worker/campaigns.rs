@@ -100,10 +100,14 @@ impl CampaignTable {
         self.by_election.values().any(|campaign| campaign.tenure.is_some())
     }
 
-    /// Records that the application no longer wants this campaign.
+    /// Records that the application no longer wants this campaign, and releases a grant that it has
+    /// not claimed.
     pub(super) fn abandon(&mut self, election: &ElectionName) {
         if let Some(campaign) = self.by_election.get_mut(election) {
             campaign.is_abandoned = true;
+            if let Some(tenure) = campaign.tenure.clone() {
+                drop(Leadership::claim(Lead { tenure, shared: Arc::clone(&self.shared) }));
+            }
         }
     }
 
@@ -196,12 +200,17 @@ impl CampaignTable {
 
     /// Ends all tenures because the elector is closing its session.
     pub(super) fn close(&self) {
+        self.expire_all((!self.shared.is_ticket_issued()).then_some(&EventKind::Resigned));
+    }
+
+    /// Marks all tenures as expired, and emits the event for each that had not ended yet.
+    pub(super) fn expire_all(&self, kind: Option<&EventKind>) {
         for (election, campaign) in &self.by_election {
             let expired = TenureStatus::Lost(Loss::Expired, Moment::default());
             let has_ended =
                 campaign.tenure.as_ref().is_some_and(|tenure| tenure.set_status(expired));
-            if has_ended && !self.shared.is_ticket_issued() {
-                self.shared.events.emit(campaign.event(election, EventKind::Resigned));
+            if has_ended && let Some(kind) = kind {
+                self.shared.events.emit(campaign.event(election, kind.clone()));
             }
         }
     }
@@ -251,11 +260,9 @@ impl CampaignTable {
         }
     }
 
-    /// Delivers a grant as a `Leadership`. If the campaign was dropped, withdrawn or replaced, the
-    /// unclaimed value is dropped and resigns as usual.
+    /// Delivers a grant, or releases it if the campaign was dropped, withdrawn or replaced.
     pub(super) fn grant(&mut self, election: &ElectionName, session_and_token: (SessionId, Token)) {
         let Some(campaign) = self.by_election.get_mut(election) else { return };
-        let Some(commands) = self.shared.command_sender() else { return };
         debug_assert!(
             campaign.tenure.is_none(),
             "the previous tenure's work stops before the next grant"
@@ -271,10 +278,12 @@ impl CampaignTable {
         campaign.tenure = Some(Arc::clone(&tenure));
         let event = campaign.event(election, EventKind::Elected);
         self.shared.events.notify_subscribers(&event);
-        let leadership =
-            Leadership::new(Lead { tenure, shared: Arc::clone(&self.shared) }, commands);
-        if !campaign.is_abandoned {
-            let _ = campaign.updates.send(CampaignUpdate::Elected(leadership).into());
+        let lead = Lead { tenure, shared: Arc::clone(&self.shared) };
+        if campaign.is_abandoned {
+            drop(Leadership::claim(lead));
+        } else {
+            // If the campaign was just dropped, its withdrawal follows.
+            let _ = campaign.updates.send(CampaignUpdate::Elected(lead).into());
         }
         // Log last: logging may spawn a thread, which should not delay a failover.
         self.shared.events.log_event(event);

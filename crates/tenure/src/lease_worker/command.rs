@@ -9,9 +9,25 @@ use tenure_core::{
     timing::adaptive::TtlRange,
     work::WorkReport,
 };
-use tokio::sync::{mpsc::UnboundedSender, oneshot, watch};
+use tokio::sync::{
+    mpsc::{UnboundedReceiver, UnboundedSender},
+    oneshot, watch,
+};
 
-use crate::Leadership;
+use crate::{Lead, blocking};
+
+/// The lease worker's end of the command channel.
+#[derive(Debug)]
+pub(super) struct CommandReceiver(pub(super) UnboundedReceiver<WorkerCommand>);
+
+impl Drop for CommandReceiver {
+    /// Waits for sends in progress. Tokio would keep such a command until the last sender is
+    /// dropped, and its caller would wait for the response forever.
+    fn drop(&mut self) {
+        self.0.close();
+        while blocking::wait(self.0.recv()).is_some() {}
+    }
+}
 
 /// A command from the application to the lease worker.
 #[derive(Debug)]
@@ -93,6 +109,7 @@ pub(crate) struct SettingWrite {
 /// be 100,000 campaigns.
 #[derive(Debug)]
 pub(crate) enum CampaignUpdate {
-    Elected(Leadership),
+    /// Not a `Leadership`: a channel may keep a message long after its receiver is dropped.
+    Elected(Lead),
     Notice(Notice),
 }

@@ -136,10 +136,10 @@ impl QuorumConnection {
 
     pub(super) fn take_slot(&self, slot: Slot, reply: oneshot::Sender<Result<Slot, StoreError>>) {
         let client = self.client.clone();
-        tokio::spawn(async move {
+        spawn_request(reply, async move {
             let Slot { election, name, token } = slot;
             let command = Command::Take { election: election.clone(), token, slot: name };
-            let result = match client.wish(WriteRequest::Command(command)).await {
+            match client.wish(WriteRequest::Command(command)).await {
                 Ok(Outcome::Taken { slot, token }) => Ok(Slot { election, name: slot, token }),
                 Ok(Outcome::Refused(refusal)) => {
                     Err(StoreError::Refused { why: refusal.to_string() })
@@ -148,9 +148,7 @@ impl QuorumConnection {
                     Err(StoreError::Refused { why: format!("unexpected response: {other:?}") })
                 }
                 Err(error) => Err(StoreError::Unavailable { why: error.to_string() }),
-            };
-            // The caller may have been cancelled.
-            let _ = reply.send(result);
+            }
         });
     }
 
@@ -160,7 +158,7 @@ impl QuorumConnection {
         reply: oneshot::Sender<Result<Revision, StoreError>>,
     ) {
         let client = self.client.clone();
-        tokio::spawn(async move {
+        spawn_request(reply, async move {
             let SettingWrite { name: key, value, tenure: (election, token) } = setting;
             let put =
                 Put { key, value: Some(value), session: SessionBinding::Nothing, tell: false };
@@ -170,7 +168,7 @@ impl QuorumConnection {
                 otherwise: Vec::new(),
             };
             let refused_error = |why| Err(StoreError::Refused { why });
-            let publish_result = match client.command(Command::Transact(transaction)).await {
+            match client.command(Command::Transact(transaction)).await {
                 Ok(Outcome::Transacted(result))
                     if result.done.as_ref().is_some_and(|done| !done.held) =>
                 {
@@ -181,9 +179,7 @@ impl QuorumConnection {
                 Ok(Outcome::Refused(refusal)) => refused_error(refusal.to_string()),
                 Ok(other) => refused_error(format!("unexpected response: {other:?}")),
                 Err(error) => Err(StoreError::Unavailable { why: error.to_string() }),
-            };
-            // The caller may have been cancelled.
-            let _ = reply.send(publish_result);
+            }
         });
     }
 
@@ -227,6 +223,21 @@ impl QuorumConnection {
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         self.connection.next_deadline()
     }
+}
+
+/// Runs a request until its caller is cancelled. A later retry could overwrite the caller's next
+/// write.
+fn spawn_request<T: Send + 'static>(
+    mut reply: oneshot::Sender<T>,
+    request: impl Future<Output = T> + Send + 'static,
+) {
+    tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            () = reply.closed() => {}
+            response = request => drop(reply.send(response)),
+        }
+    });
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use tenure_quorum::transport::LocalClient;
 use tokio::{
     runtime::Handle,
     sync::{
-        mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
+        mpsc::{UnboundedSender, unbounded_channel},
         oneshot, watch,
     },
 };
@@ -23,8 +23,8 @@ use tokio::{
 #[cfg(has = "client")]
 use super::quorum::QuorumConnection;
 use super::{
-    CampaignTable, Connection, LeaseWorker, Observers, ResponseWatchdog, StoreHandle,
-    WorkerCommand, store::StoreConnection,
+    CampaignTable, CommandReceiver, Connection, LeaseWorker, Observers, ResponseWatchdog,
+    StoreHandle, WorkerCommand, store::StoreConnection,
 };
 use crate::{
     Error,
@@ -79,12 +79,19 @@ pub(crate) struct WorkerHandle {
 /// lives on that thread, so an application that blocks its own runtime cannot delay a renewal.
 pub(crate) async fn start(config: WorkerConfig) -> Result<WorkerHandle, Error> {
     let (commands, commands_rx) = unbounded_channel();
+    let commands_rx = CommandReceiver(commands_rx);
     let (ready_tx, ready_rx) = oneshot::channel();
     let (renewal_latency, renewals) = watch::channel(Duration::ZERO);
     let validity = SessionLease::new(config.ttl.first(), renewals);
     let shared = Arc::new(ElectorState::new(validity, commands.downgrade()));
     shared.set_ticket_issued(config.resume.is_some());
     let worker_shared = Arc::clone(&shared);
+    #[cfg(test)]
+    if crate::system::simulation::is_active() {
+        tokio::spawn(run_worker(config, worker_shared, renewal_latency, ready_tx, commands_rx));
+        let (store, runtime) = ready_rx.await.unwrap_or(Err(Error::Closed))?;
+        return Ok(WorkerHandle { store, commands, shared, runtime });
+    }
     let thread = std::thread::Builder::new().name(String::from("tenure-keeper"));
     let thread = thread.spawn(move || {
         let init = config.on_thread_start.map_or(Ok(()), |init| init());
@@ -118,14 +125,17 @@ async fn run_worker(
     config: WorkerConfig,
     shared: Arc<ElectorState>,
     renewal_latency: watch::Sender<Duration>,
-    ready_tx: oneshot::Sender<Result<(StoreHandle, Handle), Error>>,
-    commands_rx: UnboundedReceiver<WorkerCommand>,
+    mut ready_tx: oneshot::Sender<Result<(StoreHandle, Handle), Error>>,
+    commands_rx: CommandReceiver,
 ) {
     let WorkerConfig { target, ttl, time_to_stop, drift, on_thread_start: _, resume } = config;
     #[cfg(has = "client")]
     let is_on_node = !matches!(target, ConnectTarget::Endpoints(..) | ConnectTarget::Store { .. });
-    let (store, connection, mut contender) = match connect_store(target, ttl, drift, &shared).await
-    {
+    let connected = tokio::select! {
+        connected = connect_store(target, ttl, drift, &shared) => connected,
+        () = ready_tx.closed() => return,
+    };
+    let (store, connection, mut contender) = match connected {
         Ok(connected) => connected,
         Err(error) => {
             // The caller may have been cancelled. Either way there is nothing to clean up.
@@ -141,6 +151,7 @@ async fn run_worker(
     let worker = LeaseWorker {
         contender,
         connection,
+        published_lease: None,
         campaigns,
         postponed_campaigns: BTreeMap::new(),
         observers: Observers::default(),

@@ -132,11 +132,13 @@ impl StoreConnection {
 
     pub(super) async fn next(&mut self) -> Option<StoreEvent> {
         if self.events.is_empty() {
+            // A fixed order lets tests replay a schedule. Only changes are unbounded, so they go last.
             tokio::select! {
+                biased;
                 Some(completion) = self.operation_tasks.join_next() => self.on_operation_done(completion),
-                change = self.backend.changed() => self.on_change(change),
                 Some(released) = self.dead_holder_releases.join_next() => self.on_dead_holder_released(released.ok()),
                 holds = self.death_watcher.next_death() => holds.into_iter().for_each(|hold| self.release_dead_holder(hold)),
+                change = self.backend.changed() => self.on_change(change),
             }
             self.process_effects();
         }
@@ -236,7 +238,10 @@ impl StoreConnection {
         let kind = OperationKind::of(&operation);
         let timeout = if kind == OperationKind::Read { self.timeout } else { self.write_timeout };
         self.operation_tasks.spawn(async move {
-            let result = tokio::time::timeout(timeout, execute(&*backend, operation)).await;
+            let response = execute(&*backend, operation);
+            #[cfg(test)]
+            let response = system::simulation::with_faults(response);
+            let result = tokio::time::timeout(timeout, response).await;
             (number, kind, result.unwrap_or_else(|_| Err(timeout_error(timeout))))
         });
     }

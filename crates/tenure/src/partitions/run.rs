@@ -10,7 +10,10 @@ use tokio::{
 };
 
 use super::{Participant, Shares};
-use crate::{Campaign, Error, Lead, Leadership, campaign::WITHDRAW_TIMEOUT};
+use crate::{
+    Campaign, Error, Lead, Leadership,
+    campaign::{WITHDRAW_TIMEOUT, partition_result},
+};
 
 impl Participant {
     /// Participates for as long as this future lives, and runs the work of each partition that it
@@ -18,9 +21,10 @@ impl Participant {
     ///
     /// | event | effect on the partition's work | next step |
     /// |---|---|---|
-    /// | the work returns an error | finished | all partitions are released, and the error is returned |
+    /// | the work returns an error while leading | finished | all partitions are released, and the error is returned |
     /// | it returns `Ok` | finished | the partition is released, and reacquired after a delay |
     /// | leadership is lost | its future is dropped | depends on the assignment |
+    /// | the work returns an error after a loss | finished | the same; the error is dropped with a logged warning |
     /// | the partition is reassigned | it is dropped after [`Participant::grace`] | the partition is handed over |
     ///
     /// # Errors
@@ -249,10 +253,7 @@ where
                     () = stop_requested => None,
                 }
             };
-            // Work that returns because it was asked to stop has neither failed nor finished.
-            let work_result = work_result.filter(|work_result| {
-                work_result.is_err() || !leadership.tenure.is_stop_observed()
-            });
+            let work_result = partition_result(&leadership, work_result);
             match successor {
                 Some(to) => leadership.transfer(to),
                 None => drop(leadership),

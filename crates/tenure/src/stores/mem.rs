@@ -278,6 +278,10 @@ impl Backend for MemBackend {
 
     fn open(&self, session: SessionId, ttl: Ttl) -> Answer<'_, ()> {
         let opened = self.store.apply(Command::OpenSession { session, ttl, supersedes: None });
+        if matches!(opened, Outcome::Refused(Refusal::SessionUsed { .. })) {
+            // A retry, whose first attempt took effect.
+            return ready(self.store.extend(session, None));
+        }
         ready(check_refusal(opened).and_then(|_| self.store.extend(session, Some(ttl))))
     }
 

@@ -1,4 +1,6 @@
-//! Closing and dropping an elector.
+//! Closing and dropping an elector, and cancelling a start.
+
+use tokio::net::TcpListener;
 
 use super::*;
 
@@ -70,4 +72,47 @@ async fn closed_elector_returns_closed_error() {
     assert!(matches!(final_error, Error::Closed), "{final_error}");
     assert!(matches!(with_timeout(elector.observe("demo")).await, Err(Error::Closed)));
     assert!(matches!(with_timeout(elector.elections("")).await, Err(Error::Closed)));
+}
+
+/// Regression: the thread kept dialling until the timeout.
+#[tokio::test]
+async fn cancelled_connect_stops_its_thread() {
+    static HAS_EXITED: tokio::sync::Notify = tokio::sync::Notify::const_new();
+    struct NotifyOnExit;
+    impl Drop for NotifyOnExit {
+        fn drop(&mut self) {
+            HAS_EXITED.notify_one();
+        }
+    }
+    thread_local!(static GUARD: NotifyOnExit = const { NotifyOnExit });
+
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("tenure://{}", silent.local_addr().unwrap());
+    let builder = Elector::builder()
+        .timeout(Duration::from_secs(3600))
+        .on_thread_start(|| GUARD.with(|_| Ok(())));
+    tokio::select! {
+        result = builder.connect(&url) => panic!("{result:?}"),
+        _ = with_timeout(silent.accept()) => {}
+    }
+    with_timeout(HAS_EXITED.notified()).await;
+}
+
+/// Regression: the abandoned thread kept the directory locked, and later joined the cluster.
+#[tokio::test]
+async fn cancelled_node_start_frees_its_directory_and_address() {
+    let root = tempfile::tempdir().unwrap();
+    let nodes = start_nodes(1, root.path()).await;
+    let address = free_address();
+    let join = |contact: String| {
+        let name = NodeName::new("joiner").unwrap();
+        let start = Start::Join { contacts: vec![contact] };
+        Node::start(NodeConfig::new(name, root.path().join("joiner"), address.clone(), start))
+    };
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    tokio::select! {
+        result = join(silent.local_addr().unwrap().to_string()) => panic!("{result:?}"),
+        _ = with_timeout(silent.accept()) => {}
+    }
+    with_timeout(join(nodes[0].address().to_owned())).await.unwrap().stop();
 }

@@ -86,7 +86,7 @@ impl io::Write for Pipe {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line);
         // Other tests of this process have elections, too.
-        if text.contains("election=logged") {
+        if text.contains("election=logged") || text.contains("twin") {
             let _ = self.0.send(text.into_owned());
         }
         Ok(line.len())
@@ -116,4 +116,15 @@ async fn blocked_log_does_not_delay_renewals() {
     assert!(leads.contains("INFO tenure::elections: leads") && leads.contains(&fields), "{leads}");
     assert!(lost.contains("WARN tenure::elections: leadership is lost: the store"), "{lost}");
     assert!(lost.contains(&format!(r#"{fields} loss="session_gone""#)), "{lost}");
+
+    // Regression: only campaign events went through the log thread, so this warning blocked.
+    let holder = super::elector("log").await;
+    let mut held = holder.candidate("e", "duplicate-twin").start().unwrap();
+    let _held = with_timeout(held.elected()).await.unwrap();
+    let mut refusals = elector.refusals();
+    let _refused = elector.candidate("e", "duplicate-twin").start().unwrap();
+    let why = with_timeout(refusals.next()).await.unwrap();
+    let expected =
+        format!("WARN tenure::refusals: the store refused the request; retrying why={why}");
+    while !lines.recv_timeout(Duration::from_secs(20)).unwrap().contains(&expected) {}
 }

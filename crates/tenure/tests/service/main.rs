@@ -6,6 +6,7 @@ mod jobs;
 mod queries;
 mod simulation;
 mod stopping;
+mod threads;
 
 use core::time::Duration;
 
