@@ -61,6 +61,9 @@ const JOB_REGRESSION_SEEDS: &[u64] = &[
     1309, 1697,
     // A later slot was given back, and its run passed for a lost attempt at the earlier one.
     5337,
+    // Simulator bug: it expected a failed start to cost no attempt, although its lease was lost
+    // before the failure was recorded.
+    1_001_284,
 ];
 
 #[test]

@@ -147,7 +147,7 @@ impl Simulation {
                     JobEvent::DataLost { since } => self.rules.on_data_lost(since),
                     JobEvent::Notice(host, notice) => {
                         self.with_instance(host, |this, instance| {
-                            this.on_notice(instance, &notice)
+                            this.on_notice(instance, &notice);
                         });
                     }
                     JobEvent::Reply(host, number, reply) => {

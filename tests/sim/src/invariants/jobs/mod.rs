@@ -40,7 +40,7 @@ struct Tenure {
     released_at: Option<u64>,
     /// It tried to take a slot.
     has_claimed: bool,
-    /// Its work never started, and the store has confirmed that.
+    /// Its work never started, and the store has confirmed that within its lease.
     has_given_back: bool,
     /// The attempt that its work was started as.
     attempt: Option<u16>,

@@ -48,8 +48,11 @@ impl JobRules {
         let tenure = self.tenure(token);
         let has_warned = matches!(recorded.run, Some(Err(_)));
         tenure.has_reported = recorded.run == Some(Ok(()));
-        tenure.has_given_back =
-            !tenure.has_run() && !has_warned && !matches!(recorded.slot, Some(Err(_)));
+        // After a lost lease, the next leader may already have counted the start as a lost run.
+        tenure.has_given_back = now.is_leader
+            && !tenure.has_run()
+            && !has_warned
+            && !matches!(recorded.slot, Some(Err(_)));
         let Some(end) = tenure.end.filter(|end| end.how.result != RunResult::Lost) else { return };
         let was_due = tenure.attempt.is_some() || tenure.is_command_missing;
         if !was_due || tenure.result_stored_at.is_some() {
