@@ -63,6 +63,10 @@ impl ChildProcess {
         Ok(Self { child, stdin })
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Writes a line to the child's standard input.
     pub(crate) fn send_line(&mut self, line: &str) -> Outcome {
         let Some(stdin) = &mut self.stdin else { return Ok(()) };
@@ -112,6 +116,11 @@ impl PidfdProcess {
     pub(crate) fn new(pid: u32) -> Option<Self> {
         let pid = i32::try_from(pid).ok().and_then(Pid::from_raw)?;
         Some(Self { pid, pidfd: pidfd_open(pid, PidfdFlags::empty()).ok()? })
+    }
+
+    /// Sends SIGSTOP.
+    pub(crate) fn pause(&self) {
+        let _ = pidfd_send_signal(&self.pidfd, Signal::STOP);
     }
 
     /// Sends SIGKILL. Returns the time just before.

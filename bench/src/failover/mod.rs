@@ -6,6 +6,7 @@ mod etcd;
 mod floor;
 pub(crate) mod floor_node;
 mod report;
+mod wrappers;
 
 use clap::{Args, ValueEnum};
 use serde::Serialize;
@@ -41,6 +42,8 @@ enum SystemKind {
     Ours,
     Etcd,
     Floor,
+    /// `tenure run` and `etcdctl lock`, which have their own cases and at most ten rounds
+    Wrappers,
 }
 
 /// One measurement of one system.
@@ -102,7 +105,17 @@ pub(crate) fn run(args: &FailoverArgs) -> Outcome {
     }
     let systems = systems.iter().map(|system| system.name).collect();
     let report = Report { rounds: args.rounds, systems, cases: cases.to_vec(), samples };
-    args.common.print(&report.text(), report.json(), &report.goals());
+    let mut text = if report.systems.is_empty() { String::new() } else { report.text() };
+    let mut figures = report.json();
+    let mut goals = report.goals();
+    if args.only.contains(&SystemKind::Wrappers) || (args.only.is_empty() && args.cases.is_empty())
+    {
+        let wrappers = wrappers::run(&args.common.tenure()?, &args.common.dir()?, args.rounds)?;
+        text.push_str(&wrappers.text());
+        figures["wrappers"] = serde_json::json!(wrappers);
+        goals.extend(wrappers.goal());
+    }
+    args.common.print(&text, figures, &goals);
     let failed_count = report.samples.iter().filter(|sample| sample.error.is_some()).count();
     if failed_count == 0 {
         return Ok(());
