@@ -256,6 +256,8 @@ fn one_pod_of_the_deployment_leads(server: &Kubernetes) {
 fn service_endpoint_follows_leading_sidecar(server: &Kubernetes) {
     let program = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = program.local_addr().unwrap().to_string();
+    // Unaccepted checks would fill the listen backlog.
+    std::thread::spawn(move || program.incoming().for_each(drop));
     let [(mut first, _), (mut second, web)] =
         deploy(server, "sidecar.yaml", "web", &address, &Arc::default());
     let slice = || {
