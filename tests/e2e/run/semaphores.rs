@@ -52,6 +52,12 @@ fn every_slot_is_used_on_nodes() {
     let cluster = ClusterSpec::new(3).without_candidates().start();
     assert_every_slot_is_used(&cluster.url());
 
+    // A lone caller wins every slot, and gives back three without a report.
+    cluster.tenure("lock gpu --slots 4 -- true").ok();
+    for slot in 0..SLOTS {
+        cluster.tenure(&format!("check gpu/{slot}")).ok();
+    }
+
     // A name that is also an election of its own keeps its exit code.
     cluster.tenure("lock gpu -- true").ok();
     let mut holders = call_together(&cluster.url(), SLOTS);

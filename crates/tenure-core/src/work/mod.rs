@@ -157,6 +157,9 @@ pub struct Work {
     /// Whether the latest tenure used the election as a lock.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_lock: bool,
+    /// Whether it was a lock before the current tenure, which has not reported a service.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) was_lock: bool,
     /// The latest failures of a service.
     #[serde(default, skip_serializing_if = "FailureHistory::is_empty")]
     pub failures: FailureHistory,
@@ -186,6 +189,7 @@ impl Work {
                 if self.service.as_ref().is_none_or(|known| status.is_newer_than(known)) {
                     self.service = Some(status);
                     self.is_lock = false;
+                    self.was_lock = false;
                 }
             }
             WorkReport::ServiceFailure(failure) => self.failures.record(failure),
@@ -227,6 +231,7 @@ impl Work {
             job: self.job.as_ref().map(Job::summary),
             service: self.service.clone(),
             is_lock: self.is_lock,
+            was_lock: self.was_lock,
             failures: self.failures.clone(),
         }
     }

@@ -13,6 +13,10 @@ use crate::{
     work::MergeRules,
 };
 
+/// A grant that is given back this soon was not used, and leaves a lock a lock. A semaphore's
+/// caller gives back all slots but one, and cannot report on grants that it never sees.
+const MAX_UNUSED_TENURE: Duration = Duration::from_secs(2);
+
 /// Mutable access to one election and the related state, with a single lookup: a closing session
 /// may have led 100 000 elections.
 pub(super) struct ElectionMut<'a> {
@@ -111,6 +115,11 @@ impl ElectionMut<'_> {
         let tenure = election.tenure.take_if(|tenure| tenure.session == session)?;
         election.vacant_since = Some(last_alive_at.max(tenure.since));
         election.was_lease = tenure.session.is_lease();
+        if let Some(work) = election.work.as_mut().filter(|work| work.was_lock) {
+            work.was_lock = false;
+            work.is_lock |= matches!(reason, EndReason::Resigned | EndReason::Closed)
+                && self.now.since(tenure.since) < MAX_UNUSED_TENURE;
+        }
         election.push_history(PastTenure {
             candidate: tenure.candidate.clone(),
             token: tenure.token,
@@ -191,6 +200,7 @@ impl ElectionMut<'_> {
             && let Some(work) = self.election.work.as_mut().filter(|work| work.is_lock)
         {
             work.is_lock = false;
+            work.was_lock = true;
         }
         self.election.tenure = Some(Tenure {
             token,

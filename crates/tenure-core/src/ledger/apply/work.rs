@@ -159,6 +159,25 @@ mod tests {
         election.and_then(|election| election.work()?.job.as_ref()).expect("a run was reported")
     }
 
+    #[test]
+    fn grant_that_is_given_straight_back_leaves_a_lock_a_lock() {
+        for (held_secs, is_service, expects_leader) in
+            [(0, false, false), (0, true, true), (9, false, true)]
+        {
+            let mut ledger = ledger_at(Versions::JOB_RUNS);
+            let token = past_run(&mut ledger).token;
+            send(&mut ledger, "job", token, WorkReport::Lock);
+            let (session, run) = elect(&mut ledger, "job");
+            if is_service {
+                send(&mut ledger, "job", run.token, service(run.token));
+            }
+            let at = WallTime::from_micros(NOW.as_micros() + held_secs * 1_000_000);
+            ledger.apply(None, at, Command::Withdraw { session, election: name("job") });
+            let election = ledger.election(&name("job")).expect("it was used");
+            assert_eq!((election.token(), election.expects_leader()), (None, expects_leader));
+        }
+    }
+
     fn service(token: Token) -> WorkReport {
         let (state, since, last_exit) = (ServiceState::Running, NOW, None);
         WorkReport::Service(ServiceStatus {
