@@ -25,8 +25,9 @@
 --
 -- That trigger misses a statement that names a partition. Give a partitioned table this one too,
 -- which its present and future partitions inherit. TRUNCATE needs the first on each partition.
+-- Keep it AFTER: in a BEFORE row trigger, the function of 0.1.3 discards the write.
 --
---     CREATE TRIGGER fence_rows BEFORE INSERT OR UPDATE OR DELETE ON accounts
+--     CREATE TRIGGER fence_rows AFTER INSERT OR UPDATE OR DELETE ON accounts
 --        FOR EACH ROW EXECUTE FUNCTION tenure_guard('billing');
 
 -- One statement, so that an upgrade is atomic.
@@ -108,13 +109,13 @@ FOR other IN SELECT oid FROM pg_class
               WHERE relname = 'tenure_fence' AND oid <> 'tenure_fence'::regclass
                 AND NOT EXISTS (SELECT FROM tenure_fence) LOOP
     RAISE WARNING 'the fence in schema % is empty, and does not see the marks in %', current_schema(), other
-          USING HINT = 'To upgrade that fence, drop this one and put its schema first in search_path.';
+          USING HINT = 'To upgrade that fence, drop the new table and both functions, and install again with its schema first in search_path.';
 END LOOP;
 FOR other IN SELECT tgrelid FROM pg_trigger JOIN pg_partitioned_table ON partrelid = tgrelid
               WHERE tgfoid = 'tenure_guard()'::regprocedure
               GROUP BY tgrelid HAVING bit_or(tgtype) & 1 = 0 LOOP   -- bit 0: FOR EACH ROW
     RAISE WARNING 'writes that name a partition of % bypass the fence', other
-          USING HINT = 'Add a trigger FOR EACH ROW that executes tenure_guard.';
+          USING HINT = 'Add an AFTER trigger FOR EACH ROW that executes tenure_guard.';
 END LOOP;
 
 PERFORM set_config('search_path', caller_path, true);

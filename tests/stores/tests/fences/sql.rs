@@ -57,6 +57,10 @@ fn upgrade_keeps_marks_and_triggers_and_can_guard_partitions() {
         server.sql(&format!("SET LOCAL tenure.token = '8'; {write}")).unwrap();
         assert_eq!(server.sql("TABLE accounts").unwrap(), rows);
     }
+    // A host that is not upgraded yet may install its own functions again.
+    server.sql(RELEASED).unwrap();
+    server.sql("SET LOCAL tenure.token = '8'; INSERT INTO part VALUES (3)").unwrap();
+    assert_eq!(server.sql("TABLE accounts").unwrap(), "3");
 }
 
 #[test]
