@@ -93,7 +93,7 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
-          summary: "The command of {{ $labels.election }} keeps exiting"
+          summary: "The command of {{ $labels.election }} keeps exiting or failing its check"
           description: "No instance keeps this service running. See its last exit status and its leader, and read the log there: tenure status {{ $labels.election }}"
       - alert: ServiceFailing
         expr: max by (job, election) (max_over_time(tenure_service_failing[1m])) == 1

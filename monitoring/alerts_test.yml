@@ -411,7 +411,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: t, election: loop}
             exp_annotations:
-              summary: The command of loop keeps exiting
+              summary: The command of loop keeps exiting or failing its check
               description: "No instance keeps this service running. See its last exit status and its leader, and read the log there: tenure status loop"
 
   - name: repeated failures alert through a hand-over

@@ -128,7 +128,12 @@ pub(crate) async fn run(args: CheckArgs, global: &GlobalArgs) -> CliResult<u8> {
         let finding = check_election(election, &args, global).await;
         findings.push(finding.unwrap_or_else(|failure| {
             let finding = failure_to_result(&failure);
-            CheckResult { text: format!("{election}: {}", finding.text), ..finding }
+            let mut text = format!("{election}: {}", finding.text);
+            if failure.exit == Exit::NotFound {
+                text +=
+                    &format!("; partitions and slots are checked by number, as in {election}/0");
+            }
+            CheckResult { text, ..finding }
         }));
     }
     let worst = findings.iter().map(|finding| finding.state).max().unwrap_or(CheckState::Unknown);

@@ -81,6 +81,7 @@ impl StateMachine {
                 self.failures.last_exit = None;
                 self.report_failure(FailureReason::CheckFailed);
                 self.count_failure();
+                self.failures.consecutive = self.failures.consecutive.max(self.failures.recent);
                 None
             }
             (StopCause::PromoteFailed, _) if self.has_service_failed() => {

@@ -105,6 +105,10 @@ impl Holders {
         for (election, sighting) in self.held.values() {
             lines.push(format!("  {election}   {}", human::sighting(sighting, now, styler)));
         }
+        let vacant =
+            (0..self.partitions.unwrap_or(0)).filter(|number| !self.held.contains_key(number));
+        lines.extend(vacant.map(|number| format!("  {name}/{number}   {}", styler.bad("vacant"))));
+        lines.push(format!("tenure ls {name}/ shows their work and who waits"));
         lines.join("\n")
     }
 

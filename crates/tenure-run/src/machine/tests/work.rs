@@ -257,3 +257,17 @@ fn job_that_has_succeeded_exits_with_zero_whatever_happens_during_its_demote_hoo
         assert_eq!(scenario.handle(Input::Released), [Effect::Exit(0)], "{input:?}");
     }
 }
+
+/// Regression: a start period of a minute made each hung start count as the first failure.
+#[test]
+fn command_that_hangs_for_a_minute_at_every_start_keeps_its_failures() {
+    let mut scenario = Scenario::leading_with_long_lease(forever_config());
+    for failures in 1..=3 {
+        scenario.now += 66_000;
+        scenario.handle(Input::CheckFailed);
+        assert_eq!(scenario.exit_command(143), [RESIGN]);
+        assert_eq!(scenario.machine.failures().consecutive, failures);
+        scenario.run_backoff();
+        scenario.handle(Input::Elected(at(FAR_DEADLINE)));
+    }
+}
