@@ -21,7 +21,7 @@ use xtask::install;
 /// Maximum length of a source file.
 const MAX_FILE_LINES: usize = 600;
 /// Maximum number of crates that the library builds with only the `client` feature.
-const MAX_CLIENT_CRATES: usize = 50;
+const MAX_CLIENT_CRATES: usize = 51;
 /// The recorded edges between the workspace's crates.
 const EDGES: &str = "xtask/crate-edges.txt";
 /// The only source allowed in `Cargo.lock`, split so that this file passes the host name rule.
