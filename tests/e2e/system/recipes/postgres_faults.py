@@ -24,7 +24,7 @@ from pathlib import Path
 TIMEOUT = 90
 MEMBER = Path(__file__).resolve().parents[4] / "examples/postgres-primary/member.sh"
 # PostgreSQL does not run as root.
-AS_USER = "setpriv --reuid 65534 --regid 65534 --clear-groups".split() if os.getuid() == 0 else []
+AS_USER = ["setpriv", "--reuid", "65534", "--regid", "65534", "--clear-groups"] if os.getuid() == 0 else []
 PR_SET_CHILD_SUBREAPER = 36
 # A host's first process, which adopts its daemons.
 INIT = f"""import contextlib, ctypes, os, sys
@@ -38,6 +38,7 @@ unix_socket_directories = ''
 shared_buffers = 8MB
 dynamic_shared_memory_type = mmap
 synchronous_standby_names = '*'
+max_standby_streaming_delay = -1
 wal_keep_size = {WAL_KEEP_SEGMENTS}MB
 """
 TIMELINE = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int"
@@ -91,6 +92,14 @@ class Host:
         run("mkdir", address)
         Path(address, "own.conf").write_text(f"listen_addresses = '{address}'\n")
 
+    def initdb(self):
+        run("initdb", "-N", "-U", "postgres", "-A", "trust", "--data-checksums", "--wal-segsize=1", self.data)
+        with (self.data / "postgresql.conf").open("a") as config:
+            config.write(CONFIG)
+
+    def postmaster(self):
+        return int((self.data / "postmaster.pid").read_text().split()[0])
+
     def boot(self):
         if self.init is None:
             with self.log.open("a") as log:
@@ -106,10 +115,10 @@ class Host:
         self.init = None
         with contextlib.suppress(OSError, IndexError):
             segment = (self.data / "postmaster.pid").read_text().splitlines()[6].split()[1]
-            subprocess.run(["ipcrm", "-m", segment], capture_output=True)
+            subprocess.run(["ipcrm", "-m", segment], check=False, capture_output=True)
 
     def sql(self, query):
-        return subprocess.run([*self.psql, "-c", query], capture_output=True, text=True).stdout.strip()
+        return subprocess.run([*self.psql, "-c", query], check=False, capture_output=True, text=True).stdout.strip()
 
     def is_primary(self):
         return self.sql("select pg_is_in_recovery()") == "f"
@@ -130,9 +139,7 @@ class Cluster:
 
     def start(self):
         first = self.hosts[0]
-        run("initdb", "-N", "-U", "postgres", "-A", "trust", "--data-checksums", "--wal-segsize=1", first.data)
-        with (first.data / "postgresql.conf").open("a") as config:
-            config.write(CONFIG)
+        first.initdb()
         for host in self.hosts:
             host.boot()
             threading.Thread(target=self.write, args=[host], daemon=True).start()
@@ -178,7 +185,7 @@ class Cluster:
         for old, new in itertools.combinations(sorted(owner), 2):
             assert_safe(last_sent[old] < first_acknowledged[new], f"timelines {old} and {new} accepted writes together")
         for host in self.hosts:
-            wait_for(f"all rows at {host.address}", lambda: logged <= set(host.sql("table log").split()))
+            wait_for(f"all rows at {host.address}", lambda host=host: logged <= set(host.sql("table log").split()))
 
     def disconnect(self, standby):
         """Returns once a commit has been acknowledged that this standby lacks."""
@@ -200,7 +207,7 @@ def paused_primary(cluster, primary, *_):
 
 
 def restart(_cluster, primary, *_):
-    postmaster = int((primary.data / "postmaster.pid").read_text().split()[0])
+    postmaster = primary.postmaster()
     send([postmaster], random.choice([signal.SIGINT, signal.SIGQUIT, signal.SIGKILL]))
     wait_for("the shutdown", lambda: not Path(f"/proc/{postmaster}").exists())
 
@@ -215,10 +222,91 @@ def both_copies_missing(cluster, primary, stale, fresh):
     primary.kill()
     fresh.kill()
     # Without the lower bound, only the count of missing members protects the last commits.
-    subprocess.run([*AS_USER, "tenure", "config", "rm", "pg/position"], capture_output=True)
+    subprocess.run([*AS_USER, "tenure", "config", "rm", "pg/position"], check=False, capture_output=True)
     stale.expect_refusal()
     random.choice([primary, fresh]).boot()
     cluster.next_commit()
+
+
+def hung_primary(cluster, primary, *_):
+    """The server hangs, but its host still renews the lease."""
+    send([primary.postmaster()], signal.SIGSTOP)
+    freeze(primary.postmaster())
+    cluster.next_commit()
+
+
+def stalled_standbys(cluster, primary, paused, blocked):
+    """An operator pauses replay on one standby, and a query blocks it on the other."""
+    paused.sql("select pg_wal_replay_pause()")
+    primary.sql("create table locked as select 1")
+    wait_for("the table", lambda: blocked.sql("table locked"))
+    threading.Thread(target=blocked.sql, args=["select pg_sleep(1000) from locked"], daemon=True).start()
+    wait_for("the query", lambda: blocked.sql("select 1 from pg_stat_activity where wait_event = 'PgSleep'"))
+    primary.sql("drop table locked")
+    cluster.next_commit()
+    killed_primary(cluster, primary)
+
+
+def raised_limit(cluster, primary, *standbys):
+    """The standbys pause replay, because the primary allows more connections than they do."""
+    limit = max(int(host.sql("show max_connections")) for host in cluster.hosts)
+    primary.sql(f"alter system set max_connections = {limit + 1}")
+    timeline = cluster.commits[-1][2]
+    send([primary.postmaster()], signal.SIGINT)
+    paused = "select 1 where pg_is_wal_replay_paused()"
+    # After several restarts in a row, the leader resigns instead.
+    wait_for("the pause", lambda: all(host.sql(paused) for host in standbys) or cluster.commits[-1][2] > timeline)
+    cluster.next_commit().sql("alter system reset max_connections")
+    killed_primary(cluster, cluster.next_commit())
+
+
+def replace_data(cluster, victim, other, stale, provision):
+    """Both copies of a commit are missing, and `victim` returns without its copy."""
+    cluster.disconnect(stale)
+    bound = f"{cluster.commits[-1][2]}:{stale.sql('select pg_last_wal_replay_lsn()')} sync"
+    for host in (stale, victim, other):
+        host.kill()
+    # As if the hosts were lost before the lower bound covered the last commits.
+    run("tenure", "-q", "config", "set", "pg/position", bound)
+    shutil.rmtree(victim.data)
+    provision()
+    victim.boot()
+    wait_for("the replaced server", lambda: victim.sql("select 1"))
+    stale.boot()
+    stale.expect_refusal()
+    other.boot()
+    cluster.next_commit()
+
+
+def reinitialised_standby(cluster, primary, stale, fresh):
+    replace_data(cluster, fresh, primary, stale, fresh.initdb)
+
+
+def take_backup(cluster, primary):
+    run("pg_basebackup", "-N", "-c", "fast", "-h", primary.address, "-D", "backup")
+    cluster.next_commit()
+    cluster.heal_and_check()
+    return Path("backup")
+
+
+def restored_primary(cluster, primary, stale, fresh):
+    backup = take_backup(cluster, primary)
+    replace_data(cluster, primary, fresh, stale, lambda: backup.rename(primary.data))
+
+
+def restored_standby(cluster, primary, *_):
+    """The backup is older than the standby's last report."""
+    backup = take_backup(cluster, primary)
+    switchover(cluster)
+    cluster.heal_and_check()
+    primary = cluster.next_commit()
+    stale, fresh = (host for host in cluster.hosts if host is not primary)
+    replace_data(cluster, fresh, primary, stale, lambda: backup.rename(fresh.data))
+
+
+def requested_rebuild(_cluster, _primary, standby, _):
+    """If this runs as root, the server's user cannot write to the marker."""
+    standby.data.with_suffix(".rebuild").touch()
 
 
 def two_failovers(cluster, primary, *standbys):
@@ -272,7 +360,8 @@ def switchover(cluster, *_):
 FAULTS = {
     fault.__name__: fault
     for fault in (killed_primary, paused_primary, restart, disconnected_standby, both_copies_missing, two_failovers,
-                  unseen_timeline, missing_wal, stopped_member, switchover)
+                  unseen_timeline, missing_wal, stopped_member, switchover, hung_primary, stalled_standbys, raised_limit,
+                  reinitialised_standby, restored_primary, restored_standby, requested_rebuild)
 }
 
 
