@@ -64,6 +64,8 @@ const JOB_REGRESSION_SEEDS: &[u64] = &[
     // Simulator bug: it expected a failed start to cost no attempt, although its lease was lost
     // before the failure was recorded.
     1_001_284,
+    // An instance that did not lead took a running last attempt for a failed one.
+    2_000_527,
 ];
 
 #[test]

@@ -91,7 +91,11 @@ impl JobMachine {
     pub fn settled(&self, slot: &Slot, job: Option<&Job>, now: WallTime) -> Option<Skip> {
         let request = self.spec.slot.as_ref().filter(|_| self.is_scheduled_slot())?;
         let planner = Planner::new(&self.spec, request, &self.memory, (slot, job));
-        let has_ended = matches!(planner.last?.status, RunStatus::Succeeded | RunStatus::Failed);
+        // The records were read one after the other, and another attempt may have begun in between.
+        let is_running =
+            job.and_then(Job::last_run).is_some_and(|run| run.result == RunResult::Running);
+        let has_ended =
+            !is_running && matches!(planner.last?.status, RunStatus::Succeeded | RunStatus::Failed);
         let Plan::Skip(skip) = planner.plan(now) else { return None };
         (has_ended && matches!(skip.reason, SkipReason::Done | SkipReason::Unfinished))
             .then_some(skip)

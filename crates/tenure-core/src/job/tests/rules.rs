@@ -245,3 +245,17 @@ fn overtaken_period_that_has_succeeded_is_done() {
     store.run(&daily(&day(18)), &day(18), OK).unwrap();
     assert_eq!(store.run(&daily(NOON), &day(18), OK), Err(SkipReason::Done));
 }
+
+#[test]
+fn slot_is_not_settled_while_its_last_attempt_runs() {
+    let line = three_attempts(named("v1"));
+    let mut store = Store::default();
+    store.run(&line, NOON, FAILED).unwrap();
+    store.run(&line, NOON, FAILED).unwrap();
+    let slot = store.slot.clone().unwrap();
+    let (mut last, _) = store.begin(&line, NOON);
+    let waiter = JobMachine::new(line, None);
+    assert_eq!(waiter.settled(&slot, Some(store.job()), store.wall()), None);
+    store.finish(&mut last, FAILED);
+    assert!(waiter.settled(&slot, Some(store.job()), store.wall()).is_some());
+}
