@@ -261,6 +261,6 @@ fn usage_errors_are_explained_and_change_nothing() {
         .expect(2)
         .assert_error(&["--nodes", "tenure dev --dir"]);
     dev.tenure("dev frobnicate").run().expect(2).assert_error(&["frobnicate"]);
-    dev.tenure("dev resign").run().expect(1).assert_error(&["tenure campaign"]);
+    dev.tenure("dev resign").run().expect(1).assert_error(&["another candidate"]);
     assert_eq!(dev.leader(), before);
 }

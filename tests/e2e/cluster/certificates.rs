@@ -189,7 +189,7 @@ fn certificates_are_issued_shown_and_never_overwritten_by_accident() {
         fs::write(file, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>())
             .unwrap();
     }
-    certs("issue --client short --valid 1s").ok();
+    certs("issue --client short --valid 3s").ok();
     let client_cert = cert_dir.join("short/tls.crt");
     let exits_with =
         |code| tenure(&format!("certs show {}", client_cert.display())).run().code == Some(code);

@@ -172,7 +172,11 @@ mod tests {
                 send(&mut ledger, "job", run.token, service(run.token));
             }
             let at = WallTime::from_micros(NOW.as_micros() + held_secs * 1_000_000);
-            ledger.apply(None, at, Command::Withdraw { session, election: name("job") });
+            ledger.apply(
+                None,
+                at,
+                Command::Resign { session, election: name("job"), token: run.token },
+            );
             let election = ledger.election(&name("job")).expect("it was used");
             assert_eq!((election.token(), election.expects_leader()), (None, expects_leader));
         }

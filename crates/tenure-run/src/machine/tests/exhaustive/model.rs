@@ -281,7 +281,7 @@ impl System {
                 require(!machine.has_priority() && *bug != Some(Bug::AlwaysPreempts), PREEMPTS)?;
             }
             Effect::Exit(_) if has_failed => {
-                require(environment.alarm_raised, "a failed service exits")?
+                require(environment.alarm_raised, "a failed service exits")?;
             }
             _ => {}
         }
