@@ -256,7 +256,11 @@ def raised_limit(cluster, primary, *standbys):
     paused = "select 1 where pg_is_wal_replay_paused()"
     # After several restarts in a row, the leader resigns instead.
     wait_for("the pause", lambda: all(host.sql(paused) for host in standbys) or cluster.commits[-1][2] > timeline)
-    cluster.next_commit().sql("alter system reset max_connections")
+    cluster.next_commit()
+    # A server that keeps the higher limit would pause the others whenever it is promoted.
+    for host in cluster.hosts:
+        wait_for("the server", lambda host=host: host.sql("select 1"))
+        host.sql("alter system reset max_connections")
     killed_primary(cluster, cluster.next_commit())
 
 
