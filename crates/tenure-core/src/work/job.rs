@@ -68,6 +68,8 @@ pub enum RunReason {
     StartFailed,
     /// Processes that the work left behind were killed. The run may still have succeeded.
     LeftoversKilled,
+    /// The work took place, but its framework does not tell whether it succeeded.
+    OutcomeUnknown,
 }
 
 impl fmt::Display for RunReason {
@@ -76,6 +78,7 @@ impl fmt::Display for RunReason {
             Self::Interrupted => "interrupted",
             Self::StartFailed => "start failed",
             Self::LeftoversKilled => "leftovers killed",
+            Self::OutcomeUnknown => "outcome unknown",
         })
     }
 }
