@@ -1,4 +1,5 @@
-//! Deprecated aliases for public names of release 0.1.2 that were renamed.
+//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
+//! because rustc ignores `#[deprecated]` on it.
 #![allow(deprecated, missing_docs)]
 
 use alloc::collections::BTreeMap;
@@ -15,146 +16,123 @@ use crate::{CandidateId, ElectionName, Moment, NodeId, RequestId, SessionId};
 
 pub(crate) mod backend {
     #[doc(hidden)]
-    #[deprecated = "renamed to `AdapterEffect`"]
     pub use crate::backend::AdapterEffect as Effect;
     #[doc(hidden)]
     #[deprecated = "renamed to `ElectionUpdate`"]
-    pub use crate::backend::ElectionUpdate as Word;
+    pub type Word = crate::backend::ElectionUpdate;
     #[doc(hidden)]
-    #[deprecated = "renamed to `PemKind`"]
     pub use crate::backend::PemKind as Pem;
     #[doc(hidden)]
     #[deprecated = "renamed to `StoreAdapter`"]
-    pub use crate::backend::StoreAdapter as Registrar;
+    pub type Registrar = crate::backend::StoreAdapter;
     #[doc(hidden)]
-    #[deprecated = "renamed to `StoreEvent`"]
     pub use crate::backend::StoreEvent as News;
     #[doc(hidden)]
-    #[deprecated = "renamed to `StoreOperation`"]
     pub use crate::backend::StoreOperation as Step;
     #[doc(hidden)]
-    #[deprecated = "renamed to `StoreResponse`"]
     pub use crate::backend::StoreResponse as Report;
     #[doc(hidden)]
     #[deprecated = "renamed to `UrlParts`"]
-    pub use crate::backend::UrlParts as Parts;
+    pub type Parts = crate::backend::UrlParts;
     #[doc(hidden)]
-    #[deprecated = "renamed to `decode_text`"]
     pub use crate::backend::decode_text as saved_text;
     #[doc(hidden)]
-    #[deprecated = "renamed to `normalize_pem`"]
     pub use crate::backend::normalize_pem as pem;
     #[doc(hidden)]
-    #[deprecated = "renamed to `tls_error_hint`"]
     pub use crate::backend::tls_error_hint as distrust;
 }
 
 pub(crate) mod backend_judge {
     #[doc(hidden)]
     #[deprecated = "renamed to `CarriedOver`"]
-    pub use crate::backend::judge::CarriedOver as Estate;
+    pub type Estate = crate::backend::judge::CarriedOver;
     #[doc(hidden)]
-    #[deprecated = "renamed to `CasAction`"]
     pub use crate::backend::judge::CasAction as Move;
     #[doc(hidden)]
     #[deprecated = "renamed to `CasOperation`"]
-    pub use crate::backend::judge::CasOperation as Errand;
+    pub type Errand = crate::backend::judge::CasOperation;
     #[doc(hidden)]
     #[deprecated = "renamed to `CasOutcome`"]
-    pub use crate::backend::judge::CasOutcome as Verdict;
+    pub type Verdict = crate::backend::judge::CasOutcome;
     #[doc(hidden)]
-    #[deprecated = "renamed to `CasResponse`"]
     pub use crate::backend::judge::CasResponse as Reply;
     #[doc(hidden)]
-    #[deprecated = "renamed to `ExpiryTracker`"]
     pub use crate::backend::judge::ExpiryTracker as Judge;
     #[doc(hidden)]
-    #[deprecated = "renamed to `LEASE_PADDING`"]
     pub use crate::backend::judge::LEASE_PADDING as SLACK;
     #[doc(hidden)]
-    #[deprecated = "renamed to `LeaseEdit`"]
     pub use crate::backend::judge::LeaseEdit as Edit;
     #[doc(hidden)]
-    #[deprecated = "renamed to `LeaseRequest`"]
     pub use crate::backend::judge::LeaseRequest as Wish;
 }
 
 pub(crate) mod ledger_records {
     #[doc(hidden)]
     #[deprecated = "renamed to `ChangeBatch`"]
-    pub use crate::ledger::records::ChangeBatch as Changed;
+    pub type Changed = crate::ledger::records::ChangeBatch;
     #[doc(hidden)]
-    #[deprecated = "renamed to `ChangeCursor`"]
     pub use crate::ledger::records::ChangeCursor as Since;
     #[doc(hidden)]
     #[deprecated = "renamed to `Compacted`"]
-    pub use crate::ledger::records::Compacted as Forgotten;
+    pub type Forgotten = crate::ledger::records::Compacted;
     #[doc(hidden)]
     #[deprecated = "renamed to `KeyRange`"]
-    pub use crate::ledger::records::KeyRange as Keys;
+    pub type Keys = crate::ledger::records::KeyRange;
     #[doc(hidden)]
-    #[deprecated = "renamed to `MAX_KEY_LEN`"]
     pub use crate::ledger::records::MAX_KEY_LEN as MAX_KEY;
     #[doc(hidden)]
-    #[deprecated = "renamed to `MAX_REQUEST_BYTES`"]
     pub use crate::ledger::records::MAX_REQUEST_BYTES as MAX_SENT;
     #[doc(hidden)]
-    #[deprecated = "renamed to `MAX_TRANSACTION_IO_BYTES`"]
     pub use crate::ledger::records::MAX_TRANSACTION_IO_BYTES as MAX_TRANSACTION;
     #[doc(hidden)]
-    #[deprecated = "renamed to `OperationResult`"]
     pub use crate::ledger::records::OperationResult as StepDone;
     #[doc(hidden)]
     #[deprecated = "renamed to `QueryResult`"]
-    pub use crate::ledger::records::QueryResult as Found;
+    pub type Found = crate::ledger::records::QueryResult;
     #[doc(hidden)]
-    #[deprecated = "renamed to `RangeEnd`"]
     pub use crate::ledger::records::RangeEnd as KeysEnd;
     #[doc(hidden)]
-    #[deprecated = "renamed to `SessionBinding`"]
     pub use crate::ledger::records::SessionBinding as Bound;
     #[doc(hidden)]
     #[deprecated = "renamed to `TransactionResponse`"]
-    pub use crate::ledger::records::TransactionResponse as Transacted;
+    pub type Transacted = crate::ledger::records::TransactionResponse;
     #[doc(hidden)]
     #[deprecated = "renamed to `TransactionResult`"]
-    pub use crate::ledger::records::TransactionResult as Done;
+    pub type Done = crate::ledger::records::TransactionResult;
 }
 
 pub(crate) mod partitions {
     #[doc(hidden)]
     #[deprecated = "renamed to `Capacity`"]
-    pub use crate::partitions::Capacity as Appetite;
+    pub type Appetite = crate::partitions::Capacity;
     #[doc(hidden)]
     #[deprecated = "renamed to `PartitionBalancer`"]
-    pub use crate::partitions::PartitionBalancer as Sharing;
+    pub type Sharing = crate::partitions::PartitionBalancer;
     #[doc(hidden)]
     #[deprecated = "renamed to `PartitionCount`"]
-    pub use crate::partitions::PartitionCount as Division;
+    pub type Division = crate::partitions::PartitionCount;
 }
 
 pub(crate) mod timing_adaptive {
     #[doc(hidden)]
-    #[deprecated = "renamed to `SAMPLES_PER_BUCKET`"]
     pub use crate::timing::adaptive::SAMPLES_PER_BUCKET as SLOT;
     #[doc(hidden)]
     #[deprecated = "renamed to `TtlEstimator`"]
-    pub use crate::timing::adaptive::TtlEstimator as Pace;
+    pub type Pace = crate::timing::adaptive::TtlEstimator;
     #[doc(hidden)]
-    #[deprecated = "renamed to `WINDOW_BUCKETS`"]
     pub use crate::timing::adaptive::WINDOW_BUCKETS as SLOTS;
 }
 
 pub(crate) mod candidate {
     #[doc(hidden)]
     #[deprecated = "renamed to `HolderStatus`"]
-    pub use crate::candidate::HolderStatus as Seen;
+    pub type Seen = crate::candidate::HolderStatus;
 }
 
 pub(crate) mod ledger {
     #[doc(hidden)]
     #[deprecated = "renamed to `ApplyResult`"]
-    pub use crate::ledger::ApplyResult as Applied;
+    pub type Applied = crate::ledger::ApplyResult;
 }
 
 #[doc(hidden)]

@@ -13,7 +13,7 @@
 //! and ids are arguments, and effects are returned as values. The crate is `no_std` so that the
 //! compiler enforces this.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
 //! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 #![no_std]
 

@@ -1,57 +1,50 @@
-//! Deprecated aliases for public names of release 0.1.2 that were renamed.
+//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
+//! because rustc ignores `#[deprecated]` on it.
 #![allow(deprecated, missing_docs)]
 
 use crate::Algorithm;
 
 pub(crate) mod root {
     #[doc(hidden)]
-    #[deprecated = "renamed to `Action`"]
     pub use crate::Action as Deed;
     #[doc(hidden)]
-    #[deprecated = "renamed to `Algorithm`"]
     pub use crate::Algorithm as Way;
     #[doc(hidden)]
-    #[deprecated = "renamed to `NodeSelector`"]
     pub use crate::NodeSelector as Whom;
     #[doc(hidden)]
-    #[deprecated = "renamed to `ParseActionError`"]
     pub use crate::ParseActionError as DeedError;
     #[doc(hidden)]
     #[deprecated = "renamed to `RunConfig`"]
-    pub use crate::RunConfig as Setup;
+    pub type Setup = crate::RunConfig;
     #[doc(hidden)]
     #[deprecated = "renamed to `RunStats`"]
-    pub use crate::RunStats as Tally;
+    pub type Tally = crate::RunStats;
     #[doc(hidden)]
     #[deprecated = "renamed to `StateChange`"]
-    pub use crate::StateChange as Change;
+    pub type Change = crate::StateChange;
     #[doc(hidden)]
     #[deprecated = "renamed to `TimedAction`"]
-    pub use crate::TimedAction as Timed;
+    pub type Timed = crate::TimedAction;
     #[doc(hidden)]
     #[deprecated = "renamed to `Trace`"]
-    pub use crate::Trace as Story;
+    pub type Story = crate::Trace;
     #[doc(hidden)]
-    #[deprecated = "renamed to `WriteOutcome`"]
     pub use crate::WriteOutcome as Verdict;
     #[doc(hidden)]
-    #[deprecated = "renamed to `parse_actions`"]
     pub use crate::parse_actions as deeds;
 }
 
 pub(crate) mod compare {
     #[doc(hidden)]
-    #[deprecated = "renamed to `fault_start_ms`"]
     pub use crate::compare::fault_start_ms as begins;
 }
 
 pub(crate) mod port {
     #[doc(hidden)]
-    #[deprecated = "renamed to `Context`"]
     pub use crate::port::Context as Hands;
     #[doc(hidden)]
     #[deprecated = "renamed to `NodeView`"]
-    pub use crate::port::NodeView as Belief;
+    pub type Belief = crate::port::NodeView;
 }
 
 #[doc(hidden)]

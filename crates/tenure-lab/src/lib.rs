@@ -12,7 +12,7 @@
 //! **Invariant:** this crate uses no clock, no randomness and no I/O. The same config gives a
 //! byte-identical trace, in the terminal and in the browser.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
 //! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 
 mod action;

@@ -1,4 +1,5 @@
-//! Deprecated aliases for public names of release 0.1.2 that were renamed.
+//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
+//! because rustc ignores `#[deprecated]` on it.
 #![allow(deprecated, missing_docs)]
 
 use tenure_core::Moment;
@@ -15,64 +16,53 @@ use crate::{
 pub(crate) mod line {
     #[doc(hidden)]
     #[deprecated = "renamed to `ClientConnection`"]
-    pub use crate::line::ClientConnection as Line;
+    pub type Line = crate::line::ClientConnection;
     #[doc(hidden)]
-    #[deprecated = "renamed to `ContenderUpdate`"]
     pub use crate::line::ContenderUpdate as Verdict;
     #[doc(hidden)]
-    #[deprecated = "renamed to `SendBufferFull`"]
     pub use crate::line::SendBufferFull as Full;
 }
 
 pub(crate) mod requests {
     #[doc(hidden)]
-    #[deprecated = "renamed to `PendingRequest`"]
     pub use crate::requests::PendingRequest as Request;
     #[doc(hidden)]
-    #[deprecated = "renamed to `PendingRequests`"]
     pub use crate::requests::PendingRequests as Requests;
 }
 
 #[cfg(feature = "server")]
 pub(crate) mod server {
     #[doc(hidden)]
-    #[deprecated = "renamed to `ClientRegistry`"]
     pub use crate::server::ClientRegistry as Audience;
     #[doc(hidden)]
-    #[deprecated = "renamed to `FrameSink`"]
     pub use crate::server::FrameSink as Outlet;
     #[doc(hidden)]
-    #[deprecated = "renamed to `RelayEffect`"]
     pub use crate::server::RelayEffect as Effect;
     #[doc(hidden)]
     #[deprecated = "renamed to `RelayTimeouts`"]
-    pub use crate::server::RelayTimeouts as Pace;
+    pub type Pace = crate::server::RelayTimeouts;
 }
 
 pub(crate) mod wire {
     #[doc(hidden)]
-    #[deprecated = "renamed to `ClientRequest`"]
     pub use crate::wire::ClientRequest as Question;
     #[doc(hidden)]
     #[deprecated = "renamed to `ElectionSummary`"]
-    pub use crate::wire::ElectionSummary as ElectionLine;
+    pub type ElectionLine = crate::wire::ElectionSummary;
     #[doc(hidden)]
     #[deprecated = "renamed to `FailoverTiming`"]
-    pub use crate::wire::FailoverTiming as Timing;
+    pub type Timing = crate::wire::FailoverTiming;
     #[doc(hidden)]
     #[deprecated = "renamed to `FailoverTrace`"]
-    pub use crate::wire::FailoverTrace as Trace;
+    pub type Trace = crate::wire::FailoverTrace;
     #[doc(hidden)]
     #[deprecated = "renamed to `LatencyHistogram`"]
-    pub use crate::wire::LatencyHistogram as Times;
+    pub type Times = crate::wire::LatencyHistogram;
     #[doc(hidden)]
-    #[deprecated = "renamed to `MAX_RESPONSE_BYTES`"]
     pub use crate::wire::MAX_RESPONSE_BYTES as MAX_ANSWER;
     #[doc(hidden)]
-    #[deprecated = "renamed to `RecordsRequest`"]
     pub use crate::wire::RecordsRequest as AboutRecords;
     #[doc(hidden)]
-    #[deprecated = "renamed to `RecordsResult`"]
     pub use crate::wire::RecordsResult as RecordsAnswer;
 }
 

@@ -1,4 +1,5 @@
-//! Deprecated aliases for public names of release 0.1.2 that were renamed.
+//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
+//! because rustc ignores `#[deprecated]` on it.
 #![allow(deprecated, missing_docs)]
 
 use tenure_core::WallTime;
@@ -11,15 +12,13 @@ use crate::tls::Certificate;
 pub(crate) mod client {
     #[doc(hidden)]
     #[deprecated = "renamed to `LeaderConnector`"]
-    pub use crate::client::LeaderConnector as ToLeader;
+    pub type ToLeader = crate::client::LeaderConnector;
     #[doc(hidden)]
     #[deprecated = "renamed to `QuorumUrl`"]
-    pub use crate::client::QuorumUrl as Address;
+    pub type Address = crate::client::QuorumUrl;
     #[doc(hidden)]
-    #[deprecated = "renamed to `RenewalOutcome`"]
     pub use crate::client::RenewalOutcome as Renewal;
     #[doc(hidden)]
-    #[deprecated = "renamed to `WatchEvent`"]
     pub use crate::client::WatchEvent as Watched;
 }
 
@@ -27,24 +26,20 @@ pub(crate) mod client {
 pub(crate) mod storage {
     #[doc(hidden)]
     #[deprecated = "renamed to `AddressChange`"]
-    pub use crate::storage::AddressChange as Move;
+    pub type Move = crate::storage::AddressChange;
     #[doc(hidden)]
     #[deprecated = "renamed to `ExpectedIdentity`"]
-    pub use crate::storage::ExpectedIdentity as Expectation;
+    pub type Expectation = crate::storage::ExpectedIdentity;
     #[doc(hidden)]
     #[deprecated = "renamed to `FoundingPeers`"]
-    pub use crate::storage::FoundingPeers as Peers;
+    pub type Peers = crate::storage::FoundingPeers;
     #[doc(hidden)]
-    #[deprecated = "renamed to `inspect`"]
     pub use crate::storage::inspect as look;
     #[doc(hidden)]
-    #[deprecated = "renamed to `load_address_overrides`"]
     pub use crate::storage::load_address_overrides as moved;
     #[doc(hidden)]
-    #[deprecated = "renamed to `load_founders`"]
     pub use crate::storage::load_founders as founders;
     #[doc(hidden)]
-    #[deprecated = "renamed to `replaced_clusters`"]
     pub use crate::storage::replaced_clusters as replaced;
 }
 
@@ -52,78 +47,69 @@ pub(crate) mod transport {
     #[cfg(node)]
     #[doc(hidden)]
     #[deprecated = "renamed to `BroadcastFrame`"]
-    pub use crate::transport::BroadcastFrame as Broadcast;
+    pub type Broadcast = crate::transport::BroadcastFrame;
     #[cfg(node)]
     #[doc(hidden)]
     #[deprecated = "renamed to `FlowPermit`"]
-    pub use crate::transport::FlowPermit as Hold;
+    pub type Hold = crate::transport::FlowPermit;
     #[cfg(node)]
     #[doc(hidden)]
     #[deprecated = "renamed to `LocalNodeEnd`"]
-    pub use crate::transport::LocalNodeEnd as LocalEnds;
+    pub type LocalEnds = crate::transport::LocalNodeEnd;
     #[cfg(node)]
     #[doc(hidden)]
     #[deprecated = "renamed to `NodeIdentity`"]
-    pub use crate::transport::NodeIdentity as Identity;
+    pub type Identity = crate::transport::NodeIdentity;
     #[cfg(node)]
     #[doc(hidden)]
     #[deprecated = "renamed to `PeerLink`"]
-    pub use crate::transport::PeerLink as Link;
+    pub type Link = crate::transport::PeerLink;
     #[cfg(node)]
     #[doc(hidden)]
     #[deprecated = "renamed to `RefusalCounters`"]
-    pub use crate::transport::RefusalCounters as Refusals;
+    pub type Refusals = crate::transport::RefusalCounters;
     #[cfg(node)]
     #[doc(hidden)]
     #[deprecated = "renamed to `RelayPeer`"]
-    pub use crate::transport::RelayPeer as MemberEnd;
+    pub type MemberEnd = crate::transport::RelayPeer;
     #[cfg(node)]
     #[doc(hidden)]
     #[deprecated = "renamed to `TransportConfig`"]
-    pub use crate::transport::TransportConfig as Settings;
+    pub type Settings = crate::transport::TransportConfig;
     #[cfg(node)]
     #[doc(hidden)]
-    #[deprecated = "renamed to `is_listening`"]
     pub use crate::transport::is_listening as is_answered;
     #[doc(hidden)]
-    #[deprecated = "renamed to `random_incarnation`"]
     pub use crate::transport::random_incarnation as draw_incarnation;
 }
 
 pub(crate) mod transport_framing {
     #[doc(hidden)]
-    #[deprecated = "renamed to `ReadTimeout`"]
     pub use crate::transport::framing::ReadTimeout as Patience;
 }
 
 pub(crate) mod wire {
     #[doc(hidden)]
-    #[deprecated = "renamed to `DiallerKind`"]
     pub use crate::wire::DiallerKind as Dialler;
     #[doc(hidden)]
-    #[deprecated = "renamed to `HELLO_TIMEOUT`"]
     pub use crate::wire::HELLO_TIMEOUT as HELLO_DEADLINE;
     #[doc(hidden)]
-    #[deprecated = "renamed to `HelloResponse`"]
     pub use crate::wire::HelloResponse as Greeting;
     #[doc(hidden)]
     #[deprecated = "renamed to `HostIdentity`"]
-    pub use crate::wire::HostIdentity as Host;
+    pub type Host = crate::wire::HostIdentity;
 }
 
 pub(crate) mod clock {
     #[doc(hidden)]
-    #[deprecated = "renamed to `wall_time`"]
     pub use crate::clock::wall_time as wall;
 }
 
 pub(crate) mod tls {
     #[doc(hidden)]
-    #[deprecated = "renamed to `CertIdentity`"]
     pub use crate::tls::CertIdentity as Bearer;
     #[cfg(feature = "tls")]
     #[doc(hidden)]
-    #[deprecated = "renamed to `check_ca_names_fit_handshake`"]
     pub use crate::tls::check_ca_names_fit_handshake as fit_into_handshake;
 }
 

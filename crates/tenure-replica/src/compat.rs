@@ -1,76 +1,68 @@
-//! Deprecated aliases for public names of release 0.1.2 that were renamed.
+//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
+//! because rustc ignores `#[deprecated]` on it.
 #![allow(deprecated, missing_docs)]
 
 pub(crate) mod root {
     #[doc(hidden)]
-    #[deprecated = "renamed to `DEFAULT_BUFFER_CAPACITY`"]
     pub use crate::DEFAULT_BUFFER_CAPACITY as USUAL_BYTES;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
     #[deprecated = "renamed to `DecodedSnapshot`"]
-    pub use crate::DecodedSnapshot as Opened;
+    pub type Opened = crate::DecodedSnapshot;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
     #[deprecated = "renamed to `ForwardedWrite`"]
-    pub use crate::ForwardedWrite as NamedWish;
+    pub type NamedWish = crate::ForwardedWrite;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
-    #[deprecated = "renamed to `FounderStatus`"]
     pub use crate::FounderStatus as Founder;
     #[doc(hidden)]
     #[deprecated = "renamed to `LogPosition`"]
-    pub use crate::LogPosition as Position;
+    pub type Position = crate::LogPosition;
     #[doc(hidden)]
-    #[deprecated = "renamed to `MemberRequest`"]
     pub use crate::MemberRequest as MemberWish;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
     #[deprecated = "renamed to `NodeInfo`"]
-    pub use crate::NodeInfo as Presence;
+    pub type Presence = crate::NodeInfo;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
     #[deprecated = "renamed to `PendingSnapshot`"]
-    pub use crate::PendingSnapshot as Draft;
+    pub type Draft = crate::PendingSnapshot;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
-    #[deprecated = "renamed to `ReachabilityTable`"]
     pub use crate::ReachabilityTable as Rows;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
     #[deprecated = "renamed to `RecoveredState`"]
-    pub use crate::RecoveredState as Remains;
+    pub type Remains = crate::RecoveredState;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
-    #[deprecated = "renamed to `RecoveryError`"]
     pub use crate::RecoveryError as RemainsError;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
-    #[deprecated = "renamed to `ReplicaRequest`"]
     pub use crate::ReplicaRequest as Ask;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
-    #[deprecated = "renamed to `ReplicaResponse`"]
     pub use crate::ReplicaResponse as Answer;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
     #[deprecated = "renamed to `SnapshotAck`"]
-    pub use crate::SnapshotAck as Received;
+    pub type Received = crate::SnapshotAck;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
     #[deprecated = "renamed to `SnapshotChunk`"]
-    pub use crate::SnapshotChunk as Piece;
+    pub type Piece = crate::SnapshotChunk;
     #[doc(hidden)]
     #[deprecated = "renamed to `SnapshotProgress`"]
-    pub use crate::SnapshotProgress as Progress;
+    pub type Progress = crate::SnapshotProgress;
     #[cfg(feature = "replica")]
     #[doc(hidden)]
     #[deprecated = "renamed to `SnapshotTransfer`"]
-    pub use crate::SnapshotTransfer as Parcel;
+    pub type Parcel = crate::SnapshotTransfer;
     #[doc(hidden)]
-    #[deprecated = "renamed to `WriteRequest`"]
     pub use crate::WriteRequest as Wish;
     #[doc(hidden)]
-    #[deprecated = "renamed to `removal_message`"]
     pub use crate::removal_message as removed;
 }
 

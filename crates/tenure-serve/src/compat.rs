@@ -1,42 +1,40 @@
-//! Deprecated aliases for public names of release 0.1.2 that were renamed.
+//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
+//! because rustc ignores `#[deprecated]` on it.
 #![allow(deprecated, missing_docs)]
 
 pub(crate) mod etcd {
     #[doc(hidden)]
     #[deprecated = "renamed to `EtcdConfig`"]
-    pub use crate::etcd::EtcdConfig as Settings;
+    pub type Settings = crate::etcd::EtcdConfig;
     #[doc(hidden)]
     #[deprecated = "renamed to `EtcdEntry`"]
-    pub use crate::etcd::EtcdEntry as Kept;
+    pub type Kept = crate::etcd::EtcdEntry;
     #[doc(hidden)]
     #[deprecated = "renamed to `EtcdSource`"]
-    pub use crate::etcd::EtcdSource as Source;
+    pub type Source = crate::etcd::EtcdSource;
 }
 
 pub(crate) mod http {
     #[doc(hidden)]
     #[deprecated = "renamed to `BoundServer`"]
-    pub use crate::http::BoundServer as Bound;
+    pub type Bound = crate::http::BoundServer;
     #[doc(hidden)]
     #[deprecated = "renamed to `ListenConfig`"]
-    pub use crate::http::ListenConfig as Places;
+    pub type Places = crate::http::ListenConfig;
     #[doc(hidden)]
     #[deprecated = "renamed to `ServerSetup`"]
-    pub use crate::http::ServerSetup as Setup;
+    pub type Setup = crate::http::ServerSetup;
     #[doc(hidden)]
-    #[deprecated = "renamed to `ShutdownHandle`"]
     pub use crate::http::ShutdownHandle as Farewell;
     #[doc(hidden)]
     #[deprecated = "renamed to `StandalonePage`"]
-    pub use crate::http::StandalonePage as LonePage;
+    pub type LonePage = crate::http::StandalonePage;
     #[doc(hidden)]
-    #[deprecated = "renamed to `StoreAccess`"]
     pub use crate::http::StoreAccess as Reach;
 }
 
 pub(crate) mod metrics {
     #[doc(hidden)]
-    #[deprecated = "renamed to `descriptions`"]
     pub use crate::metrics::descriptions as meanings;
 }
 

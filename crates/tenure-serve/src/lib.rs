@@ -2,7 +2,7 @@
 //!
 //! Each server is an ordinary client of its node; the node's event loop is unaware of it.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
 //! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 
 #[doc(hidden)] // like `json`

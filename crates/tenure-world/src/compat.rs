@@ -1,4 +1,5 @@
-//! Deprecated aliases for public names of release 0.1.2 that were renamed.
+//! Aliases for public names of release 0.1.2 that were renamed. A re-export is only hidden,
+//! because rustc ignores `#[deprecated]` on it.
 #![allow(deprecated, missing_docs)]
 
 use tenure_core::Moment;
@@ -7,10 +8,8 @@ use crate::Clock;
 
 pub(crate) mod root {
     #[doc(hidden)]
-    #[deprecated = "renamed to `Rng`"]
     pub use crate::Rng as Chance;
     #[doc(hidden)]
-    #[deprecated = "renamed to `mix64`"]
     pub use crate::mix64 as mixed;
 }
 

@@ -5,7 +5,7 @@
 //!
 //! **Invariant:** everything is determined by the seed.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
 //! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 
 mod clock;
