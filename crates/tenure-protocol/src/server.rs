@@ -6,6 +6,7 @@
 mod authorization;
 mod backlog;
 mod client_registry;
+mod local_replica;
 mod relay;
 mod subscriptions;
 #[cfg(test)]
@@ -14,6 +15,7 @@ mod voter;
 mod voter_addresses;
 
 pub use client_registry::{ClientRegistry, FrameSink};
+pub use local_replica::LocalReplica;
 pub use relay::{Relay, RelayEffect, RelayTimeouts};
 pub use voter::Voter;
 

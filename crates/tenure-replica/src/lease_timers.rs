@@ -39,7 +39,7 @@ struct SessionTimer {
 
 /// Deadlines of sessions, evictions and bans.
 #[derive(Debug, Clone)]
-pub(crate) struct LeaseTimers {
+pub struct LeaseTimers {
     drift: Drift,
     sessions: BTreeMap<SessionId, SessionTimer>,
     /// When to check each timer next. A renewal does not touch the queue: the entry is rescheduled
@@ -54,12 +54,7 @@ impl LeaseTimers {
     /// Starts all timers for the ledger. `last_leader_contact` is the last contact with a previous
     /// quorum leader. Evictions count from now, because the log does not record when the holder was
     /// notified.
-    pub(crate) fn start(
-        drift: Drift,
-        ledger: &Ledger,
-        last_leader_contact: Moment,
-        now: Moment,
-    ) -> Self {
+    pub fn start(drift: Drift, ledger: &Ledger, last_leader_contact: Moment, now: Moment) -> Self {
         let sessions = BTreeMap::new();
         let queue = BTreeSet::new();
         let bans = BTreeMap::new();
@@ -140,7 +135,7 @@ impl LeaseTimers {
     }
 
     /// Updates the timers for an applied ledger event.
-    pub(crate) fn on_event(&mut self, ledger: &Ledger, event: &Event, now: Moment) {
+    pub fn on_event(&mut self, ledger: &Ledger, event: &Event, now: Moment) {
         match &event.kind {
             EventKind::SessionOpened { session, ttl } => {
                 self.start_session_timer(*session, *ttl, now);
@@ -173,7 +168,7 @@ impl LeaseTimers {
 
     /// Renews a session. Returns `false` if it is not open or is being closed; the renewal must
     /// then not be confirmed.
-    pub(crate) fn renew(&mut self, id: SessionId, now: Moment) -> bool {
+    pub fn renew(&mut self, id: SessionId, now: Moment) -> bool {
         let drift = self.drift;
         match self.sessions.get_mut(&id).filter(|timer| !timer.is_closing && !timer.is_evicted) {
             Some(timer) => {
@@ -200,11 +195,7 @@ impl LeaseTimers {
     }
 
     /// Returns the commands that close the sessions of a dead process.
-    pub(crate) fn on_process_died(
-        &mut self,
-        process: Incarnation,
-        observed: WallTime,
-    ) -> Vec<Command> {
+    pub fn on_process_died(&mut self, process: Incarnation, observed: WallTime) -> Vec<Command> {
         // Number 0 is a lease without a process, which is unrelated to this process.
         let first = SessionId { process, number: 1 };
         let last = SessionId { process, number: u32::MAX };
@@ -220,7 +211,7 @@ impl LeaseTimers {
     }
 
     /// Returns the commands of all expired timers.
-    pub(crate) fn poll_expired(&mut self, now: Moment) -> Vec<Command> {
+    pub fn poll_expired(&mut self, now: Moment) -> Vec<Command> {
         let mut commands = Vec::new();
         while let Some((at, _)) = self.queue.first() {
             if *at > now {
@@ -285,52 +276,11 @@ impl LeaseTimers {
         }
     }
 
-    pub(crate) fn next_deadline(&self) -> Option<Moment> {
+    /// When to call [`Self::poll_expired`] next.
+    pub fn next_deadline(&self) -> Option<Moment> {
         self.queue.first().map(|(at, _)| *at)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use core::time::Duration;
-    use tenure_core::{Value, ledger::Standing};
-
-    #[test]
-    fn lifted_ban_does_not_shorten_the_next_ban() {
-        let start = Moment::from_nanos(1_000_000_000);
-        let mut ledger = Ledger::default();
-        let mut timers = LeaseTimers::start(Drift::default(), &ledger, start, start);
-        let election = ElectionName::new("e").unwrap();
-        let candidate = CandidateId::new("c").unwrap();
-        let session = SessionId { process: Incarnation::from_random(1), number: 1 };
-        let mut apply = |timers: &mut LeaseTimers, command| {
-            for event in ledger.apply(None, WallTime::default(), command).events {
-                timers.on_event(&ledger, &event, start);
-            }
-            ledger.election(&election).and_then(|state| state.tenure()).map(|tenure| tenure.token)
-        };
-        let ttl = Ttl::try_from(60_000).unwrap();
-        apply(&mut timers, Command::OpenSession { session, ttl, supersedes: None });
-        for seconds in [10, 20] {
-            let name = election.clone();
-            let id = candidate.clone();
-            apply(&mut timers, Command::LiftBan { election: name.clone(), candidate: id.clone() });
-            let value = Value::default();
-            let standing = Standing::default();
-            let campaign =
-                Command::Campaign { session, election: name, candidate: id, value, standing };
-            let token = apply(&mut timers, campaign).expect("the candidate leads");
-            let election = election.clone();
-            let if_token = Some(token);
-            let ban = Some(Duration::from_secs(seconds));
-            apply(&mut timers, Command::Evict { election: election.clone(), if_token, ban });
-            apply(&mut timers, Command::FinishEviction { election, token });
-        }
-        let mut is_lifted_after = |seconds| {
-            let expired = timers.poll_expired(start + Duration::from_secs(seconds));
-            expired.iter().any(|command| matches!(command, Command::LiftBan { .. }))
-        };
-        assert_eq!([10, 19, 20].map(&mut is_lifted_after), [false, false, true]);
-    }
-}
+mod tests;

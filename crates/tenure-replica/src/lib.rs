@@ -8,7 +8,7 @@
 //! or an async runtime: time and seeds are arguments, effects are values. The same seed and inputs
 //! produce byte-identical outputs.
 //!
-//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a deprecated
+//! This is an inner crate of Tenure: its API as of 0.1.2 is kept (a renamed item keeps a hidden
 //! alias), but anything added later is not stable unless the `tenure` crate re-exports it.
 // Without the `replica` feature, the remaining modules are only partly used.
 #![cfg_attr(not(feature = "replica"), allow(dead_code))]
@@ -53,6 +53,10 @@ mod transfer;
 pub use codec::{DEFAULT_BUFFER_CAPACITY, DecodeError, decode, decode_bare, encode, encode_into};
 #[cfg(feature = "replica")]
 pub use frame::{Checkpoint, ForwardedWrite, NodeInfo, PeerBody, PeerFrame};
+// For the exhaustive exploration.
+#[cfg(feature = "replica")]
+#[doc(hidden)]
+pub use lease_timers::LeaseTimers;
 #[cfg(feature = "replica")]
 pub use log::{
     Entry, EntryKind, HardState, MAX_INDEX_OR_TERM, Membership, Persist, Restored, Snapshot,

@@ -8,6 +8,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 /// Hashes a value's `Debug` output, which covers the private fields of a shipped type.
+/// `tests/debug_output.rs` checks that no handwritten implementation omits anything.
 pub fn fingerprint_debug(value: &impl Debug) -> u64 {
     // Hashing the whole text at once is faster than hashing each small piece.
     let mut text = String::with_capacity(1024);
@@ -70,6 +71,12 @@ impl<T: Clone + Debug> Shared<T> {
 impl<T: Clone + Debug> Debug for Shared<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "#{:x}", self.fingerprint())
+    }
+}
+
+impl<T: Clone + Debug> Hash for Shared<T> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.fingerprint().hash(hasher);
     }
 }
 

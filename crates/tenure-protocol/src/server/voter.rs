@@ -13,10 +13,10 @@ use tenure_core::{
     WallTime,
     ledger::{Command, Event, EventKind, Ledger, Outcome, Refusal, Role},
 };
-use tenure_replica::{Input, Now, Replica, ReplicaRequest, ReplicaResponse, WriteRequest};
+use tenure_replica::{Input, Now, ReplicaRequest, ReplicaResponse, WriteRequest};
 
 use super::{
-    authorization,
+    LocalReplica, authorization,
     client_registry::{ClientRegistry, ElectionViews, FrameSink, MAX_BURST, Urgency},
     subscriptions::Scope,
 };
@@ -125,7 +125,7 @@ impl<O: FrameSink> Voter<O> {
     /// starts. The shell handles [`ClientRequest::Cluster`] itself, with [`Voter::respond_cluster_view`].
     pub fn on_request(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut dyn LocalReplica,
         client: u64,
         frame: ClientFrame,
         now: Now,
@@ -150,7 +150,7 @@ impl<O: FrameSink> Voter<O> {
 
     fn dispatch(
         &mut self,
-        replica: &mut Replica,
+        replica: &mut dyn LocalReplica,
         (client, number): (u64, u64),
         message: ClientRequest,
         now: Now,
@@ -317,7 +317,7 @@ impl<O: FrameSink> Voter<O> {
     /// Handles the replica's response to a client request.
     pub fn on_replica_response(
         &mut self,
-        replica: &Replica,
+        replica: &dyn LocalReplica,
         (client, number): (u64, u64),
         response: ReplicaResponse,
         now: Moment,
@@ -386,7 +386,7 @@ impl<O: FrameSink> Voter<O> {
 
     /// Publishes events that the replica has applied. An empty slice means a snapshot was
     /// installed.
-    pub fn published(&mut self, replica: &Replica, events: &[Event], now: Now) {
+    pub fn published(&mut self, replica: &dyn LocalReplica, events: &[Event], now: Now) {
         let reader = self.reader(replica, now.moment);
         self.freshness_flapped |= reader.is_fresh() != self.is_fresh;
         self.traces.record_applied(events, now.wall);
@@ -491,7 +491,7 @@ impl<O: FrameSink> Voter<O> {
     // Time
 
     /// Sends what is due.
-    pub fn flush(&mut self, replica: &Replica, now: Moment) {
+    pub fn flush(&mut self, replica: &dyn LocalReplica, now: Moment) {
         let reader = self.reader(replica, now);
         if replica.contact_age(now).is_some() {
             self.traces.record_caught_up(replica.ledger().revision());
@@ -521,7 +521,7 @@ impl<O: FrameSink> Voter<O> {
 
     /// When [`Voter::flush`] must be called at the latest.
     #[must_use]
-    pub fn next_deadline(&self, replica: &Replica, now: Moment) -> Option<Moment> {
+    pub fn next_deadline(&self, replica: &dyn LocalReplica, now: Moment) -> Option<Moment> {
         let age = replica.contact_age(now).filter(|_| self.is_fresh);
         let stale_at =
             age.map(|age| now + self.max_staleness.saturating_sub(age) + Duration::from_nanos(1));
@@ -529,7 +529,7 @@ impl<O: FrameSink> Voter<O> {
         deadlines.into_iter().flatten().min()
     }
 
-    fn reader<'a>(&self, replica: &'a Replica, now: Moment) -> LedgerReader<'a> {
+    fn reader<'a>(&self, replica: &'a dyn LocalReplica, now: Moment) -> LedgerReader<'a> {
         LedgerReader::new(replica, self.max_staleness, now)
     }
 }

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use shipped_replica::{Now, ReplicaRequest, ReplicaResponse, WriteRequest};
 use tenure_core::{
     Incarnation, Moment, RequestId, Token, WallTime,
     ledger::{Command, Election, Ledger, Outcome, Tenure},
 };
 use tenure_explore::{Model, Shared, fingerprint_hash};
 use tenure_protocol::wire::{ClientFrame, ClientRequest, Interest, NodeFrame};
+use tenure_replica::{Now, ReplicaRequest, ReplicaResponse, WriteRequest};
 
 use crate::{
     process::Process,
@@ -454,14 +454,24 @@ impl Model for Cluster<'_> {
     }
 
     fn fingerprint(&self) -> u64 {
-        let processes = self.processes.each_ref().map(Shared::fingerprint);
-        let links = self.links.each_ref().map(Shared::fingerprint);
-        let nodes: Vec<_> = self.nodes.iter().map(Shared::fingerprint).collect();
-        let parts =
-            (processes, links, nodes, self.quorum.fingerprint(), self.late_writes.fingerprint());
-        let budget = (self.elapsed_ticks() < self.scenario.fault_ticks)
-            .then_some((self.faults_left, self.has_extra_fault));
-        fingerprint_hash(&(parts, &self.stalls, self.true_ms, budget, self.highest_token))
+        // A new field does not compile until it is listed here.
+        let Self {
+            scenario,
+            processes,
+            links,
+            nodes,
+            quorum,
+            late_writes,
+            stalls,
+            true_ms,
+            faults_left,
+            has_extra_fault,
+            highest_token,
+        } = self;
+        let budget =
+            (self.elapsed_ticks() < scenario.fault_ticks).then_some((faults_left, has_extra_fault));
+        let parts = (processes, links, nodes, quorum, late_writes);
+        fingerprint_hash(&(parts, stalls, true_ms, budget, highest_token))
     }
 
     fn check_recovery(&self) -> Result<(), String> {

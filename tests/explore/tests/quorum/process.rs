@@ -1,6 +1,5 @@
 //! The client side: a contender, its connection, and an application that works while it may.
 
-use shipped_replica::WriteRequest;
 use tenure_core::{
     CandidateId, Incarnation, Moment, Token, Value,
     candidate::{Action, Contender, Notice, Phase},
@@ -11,6 +10,7 @@ use tenure_protocol::{
     line::{ClientConnection, ContenderUpdate},
     wire::{ClientFrame, Interest, NodeFrame},
 };
+use tenure_replica::WriteRequest;
 
 use crate::scenario::{Bug, DRIFT, TTL_TICKS, election, ttl};
 

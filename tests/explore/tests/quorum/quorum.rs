@@ -6,23 +6,19 @@
 
 use std::{collections::VecDeque, mem, time::Duration};
 
-use shipped_replica::{Input, LogPosition, Now, ReplicaRequest, ReplicaResponse};
 use tenure_core::{
     Moment, RequestId, SessionId, WallTime,
     ledger::{Command, Event, Ledger, Outcome},
     timing::Drift,
 };
 use tenure_explore::Shared;
-use tenure_protocol::wire::NodeFrame;
-
-use crate::{
-    lease_timers::LeaseTimers,
-    scenario::{Bug, DRIFT},
-    server::{
-        client_registry::{ClientRegistry, FrameSink},
-        voter::Voter,
-    },
+use tenure_protocol::{
+    server::{ClientRegistry, FrameSink, LocalReplica, Voter},
+    wire::NodeFrame,
 };
+use tenure_replica::{Input, LeaseTimers, LogPosition, Now, ReplicaRequest, ReplicaResponse};
+
+use crate::scenario::{Bug, DRIFT};
 
 /// The committed state, and the timers of the quorum leader.
 #[derive(Debug, Clone)]
@@ -150,7 +146,7 @@ impl Node {
     }
 }
 
-/// The part of the shipped `Replica`'s interface that a voter uses.
+/// A node's replica, without Raft.
 #[derive(Debug, Clone)]
 pub(crate) struct Replica {
     ledger: Shared<Ledger>,
@@ -159,36 +155,36 @@ pub(crate) struct Replica {
     pub(crate) request: Option<((u64, u64), ReplicaRequest)>,
 }
 
-impl Replica {
-    pub(crate) fn ask(&mut self, client: u64, number: u64, request: ReplicaRequest, _: Now) {
+impl LocalReplica for Replica {
+    fn ask(&mut self, client: u64, number: u64, request: ReplicaRequest, _: Now) {
         self.request = Some(((client, number), request));
     }
 
-    pub(crate) fn ledger(&self) -> &Ledger {
+    fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    pub(crate) fn contact_age(&self, _: Moment) -> Option<Duration> {
+    fn contact_age(&self, _: Moment) -> Option<Duration> {
         (!self.is_stale).then_some(Duration::ZERO)
     }
 
-    pub(crate) fn unavailable_reason(&self, _: Moment) -> String {
+    fn unavailable_reason(&self, _: Moment) -> String {
         String::from("stale")
     }
 
-    pub(crate) fn has_unapplied_entries(&self) -> bool {
+    fn has_unapplied_entries(&self) -> bool {
         false
     }
 
-    pub(crate) fn position(&self) -> LogPosition {
+    fn position(&self) -> LogPosition {
         LogPosition { term: 1, committed: 0, applied: 0 }
     }
 
-    pub(crate) fn session_left(&self, _: SessionId, _: Moment) -> Option<Duration> {
+    fn session_left(&self, _: SessionId, _: Moment) -> Option<Duration> {
         unreachable!("no client asks for details")
     }
 
-    pub(crate) fn handle(&mut self, _: Input, _: Now) {
+    fn handle(&mut self, _: Input, _: Now) {
         unreachable!("no relay reports a death")
     }
 }

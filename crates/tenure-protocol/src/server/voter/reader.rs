@@ -7,10 +7,12 @@ use tenure_core::{
     ledger::{Election, Ledger},
     work::Work,
 };
-use tenure_replica::Replica;
 
 use crate::{
-    server::client_registry::{ElectionViews, Urgency},
+    server::{
+        LocalReplica,
+        client_registry::{ElectionViews, Urgency},
+    },
     wire::{ElectionDetail, ElectionSummary, JobQuery, Push, Reply, WaitingCandidate},
 };
 
@@ -26,7 +28,7 @@ const RUN_BYTES: usize = 256;
 /// The ledger of a replica at one moment, as clients may see it.
 #[derive(Clone, Copy)]
 pub(super) struct LedgerReader<'a> {
-    replica: &'a Replica,
+    replica: &'a dyn LocalReplica,
     now: Moment,
     /// Time since the last quorum contact.
     age: Option<Duration>,
@@ -58,7 +60,7 @@ impl ElectionViews for LedgerReader<'_> {
 
 impl<'a> LedgerReader<'a> {
     /// The view is stale when the last quorum contact is older than `max_staleness`.
-    pub(super) fn new(replica: &'a Replica, max_staleness: Duration, now: Moment) -> Self {
+    pub(super) fn new(replica: &'a dyn LocalReplica, max_staleness: Duration, now: Moment) -> Self {
         let age = replica.contact_age(now);
         Self { replica, now, age, is_fresh: age.is_some_and(|age| age <= max_staleness) }
     }

@@ -5,8 +5,8 @@ use tenure_core::{
     Moment,
     ledger::records::{ChangeCursor, KeyRange},
 };
-use tenure_replica::Replica;
 
+use crate::server::LocalReplica;
 use crate::wire::{MAX_RESPONSE_BYTES, RecordsReply, RecordsRequest, RecordsResult, Reply};
 
 /// A long poll always completes after this time, and the client polls again. This keeps abandoned
@@ -62,7 +62,11 @@ impl LongPolls {
     }
 
     /// Returns the responses to polls that have changes or have timed out.
-    pub(super) fn take_due(&mut self, replica: &Replica, now: Moment) -> Vec<(u64, u64, Reply)> {
+    pub(super) fn take_due(
+        &mut self,
+        replica: &dyn LocalReplica,
+        now: Moment,
+    ) -> Vec<(u64, u64, Reply)> {
         let state = (replica.ledger().records().next_change(), replica.position().term);
         let due_count = match std::mem::replace(&mut self.last_checked, state) {
             // Report a new term too: etcd clients check that it does not go backwards.
@@ -80,7 +84,7 @@ impl LongPolls {
     /// Responds with the changes, or queues the poll if there are none yet.
     fn try_respond(
         &mut self,
-        replica: &Replica,
+        replica: &dyn LocalReplica,
         mut poll: LongPoll,
         now: Moment,
     ) -> Option<(u64, u64, Reply)> {
@@ -103,7 +107,7 @@ impl LongPolls {
 }
 
 /// Serves a read from the local ledger.
-pub(super) fn read(replica: &Replica, request: &RecordsRequest) -> Reply {
+pub(super) fn read(replica: &dyn LocalReplica, request: &RecordsRequest) -> Reply {
     let ledger = replica.ledger();
     Reply::Records(reply_with(
         replica,
@@ -136,7 +140,7 @@ pub(super) fn read(replica: &Replica, request: &RecordsRequest) -> Reply {
     ))
 }
 
-fn reply_with(replica: &Replica, result: RecordsResult) -> Box<RecordsReply> {
+fn reply_with(replica: &dyn LocalReplica, result: RecordsResult) -> Box<RecordsReply> {
     let ledger = replica.ledger();
     Box::new(RecordsReply {
         revision: ledger.revision(),
