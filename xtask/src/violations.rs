@@ -76,7 +76,7 @@ mod tests {
         write(".config/nextest.toml", config.split("[[").next().unwrap());
         write("Cargo.toml", "[package]\nname = \"planted\"\nedition = \"2024\"\n[workspace]\n");
         write("rust-toolchain.toml", include_str!("../../rust-toolchain.toml"));
-        write("src/safety.rs", include_str!("../../tests/stores/src/safety.rs"));
+        write("src/safety.rs", include_str!("../../tests/support/src/safety.rs"));
         write("src/lib.rs", PLANTED);
         let gate = |test: &str| {
             guard(dir.path(), || {

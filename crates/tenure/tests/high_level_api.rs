@@ -8,12 +8,9 @@ use std::sync::{
 };
 
 use tenure::{Elector, Error, Lead, Loss, View};
+use tenure_test_support::with_timeout;
 use tokio::sync::oneshot;
 use tokio_stream::StreamExt;
-
-async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), future).await.expect("timed out")
-}
 
 async fn connect_two_electors(name: &str) -> (Elector, Elector) {
     let url = format!("mem://{name}");

@@ -5,11 +5,8 @@ use core::time::Duration;
 use std::collections::BTreeSet;
 
 use tenure::{Elector, Error};
+use tenure_test_support::with_timeout;
 use tokio::sync::mpsc::unbounded_channel;
-
-async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), future).await.expect("timed out")
-}
 
 /// Regression: an elector has one campaign per election, so its participants replaced each other's
 /// claim on the partition count thousands of times a second.

@@ -3,13 +3,7 @@
 
 use core::time::Duration;
 use tenure::{Elector, Loss, View};
-
-#[track_caller]
-fn with_timeout<T>(future: impl Future<Output = T>) -> impl Future<Output = T> {
-    let caller = core::panic::Location::caller();
-    let result = tokio::time::timeout(Duration::from_secs(20), future);
-    async move { result.await.unwrap_or_else(|_| panic!("timed out at {caller}")) }
-}
+use tenure_test_support::with_timeout;
 
 /// A grant that is still queued when its campaign is dropped would otherwise be held until the
 /// process exits.

@@ -2,6 +2,7 @@
 
 use rustix::process::Signal;
 use serde_json::Value;
+use tenure_testkit::assert_safe;
 
 use crate::support::{
     dev::DevCluster,
@@ -17,7 +18,7 @@ fn next_leader(dev: &DevCluster, args: &str, before: &(String, u64)) -> (String,
     let leader = &response["leader"];
     let after = (leader["id"].as_str().unwrap().to_owned(), leader["token"].as_u64().unwrap());
     assert_ne!(after.0, before.0, "{response}");
-    assert!(after.1 > before.1, "{response}");
+    assert_safe!(after.1 > before.1, "{response}");
     let took_ms = response["took_ms"].as_f64().unwrap();
     let all_ms = response["all_ms"].as_f64().unwrap();
     assert!(0.0 < took_ms && took_ms <= all_ms, "{response}");
@@ -118,8 +119,7 @@ fn cluster_keeps_its_state_across_restarts() {
     assert_eq!(dev.process.exit_code(), 130);
     assert!(nodes.iter().all(|node| !node.is_running()), "a node survives ctrl-C");
     dev.restart("");
-    let after = dev.leader();
-    assert!(after.1 > before.1, "{after:?} follows {before:?}");
+    dev.assert_new_tenure(&before);
     let history = dev.tenure("history demo --json").ok().json_lines();
     assert!(history.iter().any(|past| past["token"] == before.1), "{history:?}");
     assert_eq!(dev.pids().len(), 3);
@@ -135,7 +135,7 @@ fn a_cluster_that_is_down_can_be_started_at_once() {
     dev.tenure("dev down").ok();
     assert!(!dev.process.is_running(), "`dev down` returned before the exit");
     dev.restart("");
-    assert!(dev.leader().1 > before.1);
+    dev.assert_new_tenure(&before);
 }
 
 /// Regression: `--voters` was capped at five.
@@ -162,7 +162,7 @@ fn no_node_survives_the_death_of_its_supervisor() {
     dev.process.kill();
     nodes.iter().for_each(PidFd::wait_for_exit);
     dev.restart("");
-    assert!(dev.leader().1 > before.1);
+    dev.assert_new_tenure(&before);
 }
 
 /// Regression: the next start bootstrapped a second cluster on top of the data that the first nodes

@@ -38,7 +38,7 @@ fn quick_start_commands_work() {
     let before = cluster.leader();
     cluster.record_kill(&before.0);
     cluster.tenure("dev kill leader").ok();
-    assert!(cluster.leader().1 > before.1);
+    cluster.assert_new_tenure(&before);
 
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");

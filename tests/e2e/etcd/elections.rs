@@ -105,7 +105,7 @@ fn key_based_candidate_is_visible_and_leads_exclusively() {
     let leader = cluster.tenure(&format!("leader {DEMO} --json")).ok().json()["leader"].clone();
     assert_eq!((&leader["id"], &leader["value"]), (&json!("-4d"), &json!("by key")));
     let second = leader["token"].as_u64().unwrap();
-    assert!(second > first);
+    assert_safe!(second > first);
 
     let next = cluster.candidate("next", &nodes, "--ttl 1s");
     next.wait_for("waiting");

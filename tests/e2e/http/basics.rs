@@ -2,6 +2,8 @@
 
 use std::{io::Write, net::TcpStream, process::Command, time::Instant};
 
+use tenure_testkit::assert_safe;
+
 use crate::support::{Cluster, DEMO, TIMEOUT, cluster::ClusterSpec, web::HttpClient};
 
 fn cluster(nodes: usize) -> Cluster {
@@ -71,7 +73,7 @@ fn cluster_can_be_inspected_and_controlled_over_http() {
     // Kill the leader. The subscriber sees its successor.
     cluster.kill(&leader.id);
     let elected = events.wait("elected", DEMO);
-    assert!(elected["leader"]["token"].as_u64() > Some(leader.token), "{elected}");
+    assert_safe!(elected["leader"]["token"].as_u64().unwrap() > leader.token, "{elected}");
     assert_eq!(elected["previous"]["id"], leader.id.as_str());
 
     // Failover timing: each live node reports when it saw each step.

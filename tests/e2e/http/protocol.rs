@@ -284,7 +284,7 @@ fn tenure_resumes_on_voter_and_relay_and_ends_on_client_release() {
     drop(stale);
     assert_eq!(leader(&client.web), tenure.0);
     client.release(tenure.0);
-    assert!(next.wait_until_elected().0 > tenure.0);
+    assert_safe!(next.wait_until_elected().0 > tenure.0);
 }
 
 /// Regression: a port promised the lease duration from a corrupted key, and a `DELETE` without a

@@ -7,6 +7,7 @@ use std::{
 
 use serde_json::Value;
 use tempfile::TempDir;
+use tenure_testkit::assert_safe;
 
 use super::{
     cluster_limit::ClusterPermit,
@@ -110,6 +111,14 @@ impl DevCluster {
         let leader = &status["leader"];
         let id_and_token = leader["id"].as_str().map(str::to_owned).zip(leader["token"].as_u64());
         id_and_token.unwrap_or_else(|| panic!("no leader in {status}"))
+    }
+
+    /// Checks that a tenure with a higher token has followed `before`.
+    #[track_caller]
+    pub(crate) fn assert_new_tenure(&self, before: &(String, u64)) {
+        let after = self.leader();
+        assert_ne!(after, *before, "the old tenure has not ended");
+        assert_safe!(after.1 > before.1, "{after:?} follows {before:?}");
     }
 
     #[track_caller]

@@ -13,7 +13,6 @@ mod founding;
 pub(crate) mod hosts;
 pub(crate) mod journal;
 pub(crate) mod lan;
-pub(crate) mod ports;
 pub(crate) mod process;
 pub(crate) mod prometheus;
 pub(crate) mod proxy;
@@ -26,6 +25,7 @@ pub(crate) use candidate::Candidate;
 pub(crate) use cluster::{Cluster, Leader};
 pub(crate) use command::tenure;
 pub(crate) use failover_times::FailoverTimes;
+pub(crate) use tenure_test_support::ports;
 
 use std::time::Duration;
 

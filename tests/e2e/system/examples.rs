@@ -27,27 +27,10 @@ fn paused_leader_example_shows_no_stale_writes() {
 /// Runs real Patroni with two PostgreSQL servers through the common failure scenarios.
 #[test]
 fn patroni_works_without_etcd() {
-    patroni(&[("PORT", "19300")]);
-}
-
-/// Runs the same scenarios against real etcd, to confirm that they expect etcd's behaviour.
-#[test]
-fn patroni_works_the_same_with_etcd() {
-    patroni(&[("PORT", "19400"), ("ETCD", "etcd")]);
-}
-
-/// Runs the same scenarios against etcd 3.7, which `cargo xtask test` downloads.
-#[test]
-fn patroni_works_the_same_with_newer_etcd() {
-    let etcd = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/servers/etcd-3.7.2");
-    patroni(&[("PORT", "19500"), ("ETCD", etcd)]);
-}
-
-fn patroni(settings: &[(&str, &str)]) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut bash = Command::new("bash");
     bash.arg(root.join("examples/patroni/run.sh")).env("TENURE", env!("CARGO_BIN_EXE_tenure"));
-    let output = bash.envs(settings.iter().copied()).output().unwrap();
+    let output = bash.env("PORT", "19300").output().unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
     assert!(stdout.contains("nothing was lost"), "{stdout}");

@@ -9,7 +9,6 @@
 
 pub mod candidate;
 pub mod proxy;
-pub mod safety;
 mod scenarios;
 pub mod servers;
 pub mod stall;
@@ -19,3 +18,5 @@ pub use scenarios::run_scenarios;
 
 /// Upper bound on any wait. A test that reaches it has failed.
 pub const TEST_TIMEOUT: core::time::Duration = core::time::Duration::from_secs(30);
+
+pub use tenure_test_support::{assert_safe, safety};

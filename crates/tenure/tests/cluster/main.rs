@@ -23,16 +23,7 @@ use tenure_quorum::{
     },
 };
 use tenure_replica::WriteRequest;
-
-/// The socket stays bound, so that the kernel assigns its port to nobody else.
-fn free_address() -> String {
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let address = socket.local_addr().unwrap().to_string();
-    std::mem::forget(socket);
-    address
-}
+use tenure_test_support::{assert_safe, free_address, with_timeout};
 
 fn free_addresses(count: usize) -> Vec<String> {
     (0..count).map(|_| free_address()).collect()
@@ -55,10 +46,6 @@ async fn start_nodes(count: usize, root: &std::path::Path) -> Vec<Node> {
         nodes.push(Node::start(config).await.unwrap());
     }
     nodes
-}
-
-async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), future).await.expect("timed out")
 }
 
 #[tokio::test]
@@ -264,12 +251,12 @@ async fn subscribers_receive_updates_matching_their_interest() {
     let WatchEvent::Push(next) = with_timeout(observer_watch.next()).await.unwrap() else {
         panic!("expected a push, but the connection was lost")
     };
-    assert!(next.sighting.view.leader().is_some_and(|leader| leader.token > token), "{next:?}");
+    assert_safe!(next.sighting.view.leader().expect("a leader").token > token, "{next:?}");
     let ClientEvent::Frame(NodeFrame::Contests(next)) = with_timeout(raw.recv()).await.unwrap()
     else {
         panic!("expected an election update");
     };
-    assert!(next[0].1.holder.is_some_and(|(_, later)| later > token), "{next:?}");
+    assert_safe!(next[0].1.holder.expect("a holder").1 > token, "{next:?}");
 }
 
 /// The quorum leader and its term, as this node sees them.
@@ -538,7 +525,7 @@ async fn candidate_can_campaign_immediately_after_resigning() {
     for _ in 0..50 {
         let mut campaign = elector.campaign("demo", "one").start().unwrap();
         let leadership = with_timeout(campaign.elected()).await.unwrap();
-        assert!(last_token < Some(leadership.token()));
+        assert_safe!(last_token < Some(leadership.token()));
         last_token = Some(leadership.token());
         leadership.resign();
     }

@@ -11,12 +11,9 @@ mod threads;
 use core::time::Duration;
 
 use tenure::{Campaign, Elector, Events, Leadership};
+use tenure_test_support::with_timeout;
 
 const HOUR: Duration = Duration::from_secs(3600);
-
-async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), future).await.expect("timed out")
-}
 
 /// An elector whose lease is too long to expire on a busy host.
 async fn elector(store: &str) -> Elector {

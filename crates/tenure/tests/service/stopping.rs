@@ -4,6 +4,7 @@ use core::{cell::Cell, future::pending, time::Duration};
 use tenure::{
     CandidateId, Elector, Error, EventKind, Lead, Loss, Lost, blocking, blocking::wait, testing,
 };
+use tenure_test_support::assert_safe;
 use tokio::sync::{mpsc::unbounded_channel, oneshot};
 
 use super::{HOUR, become_leader, elector, events_until, with_timeout};
@@ -89,7 +90,7 @@ async fn interrupted_work_contends_again_unless_shutting_down() {
     with_timeout(second.elected()).await.unwrap().resign();
     with_timeout(on_started.recv()).await.unwrap();
     stop.send(()).unwrap();
-    assert!(with_timeout(run).await.unwrap().unwrap().unwrap() > first);
+    assert_safe!(with_timeout(run).await.unwrap().unwrap().unwrap() > first);
     assert!(two.leader("e").await.unwrap().view.leader().is_none());
 }
 

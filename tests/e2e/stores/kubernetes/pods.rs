@@ -4,6 +4,7 @@ use std::{fs, net::TcpListener, sync::Arc};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use tenure_testkit::assert_safe;
 use tenure_testkit::servers::{Kubernetes, free_port};
 
 use super::poll_condition;
@@ -59,7 +60,7 @@ fn resign_stops_the_work_and_hands_over(server: &Kubernetes) {
     rustix::process::kill_process(supervisor, Signal::CONT).unwrap();
     ignored.expect(3).assert_error(&["did not stop", "stays in force"]);
     assert_eq!(holder, lease["spec"]["holderIdentity"]);
-    assert!(second.wait_for("elected").number("token") > token);
+    assert_safe!(second.wait_for("elected").number("token") > token);
 
     let change = resign("--json").expect(0).json();
     assert_eq!((&change["before"]["id"], &change["after"]["id"]), (&json!("b"), &json!("a")));

@@ -171,7 +171,7 @@ pub async fn handover_to_named_candidate(store: &StoreConfig) {
     let next = tokio::time::timeout(TEST_TIMEOUT, outcome).await;
     let (id, next) = next.unwrap_or_else(|_| panic!("no leader after the handover"));
     let next = next.unwrap_or_else(|error| panic!("{error}"));
-    assert!(next.token() > token || first.capabilities().queue, "{} after {token}", next.token());
+    assert_safe!(next.token() > token, "{} after {token}", next.token());
     assert!(id == "three" || !first.capabilities().transfer, "{id} leads, three was named");
     // The former leader is still a candidate.
     next.resign();

@@ -7,6 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
+use tenure_testkit::assert_safe;
 use tenure_testkit::{
     TEST_TIMEOUT,
     servers::{Postgres, others},
@@ -42,7 +43,7 @@ async fn all_url_forms_reach_same_database() {
         let elected = tokio::time::timeout(TEST_TIMEOUT, campaign.elected()).await;
         let leadership =
             elected.unwrap_or_else(|_| panic!("{url}: nobody leads")).expect("a grant");
-        assert!(leadership.token().get() > token, "{url} reaches another database");
+        assert_safe!(leadership.token().get() > token, "{url} reaches another database");
         token = leadership.token().get();
         leadership.resign();
         campaign.withdraw(TEST_TIMEOUT).await;

@@ -5,6 +5,8 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
+use tenure_testkit::assert_safe;
+
 use super::server;
 
 fn instance(url: &str, name: &str, ticks: &str) -> Child {
@@ -40,7 +42,7 @@ fn instances_take_turns_and_replace_killed_leader() {
     for mut other in others {
         let last = tokens(&mut other).last().expect("a tick");
         assert!(other.wait().expect("an end").success());
-        assert!(last > first && !seen.contains(&last), "{last} after {seen:?}");
+        assert_safe!(last > first && !seen.contains(&last), "{last} after {seen:?}");
         seen.push(last);
     }
 }

@@ -289,7 +289,7 @@ async fn tokens_and_revisions_increase_after_data_loss() {
     assert_eq!((vacant.holder, vacant.revision.get()), (None, ahead.get()));
     let started = Instant::now();
     let next = one.elected("e").await;
-    assert!(next > ahead, "{next} after {ahead}");
+    assert_safe!(next > ahead, "{next} after {ahead}");
     assert!(started.elapsed() >= TTL, "elected {:?} after a flush", started.elapsed());
 }
 

@@ -4,6 +4,7 @@ use std::{io::ErrorKind, net::TcpListener, path::Path};
 
 use tenure_core::{ClusterId, NodeId};
 use tenure_replica::RaftRole;
+use tenure_test_support::free_address;
 use tokio::time::timeout;
 
 use super::*;
@@ -17,16 +18,6 @@ use crate::{
     },
     wire::Rejected,
 };
-
-/// The socket stays bound, so that the kernel assigns its port to nobody else.
-fn free_address() -> String {
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let address = socket.local_addr().unwrap().to_string();
-    std::mem::forget(socket);
-    address
-}
 
 async fn start(root: &Path, name: &NodeName, listen: &str, start: Start) -> Node {
     let (name, data_dir) = (name.clone(), root.join(name.as_str()));

@@ -17,6 +17,14 @@ pub fn free_port() -> io::Result<u16> {
     reserve(0)
 }
 
+/// Reserves a port like [`free_port`], and returns it as `127.0.0.1:PORT`.
+///
+/// # Panics
+/// When there is none.
+pub fn free_address() -> String {
+    format!("127.0.0.1:{}", free_port().expect("a free port"))
+}
+
 /// Reserves `count` consecutive ports like [`free_port`], and returns the first.
 ///
 /// # Errors
