@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches, Parser, error::ErrorKind, parser::ValueSource};
 use tenure_command::{
+    client_env,
     global::GlobalArgs,
     help::{ALL_EXITS, epilogue},
     sanitize,
@@ -18,9 +19,9 @@ use crate::command::Command;
 /// Tenure elects one leader per election and replaces it when it dies. Start with `tenure dev`,
 /// which runs a cluster on this machine. `tenure explain WORD` explains any term in its output.
 ///
-/// --url or --dir says where the elections are. Without them, `tenure run` and `tenure lock` elect
-/// among your processes on this machine, using files. Other commands look there first, then in a
-/// running `tenure dev`, and print where they looked.
+/// --url, --dir or /etc/tenure/client.env says where the elections are. Without them, `tenure run`
+/// and `tenure lock` elect among your processes on this machine, using files. Other commands look
+/// there first, then in a running `tenure dev`, and print where they looked.
 #[derive(Debug, Parser)]
 #[command(
     name = "tenure",
@@ -89,6 +90,17 @@ impl Cli {
             (&mut cli.command, matches.subcommand())
         {
             job.resolve_store_flags(&mut cli.global, sub_matches)?;
+        }
+        let uses_store = matches.subcommand().is_some_and(|(name, arguments)| match &cli.command {
+            Command::Job(_) => !arguments.try_contains_id("peers").unwrap_or(false),
+            Command::Fence(_) => {
+                arguments.subcommand_matches("proxy").is_some_and(|proxy| proxy.get_flag("follow"))
+            }
+            Command::Install(_) => false,
+            _ => unused_flags.is_empty() && !sanitize::COMMANDS_WITHOUT_TARGET.contains(&name),
+        });
+        if uses_store {
+            client_env::apply(&mut cli.global)?;
         }
         Ok(cli)
     }

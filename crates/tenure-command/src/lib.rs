@@ -5,6 +5,7 @@
 
 pub mod args;
 pub mod check;
+pub mod client_env;
 pub mod cluster;
 pub mod cluster_client;
 pub mod command_line;

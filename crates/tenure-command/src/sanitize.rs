@@ -21,6 +21,8 @@ use crate::{args::trimmed, global::GlobalArgs};
 /// Variables that determine where an election is held.
 const TARGET_VARS: [&str; 5] =
     ["TENURE_URL", "TENURE_PEERS", "TENURE_DIR", "TENURE_CERTS", "TENURE_ELECTIONS"];
+/// Variables that name a local directory of elections.
+pub(crate) const DIR_VARS: [&str; 2] = ["TENURE_DIR", "TENURE_ELECTIONS"];
 /// For these commands `TENURE_URL` overrides even an explicit `--dir`, as in 0.1.0. `doctor` only
 /// inspects stores. The other commands campaign, or follow the leader for a resource: if an upgrade
 /// changed the target of only some instances, there would be two leaders.
@@ -31,7 +33,7 @@ const SHELL_SYNTAX_HINT: &str = "a shell interprets that, but systemd, Docker an
     and put comments on their own lines. In a URL, a # $ or ; that belongs to a name is %23, %24 \
     or %3B";
 /// Commands that do not look up an election.
-const COMMANDS_WITHOUT_TARGET: [&str; 9] =
+pub const COMMANDS_WITHOUT_TARGET: [&str; 9] =
     ["dev", "node", "certs", "completions", "man", "version", "fence", "explain", "lab"];
 
 /// Trims a value and rejects control characters inside it. The error omits the value, which may
@@ -66,7 +68,7 @@ fn clean_path(option: &str, path: &Path) -> Result<PathBuf, clap::Error> {
 }
 
 /// Describes the first piece of syntax that a shell would expand or strip.
-fn find_shell_syntax(text: &str) -> Option<&'static str> {
+pub(crate) fn find_shell_syntax(text: &str) -> Option<&'static str> {
     let mut previous = ' ';
     if text.chars().any(|c| std::mem::replace(&mut previous, c).is_whitespace() && c == '#') {
         return Some("a comment");
@@ -168,13 +170,17 @@ pub fn redact_error(error: &clap::Error) -> String {
     text
 }
 
-/// Rejects libpq-style connection strings: `host=... password=...` would be printed unredacted
+/// Detects libpq-style connection strings: `host=... password=...` would be printed unredacted
 /// wherever the store is named.
-fn reject_connection_string(text: &str) -> Result<(), clap::Error> {
+pub(crate) fn is_connection_string(text: &str) -> bool {
     // If one of these keys precedes `://`, that is part of a password, not a scheme.
     let prefix = text.split("://").next().unwrap_or_default().to_ascii_lowercase();
     let keys = ["host=", "dbname=", "password=", "pwd="];
-    if !keys.iter().any(|key| prefix.contains(key)) {
+    keys.iter().any(|key| prefix.contains(key))
+}
+
+fn reject_connection_string(text: &str) -> Result<(), clap::Error> {
+    if !is_connection_string(text) {
         return Ok(());
     }
     let text = "--url (or TENURE_URL) is a connection string, not a URL\n\
@@ -194,7 +200,12 @@ pub fn sanitize_target(
     let source =
         |name: &str| subcommand.try_get_raw(name).ok().and_then(|_| subcommand.value_source(name));
     if let Some(url) = &global.url {
-        global.url = Some(StoreUrl::from(clean_value("--url (or TENURE_URL)", url.expose())?));
+        let text = clean_value("--url (or TENURE_URL)", url.expose())?;
+        // Parsing it again would hide this error.
+        if url.scheme() == "file" {
+            url.check().map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, error))?;
+        }
+        global.url = Some(StoreUrl::from(text));
     }
     if let Some(dir) = &global.dir {
         global.dir = Some(clean_path("--dir", dir)?);
@@ -228,9 +239,8 @@ pub fn sanitize_target(
     }
     let shell_syntax_in = |variable: &str| find_shell_syntax(&std::env::var(variable).ok()?);
     // These directories are created on demand, so an existing one may be a mistake.
-    let dir_vars = ["TENURE_DIR", "TENURE_ELECTIONS"];
     if let Some((variable, syntax)) =
-        dir_vars.iter().find_map(|name| Some((name, shell_syntax_in(name)?)))
+        DIR_VARS.iter().find_map(|name| Some((name, shell_syntax_in(name)?)))
         && !is_target_given
         && (needs_target || is_one_of(&["dev"]))
     {

@@ -1,8 +1,8 @@
 //! Resolves the target, the store or cluster that holds an election, by the same rules for all
 //! commands.
 //!
-//! `--url` and `--dir` (or `TENURE_URL`, `TENURE_DIR`) select the target. Without them, the
-//! election is local to this host and user:
+//! `--url` and `--dir` (or `TENURE_URL`, `TENURE_DIR`) select the target, or else the
+//! [machine's defaults](crate::client_env). Without them, the election is local to this host and user:
 //!
 //! - `tenure run` and `tenure lock` always use [`files`], even while `tenure dev` is running:
 //!   jobs started before it use them too, and two targets would mean two leaders;

@@ -76,6 +76,9 @@ pub(crate) fn prepare(
             command.env_remove(name);
         }
     }
+    // The command gets `TENURE_URL`, so a `tenure` inside it does not read the machine's defaults.
+    let default_certs = tenure_command::client_env::applied().and_then(|file| file.certs.as_ref());
+    command.envs(default_certs.map(|certs| ("TENURE_CERTS", certs)));
     for (name, value) in &child_args.env {
         command.env(name, value);
     }

@@ -199,6 +199,7 @@ fn spawn_supervisor(ipc: OwnedFd, manager: &ServiceManager, loss: Option<&str>) 
     if let Some(loss) = loss {
         command.env(LOST_VAR, loss);
     }
+    tenure_command::client_env::pass_on(&mut command);
     manager.prepare(&mut command);
     Ok(command.spawn()?.id())
 }

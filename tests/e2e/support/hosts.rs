@@ -514,7 +514,7 @@ fn clear_tenure_env(command: &mut Command) -> &mut Command {
             command.env_remove(name);
         }
     }
-    command.env("HOME", Path::new("/nonexistent"))
+    command.env("HOME", Path::new("/nonexistent")).env("TENURE_CLIENT_ENV", "/dev/null")
 }
 
 impl Drop for SimulatedHosts {

@@ -18,7 +18,7 @@ use rustix::{
 
 use super::{TIMEOUT, journal::Journal};
 
-/// The binary under test, with all `TENURE_*` variables removed from its environment.
+/// The binary under test, without the user's `TENURE_*` variables and the machine's defaults.
 pub(crate) fn program() -> Command {
     program_at(Path::new(env!("CARGO_BIN_EXE_tenure")))
 }
@@ -31,7 +31,7 @@ pub(crate) fn program_at(path: &Path) -> Command {
             command.env_remove(name);
         }
     }
-    command.stdin(Stdio::null());
+    command.env("TENURE_CLIENT_ENV", "/dev/null").stdin(Stdio::null());
     command
 }
 

@@ -11,14 +11,14 @@ use std::{path::PathBuf, time::Duration};
 use clap::Args;
 use serde_json::json;
 use tenure_command::{
-    args,
+    args, client_env,
     error::{CliResult, Exit},
     global::GlobalArgs,
     help::{client_exits, epilogue},
     output::{Output, human::Styler, json, time},
     targets,
 };
-use tenure_core::timing::Ttl;
+use tenure_core::{backend::StoreUrl, timing::Ttl};
 use tenure_quorum::{clock, tls::Files};
 
 use super::certs;
@@ -115,6 +115,7 @@ pub(crate) async fn run(args: &DoctorArgs, global: &GlobalArgs, output: Output) 
     let run_checks = move || host::checks(ttl, data_dir.as_deref());
     let mut host_checks = tokio::task::spawn_blocking(run_checks).await.unwrap_or_default();
     host_checks.extend(global.certificates().map(|files| check_certificate(&files)));
+    host_checks.push(Diagnostic::ok("URL", url_source(global)));
     // If the store is unreachable, print the results so far before returning that error.
     let store = match global.url.clone().or_else(|| targets::default_file_store(global)) {
         Some(url) => Some(store::probe(url.expose(), args.election.as_str(), ttl, global).await),
@@ -148,6 +149,20 @@ pub(crate) async fn run(args: &DoctorArgs, global: &GlobalArgs, output: Output) 
     match store_failure {
         Some(failure) => Err(failure),
         None => Ok(if is_healthy { Exit::Success } else { Exit::Negative }),
+    }
+}
+
+/// Where the store's URL comes from.
+fn url_source(global: &GlobalArgs) -> String {
+    let Some(url) = &global.url else {
+        return String::from("none: elections are local to this user and machine");
+    };
+    match (client_env::applied(), std::env::var("TENURE_URL")) {
+        (Some(file), _) => format!("from {}", file.path.display()),
+        (None, Ok(value)) if StoreUrl::from(args::trimmed(&value)).expose() == url.expose() => {
+            String::from("from TENURE_URL")
+        }
+        (None, _) => String::from("from --url"),
     }
 }
 

@@ -103,7 +103,7 @@ fn wait_for_targets(machines: &Machines, nodes: usize) {
 }
 
 /// Runs steps 2 to 5. Returns the lines that inspect the service and move its leadership.
-fn set_up(machines: &Machines, hosts: &[&str], other_settings: Option<&str>) -> &'static str {
+fn set_up(machines: &Machines, hosts: &[&str]) -> &'static str {
     let run_on_each = |lines| hosts.iter().for_each(|host| _ = machines.run_lines(host, lines));
     let save_on_each = |file| hosts.iter().for_each(|host| machines.save(host, file));
     run_on_each(PROGRAMS);
@@ -111,7 +111,8 @@ fn set_up(machines: &Machines, hosts: &[&str], other_settings: Option<&str>) -> 
 
     let mut nodes = step(NODES);
     let settings = nodes.take_file(NODE_SETTINGS);
-    save_on_each(other_settings.unwrap_or(settings));
+    save_on_each(settings);
+    save_on_each(nodes.take_file("/etc/tenure/client.env"));
     run_on_each(nodes.next_block());
     run_on_each(nodes.next_block());
     wait_for_voters(machines, hosts[0]);
@@ -159,19 +160,22 @@ fn prometheus_has_metrics_and_alerts(machines: &Machines) {
     assert!(machines.sh("prometheus", "curl -fs http://10.0.0.1:7480/metrics").is_err());
 }
 
-fn host3_loses_its_data_and_then_is_replaced(machines: &mut Machines, resign: &str) {
-    let mut replace = step(REPLACE);
-    let (copy, settings) = (replace.next_block(), replace.take_file(NODE_SETTINGS));
+fn each_node_loses_its_data_and_the_service_keeps_its_token(machines: &Machines) {
+    let before = wait_for_service(machines, 0);
+    for host in HOSTS {
+        machines.run_lines(host, "systemctl stop tenure-node; rm -r /var/lib/tenure/node");
+        let started_at = std::time::Instant::now();
+        machines.run_lines(host, "systemctl start tenure-node");
+        wait_for_voters(machines, host);
+        println!("{host} votes again after {:?}", started_at.elapsed());
+    }
+    let count = service_records(machines).len();
+    let after = machines.wait_until("more work", || service_records(machines).get(count).cloned());
+    assert_eq!(after, before);
+}
 
-    // The unit restarts the node with TENURE_PEERS before an operator can intervene.
-    machines.run_lines("host3", "systemctl stop tenure-node; rm -rf /var/lib/tenure/node");
-    machines.run_lines("host3", "systemctl start --no-block tenure-node");
-    machines.wait_until("refusal", || machines.sh("host3", "systemctl is-failed tenure-node").ok());
-    machines.save("host3", settings);
-    machines.run_lines("host3", replace.next_block());
-    machines.run_lines("host3", "tenure cluster status --wait 1m --url tenure://10.0.0.3:7400");
-    wait_for_voters(machines, "host3");
-
+fn host3_is_replaced(machines: &mut Machines, resign: &str) {
+    let copy = step(REPLACE).next_block();
     let mut leader = wait_for_service(machines, 0);
     while leader.1 != "host3" {
         machines.run_lines("host1", resign);
@@ -183,7 +187,7 @@ fn host3_loses_its_data_and_then_is_replaced(machines: &mut Machines, resign: &s
 
     machines.boot("host3");
     machines.run_lines("desk", copy);
-    set_up(machines, &["host3"], Some(settings));
+    set_up(machines, &["host3"]);
     wait_for_targets(machines, 3);
 }
 
@@ -255,14 +259,15 @@ fn three_machines_guide_works_as_documented() {
     machines.run_lines("desk", &desk);
     machines.run_lines("desk", step(CERTIFICATES).next_block());
 
-    let resign = set_up(&machines, &HOSTS, None);
+    let resign = set_up(&machines, &HOSTS);
     let first = wait_for_service(&machines, 0);
     assert!(machines.run_lines("host2", resign).contains(&first.1), "the status names the leader");
     assert_ne!(wait_for_service(&machines, first.0).1, first.1);
 
     one_host_runs_the_nightly_job_and_none_sends_mail(&machines);
     prometheus_has_metrics_and_alerts(&machines);
-    host3_loses_its_data_and_then_is_replaced(&mut machines, resign);
+    each_node_loses_its_data_and_the_service_keeps_its_token(&machines);
+    host3_is_replaced(&mut machines, resign);
     renewed_certificates_reach_every_host(&machines);
     an_upgrade_restarts_every_process(&machines);
     units_survive_rename_broken_binary_and_removal(&machines);
