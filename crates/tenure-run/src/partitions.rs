@@ -22,7 +22,9 @@ use tenure_command::{
     process::{self, to_pid},
     realtime,
 };
-use tenure_core::{CandidateId, ElectionName, View, partitions::partition_name};
+use tenure_core::{
+    CandidateId, ElectionName, View, partitions::partition_name, work::ServiceStatus,
+};
 use tokio::{
     process::{Child, Command},
     signal::unix::{SignalKind, signal},
@@ -80,6 +82,7 @@ enum HolderEvent {
 /// A process that holds, or contends for, a partition.
 struct Holder {
     pid: u32,
+    started_at: Instant,
     /// The process was told to stop.
     is_stopping: bool,
     /// The task that waits for the holder to lead, which may never happen.
@@ -93,6 +96,8 @@ struct Coordinator {
     partitions: u32,
     event_log: EventLog,
     shares: Shares,
+    /// A holder restarts its command, and exits only to step aside.
+    is_forever: bool,
     /// Stops a holder, which passes it on to its command.
     stop_signal: Signal,
     holders: BTreeMap<u32, Holder>,
@@ -151,6 +156,7 @@ async fn run_coordinator(settings: Settings, partitions: u32, output: Output) ->
         event_log,
         partitions,
         shares: participant.settle(args.settle).shares(),
+        is_forever: settings.options.restart.forever,
         stop_signal: Signal::from_named_raw(settings.options.child.stop_signal)
             .filter(|signal| STOP_SIGNALS.contains(&signal.as_raw()))
             .unwrap_or(Signal::TERM),
@@ -253,7 +259,10 @@ impl Coordinator {
                     partition,
                     pid,
                 ));
-                self.holders.insert(partition, Holder { pid, is_stopping: false, observer });
+                self.holders.insert(
+                    partition,
+                    Holder { pid, started_at: Instant::now(), is_stopping: false, observer },
+                );
             }
             Err(error) => {
                 warn!("cannot contend for partition {partition}: {error}");
@@ -267,6 +276,7 @@ impl Coordinator {
         // Make the holders distinguishable in `ps`.
         command.arg0(format!("tenure[{}/{partition}]", self.base_election));
         command.args(std::env::args_os().skip(1));
+        tenure_command::client_env::pass_on(&mut command);
         command.env("TENURE_ID", self.id.as_str());
         // The id comes from this process, so the holder must not consider itself nested.
         command.env_remove(super::environment::EVENT_VAR);
@@ -317,6 +327,7 @@ impl Coordinator {
             }
             HolderEvent::Exited(status) => {
                 let is_stopping = holder.is_stopping;
+                let ran_stably = holder.started_at.elapsed() >= ServiceStatus::STABLE_AFTER;
                 holder.observer.abort();
                 self.holders.remove(&partition);
                 match &status {
@@ -326,10 +337,14 @@ impl Coordinator {
                     Err(error) => warn!("partition {partition}: {error}"),
                     Ok(_) => {}
                 }
-                // As with `--forever`, a command that keeps exiting fails, whatever its exit code.
                 if is_stopping {
                     self.shares.ended(partition, false);
+                } else if self.is_forever {
+                    self.shares.step_aside(partition);
+                } else if ran_stably && status.is_ok_and(|status| status.success()) {
+                    self.shares.ended(partition, true);
                 } else {
+                    // As with `--forever`, a short run fails whatever its exit code.
                     self.shares.failed(partition);
                 }
             }

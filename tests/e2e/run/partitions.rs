@@ -168,6 +168,31 @@ fn failing_instance_loses_its_share_until_needed() {
     broken.process.request_stop(Signal::TERM);
 }
 
+/// Regression: the partition stayed on the instance, because its other partition worked.
+#[test]
+fn partition_that_fails_on_one_instance_moves() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let start = |id: &str, script: &str| {
+        let args = format!("{FAST_TIMINGS} --forever --partitions {PARTITIONS}");
+        Wrapper::spawn(dir.path(), &journal, id, DEMO, &args, script)
+    };
+    // The first partition that starts on w2 is broken there.
+    let broken = dir.path().join("broken").display().to_string();
+    let is_broken = format!("[ \"$(readlink {broken})\" = $TENURE_PARTITION ]");
+    let healthy = start("w1", &format!("{is_broken} && echo rescued; {SLEEPER}"));
+    wait_for_starts(&journal, &healthy, PARTITIONS);
+    let script =
+        format!("ln -s $TENURE_PARTITION {broken}; {is_broken} && echo fails && exit 1; {SLEEPER}");
+    let _failing = start("w2", &script);
+    // This takes longer than one journal timeout.
+    let mut seen = 0;
+    while !healthy.events().iter().any(|line| line.text("text") == "rescued") {
+        let has_new_lines = |lines: &[Entry]| (lines.len() > seen).then_some(lines.len());
+        seen = journal.wait_until("another try", has_new_lines);
+    }
+}
+
 /// The same work item may belong to partition 1 of 2 and to partition 2 of 3.
 #[test]
 fn instance_with_different_partition_count_waits_and_reports_why() {

@@ -104,13 +104,13 @@ impl HealthTracker {
     }
 
     /// Whether a partition's tenure has lasted for the stability window.
-    fn is_stable(&self, partition: u32, now: Moment) -> bool {
+    pub(super) fn is_stable(&self, partition: u32, now: Moment) -> bool {
         let token = self.tenures.get(&partition);
         token.is_some_and(|(token, since)| token.is_some() && now.since(*since) >= STABILITY_WINDOW)
     }
 
     /// Whether one of this participant's partitions fails repeatedly, or stays vacant.
-    fn is_failing(&self, partition: u32, now: Moment) -> bool {
+    pub(super) fn is_failing(&self, partition: u32, now: Moment) -> bool {
         let is_old = |since: Moment| now.since(since) >= STABILITY_WINDOW;
         // Shortly after returning, one failure is enough to show that nothing has changed.
         let has_just_returned = self.aside_until.is_some_and(|aside_until| !is_old(aside_until));
@@ -118,6 +118,12 @@ impl HealthTracker {
         failure.is_some_and(|(first_failed_at, last_retry_at)| {
             !is_old(*last_retry_at) && (has_just_returned || is_old(*first_failed_at))
         }) || self.contended_vacant_since(partition).is_some_and(is_old)
+    }
+
+    /// Whether a partition has failed here too recently to count as recovered.
+    pub(super) fn has_failed_recently(&self, partition: u32, now: Moment) -> bool {
+        let failure = self.failures.get(&partition);
+        failure.is_some_and(|(_, retry_at)| now.since(*retry_at) < FailureHistory::RECOVERED_AFTER)
     }
 
     /// Since when a partition is vacant although this participant contends for it.

@@ -13,6 +13,7 @@ mod count;
 mod health;
 mod plan;
 mod sharing;
+mod standby;
 
 use alloc::{
     format,

@@ -119,7 +119,7 @@ fn shares<'a>(
 }
 
 /// The participant's rendezvous hash for this partition.
-fn rank(participant: &CandidateId, partition: usize) -> (u64, &CandidateId) {
+pub(super) fn rank(participant: &CandidateId, partition: usize) -> (u64, &CandidateId) {
     // FNV-1a over the name and the number, and a finalizer (splitmix64) that spreads them.
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for byte in participant.as_str().bytes().chain((partition as u64).to_le_bytes()) {

@@ -5,7 +5,12 @@
 use alloc::{collections::BTreeMap, vec, vec::Vec};
 use core::time::Duration;
 
-use super::{Capacity, PartitionCount, health::HealthTracker, plan, seats};
+use super::{
+    Capacity, PartitionCount,
+    health::HealthTracker,
+    plan, seats,
+    standby::{STEP_ASIDE_DELAY, Standby},
+};
 use crate::{CandidateId, Moment, Token, Value};
 
 /// An action that the caller must perform.
@@ -53,6 +58,7 @@ pub struct PartitionBalancer {
     leaders: Vec<Option<Option<CandidateId>>>,
     states: Vec<PartitionState>,
     health: HealthTracker,
+    standby: Standby,
 }
 
 impl PartitionBalancer {
@@ -73,6 +79,7 @@ impl PartitionBalancer {
             leaders: vec![None; count],
             states: vec![PartitionState::None; count],
             health: HealthTracker::default(),
+            standby: Standby::default(),
         }
     }
 
@@ -99,6 +106,11 @@ impl PartitionBalancer {
         now: Moment,
     ) {
         self.health.observe(partition, leader.as_ref().map(|(_, token)| *token), now);
+        if leader.is_some() {
+            self.standby.on_occupied(partition);
+        } else if let Some(previous) = self.leaders.get(index(partition)) {
+            self.standby.on_vacant(partition, previous.clone().flatten(), now + self.settle_time);
+        }
         self.set_leader(partition, leader.map(|(leader, _)| leader));
     }
 
@@ -106,6 +118,7 @@ impl PartitionBalancer {
     /// partition no longer counts as stable.
     pub fn mark_leader_unknown(&mut self, partition: u32) {
         self.health.mark_unknown(partition);
+        self.standby.on_occupied(partition);
     }
 
     /// Records that this participant leads the partition. Returns false if it has stopped
@@ -124,15 +137,30 @@ impl PartitionBalancer {
         if let Some(state) = self.states.get_mut(index(partition)) {
             *state = retry_at.map_or(PartitionState::None, PartitionState::Backoff);
             self.health.on_ended(partition);
+            self.standby.on_ended(partition);
         }
     }
 
     /// Like [`Self::ended`], after the work has failed. After repeated failures the participant may
-    /// leave its share to others: see [`Self::stands_aside`].
+    /// leave the partition to others, or its whole share: see [`Self::stands_aside`].
     pub fn failed(&mut self, partition: u32, retry_at: Moment, now: Moment) {
         if let Some(state) = self.states.get_mut(index(partition)) {
             *state = PartitionState::Backoff(retry_at);
             self.health.on_failed(partition, retry_at, now);
+            self.standby.on_ended(partition);
+            if self.health.is_failing(partition, now) {
+                self.step_aside(partition, now);
+            }
+        }
+    }
+
+    /// Delays the retry of a failed partition, so that another participant can take it over. Does
+    /// nothing unless another participant's work runs.
+    pub fn step_aside(&mut self, partition: u32, now: Moment) {
+        if self.ownership().any(|(other, is_own)| !is_own && self.health.is_stable(other, now))
+            && let Some(PartitionState::Backoff(retry_at)) = self.states.get_mut(index(partition))
+        {
+            *retry_at = (*retry_at).max(now + self.settle_time + STEP_ASIDE_DELAY);
         }
     }
 
@@ -148,6 +176,12 @@ impl PartitionBalancer {
             && self.others_have_capacity()
         {
             self.health.stand_aside(now);
+            // If it is needed again, it returns without delay.
+            for state in &mut self.states {
+                if let PartitionState::Backoff(_) = state {
+                    *state = PartitionState::None;
+                }
+            }
         }
         self.health.aside_deadline(now).is_some()
     }
@@ -250,6 +284,7 @@ impl PartitionBalancer {
         let own_partitions =
             self.ownership().filter_map(|(number, is_own)| is_own.then_some(number));
         let deadlines = deadlines.chain(self.health.next_deadline(own_partitions, now));
+        let deadlines = deadlines.chain(self.standby.next_deadline(now));
         deadlines.chain(self.partition_count.next_deadline(now)).min()
     }
 
@@ -264,7 +299,7 @@ impl PartitionBalancer {
         let planned = if is_count_conflicting {
             vec![None; self.leaders.len()]
         } else {
-            plan(&self.participants(), &self.current_leaders())
+            self.amended_plan(now)
         };
         let handover_delay = self.handover_delay();
         let may_release = self.is_leaving || is_count_conflicting;
@@ -303,6 +338,19 @@ impl PartitionBalancer {
             actions.extend(action);
         }
         actions
+    }
+
+    /// The plan that all participants compute, with this one's takeovers.
+    fn amended_plan(&mut self, now: Moment) -> Vec<Option<CandidateId>> {
+        let participants = self.participants();
+        let leaders = self.current_leaders();
+        let mut planned = plan(&participants, &leaders);
+        // During the outage of a shared dependency nobody's work runs, so nothing moves.
+        let is_working = self.leads().any(|partition| self.health.is_stable(partition, now));
+        let may_take_over =
+            |partition| is_working && !self.health.has_failed_recently(partition, now);
+        self.standby.amend(&mut planned, &self.id, &participants, &leaders, may_take_over, now);
+        planned
     }
 
     /// How long an assignment must be stable before a led partition is handed over.

@@ -150,10 +150,17 @@ impl Shares {
 
     /// Like [`Shares::ended`], but for failed work, which is retried after a delay. If all of this
     /// participant's partitions fail for 30 seconds while most others keep running, the other
-    /// participants take over its share for ten minutes.
+    /// participants take over its share for ten minutes. If only some do, those move.
     pub fn failed(&mut self, partition: u32) {
         let now = system::moment();
         self.sharing.failed(partition, now + self.participant.settle_time, now);
+    }
+
+    /// Like [`Shares::failed`], for work that has already failed repeatedly: another participant
+    /// may take over this partition within seconds.
+    pub fn step_aside(&mut self, partition: u32) {
+        self.failed(partition);
+        self.sharing.step_aside(partition, system::moment());
     }
 
     /// Releases the seat. Other participants queue for this one's partitions, and shortly

@@ -27,6 +27,8 @@ struct World {
     failing_participants: BTreeSet<usize>,
     /// Partitions whose work fails on any participant.
     broken_partitions: BTreeSet<usize>,
+    /// Pairs of a participant and a partition whose work fails there.
+    local_failures: BTreeSet<(usize, usize)>,
 }
 
 impl World {
@@ -42,6 +44,7 @@ impl World {
             grants: 0,
             failing_participants: BTreeSet::new(),
             broken_partitions: BTreeSet::new(),
+            local_failures: BTreeSet::new(),
         }
     }
 
@@ -84,6 +87,9 @@ impl World {
             let is_accepted =
                 self.participants.get_mut(&next).expect("a live participant").granted(number);
             assert!(is_accepted, "a participant that left must not be queued");
+            for observer in self.participants.values_mut() {
+                observer.observe_leader(number, Some((id(next), self.tokens[partition])), self.now);
+            }
             self.work(partition);
         }
     }
@@ -93,6 +99,7 @@ impl World {
         let Some(leader) = self.leaders[partition] else { return };
         if self.failing_participants.contains(&leader)
             || self.broken_partitions.contains(&partition)
+            || self.local_failures.contains(&(leader, partition))
         {
             self.leaders[partition] = None;
             let number = u32::try_from(partition).expect("fits in u32");
@@ -257,6 +264,68 @@ fn work_that_fails_everywhere_does_not_move() {
         assert_eq!(world.moves, moves);
         let mut led = world.leaders.iter().zip(&before).filter(|(now, _)| now.is_some());
         assert!(led.all(|(now, before)| now == before), "{:?}", world.leaders);
+    }
+}
+
+/// Regression: the partition did no work for as long as the participant's other partitions ran.
+#[test]
+fn partition_that_fails_on_some_participants_moves_and_stays_away() {
+    for (count, partition) in [2, 3].into_iter().flat_map(|count| (0..24).map(move |n| (count, n)))
+    {
+        let mut world = World::balanced(count);
+        let mut expected = world.leaders.clone();
+        let owner = world.leaders[partition].expect("a leader");
+        let healthy = (owner + 1) % count;
+        let failing = (0..count).filter(|number| *number != healthy);
+        world.local_failures.extend(failing.map(|number| (number, partition)));
+        world.inject_failures(&[], &[]);
+        world.run_past_stability_window();
+        world.run_past_stability_window();
+        expected[partition] = Some(healthy);
+        assert_eq!(world.leaders, expected);
+        let token = world.tokens[partition];
+        world.now = world.now + STEP_ASIDE_DURATION * 10;
+        world.settle(&[]);
+        assert_eq!(world.tokens[partition], token);
+        assert!(world.leaders.iter().all(Option::is_some));
+        // A deploy repairs the participants.
+        world.local_failures.clear();
+        world.kill(owner);
+        world.settle(&[]);
+        world.join(owner);
+        world.settle(&[]);
+        assert!(world.is_balanced(), "{:?}", world.leaders);
+    }
+}
+
+#[test]
+fn participant_that_stepped_aside_everywhere_regains_its_share() {
+    let mut world = World::balanced(3);
+    world.inject_failures(&[0], &[]);
+    let participant = world.participants.get_mut(&0).expect("a live participant");
+    (0..PARTITIONS).for_each(|partition| participant.step_aside(partition, world.now));
+    world.settle(&[]);
+    assert!(world.leaders.iter().all(|leader| *leader > Some(0)), "{:?}", world.leaders);
+    world.failing_participants.clear();
+    world.now = world.now + STEP_ASIDE_DURATION;
+    world.settle(&[]);
+    assert!(world.is_balanced(), "{:?}", world.leaders);
+}
+
+#[test]
+fn takeover_has_a_timer_and_respects_the_maximum() {
+    for (max, expected) in [(None, &[Action::Contend(1)][..]), (Some(1), &[])] {
+        let start = Moment::from_nanos(1);
+        let mut participant = with_healthy_peer(None, start);
+        participant.observe_seat(0, Some((id(1), Capacity { weight: 1, max })));
+        assert_eq!(participant.decide(start), [Action::Contend(0)]);
+        assert!(participant.granted(0));
+        participant.observe_leader(0, Some((id(1), Token::new(2))), start);
+        let now = start + STABILITY_WINDOW;
+        participant.observe_leader(1, None, now);
+        assert_eq!(participant.decide(now + SETTLE), [], "an ordinary restart");
+        let deadline = participant.next_deadline(now).expect("a timer");
+        assert_eq!(participant.decide(deadline), expected);
     }
 }
 
