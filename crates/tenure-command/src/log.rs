@@ -20,7 +20,8 @@ pub fn init(global: &GlobalArgs, default_filter: &str) {
         (false, 0) => default_filter
             .parse()
             .unwrap_or_else(|_| at_level(LevelFilter::WARN))
-            .with_target("tenure::elections", LevelFilter::OFF),
+            .with_target("tenure::elections", LevelFilter::OFF)
+            .with_target("tenure::audit", LevelFilter::INFO),
         (false, 1) => at_level(LevelFilter::INFO),
         (false, 2) => at_level(LevelFilter::DEBUG),
         (false, _) => at_level(LevelFilter::TRACE),

@@ -1,6 +1,8 @@
 //! The commands other than `tenure run` and `tenure node`, and what they print.
 
+mod audit;
 mod bad_usage;
+mod client_env;
 mod dev;
 mod directory;
 mod fence;

@@ -1,8 +1,16 @@
 //! Many, slow or stalled HTTP subscribers do not cause a leader to lose its lease.
 
-use std::{io::Write, net::TcpStream};
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    process::Command,
+    sync::Arc,
+};
 
-use crate::support::{DEMO, cluster::ClusterSpec, raise_nofile_limit, web::HttpClient};
+use crate::support::{
+    DEMO, cluster::ClusterSpec, journal::Journal, process::Process, raise_nofile_limit,
+    web::HttpClient,
+};
 
 /// The number of concurrent browsers that a node must support.
 const READERS: usize = 1000;
@@ -35,4 +43,35 @@ fn thousand_stalled_subscribers_do_not_expire_lease() {
         assert_eq!(web.get(path).status, 200, "{path}");
     }
     drop(readers);
+}
+
+/// Regression: the node accepted 256 contenders whatever its limit, and ran out of files.
+#[test]
+fn contenders_beyond_the_limit_get_503() {
+    const FILES: usize = 480;
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let mut command = Command::new("prlimit");
+    command.arg(format!("--nofile={FILES}")).arg(env!("CARGO_BIN_EXE_tenure"));
+    command.args(["node", "--json", "--listen=127.0.0.1:0", "--http=127.0.0.1:0", "--data-dir"]);
+    command.arg(dir.path().join("node"));
+    let node = Process::start("n1", command, &dir.path().join("log"), &journal);
+    let started = journal.wait(0, "the HTTP port", |line| !line.text("http").is_empty());
+    let web = HttpClient::at(started.text("http"));
+    web.wait_for_status("/readyz", 200);
+
+    let mut connections = Vec::new();
+    for number in 0..FILES / 6 {
+        let request = format!("PUT /v1/elections/e{number}/candidates/a?ttl_ms=60000");
+        let mut connection = web.send(&request, "", "");
+        let mut head = [0; 12];
+        connection.read_exact(&mut head).unwrap();
+        let expected = if number < FILES / 12 { "HTTP/1.0 200" } else { "HTTP/1.0 503" };
+        assert_eq!(String::from_utf8_lossy(&head), expected, "contender {number}");
+        connections.push(connection);
+    }
+    // Idle connections fill the rest of the port.
+    connections.extend((0..FILES / 4).map(|_| TcpStream::connect(&web.0).unwrap()));
+    web.post("/v1/elections/e0/pause", "{}").ok();
+    assert!(!node.stderr().contains("Too many open files"), "{}", node.stderr());
 }

@@ -6,6 +6,7 @@ use tenure_replica::NodeInfo;
 
 use super::{
     admission::{authorize_request, restrict_other_user},
+    audit,
     conn::{Conn, Stream},
     event::{FlowControl, RelayPeer, TransportEvent},
     framing::FrameReader,
@@ -45,8 +46,9 @@ pub(crate) async fn serve(
         }
         DiallerKind::Node { .. } | DiallerKind::Client => None,
     };
-    // A relay forwards its clients' requests, and has already checked their certificates.
+    // A relay forwards its clients' requests, and has already checked and logged them.
     let cert_identity = conn.cert_identity().filter(|_| relay.is_none()).cloned();
+    let caller = relay.is_none().then(|| conn.clone());
     let queue_limit = if relay.is_some() { RELAY_QUEUE_LIMIT } else { CLIENT_QUEUE_LIMIT };
     let outbox = Arc::new(Outbox::connected(queue_limit, conn));
     let channel = Channel::Socket(outbox.clone());
@@ -54,7 +56,8 @@ pub(crate) async fn serve(
     let reads_parts = hello.reads_parts;
     let refusals = shared.refusals.clone();
     let sender = ClientSender { channel, reads_parts, redact_for, refusals };
-    let connected = ConnectedClient { client, cert_identity, peer_user, sender: sender.clone() };
+    let connected =
+        ConnectedClient { client, caller, cert_identity, peer_user, sender: sender.clone() };
     shared.emit(TransportEvent::ClientUp { client, process, member: relay, to: sender });
     let flow = FlowControl::new(CLIENT_FLOW_KIB);
     let died_at = tokio::select! {
@@ -93,6 +96,8 @@ pub(super) async fn send_founding_id(shared: &TransportShared, sender: &ClientSe
 /// The client at the other end.
 struct ConnectedClient {
     client: u64,
+    /// The connection, unless it comes from a relay.
+    caller: Option<Arc<Conn>>,
     /// The identity in the client's certificate, if that restricts its requests.
     cert_identity: Option<CertIdentity>,
     peer_user: PeerUser,
@@ -130,6 +135,9 @@ async fn read_requests(
                     let reply = Reply::Denied { why: reason };
                     connected.sender.send(NodeFrame::Answer { number: frame.number, reply });
                     continue;
+                }
+                if let Some(conn) = &connected.caller {
+                    audit::log(&frame.question, conn);
                 }
                 let permit = flow.acquire(bytes).await;
                 shared.emit(TransportEvent::ClientFrame { client, frame, hold: permit });

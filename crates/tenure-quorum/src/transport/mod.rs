@@ -32,6 +32,8 @@
 mod accept;
 #[cfg(node)]
 mod admission;
+#[cfg(node)]
+mod audit;
 pub(crate) mod backoff;
 #[cfg(node)]
 mod client_certs;

@@ -13,6 +13,7 @@ use std::{
 use hyper::{Request, StatusCode, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::net::sockopt;
+use tenure_quorum::tls::Certificate;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
@@ -24,6 +25,7 @@ use super::{
     auth::Caller,
     body::READ_TIMEOUT,
     connection_limit::{ConnectionPermit, TrackedBody},
+    operate::CertificateName,
     problem::Problem,
     routes::{self, ListenerState},
 };
@@ -75,7 +77,8 @@ async fn handle(
     let _ = set_socket_options(&stream);
     let caller = Caller { peer, local, has_client_cert: false };
     let Some(certificates) = &listener_state.certificates else {
-        return serve_http(WriteTimeoutStream::new(stream), caller, listener_state, permit).await;
+        return serve_http(WriteTimeoutStream::new(stream), caller, None, listener_state, permit)
+            .await;
     };
     let mut first_byte = [0];
     match timeout(READ_TIMEOUT, stream.peek(&mut first_byte)).await {
@@ -96,18 +99,26 @@ async fn handle(
     let handshake = TlsAcceptor::from(Arc::new(config)).accept(WriteTimeoutStream::new(stream));
     if let Ok(Ok(stream)) = timeout(READ_TIMEOUT, handshake).await {
         // The handshake has already rejected untrusted certificates.
-        let has_client_cert = stream.get_ref().1.peer_certificates().is_some();
-        serve_http(stream, Caller { has_client_cert, ..caller }, listener_state, permit).await;
+        let der = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let caller = Caller { has_client_cert: der.is_some(), ..caller };
+        let name = der.and_then(|der| Certificate::read(der).ok()).map(|certificate| {
+            CertificateName(certificate.bearer.map_or(certificate.subject, |name| name.to_string()))
+        });
+        serve_http(stream, caller, name, listener_state, permit).await;
     }
 }
 
 async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     caller: Caller,
+    name: Option<CertificateName>,
     listener_state: Arc<ListenerState>,
     permit: &ConnectionPermit,
 ) {
-    serve_http1(stream, IDLE_TIMEOUT, |request| {
+    serve_http1(stream, IDLE_TIMEOUT, |mut request| {
+        if let Some(name) = &name {
+            request.extensions_mut().insert(name.clone());
+        }
         let listener_state = Arc::clone(&listener_state);
         let active = permit.begin_request();
         async move {

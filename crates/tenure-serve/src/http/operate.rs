@@ -3,16 +3,22 @@
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Limited};
-use hyper::body::{Bytes, Incoming};
+use hyper::{
+    body::{Bytes, Incoming},
+    http::request::Parts,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tenure_core::{
     CandidateId, ElectionName, NodeName, Token,
     ledger::{Command, Outcome},
 };
-use tenure_quorum::wire::{ClientRequest, Reply};
+use tenure_quorum::{
+    transport::SocketOwner,
+    wire::{ClientRequest, Reply},
+};
 
-use super::{body::READ_TIMEOUT, problem::Problem, state::ServerState};
+use super::{auth::Caller, body::READ_TIMEOUT, problem::Problem, state::ServerState};
 
 /// Maximum size of a request body, in bytes.
 const MAX_BODY_SIZE: usize = 16 << 10;
@@ -36,6 +42,24 @@ pub(super) struct Arguments {
 #[serde(default, deny_unknown_fields)]
 pub(super) struct TransferRequest {
     to: Option<NodeName>,
+}
+
+/// A request extension: the name in the caller's certificate.
+#[derive(Debug, Clone)]
+pub(super) struct CertificateName(pub(super) String);
+
+/// Describes the caller of an action for the log.
+pub(super) fn describe_caller(head: &Parts, caller: Caller) -> String {
+    let Caller { peer, local, .. } = caller;
+    match (head.extensions.get(), SocketOwner::of(peer, local)) {
+        (Some(CertificateName(name)), _) => format!("{name} at {peer} over HTTP"),
+        (None, Some(owner)) => format!("user {} at {peer} over HTTP", owner.user),
+        (None, None) => format!("{peer} over HTTP"),
+    }
+}
+
+fn log_action(action: &str, subject: &str, caller: &str) {
+    tracing::info!(target: "tenure::audit", action, subject, caller, "operator action");
 }
 
 const BODY_HINT: &str = "send one JSON object, even if it is only {}";
@@ -120,6 +144,7 @@ pub(super) async fn apply_action(
     election: ElectionName,
     word: &str,
     args: Arguments,
+    caller: &str,
 ) -> Result<Value, Problem> {
     let command = command_for_action(word, election.clone(), args)?;
     if word == "transfer" && is_paused(state, &election).await? {
@@ -131,7 +156,7 @@ pub(super) async fn apply_action(
             "resume it first",
         ));
     }
-    tracing::info!(%election, word, "operator action over HTTP");
+    log_action(word, election.as_str(), caller);
     match state.source.quorum()?.command(command).await? {
         Outcome::Refused(refusal) => Err(Problem::refused(&refusal)),
         // The outcome is reported through the election's events.
@@ -151,7 +176,9 @@ async fn is_paused(state: &ServerState, election: &ElectionName) -> Result<bool,
 pub(super) async fn transfer_quorum(
     state: &ServerState,
     request: TransferRequest,
+    caller: &str,
 ) -> Result<Value, Problem> {
+    log_action("cluster transfer", request.to.as_ref().map_or("", NodeName::as_str), caller);
     match state.source.quorum()?.ask(ClientRequest::TransferQuorum { to: request.to }).await? {
         Reply::Accepted => Ok(json!({ "done": false })),
         other => Err(Problem::unexpected(&other)),

@@ -8,10 +8,10 @@ use std::{
 use hyper::{
     Method, Request, Response, StatusCode,
     body::Incoming,
-    header::{ALLOW, HeaderValue},
+    header::{ALLOW, AUTHORIZATION, HeaderValue},
 };
 use serde_json::{Value, json};
-use tenure_core::{CandidateId, ElectionName, Token, View};
+use tenure_core::{CandidateId, ElectionName, View};
 use tenure_quorum::{
     client::Client,
     wire::{ClientRequest, ElectionDetail, Reply},
@@ -27,10 +27,11 @@ use super::{
     events::EventFilter,
     jobs, operate,
     problem::Problem,
-    render, runs, scrape,
+    render, reports, scrape,
     source::{self, ElectionSource},
     state::ServerState,
     target::{RequestTarget, parse},
+    token_file::TokenFile,
 };
 use crate::{
     etcd::Certificates,
@@ -58,7 +59,7 @@ fn json_response(value: &Value) -> Response<Body> {
 /// State shared by all connections of a listener.
 #[derive(Debug)]
 pub(super) struct ListenerState {
-    pub(super) token: Option<auth::AuthToken>,
+    pub(super) token: Option<Arc<TokenFile>>,
     pub(super) certificates: Option<Arc<Certificates>>,
     pub(super) only_probes: bool,
     /// Set once the server has received its setup.
@@ -204,7 +205,9 @@ async fn respond(
     request: Request<Incoming>,
 ) -> HttpResult {
     let (head, body) = request.into_parts();
-    auth::check(&head, &caller, listener.token.as_ref())?;
+    let has_token = head.headers.contains_key(AUTHORIZATION);
+    let token = listener.token.as_deref().filter(|_| has_token).map(TokenFile::current);
+    auth::check(&head, &caller, token.as_deref())?;
     let body = operate::body(body).await?;
     let target = RequestTarget::from_uri(&head.uri)?;
     let segments: Vec<_> = target.path.iter().map(String::as_str).collect();
@@ -280,45 +283,54 @@ async fn respond(
             if let Some(response) = candidates::reject_if_misdirected(&target) {
                 return Ok(response);
             }
-            let election = parse("election", name)?;
-            let id = parse("id", id)?;
+            let (election, id) = parse_names(name, id)?;
             Ok(json_response(&state.candidates.check(&election, &id, state.drift)?))
         }
         (&Method::POST, ["v1", "elections", name, "candidates", id, "result"]) => {
-            let election = parse("election", name)?;
-            Ok(json_response(
-                &runs::report_late(&state, election, &parse("id", id)?, &target).await?,
-            ))
+            Ok(json_response(&reports::report_late(&state, parse_names(name, id)?, &target).await?))
+        }
+        (&Method::PUT, ["v1", "elections", name, "candidates", id, "result"]) => {
+            let permit = acquire_permit(&state.candidate_permits, "candidates")?;
+            reports::await_result(state, parse_names(name, id)?, &target, permit)
+        }
+        (&Method::POST, ["v1", "elections", name, "candidates", id, "runs"]) => {
+            state.ensure_candidates_supported()?;
+            let permit = acquire_permit(&state.candidate_permits, "candidates")?;
+            let names = parse_names(name, id)?;
+            Ok(json_response(&reports::add_run(&state, names, &target, permit).await?))
         }
         (&Method::POST, ["v1", "elections", name, action]) => {
             let election = parse("election", name)?;
             let args = operate::parse_body(&body)?;
-            Ok(json_response(&operate::apply_action(&state, election, action, args).await?))
+            let caller = operate::describe_caller(&head, caller);
+            Ok(json_response(
+                &operate::apply_action(&state, election, action, args, &caller).await?,
+            ))
         }
         (&Method::POST, ["v1", "cluster", "transfer"]) => {
             let node = operate::parse_body(&body)?;
-            Ok(json_response(&operate::transfer_quorum(&state, node).await?))
+            let caller = operate::describe_caller(&head, caller);
+            Ok(json_response(&operate::transfer_quorum(&state, node, &caller).await?))
         }
         (&Method::PUT, ["v1", "elections", name, "candidates", id]) => {
             state.ensure_candidates_supported()?;
             let permit = acquire_permit(&state.candidate_permits, "candidates")?;
-            let names = (parse("election", name)?, parse("id", id)?);
+            let names = parse_names(name, id)?;
             let request_to_lead = CandidateRequest::parse(&state, names, &target, caller).await?;
             candidate::contend(state, request_to_lead, permit).await
         }
         (&Method::DELETE, ["v1", "elections", name, "candidates", id]) => {
-            target.allow_only(&["token", "port", "result", "error"])?;
             if let Some(response) = candidates::reject_if_misdirected(&target) {
                 return Ok(response);
             }
-            let election = parse("election", name)?;
-            let id = parse("id", id)?;
-            let token = target.value("token")?.map(Token::new);
-            let result = runs::read_result(&target, &election)?;
-            Ok(json_response(&state.candidates.release(&election, &id, token, result)?))
+            Ok(json_response(&reports::release(&state, parse_names(name, id)?, &target).await?))
         }
         (method, segments) => unmatched(method, segments),
     }
+}
+
+fn parse_names(election: &str, id: &str) -> Result<(ElectionName, CandidateId), Problem> {
+    Ok((parse("election", election)?, parse("id", id)?))
 }
 
 /// Responds with 404, or with 405 if the path exists for other methods.
@@ -335,7 +347,8 @@ fn allowed_methods(segments: &[&str]) -> Option<&'static str> {
         ["v1", "jobs" | "services"] | ["v1", "jobs", _] => Some("GET, HEAD"),
         ["v1", "elections", _, "candidates", _] => Some("PUT, DELETE"),
         ["v1", "elections", _, action] if operate::ACTIONS.contains(action) => Some("POST"),
-        ["v1", "elections", _, "candidates", _, "check" | "result"]
+        ["v1", "elections", _, "candidates", _, "result"] => Some("PUT, POST"),
+        ["v1", "elections", _, "candidates", _, "check" | "runs"]
         | ["v1", "cluster", "transfer"] => Some("POST"),
         _ => None,
     }

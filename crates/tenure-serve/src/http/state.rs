@@ -28,9 +28,6 @@ use crate::{local_node, metrics::Metrics};
 
 /// Maximum number of event streams, so that connections remain for other requests.
 const MAX_STREAMS: usize = 1536;
-/// Lower and upper bound of the candidate limit. Each candidate needs a renewal thread, two
-/// connections and a dozen file descriptors.
-const CANDIDATE_LIMIT_RANGE: (usize, usize) = (256, 2048);
 /// Initial and maximum delay between attempts to connect to the store.
 const CONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(2));
 
@@ -167,9 +164,8 @@ impl ServerState {
             own_candidates,
             metrics,
             stream_permits: Arc::new(Semaphore::new(MAX_STREAMS.min(max_connections() * 3 / 4))),
-            candidate_permits: Arc::new(Semaphore::new(
-                (max_connections() / 3).clamp(CANDIDATE_LIMIT_RANGE.0, CANDIDATE_LIMIT_RANGE.1),
-            )),
+            // Each candidate needs a renewal thread, two connections and eight file descriptors.
+            candidate_permits: Arc::new(Semaphore::new(max_connections() / 3)),
             is_node,
             exports_node_metrics,
             candidate_store,
