@@ -30,7 +30,7 @@ const PATH: &str = "/v1/elections/jobs/candidates";
 const LONG_LEASE: &str = "checks=true&ttl_ms=600000";
 
 /// The capabilities that a port has with every store.
-const CAPABILITIES: [&str; 10] = [
+const CAPABILITIES: [&str; 11] = [
     "candidates",
     "pid",
     "hang_ms",
@@ -41,6 +41,7 @@ const CAPABILITIES: [&str; 10] = [
     "timeout_ms",
     "result",
     "slot_since",
+    "jobs",
 ];
 
 /// A candidate whose connection belongs to this process.
@@ -143,7 +144,7 @@ fn pid_and_hang_ms_apply_only_to_process_holding_connection() {
     let web = HttpClient::of(&cluster, "n1");
     assert_eq!(
         web.get("/v1").ok()["can"],
-        json!([&CAPABILITIES[..], &["resume", "late_result"]].concat())
+        json!([&CAPABILITIES[..], &["resume", "late_result", "release"]].concat())
     );
     let pid = std::process::id();
     let parent = std::os::unix::process::parent_id();

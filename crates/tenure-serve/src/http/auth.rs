@@ -38,7 +38,7 @@ impl Caller {
     }
 }
 
-/// The secret that grants access to this port.
+/// The secrets that grant access to this port.
 #[derive(Clone)]
 pub(super) struct AuthToken {
     /// The accepted `Authorization` schemes, each with its credentials.
@@ -54,7 +54,7 @@ impl std::fmt::Debug for AuthToken {
 impl AuthToken {
     /// Creates the token. If the secret is quoted, it is accepted with or without its quotes:
     /// people omit them when typing, but `$(cat FILE)` keeps them.
-    pub(super) fn new(secret: &str) -> Self {
+    fn new(secret: &str) -> Self {
         let unquoted = |quote| secret.strip_prefix(quote)?.strip_suffix(quote);
         let secrets = ['"', '\''].into_iter().filter_map(unquoted).chain([secret]);
         let to_credentials = |secret: &str| {
@@ -64,7 +64,13 @@ impl AuthToken {
         Self { accepted_credentials: secrets.flat_map(to_credentials).collect() }
     }
 
-    fn accepts(&self, authorization: &[u8]) -> bool {
+    /// Accepts each of the secrets.
+    pub(super) fn any_of(secrets: &[String]) -> Self {
+        let credentials = secrets.iter().flat_map(|secret| Self::new(secret).accepted_credentials);
+        Self { accepted_credentials: credentials.collect() }
+    }
+
+    pub(super) fn accepts(&self, authorization: &[u8]) -> bool {
         let space = authorization.iter().position(|byte| *byte == b' ').unwrap_or(0);
         let (scheme, credentials) = authorization.split_at(space);
         self.accepted_credentials.iter().any(|(name, accepted)| {

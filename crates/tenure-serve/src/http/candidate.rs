@@ -19,7 +19,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use hyper::Response;
 use serde_json::json;
-use tenure::{Campaign, Elector, Error, Leadership};
+use tenure::{Campaign, Elector, Error, Leadership, Loss};
 use tenure_core::{CandidateId, ElectionName, Moment, Token, View};
 use tenure_quorum::{clock, transport::this_host};
 use tokio::sync::OwnedSemaphorePermit;
@@ -37,7 +37,7 @@ use super::{
 use crate::{json::millis, local_node::PROBE_TIMEOUT};
 
 /// Maximum time between two lines: clients and proxies close idle connections.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// How long to wait for a release after a client with a ticket has disconnected.
 const RELEASE_GRACE: Duration = Duration::from_millis(500);
 
@@ -125,7 +125,7 @@ struct CandidateTask {
 /// How a wait ended.
 enum Wakeup {
     Elected(Result<Leadership, Error>),
-    Lost(&'static str),
+    Lost(Loss),
     HandoverRequested,
     Renewal,
     /// The client said that its work has stopped, or died and its work ends with it.
@@ -225,7 +225,7 @@ impl CandidateTask {
             let event = {
                 let Self { request, registration, lines, .. } = self;
                 tokio::select! {
-                    lost = leadership.lost() => Wakeup::Lost(lost.loss.as_str()),
+                    lost = leadership.lost() => Wakeup::Lost(lost.loss),
                     () = leadership.handover_asked(), if !handover_sent => Wakeup::HandoverRequested,
                     wakeup = wait_for_client_exit(request, registration, lines) => wakeup,
                     _ = renewals.tick() => Wakeup::Renewal,
@@ -241,10 +241,20 @@ impl CandidateTask {
                 end_reason => break end_reason,
             }
         };
-        if let Wakeup::Lost(reason) = end_reason {
+        if let Wakeup::Lost(loss) = end_reason {
+            let reason = loss.as_str();
             self.lines.send(&json!({ "event": "lost", "token": token, "reason": reason }));
         }
-        let next_step = self.wait_for_tenure_end(&end_reason).await;
+        // A client that released through another port must not find its id in use here.
+        let has_moved =
+            matches!(end_reason, Wakeup::Disconnected) && self.registration.lock().ticket.is_some();
+        let next_step = tokio::select! {
+            biased;
+            next_step = self.wait_for_tenure_end(&end_reason) => next_step,
+            Loss::Ended | Loss::SessionGone = async { leadership.lost().await.loss }, if has_moved => {
+                NextStep::Abandon
+            }
+        };
         if !matches!(next_step, NextStep::Abandon) {
             let result = self.registration.lock().result.take();
             recorder.finish(result, elector).await;
@@ -267,6 +277,10 @@ impl CandidateTask {
             // The client may be a remote process that was killed. Stop renewing soon, because each
             // renewal would delay its successor.
             Wakeup::Disconnected if has_ticket && self.request.process.is_none() => {
+                promised_until.min(clock::moment() + RELEASE_GRACE)
+            }
+            // The tenure was released through another port, so its id must become free here.
+            Wakeup::Lost(Loss::Ended | Loss::SessionGone) if has_ticket => {
                 promised_until.min(clock::moment() + RELEASE_GRACE)
             }
             // Even an evicted leader may treat its lease as valid until it expires.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 use tenure::Ticket;
-use tenure_core::{CandidateId, ElectionName, Moment, Value, timing::Ttl};
+use tenure_core::{CandidateId, ElectionName, Moment, Value, WallTime, timing::Ttl};
 use tenure_quorum::clock;
 use tokio::time::{Instant, timeout_at};
 
@@ -12,6 +12,7 @@ use super::{
     auth::Caller,
     problem::Problem,
     process::{ClaimedProcess, Process},
+    runs::JobOptions,
     source::ElectionSource,
     state::ServerState,
     target::RequestTarget,
@@ -25,7 +26,7 @@ const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a request waits for the store, unless it has `timeout_ms`.
 pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
-const PARAMETERS: [&str; 18] = [
+const PARAMETERS: [&str; 23] = [
     "ttl_ms",
     "value",
     "priority",
@@ -44,6 +45,11 @@ const PARAMETERS: [&str; 18] = [
     "grant",
     "run",
     "timeout_ms",
+    "slot_since_ms",
+    "skip_if_taken",
+    "expect_every_ms",
+    "next_run_ms",
+    "create_job",
 ];
 
 /// One client's request to lead.
@@ -68,6 +74,11 @@ pub(super) struct CandidateRequest {
     /// Set if the client does not know the exact slot of its work, which then lies between this
     /// slot and `slot`, inclusive.
     pub(super) earliest_slot: Option<Value>,
+    /// The work's tick came after this time, so a slot that was taken earlier was not for it.
+    pub(super) tick_after: Option<WallTime>,
+    /// The wait ends as soon as another candidate has taken the slot.
+    pub(super) skips_if_taken: bool,
+    pub(super) job: JobOptions,
     /// Whether check responses include a ticket, with which the client can resume its tenure on
     /// another port.
     pub(super) wants_ticket: bool,
@@ -102,10 +113,10 @@ pub(super) fn capabilities(state: &ServerState) -> Json {
     let mut features = Vec::new();
     if state.ensure_candidates_supported().is_ok() {
         features.extend(["candidates", "pid", "hang_ms", "wait_ms", "slot"]);
-        features.extend(["grant", "port", "timeout_ms", "result", "slot_since"]);
+        features.extend(["grant", "port", "timeout_ms", "result", "slot_since", "jobs"]);
     }
     if state.uses_quorum() {
-        features.extend(["resume", "late_result"]);
+        features.extend(["resume", "late_result", "release"]);
     }
     json!({ "version": env!("CARGO_PKG_VERSION"), "store": state.store_kind(), "can": features })
 }
@@ -119,6 +130,8 @@ impl CandidateRequest {
     ) -> Result<Self, Problem> {
         let received_at = clock::moment();
         target.allow_only(&PARAMETERS)?;
+        let tick_after = target.value("slot_since_ms")?;
+        let tick_after = tick_after.map(|ms| clock::wall_time().before(Duration::from_millis(ms)));
         let timeout = parse_duration(target, "timeout_ms")?;
         let store_deadline = Instant::now() + timeout.unwrap_or(STORE_TIMEOUT);
         let ticket: Option<Ticket> = target.value("resume")?;
@@ -163,6 +176,9 @@ impl CandidateRequest {
             earliest_slot: earliest_slot
                 .filter(|since| slot.as_ref().is_some_and(|slot| since.as_str() < slot.as_str())),
             slot,
+            tick_after,
+            skips_if_taken: target.value("skip_if_taken")?.unwrap_or(false),
+            job: JobOptions::parse(target)?,
             wants_ticket: wants_ticket && state.uses_quorum(),
             ticket,
             validity_start: wants_grant.then_some(received_at),
@@ -194,7 +210,10 @@ fn parse_slot(target: &RequestTarget, name: &str) -> Result<Option<Value>, Probl
     }
 }
 
-async fn resolve_ttl(state: &ServerState, target: &RequestTarget) -> Result<Ttl, Problem> {
+pub(super) async fn resolve_ttl(
+    state: &ServerState,
+    target: &RequestTarget,
+) -> Result<Ttl, Problem> {
     let hint = "leave ttl_ms out to get the default lease";
     let ttl = target.value("ttl_ms")?.map(|ms| Ttl::new(Duration::from_millis(ms))).transpose();
     let ttl = ttl.map_err(|error| Problem::bad_request("the lease is not valid", error, hint))?;

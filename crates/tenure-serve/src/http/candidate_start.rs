@@ -1,15 +1,21 @@
 //! The steps before a candidate's response starts, while a refusal can still set the HTTP status.
 
+use std::time::Duration;
+
 use hyper::StatusCode;
 use tenure::{Campaign, Elector, Error, Leadership, Loss, Lost, Taken, Ticket};
-use tenure_core::{Value, ledger::Refusal};
-use tokio::time::{Instant, timeout, timeout_at};
+use tenure_core::{Value, WallTime, backend::Slot, ledger::Refusal};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
     candidate_request::{CandidateRequest, STORE_TIMEOUT, store_timed_out, with_store_deadline},
     candidates::{DUPLICATE_ADVICE, POLL_INTERVAL, Registration, WITHDRAW_TIMEOUT},
     problem::Problem,
+    runs::{find_run, granted_at},
 };
+
+/// Maximum time between two reads of the slot record by a waiting candidate.
+const MAX_SLOT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Waits until the response may start. Also returns the leadership if the candidate has won by then.
 pub(super) async fn start_candidate(
@@ -44,15 +50,26 @@ pub(super) async fn start_candidate(
         let leadership = match initial_leadership {
             Some(leadership) => leadership,
             None => {
-                let elected = timeout_at(started_at + wait_timeout, campaign.elected()).await;
+                let elected = tokio::select! {
+                    elected = timeout_at(started_at + wait_timeout, campaign.elected()) => elected,
+                    Some(problem) = wait_until_slot_taken(request, elector) => return Err(problem),
+                };
                 elected.map_err(|_| not_elected(request))?.map_err(|error| to_problem(&error))?
             }
         };
         if request.slot.is_some() && !registration.start_taking_slot() {
             return Err(not_elected(request));
         }
-        for slot in request.earliest_slot.iter().chain(&request.slot) {
-            take_slot(&leadership, slot, request).await?;
+        if let Some(earliest) = &request.earliest_slot
+            && let Taken::Before(taken) = take_slot(&leadership, earliest).await?
+            && !precedes_tick(&taken, request, elector).await
+        {
+            return Err(slot_taken(earliest, &taken));
+        }
+        if let Some(slot) = &request.slot
+            && let Taken::Before(taken) = take_slot(&leadership, slot).await?
+        {
+            return Err(slot_taken(slot, &taken));
         }
         Ok(leadership)
     };
@@ -108,25 +125,56 @@ async fn verify_ticket(
     }
 }
 
-async fn take_slot(
-    leadership: &Leadership,
-    slot: &Value,
-    request: &CandidateRequest,
-) -> Result<(), Problem> {
+/// Returns `None` at once if the client wants to wait for the election in any case.
+async fn wait_until_slot_taken(request: &CandidateRequest, elector: &Elector) -> Option<Problem> {
+    let slot = request.slot.as_ref().filter(|_| request.skips_if_taken)?;
+    let mut interval = POLL_INTERVAL;
+    loop {
+        sleep(interval).await;
+        interval = (2 * interval).min(MAX_SLOT_POLL_INTERVAL);
+        if let Ok(Some(taken)) = elector.slot(request.election.as_str()).await
+            && taken.name.as_str() >= slot.as_str()
+        {
+            return Some(slot_taken(slot, &taken));
+        }
+    }
+}
+
+/// Whether the slot is known to have been taken before the client's tick can have come.
+async fn precedes_tick(taken: &Slot, request: &CandidateRequest, elector: &Elector) -> bool {
+    let Some(tick_after) = request.tick_after else { return false };
+    let time = timeout(STORE_TIMEOUT, taken_at(taken, elector)).await;
+    matches!(time, Ok(Some(time)) if time < tick_after)
+}
+
+async fn taken_at(taken: &Slot, elector: &Elector) -> Option<WallTime> {
+    let job = elector.job(taken.election.as_str()).await.ok()?;
+    match job.as_ref().and_then(|job| find_run(job, taken.token)) {
+        Some(run) => Some(run.started),
+        None => granted_at(&elector.client()?.brief(&taken.election).await.ok()??, taken.token),
+    }
+}
+
+fn slot_taken(slot: &Value, taken: &Slot) -> Problem {
+    // The packages of 0.1.3 parse the detail.
+    let problem = Problem::new(
+        StatusCode::CONFLICT,
+        "slot_taken",
+        format!("slot {slot} of {} is not this candidate's", taken.election),
+        format!("token {} has taken {}, which is the same or later", taken.token, taken.name),
+        "skip this work; slots are compared byte by byte",
+    );
+    Problem { slot: Some(taken.name.as_str().into()), ..problem }
+}
+
+async fn take_slot(leadership: &Leadership, slot: &Value) -> Result<Taken, Problem> {
     let unknown_outcome = |reason: String| {
         let title = format!("slot {slot} may be taken now, with its work not done");
         let hint = "retry: if the response is slot_taken, check whether the work was done";
         Problem::new(StatusCode::GATEWAY_TIMEOUT, "unknown_outcome", title, reason, hint)
     };
     match timeout(STORE_TIMEOUT, leadership.take(slot.as_str())).await {
-        Ok(Ok(Taken::Ours)) => Ok(()),
-        Ok(Ok(Taken::Before(taken))) => Err(Problem::new(
-            StatusCode::CONFLICT,
-            "slot_taken",
-            format!("slot {slot} of {} is not this candidate's", request.election),
-            format!("token {} has taken {}, which is the same or later", taken.token, taken.name),
-            "skip this work; slots are compared byte by byte",
-        )),
+        Ok(Ok(taken)) => Ok(taken),
         Ok(Err(error)) => Err(unknown_outcome(error.to_string())),
         Err(_) => {
             Err(unknown_outcome(format!("the store did not respond within {STORE_TIMEOUT:?}")))

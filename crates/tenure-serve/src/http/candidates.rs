@@ -21,13 +21,13 @@ use tenure::{Lead, Ticket};
 use tenure_core::{
     CandidateId, ElectionName, Moment, Token,
     timing::{Drift, Ttl, holder_deadline},
-    work::RunResult,
 };
 use tenure_quorum::clock;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::{
-    body::Body, leads::OwnTenure, problem::Problem, process::Process, target::RequestTarget,
+    body::Body, leads::OwnTenure, problem::Problem, process::Process, runs::ReportedResult,
+    target::RequestTarget,
 };
 use crate::json::millis;
 
@@ -72,6 +72,8 @@ pub(super) struct Registration {
     /// Notified when the client reconnects with the ticket of this tenure. A ticket lets a client
     /// resume its tenure on a new connection.
     pub(super) replace_notify: Notify,
+    /// True once the candidate has left this port.
+    is_unregistered: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -92,7 +94,7 @@ pub(super) struct CandidateState {
     /// The ticket that the client may have.
     pub(super) ticket: Option<Ticket>,
     /// What the client reported with its release.
-    pub(super) result: Option<RunResult>,
+    pub(super) result: Option<ReportedResult>,
 }
 
 /// A deadline that is given to a client.
@@ -140,6 +142,11 @@ impl Registration {
             },
             None => self.stop_notify.notified().await,
         }
+    }
+
+    pub(super) async fn wait_until_unregistered(&self) {
+        // Cannot fail: `self` is the sender.
+        let _ = self.is_unregistered.subscribe().wait_for(|is_done| *is_done).await;
     }
 
     /// Marks the slot as being taken. Returns false if the candidate has been released or
@@ -271,7 +278,9 @@ impl Candidates {
 
     /// Frees the id.
     pub(super) fn unregister(&self, key: &(ElectionName, CandidateId)) {
-        self.lock().remove(key);
+        if let Some(registration) = self.lock().remove(key) {
+            registration.is_unregistered.send_replace(true);
+        }
     }
 
     /// All registered candidates.
@@ -315,8 +324,8 @@ impl Candidates {
         election: &ElectionName,
         id: &CandidateId,
         token: Option<Token>,
-        result: Option<RunResult>,
-    ) -> Result<Value, Problem> {
+        result: Option<ReportedResult>,
+    ) -> Result<Arc<Registration>, Problem> {
         let registration = self.find(election, id)?;
         let mut status = registration.lock();
         // A tenure that is being resumed has no handle yet.
@@ -337,7 +346,7 @@ impl Candidates {
         status.result = result;
         drop(status);
         registration.stop_notify.notify_one();
-        Ok(json!({ "election": election, "id": id, "left": true }))
+        Ok(registration)
     }
 }
 

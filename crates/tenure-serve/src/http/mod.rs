@@ -21,6 +21,7 @@ mod operate;
 mod problem;
 mod process;
 mod render;
+mod reports;
 mod routes;
 mod runs;
 mod scrape;
@@ -29,6 +30,7 @@ mod source;
 mod standalone;
 mod state;
 mod target;
+mod token_file;
 mod user;
 
 pub use leads::Leads;

@@ -26,6 +26,8 @@ pub(super) struct Problem {
     pub(super) hint: String,
     /// Whether the same request may succeed later.
     pub(super) retryable: bool,
+    /// With `slot_taken`: the slot that is recorded.
+    pub(super) slot: Option<Box<str>>,
 }
 
 impl Problem {
@@ -40,7 +42,7 @@ impl Problem {
         let detail = detail.to_string();
         let hint = hint.to_string();
         let retryable = status == StatusCode::SERVICE_UNAVAILABLE;
-        Self { status, code, title, detail, hint, retryable }
+        Self { status, code, title, detail, hint, retryable, slot: None }
     }
 
     pub(super) fn bad_request(
@@ -153,7 +155,7 @@ impl Problem {
     }
 
     pub(super) fn response(&self) -> Response<Body> {
-        let text = json!({
+        let mut text = json!({
             "type": "about:blank",
             "title": self.title,
             "status": self.status.as_u16(),
@@ -162,6 +164,9 @@ impl Problem {
             "next": self.hint,
             "retryable": self.retryable,
         });
+        if let Some(slot) = &self.slot {
+            text["slot"] = json!(slot);
+        }
         let mut response = full_response(self.status, PROBLEM_JSON, format!("{text}\n"));
         let headers = response.headers_mut();
         if self.retryable {

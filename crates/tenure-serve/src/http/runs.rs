@@ -6,42 +6,95 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tenure::{Elector, Lead, job::driver};
 use tenure_core::{
-    CandidateId, ElectionName, Token,
-    ledger::Outcome,
-    work::{Run, RunResult, WorkReport},
+    ElectionName, Token, WallTime,
+    work::{Deadline, Job, Run, RunReason, RunResult, WorkReport},
 };
-use tenure_quorum::clock;
+use tenure_quorum::{clock, wire::ElectionDetail};
 use tokio::time::timeout;
 
-use super::{
-    candidate_request::CandidateRequest, problem::Problem, state::ServerState,
-    target::RequestTarget,
-};
+use super::{candidate_request::CandidateRequest, problem::Problem, target::RequestTarget};
 
-/// Timeout for reading the start of a run that began on another port.
+/// Timeout for reading a job's record.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// Bounds of the time by which a scheduled run may be late.
+const MIN_GRACE: Duration = Duration::from_secs(60);
+const MAX_GRACE: Duration = Duration::from_secs(2 * 60 * 60);
+
+/// How a client says that its work ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReportedResult {
+    Ok,
+    Failed,
+    /// The work took place, which meets the deadline. Its outcome is hidden from the client.
+    Unknown,
+}
 
 /// Parses the `result` parameter. The record has no room for `error`, so that is logged.
 pub(super) fn read_result(
     target: &RequestTarget,
     election: &ElectionName,
-) -> Result<Option<RunResult>, Problem> {
+) -> Result<Option<ReportedResult>, Problem> {
     match (target.text("result"), target.text("error")) {
         (None, None) => Ok(None),
-        (Some("ok"), None) => Ok(Some(RunResult::Succeeded)),
+        (Some("ok"), None) => Ok(Some(ReportedResult::Ok)),
+        (Some("unknown"), None) => Ok(Some(ReportedResult::Unknown)),
         (Some("failed"), error) => {
             let error: String = error.unwrap_or_default().chars().take(200).collect();
             tracing::info!(%election, ?error, "a client reports a failed run");
-            Ok(Some(RunResult::Failed(None)))
+            Ok(Some(ReportedResult::Failed))
         }
         _ => Err(Problem::bad_request(
             "the result is not valid",
-            "a run succeeds or fails, and only a failed one has an error",
+            "a result is ok, failed or unknown, and only a failed run has an error",
             "send result=ok, or result=failed&error=TEXT",
         )),
+    }
+}
+
+/// What a request says about the job that its run belongs to.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct JobOptions {
+    deadline: Deadline,
+    /// The time from this run's tick to the next one.
+    next_run: Option<Duration>,
+    /// If false, the run is recorded only if the election is a job already.
+    pub(super) creates_job: bool,
+}
+
+impl JobOptions {
+    pub(super) fn parse(target: &RequestTarget) -> Result<Self, Problem> {
+        let deadline = match target.value("expect_every_ms")? {
+            None => Deadline::Unchanged,
+            Some(0) => Deadline::Never,
+            Some(millis) => Deadline::Every(Duration::from_millis(millis)),
+        };
+        let next_run = target.value("next_run_ms")?.map(Duration::from_millis);
+        Ok(Self {
+            deadline,
+            next_run: next_run.filter(|_| deadline == Deadline::Unchanged),
+            creates_job: target.value("create_job")?.unwrap_or(true),
+        })
+    }
+
+    /// The deadline that lets the next run be late, and take twice as long as this one.
+    fn deadline_after(self, duration: Duration) -> Deadline {
+        self.next_run.map_or(self.deadline, |gap| {
+            Deadline::Every(gap + duration + (gap / 2).clamp(MIN_GRACE, MAX_GRACE))
+        })
+    }
+
+    /// A deadline counts from the last success, so only a success moves it to the next tick.
+    /// Otherwise a weekday job would be overdue while it runs on Monday.
+    pub(super) fn end_report(self, run: Run, result: ReportedResult, at: WallTime) -> WorkReport {
+        if result == ReportedResult::Failed {
+            let run = run.finish(RunResult::Failed(None), at);
+            return WorkReport::JobRun { run, deadline: self.deadline };
+        }
+        let mut run = run.finish(RunResult::Succeeded, at);
+        run.reason = (result == ReportedResult::Unknown).then_some(RunReason::OutcomeUnknown);
+        WorkReport::JobRun { deadline: self.deadline_after(at.since(run.started)), run }
     }
 }
 
@@ -49,6 +102,7 @@ pub(super) fn read_result(
 pub(super) struct RunRecorder {
     lead: Lead,
     run: Run,
+    options: JobOptions,
     /// The tenure began on another port, so only the stored record has the run's slot and start
     /// time.
     is_resumed: bool,
@@ -60,70 +114,90 @@ impl RunRecorder {
         let slot = request.slot.as_ref().map_or("", |slot| slot.as_str());
         let run = Run::start(slot, 1, request.id.as_str(), lead.token(), clock::wall_time());
         if request.wait_timeout.is_some() {
-            let report =
-                if request.reports_run { run_report(run.clone()) } else { WorkReport::Lock };
-            let lead = lead.clone();
-            let elector = elector.clone();
-            tokio::spawn(async move {
-                if let Err(error) = driver::record(&elector, &lead, report).await {
-                    // An older cluster refuses the report of every lock, so this is no warning.
-                    tracing::debug!(election = %lead.election(), %error, "could not record a start");
-                }
-            });
+            let run = request.reports_run.then(|| run.clone());
+            tokio::spawn(record_start(elector.clone(), lead.clone(), run, request.job));
         }
-        Self { lead, run, is_resumed: request.ticket.is_some() }
+        Self { lead, run, options: request.job, is_resumed: request.ticket.is_some() }
     }
 
     /// Records the end of the run. Call this before the tenure is released. A run whose tenure ends
     /// without a result counts as lost.
-    pub(super) async fn finish(self, result: Option<RunResult>, elector: &Elector) {
-        let Self { lead, mut run, is_resumed } = self;
+    pub(super) async fn finish(self, result: Option<ReportedResult>, elector: &Elector) {
+        let Self { lead, mut run, options, is_resumed } = self;
         let Some(result) = result else { return };
         let ended_at = clock::wall_time();
-        if is_resumed
-            && let Ok(Ok(Some(job))) =
-                timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await
-            && let Some(started_run) = job.last_run().filter(|last| last.token == run.token)
-        {
-            run = started_run.clone();
+        if is_resumed || !options.creates_job {
+            match timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await {
+                Ok(Ok(Some(job))) => run = find_run(&job, run.token).cloned().unwrap_or(run),
+                Ok(Ok(None)) if !options.creates_job => return,
+                _ => {}
+            }
         }
-        let report = run_report(run.finish(result, ended_at));
+        let report = options.end_report(run, result, ended_at);
         if let Err(error) = driver::record(elector, &lead, report).await {
             tracing::warn!(election = %lead.election(), %error, "could not record the result of a run");
         }
     }
 }
 
-fn run_report(run: Run) -> WorkReport {
-    WorkReport::Run { run, expect_every: None }
+async fn record_start(elector: Elector, lead: Lead, run: Option<Run>, options: JobOptions) {
+    let mut report = WorkReport::Lock;
+    if let Some(run) = run {
+        let mut deadline = options.deadline;
+        let mut is_job = options.creates_job;
+        if !is_job || options.next_run.is_some() {
+            match timeout(READ_TIMEOUT, elector.job(lead.election().as_str())).await {
+                Ok(Ok(Some(_))) => is_job = true,
+                // A first run that hangs must become overdue, too.
+                Ok(Ok(None)) => deadline = options.deadline_after(Duration::ZERO),
+                _ => {}
+            }
+        }
+        if is_job {
+            report = WorkReport::JobRun { run, deadline };
+        }
+    }
+    if let Err(error) = driver::record(&elector, &lead, report).await {
+        // An older cluster refuses the report of every lock, so this is no warning.
+        tracing::debug!(election = %lead.election(), %error, "could not record a start");
+    }
 }
 
-/// `POST .../result`: records a run that went on after its tenure was released.
-pub(super) async fn report_late(
-    state: &ServerState,
-    election: ElectionName,
-    id: &CandidateId,
-    target: &RequestTarget,
-) -> Result<Value, Problem> {
-    target.allow_only(&["token", "result", "error", "slot", "duration_ms"])?;
-    let (Some(token), Some(result)) = (target.value("token")?, read_result(target, &election)?)
-    else {
-        let hint = "send token=N&result=ok";
-        return Err(Problem::bad_request(
-            "the report is incomplete",
-            "it needs a token and a result",
-            hint,
-        ));
-    };
-    let token = Token::new(token);
-    let ended_at = clock::wall_time();
-    let started_at =
-        ended_at.before(Duration::from_millis(target.value("duration_ms")?.unwrap_or(0)));
-    let run =
-        Run::start(target.text("slot").unwrap_or_default(), 1, id.as_str(), token, started_at);
-    let report = run_report(run.finish(result, ended_at));
-    match state.source.quorum()?.report(election, token, report).await? {
-        Outcome::Refused(refusal) => Err(Problem::refused(&refusal)),
-        _ => Ok(json!({ "recorded": true })),
+pub(super) fn find_run(job: &Job, token: Token) -> Option<&Run> {
+    job.runs().iter().find(|run| run.token == token)
+}
+
+/// When a current or recent tenure was granted.
+pub(super) fn granted_at(detail: &ElectionDetail, token: Token) -> Option<WallTime> {
+    let current = detail.line.sighting.view.leader().filter(|leader| leader.token == token);
+    let past = detail.history.iter().find(|past| past.token == token);
+    current.map(|leader| leader.since).or(past.map(|past| past.started))
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::work::Work;
+
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    #[test]
+    fn weekday_job_is_overdue_only_after_a_missed_weekday() {
+        let hour = |hours: u64| WallTime::from_micros(hours * HOUR_MS * 1000);
+        let mut work = Work::default();
+        let mut overdue_after = |start: u64, query: String, result| {
+            let target = RequestTarget::from_uri(&format!("/?{query}").parse().unwrap()).unwrap();
+            let run = Run::start("", 1, "a", Token::new(start + 1), hour(start));
+            let options = JobOptions::parse(&target).unwrap();
+            work.apply(options.end_report(run, result, hour(start + 1)), Job::MAX_RUNS);
+            work.job.as_ref().unwrap().overdue_at()
+        };
+        let next_in = |hours: u64| format!("next_run_ms={}", hours * HOUR_MS);
+        assert_eq!(overdue_after(0, next_in(72), ReportedResult::Ok), Some(hour(76)));
+        assert_eq!(overdue_after(72, next_in(24), ReportedResult::Failed), Some(hour(76)));
+        assert_eq!(overdue_after(96, next_in(24), ReportedResult::Unknown), Some(hour(124)));
+        let never = next_in(24) + "&expect_every_ms=0";
+        assert_eq!(overdue_after(120, never, ReportedResult::Ok), None);
     }
 }

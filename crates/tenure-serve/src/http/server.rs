@@ -4,30 +4,27 @@
 use std::{
     io,
     net::{SocketAddr, TcpListener as Listener, ToSocketAddrs},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
 
-use tenure_core::backend::decode_text;
-use tenure_quorum::{client::is_loopback, secrets};
+use tenure_quorum::client::is_loopback;
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, oneshot},
 };
 
 use super::{
-    auth::AuthToken,
     connection,
     connection_limit::{ConnectionLimiter, max_connections},
     routes::ListenerState,
     state::{ServerSetup, ServerState},
+    token_file::TokenFile,
 };
 use crate::etcd::Certificates;
 
 /// Maximum number of concurrent overload responses. Further connections are closed on accept.
 const MAX_PENDING_REJECTIONS: usize = 64;
-/// Minimum length of the token.
-const MIN_TOKEN_LEN: usize = 16;
 
 /// The listen addresses and credentials of a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,7 +33,7 @@ pub struct ListenConfig {
     pub all: Option<String>,
     /// The address that serves only `/livez`, `/readyz` and `/leader`, without access control.
     pub probes: Option<String>,
-    /// The file with the access token.
+    /// The file with the access tokens, one on each line.
     pub token: Option<PathBuf>,
     /// The directory with `tls.crt` and `tls.key` for the main port. If it has a `ca.crt`, a client
     /// certificate signed by that CA grants access.
@@ -81,7 +78,7 @@ pub enum BindError {
 pub struct BoundServer {
     main_listener: Option<Listener>,
     probe_listener: Option<Listener>,
-    token: Option<AuthToken>,
+    token: Option<Arc<TokenFile>>,
     certificates: Option<Arc<Certificates>>,
     address: Option<SocketAddr>,
     is_open: bool,
@@ -111,7 +108,7 @@ impl BoundServer {
     /// # Errors
     /// [`BindError`].
     pub fn bind(config: &ListenConfig) -> Result<Self, BindError> {
-        let token = config.token.as_ref().map(read_token).transpose()?;
+        let token = config.token.as_deref().map(read_token).transpose()?;
         // Client certificates are optional: a client may have the token, or be on this host.
         let certificates = config.certificates.clone().map(|dir| Certificates::read(dir, true));
         let certificates = certificates.transpose().map_err(BindError::Certificates)?;
@@ -231,35 +228,8 @@ fn listen(address: &str) -> Result<Listener, BindError> {
     Ok(listener)
 }
 
-fn read_token(path: &PathBuf) -> Result<AuthToken, BindError> {
-    let to_error = |why: String| BindError::Token { path: path.clone(), why };
-    let bytes = std::fs::read(path).map_err(|error| to_error(error.to_string()))?;
-    secrets::warn_if_exposed(path);
-    let text = decode_text(&bytes).unwrap_or_default();
-    let mut lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    // If there is only one line, it is the token even if it starts with `#`.
-    if lines.len() > 1 {
-        lines.retain(|line| !line.starts_with('#'));
-    }
-    let secret = if let [secret] = lines[..] { secret } else { "" };
-    // Base64 has `=` only at the end.
-    let assignment = secret.trim_end_matches('=').split_once('=');
-    let is_variable = |name: &str| {
-        let is_upper_case = name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
-        (is_upper_case && name.len() > 2) || name.to_ascii_lowercase().ends_with("token")
-    };
-    if assignment.is_some_and(|(name, _)| is_variable(name)) || crate::is_quoted(secret) {
-        return Err(to_error(String::from("write only the token, without quotes or NAME=")));
-    }
-    if secret.starts_with('#') {
-        tracing::warn!(path = %path.display(), "the only line begins with #, and is used as the token");
-    }
-    if secret.len() < MIN_TOKEN_LEN || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(to_error(format!(
-            "a token is one word of at least {MIN_TOKEN_LEN} letters and digits"
-        )));
-    }
-    Ok(AuthToken::new(secret))
+fn read_token(path: &Path) -> Result<Arc<TokenFile>, BindError> {
+    TokenFile::open(path).map(Arc::new).map_err(|why| BindError::Token { path: path.into(), why })
 }
 
 async fn accept(
@@ -393,7 +363,8 @@ mod tests {
             (b"0123456789abcdef # for the monitor\n".to_vec(), false),
             (b"MDEYMZQNJCOWFIYRLZGA==\n".to_vec(), true),
             (b"# for the monitor\n\n0123456789abcdef\n".to_vec(), true),
-            (b"0123456789abcdef\n0123456789abcdeg\n".to_vec(), false),
+            (b"0123456789abcdef\n0123456789abcdeg\n".to_vec(), true),
+            (b"0123456789abcdef\nshort\n".to_vec(), false),
         ] {
             std::fs::write(&token, &bytes).unwrap();
             assert_eq!(bind("127.0.0.1:0", Some(&token)).is_ok(), is_valid, "{bytes:?}");
