@@ -374,7 +374,7 @@ impl LeaseWorker {
             #[cfg(has = "client")]
             Some(StoreInput::ElectionBatch(updates)) => {
                 for (election, state) in &updates {
-                    self.contender.on_update(election, state, now);
+                    self.contender.on_notification(election, state, now);
                 }
             }
             None => {}

@@ -134,6 +134,8 @@ pub(super) struct Contest {
     latest_update: Option<HolderStatus>,
     /// The lease expired and recovered since the campaign was sent, so its response may be stale.
     response_may_be_stale: bool,
+    /// The last notification predates a change of leader that this contest has seen.
+    is_store_behind: bool,
 }
 
 impl Contest {
@@ -154,6 +156,7 @@ impl Contest {
             last_token,
             latest_update: None,
             response_may_be_stale: false,
+            is_store_behind: false,
         }
     }
 
@@ -408,6 +411,22 @@ impl Contest {
         self.reconcile(session, is_lease_valid, actions)
     }
 
+    /// Records and returns whether a notification predates a known change of leader. Revisions alone
+    /// cannot tell, because contenders are not notified of other changes.
+    pub(super) fn check_notification(&mut self, status: &HolderStatus) -> bool {
+        let predates_grant =
+            self.phase() == Phase::Leading && status.revision.get() < self.last_token.get();
+        let is_newer =
+            |seen: &HolderStatus| seen.revision > status.revision && seen.holder != status.holder;
+        self.is_store_behind = predates_grant || self.latest_update.as_ref().is_some_and(is_newer);
+        self.is_store_behind
+    }
+
+    /// Whether a notification is missing. The store owes none to a candidate that is not queued.
+    pub(super) fn is_store_behind(&self) -> bool {
+        self.is_store_behind && matches!(self.state, State::Waiting | State::Leading { .. })
+    }
+
     /// The lease is valid again after local expiry. No work ran, but the store may have elected
     /// this process and removed it from the queue meanwhile. Campaign again, which is a no-op if it
     /// is still queued.
@@ -547,6 +566,7 @@ impl Contest {
         self.pending_request = None;
         self.last_token = Token::default();
         self.latest_update = None;
+        self.is_store_behind = false;
         self.response_may_be_stale = false;
         match core::mem::replace(&mut self.state, State::Idle) {
             State::Resuming { token } | State::Leading { token, .. } => {

@@ -15,6 +15,7 @@
 //! was sent ([`crate::timing`]).
 
 mod contest;
+mod rollback;
 mod session;
 mod ticket;
 mod ttl_change;
@@ -134,6 +135,8 @@ pub struct Contender {
     next_request: u64,
     keep_expired_session: bool,
     is_closing: bool,
+    /// A contest may have an outdated notification, so the next renewal checks them all.
+    suspects_rollback: bool,
     actions: VecDeque<Action>,
 }
 
@@ -169,6 +172,7 @@ impl Contender {
             next_request: 1,
             keep_expired_session: false,
             is_closing: false,
+            suspects_rollback: false,
             actions: VecDeque::new(),
         }
     }
@@ -334,9 +338,12 @@ impl Contender {
     /// acknowledgement that overtook the eviction would keep the lease valid locally for longer
     /// than the eviction waits.
     pub fn on_renewed(&mut self, session: SessionId, renewal: u64, now: Moment) {
-        if self.session_state.is_current(session)
-            && self.session_state.on_renewal_ack(RenewalId(renewal), now)
-        {
+        if !self.session_state.is_current(session) {
+            return;
+        }
+        if self.detect_rollback() {
+            self.lose_session(Loss::SessionGone, now);
+        } else if self.session_state.on_renewal_ack(RenewalId(renewal), now) {
             self.on_session_recovered(session);
         }
     }
