@@ -5,9 +5,9 @@ kind: ConfigMap
 metadata:
   name: tenure
 data:
-  # How a node with an empty volume starts: the first three bootstrap the cluster.
+  # How a node with an empty volume starts: the first three bootstrap the cluster, or rejoin it.
   TENURE_PEERS: tenure-0=tenure-0.tenure:7400,tenure-1=tenure-1.tenure:7400,tenure-2=tenure-2.tenure:7400
-  # Later nodes join it. Once the cluster is up, replace the line above with this one and apply the file again.
+  # To grow or recover a running installation, replace the line above with this one and apply the file again.
   #TENURE_JOIN: tenure-0.tenure:7400,tenure-1.tenure:7400,tenure-2.tenure:7400
 ---
 apiVersion: v1
@@ -93,7 +93,7 @@ spec:
             - node
             - --id=$(POD)
             - --data-dir=/data
-            # IPv4 and IPv6. If the kernel has no IPv6, use 0.0.0.0.
+            # IPv4, and IPv6 if the kernel has it.
             - --listen=[::]:7400
             - --advertise=$(POD).tenure:7400
             - --insecure-listen

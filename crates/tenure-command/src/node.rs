@@ -89,7 +89,8 @@ pub fn start_failure(error: &NodeError) -> Failure {
         }
         NodeError::Join { .. } => failure(
             Exit::Unavailable,
-            "check that one of the nodes in --join is running, then try again",
+            "check that those nodes run and have a quorum, then try again; a new cluster needs \
+             --peers instead of --join",
         ),
         NodeError::Refused { .. } => {
             failure(Exit::Conflict, "tenure cluster status lists the nodes")

@@ -6,6 +6,7 @@
 //! | [`line`](mod@line) | the client side, for a contending process |
 //! | [`finder`] | when a client switches nodes, and to which address |
 //! | [`requests`] | pending requests, retried until they get a response |
+//! | `rejoin` | whether a node without data joins the cluster at its peers' addresses |
 //! | `server` | the node side: a voter or a relay; behind the default feature of that name |
 //!
 //! Real processes, the simulator and the lab all run these state machines. An I/O shell feeds them
@@ -19,6 +20,8 @@
 mod compat;
 pub mod finder;
 pub mod line;
+#[cfg(feature = "server")]
+pub mod rejoin;
 // Some functions of this module are used only by a relay.
 #[cfg_attr(not(feature = "server"), allow(dead_code))]
 pub mod requests;

@@ -3,9 +3,10 @@
 use std::path::Path;
 
 /// Warns if a file is world-readable or world-writable, or a directory is world-writable. This is
-/// not an error: a container has no other users, and Kubernetes mounts secrets that way.
+/// not an error: a container has no other users, and Kubernetes mounts secrets that way. So a
+/// container's first process does not warn either.
 pub fn warn_if_exposed(path: &Path) {
-    if let Some((access, mode)) = exposure(path) {
+    if let Some((access, mode)) = exposure(path).filter(|_| std::process::id() != 1) {
         let path = path.display();
         tracing::warn!("every user of this machine may {access} {path}: chmod {mode} {path}");
     }

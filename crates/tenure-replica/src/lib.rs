@@ -73,7 +73,9 @@ pub use replica::{
     Config, FounderStatus, Input, Now, Output, PendingSnapshot, Replica, ReplicaRequest,
     ReplicaResponse, StartError,
 };
-pub use status::{LogPosition, PeerStatus, RaftRole, SnapshotProgress, Status, removal_message};
+pub use status::{
+    LogPosition, PeerStatus, REJOIN_ADVICE, RaftRole, SnapshotProgress, Status, removal_message,
+};
 #[cfg(feature = "replica")]
 pub use transfer::{DecodedSnapshot, SnapshotAck, SnapshotChunk, SnapshotTransfer};
 

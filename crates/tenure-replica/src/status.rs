@@ -23,12 +23,18 @@ pub enum RaftRole {
     Relay,
 }
 
+/// What to do with a member whose data is unusable. Without a quorum elsewhere, that data may be
+/// all that is left, and an empty directory could found a cluster whose tokens start over.
+pub const REJOIN_ADVICE: &str = "If the other nodes have a quorum, move this node's data directory \
+    aside and start it again with its --peers or --join. If not, keep the directory and see \
+    docs/recovery.md";
+
 /// The message with which a removed node stops. Its ID is never reused.
 #[must_use]
 pub fn removal_message(name: &NodeName) -> String {
     format!(
         "{name} was removed from the cluster; its data directory can no longer be used. To bring \
-         this host back: `tenure node --join` with an empty one"
+         this host back, move the directory aside and use `tenure node --join`"
     )
 }
 

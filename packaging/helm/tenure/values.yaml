@@ -5,8 +5,8 @@ imagePullSecrets: []
 # The number of nodes: 3, 5 or 7. Before you lower it, remove the last nodes with `tenure cluster remove`.
 replicas: 3
 
-# Set this once the first three nodes vote. From then on, a node with an empty volume joins the cluster instead of
-# trying to found one. Nodes beyond the third need it. Changing it restarts nothing.
+# Set this to grow beyond three nodes, or to recover from the loss of most volumes: nodes with empty volumes then only
+# join. A new installation needs false, and a single lost volume needs no change. Changing it restarts nothing.
 founded: false
 
 # Use certificates. Each pod needs a secret with its own name, such as tenure-0: see docs/kubernetes.md.

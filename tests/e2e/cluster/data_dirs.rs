@@ -31,13 +31,13 @@ use crate::support::{
     cluster::ClusterSpec,
     cluster_limit::ClusterPermit,
     command::{CliOutput, tenure},
-    journal::{Entry, Journal},
+    journal::Journal,
     ports::free_address,
     process::{Process, program, run_until_stderr},
 };
 
 /// Runs a node that is expected to exit on its own.
-fn run_failing_node(
+pub(super) fn run_failing_node(
     cluster: &Cluster,
     name: &str,
     change: impl FnOnce(&mut Vec<String>),
@@ -177,7 +177,7 @@ fn a_directory_without_permission_is_refused() {
     crate::support::command::assert_error(&stderr, &["/private", "ermission"]);
 }
 
-fn log_file(cluster: &Cluster, name: &str) -> PathBuf {
+pub(super) fn log_file(cluster: &Cluster, name: &str) -> PathBuf {
     let files = fs::read_dir(cluster.data_dir(name)).unwrap();
     let mut logs: Vec<_> = files
         .map(|file| file.unwrap().path())
@@ -210,7 +210,7 @@ fn flipped_bit_in_the_log_stops_the_node_and_is_located() {
     for fragment in [
         path.to_str().unwrap(),
         "is damaged at byte",
-        &format!("start {victim} with an empty"),
+        &format!("entries of {victim} may be lost"),
         "--join",
     ] {
         assert!(message.contains(fragment), "{fragment:?} is not in {message:?}");
@@ -437,49 +437,4 @@ fn directory_named_like_a_log_file_is_reported_as_a_directory() {
     cluster.spawn("n1");
     let (_, stderr) = cluster.wait_for_exit("n1");
     assert!(stderr.contains("move that directory away"), "{stderr}");
-}
-
-/// Only n1 and n2 have the last changes. Then n2's disk is reverted, and it forms a quorum with n3.
-#[test]
-fn node_with_a_diverged_log_exits_and_explains_how_to_rejoin() {
-    let mut cluster = ClusterSpec::new(3).without_candidates().start();
-    let write = |cluster: &Cluster, key: &str| {
-        for value in 0..5 {
-            cluster.tenure(&format!("config set {key} {value}")).ok();
-        }
-    };
-    cluster.founding_id();
-    cluster.move_raft_leader("n3");
-    let dir = cluster.data_dir("n2");
-    let snapshot = cluster.path().join("snapshot");
-    cluster.kill("n2");
-    assert!(Command::new("cp").arg("-a").arg(&dir).arg(&snapshot).status().unwrap().success());
-    cluster.start_node("n2");
-    cluster.kill("n3");
-    write(&cluster, "lost");
-
-    cluster.kill_all(&[String::from("n1"), String::from("n2")]);
-    fs::remove_dir_all(&dir).unwrap();
-    fs::rename(&snapshot, &dir).unwrap();
-    let fork_pos = cluster.journal.position();
-    for name in ["n2", "n3"] {
-        cluster.start_node(name);
-    }
-    write(&cluster, "kept");
-    // With a higher term, n1 would win an election, and the other two would exit instead.
-    let max_term = |lines: &[Entry]| {
-        lines.iter().filter(|line| line.event == "role").map(|line| line.number("term")).max()
-    };
-    let lost_term = max_term(&cluster.journal.lines()[..fork_pos]);
-    while max_term(&cluster.journal.lines()[fork_pos..]) < lost_term {
-        cluster.move_raft_leader(if cluster.raft_leader() == "n2" { "n3" } else { "n2" });
-    }
-    cluster.spawn("n1");
-    let (code, stderr) = cluster.wait_for_exit("n1");
-    assert!(code == 7 && stderr.contains("has diverged") && stderr.contains("--join"), "{stderr}");
-
-    fs::remove_dir_all(cluster.data_dir("n1")).unwrap();
-    cluster.add_node("n1");
-    cluster.start_node("n1");
-    cluster.wait_for_role("n1", "voter");
 }

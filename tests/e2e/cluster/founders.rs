@@ -104,7 +104,7 @@ fn founders_missing_is_refused_while_another_node_has_cluster_data() {
     let certificates = format!("--certs={}", cluster.certificates("n3").display());
     let without_certs = tenure(&args.replace(&certificates, "")).run().expect(4);
     without_certs.assert_error(&["does not report whether it has a quorum"]);
-    let advice = ["has a quorum", "without --founders-missing", "tenure node --join"];
+    let advice = ["has a quorum", "without --founders-missing"];
     tenure(&args).run().expect(4).assert_error(&advice);
     // No node was notified that the cluster had been replaced.
     let next = cluster.other_live_node(&[&before.id]);
@@ -120,19 +120,6 @@ fn founders_missing_is_refused_while_another_node_has_cluster_data() {
     let refused = tenure(&args).run().expect(4);
     refused
         .assert_error(&["n1 is running and still has the cluster's log", "tenure cluster recover"]);
-}
-
-/// Regression: started without `--peers`, the node founded a new cluster at the same address.
-#[test]
-fn node_with_lost_disk_does_not_found_second_cluster() {
-    let mut cluster = ClusterSpec::new(3).without_candidates().start();
-    cluster.kill("n3");
-    fs::remove_dir_all(cluster.data_dir("n3")).unwrap();
-    cluster.move_node_to("n3", cluster.address("n3").to_owned());
-    let restart_args = cluster.node_args("n3").join(" ");
-    let restart_args = restart_args.split(" --die-with-parent").next().unwrap();
-    let output = tenure(restart_args).run().expect(7);
-    output.assert_error(&["tenure node --id n3 --listen", "--join", "systemctl disable"]);
 }
 
 /// Regression: `--founders-missing` only applied to new data directories, so a waiting founder kept

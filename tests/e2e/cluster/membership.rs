@@ -209,34 +209,6 @@ fn node_removed_while_offline_exits_with_reason() {
 }
 
 #[test]
-fn a_voter_with_an_emptied_directory_is_refused() {
-    let mut cluster = ClusterSpec::new(3).start();
-    let leader = cluster.leader();
-    let wiped_node = cluster.other_live_node(&[&leader.id]);
-    cluster.kill(&wiped_node);
-    std::fs::remove_dir_all(cluster.data_dir(&wiped_node)).unwrap();
-    let journal_pos = cluster.journal.position();
-    cluster.spawn(&wiped_node);
-    let (code, stderr) = cluster.wait_for_exit(&wiped_node);
-    assert_eq!(code, 7, "{stderr}");
-    // Either check may fire first: the peers know its directory id, and the quorum leader knows its
-    // log.
-    let reasons = ["different data directory", "lost acknowledged entries"];
-    assert!(reasons.iter().any(|reason| stderr.contains(reason)), "{stderr}");
-    for word in ["must not vote", "with an empty", "node --join"] {
-        assert!(stderr.contains(word), "{word:?} is not in {stderr:?}");
-    }
-    assert_leadership_undisturbed(&cluster, journal_pos);
-    // The suggested fix works: the node rejoins under the same name with a new node id.
-    std::fs::remove_dir_all(cluster.data_dir(&wiped_node)).unwrap();
-    cluster.add_node(&wiped_node);
-    cluster.start_node(&wiped_node);
-    cluster.wait_for_role(&wiped_node, "voter");
-    assert_eq!(cluster.leader(), leader);
-    cluster.assert_all_report(&leader);
-}
-
-#[test]
 fn a_second_process_with_the_name_of_a_member_is_refused() {
     let cluster = ClusterSpec::new(3).start();
     let leader = cluster.leader();

@@ -1,6 +1,7 @@
 //! Tenure's own nodes: elections, faults, membership and recovery.
 
 mod adaptive;
+mod advice;
 mod candidates;
 mod certificates;
 mod data_dirs;
@@ -14,6 +15,7 @@ mod paused_leaders;
 mod quorum_leader_death;
 mod realtime;
 mod recovery;
+mod rejoin;
 mod relays;
 mod stale_views;
 mod two_clusters;

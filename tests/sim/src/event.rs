@@ -3,7 +3,10 @@
 use tenure_core::{
     CandidateId, ElectionName, Incarnation, NodeId, Token, timing::adaptive::TtlRange,
 };
-use tenure_protocol::wire::{ClientFrame, NodeFrame};
+use tenure_protocol::{
+    rejoin::EmptyNode,
+    wire::{ClientFrame, NodeFrame},
+};
 use tenure_replica::{DecodedSnapshot, PeerFrame, Snapshot};
 
 /// A simulated process: a node with a log, or a candidate, observer, operator or relay.
@@ -133,6 +136,11 @@ pub(crate) enum Event {
     Restart,
     /// Appends to the log while one disk is stalled.
     Stall,
+    /// A node without data asks its peers about their cluster.
+    Survey {
+        host: usize,
+        node: Box<EmptyNode>,
+    },
 }
 
 impl Event {

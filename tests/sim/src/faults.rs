@@ -175,6 +175,8 @@ kinds! {
     DiskReverted = "disk reverted",
     /// All disks were wiped, and the cluster was founded again.
     Refounded = "cluster founded again",
+    /// A wiped node decided to join its cluster again.
+    WipedRejoined = "wiped node rejoined",
     /// A store's response was delayed.
     ResponseLate = "store: answer late",
     /// A store's response arrived after the request had timed out.

@@ -165,6 +165,10 @@ mutants! {
     ChecksumsIgnored = "checksums-ignored" by "state_machine_safety",
     /// Clients do not compare founding ids.
     FoundingIgnored = "founding-ignored" by "tokens_rise" | "one_holder",
+    /// A wiped node joins the cluster of the first peer that responds.
+    JoinsFirstPeer = "joins-first-peer" by "machine_runs",
+    /// Contenders do not notice that the quorum has forgotten a change of leader.
+    RollbackIgnored = "rollback-ignored" by "liveness",
 }
 
 impl Mutant {

@@ -47,6 +47,8 @@ const KNOWN_SEEDS: &[(Mutant, u64)] = &[
     (Mutant::RecordOutlivesSession, 2),
     (Mutant::WatchSkipsChange, 2),
     (Mutant::RecordsNotReplicated, 2),
+    (Mutant::JoinsFirstPeer, 2),
+    (Mutant::RollbackIgnored, 5),
 ];
 
 /// The same for the job series.

@@ -477,9 +477,8 @@ async fn remove(
         output.data(&json::text(&json!({ "removed": node })))?;
     } else {
         output.info(&format!(
-            "{node} is not a member any more, and exits by itself; if it runs as a service, run \
-             there: systemctl disable \
-             --now tenure-node"
+            "{node} is not a member any more, and exits by itself; remove its container, or run \
+             there: systemctl disable --now tenure-node"
         ));
     }
     Ok(Exit::Success)

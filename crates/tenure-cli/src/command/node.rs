@@ -265,7 +265,9 @@ fn unnamed_node() -> CliResult<NodeName> {
     Ok(name)
 }
 
-fn build_config(args: NodeArgs, certificates: Option<Files>) -> CliResult<ServeConfig> {
+fn build_config(mut args: NodeArgs, certificates: Option<Files>) -> CliResult<ServeConfig> {
+    let listeners = [&mut args.listen, &mut args.web.http, &mut args.web.http_probes];
+    listeners.into_iter().flatten().for_each(address::fall_back_to_ipv4);
     let id = match args.id {
         Some(id) => id,
         None if args.data_dir.is_none() && args.peers.is_empty() && args.join.is_empty() => {

@@ -4,7 +4,7 @@ mod contend;
 mod founders;
 mod ready;
 
-use std::{path::Path, time::Duration};
+use std::{env, io, os::unix::process::CommandExt, path::Path, process::Command, time::Duration};
 
 use tenure::Elector;
 use tenure_command::{
@@ -25,7 +25,7 @@ use tenure_quorum::{
     client::{Client, Endpoint},
     clock,
     node::{Node, NodeConfig, Notice, Start},
-    storage::{FoundingPeers, identity},
+    storage::{Addresses, FoundingPeers, identity},
     tls::Files,
     wire::Push,
 };
@@ -169,7 +169,7 @@ pub(crate) async fn run(serve_config: ServeConfig, output: Output) -> CliResult 
             Failure {
                 exit: Exit::NoCluster,
                 advice: format!(
-                    "{}. To keep it out: systemctl disable --now tenure-node",
+                    "{}. To keep it out, disable its service or container",
                     failure.advice
                 ),
                 ..failure
@@ -194,8 +194,22 @@ pub(crate) async fn run(serve_config: ServeConfig, output: Output) -> CliResult 
     while let Ok((mono_ns, event)) = events_rx.try_recv() {
         printer.print(mono_ns, &event);
     }
+    let needs_restart = exit.is_err() && node.needs_restart();
     node.stop();
+    if needs_restart {
+        let error = exec_self();
+        tracing::warn!("cannot restart this process: {error}");
+    }
     exit
+}
+
+/// Restarts this process in place, since its servers and candidates are bound to the stopped node.
+/// Returns only on failure.
+fn exec_self() -> io::Error {
+    match env::current_exe() {
+        Ok(program) => Command::new(program).args(env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    }
 }
 
 /// Explains a slow start. Only a new node has to be admitted to the cluster.
@@ -206,6 +220,11 @@ fn slow_start_reason(config: &NodeConfig) -> String {
              retrying",
             contacts.join(", ")
         ),
+        Start::Found { peers, .. }
+            if peers.len() > 1 && Addresses::load(&config.data_dir).is_none() =>
+        {
+            String::from("it has no data, and waits for a response from its peers")
+        }
         _ => String::from("opening its data directory or address is slow"),
     }
 }

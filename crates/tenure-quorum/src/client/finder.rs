@@ -140,6 +140,7 @@ impl Finder {
             target,
             needs_quorum,
             hello,
+            founding_id: self.policy.founding(),
             dial_options: self.dial_options.clone(),
         };
         let cert_refresh = self

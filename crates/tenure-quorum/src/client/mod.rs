@@ -19,6 +19,8 @@
 
 mod command;
 mod connection;
+#[cfg(node)]
+pub(crate) mod describe;
 mod endpoint;
 mod engine;
 mod error;
@@ -184,7 +186,7 @@ impl Client {
     ) -> Result<Self, ClientError> {
         let connect_timeout = options.timeout;
         let (client, connected) =
-            Self::start(endpoints, Vec::new(), DiallerKind::Client, &options)?;
+            Self::start(endpoints, Vec::new(), None, DiallerKind::Client, &options)?;
         match timeout(connect_timeout, connected).await {
             Ok(Ok(Ok(()))) => Ok(client),
             Ok(Ok(Err(error))) => Err(error),
@@ -199,11 +201,12 @@ impl Client {
     pub(crate) fn for_relay(
         addresses: Vec<String>,
         voters: Vec<String>,
+        founding_id: Option<ClusterId>,
         dialler: DiallerKind,
         options: &ClientOptions,
     ) -> Result<Self, ClientError> {
         let endpoints = addresses.into_iter().map(Endpoint::Tcp).collect();
-        Ok(Self::start(endpoints, voters, dialler, options)?.0)
+        Ok(Self::start(endpoints, voters, founding_id, dialler, options)?.0)
     }
 
     /// Starts the background task, which retries until it connects. The receiver resolves on the
@@ -211,6 +214,7 @@ impl Client {
     fn start(
         endpoints: Vec<Endpoint>,
         voters: Vec<String>,
+        founding_id: Option<ClusterId>,
         dialler: DiallerKind,
         options: &ClientOptions,
     ) -> Result<(Self, oneshot::Receiver<Result<(), ClientError>>), ClientError> {
@@ -227,6 +231,7 @@ impl Client {
             if dialler == DiallerKind::Client { ClientKind::Client } else { ClientKind::Relay };
         let mut finder = Self::finder(kind, endpoints, dialler, process, options);
         finder.set_voters(voters);
+        founding_id.inspect(|id| finder.set_founding(*id));
         // A relay needs no idle timer: it sends requests constantly and reports late responses.
         let idle = IdleTracker::new(options.silence, kind == ClientKind::Client);
         let engine =
@@ -242,6 +247,15 @@ impl Client {
         process: Incarnation,
         options: &ClientOptions,
     ) -> Finder {
+        let (hello, dial_options) = Self::handshake(dialler, process, options);
+        Finder::new(kind, endpoints, options.preference, hello, dial_options)
+    }
+
+    fn handshake(
+        dialler: DiallerKind,
+        process: Incarnation,
+        options: &ClientOptions,
+    ) -> (Hello, DialOptions) {
         let ClientOptions { cluster, silence, attempt, local_proof, .. } = *options;
         let hello = Hello {
             protocol: PROTOCOL,
@@ -263,7 +277,7 @@ impl Client {
             credentials,
             address_index: 0,
         };
-        Finder::new(kind, endpoints, options.preference, hello, dial_options)
+        (hello, dial_options)
     }
 
     /// Creates an in-process client from one end of a [`crate::transport::local_pair`]. The other

@@ -11,7 +11,8 @@ use crate::tls::Files;
 /// its cluster, and the start mode is then only checked against the directory.
 #[derive(Debug, Clone)]
 pub enum Start {
-    /// Found a cluster with these nodes, including this one. All must have the same list.
+    /// Found a cluster with these nodes, including this one. All must have the same list. If
+    /// most of them already run a cluster that lists this node, rejoin it under a new id.
     Found {
         /// Names and addresses.
         peers: Vec<(NodeName, String)>,

@@ -6,6 +6,7 @@
 
 use core::time::Duration;
 use tenure_core::{ClusterId, NodeId, NodeName, ledger::Role};
+use tenure_replica::REJOIN_ADVICE;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
@@ -41,13 +42,14 @@ pub(super) fn other_replicas(view: ClusterView, own_name: &NodeName) -> Vec<Know
 pub(super) fn replaced_message(name: &NodeName, successor: ClusterId) -> String {
     format!(
         "the cluster of {name} lost its quorum and now runs as cluster {successor}. To bring this host \
-         back: `tenure node --join` with an empty data directory"
+         back, move its data directory aside and use `tenure node --join`"
     )
 }
 
 /// Queries the contacts until one gives a definite result.
 pub(super) async fn discover(
     identity: Identity,
+    founding_id: Option<ClusterId>,
     contacts: Vec<String>,
     credentials: Option<Credentials>,
 ) -> DiscoveryResult {
@@ -59,7 +61,7 @@ pub(super) async fn discover(
         ));
     }
     let options = ClientOptions {
-        cluster: Some(identity.cluster),
+        cluster: founding_id,
         timeout: REQUEST_TIMEOUT,
         local_proof: false,
         credentials,
@@ -130,6 +132,10 @@ async fn query(
     node: Endpoint,
     options: ClientOptions,
 ) -> Result<DiscoveryResult, ClientError> {
+    // A recovered cluster recognises only the cluster id that it replaced.
+    let founding_id = options.cluster;
+    let options = ClientOptions { cluster: Some(identity.cluster), ..options };
+    let endpoint = node.to_string();
     let client = match Client::connect(vec![node], options).await {
         Err(ClientError::Rejected {
             why: Rejected::Cluster { ours, replaced: true, .. }, ..
@@ -138,7 +144,13 @@ async fn query(
     };
     // A lagging node may not know yet that this node was added or removed.
     client.ask(ClientRequest::Confirm).await?;
-    Ok(check_membership(identity, client.cluster().await?))
+    let view = client.cluster().await?;
+    if let Some(theirs) = founding_id.filter(|id| view.founding != Some(*id)) {
+        let ours = view.founding.unwrap_or(view.cluster);
+        let reason = Rejected::Cluster { ours, theirs, replaced: false };
+        return Err(ClientError::Rejected { endpoint, why: reason });
+    }
+    Ok(check_membership(identity, view))
 }
 
 fn check_membership(identity: &Identity, view: ClusterView) -> DiscoveryResult {
@@ -147,8 +159,7 @@ fn check_membership(identity: &Identity, view: ClusterView) -> DiscoveryResult {
     match own_member.map(|member| member.role) {
         Some(Role::Voter) => Err(format!(
             "{name} is a voter and has no log. Its votes and acknowledged entries are lost, so it \
-             must not vote under its old id: start it with an empty data directory and `tenure \
-             node --join`"
+             must not vote under its old id. {REJOIN_ADVICE}"
         )),
         Some(_) => Ok(other_replicas(view, name)),
         None => Err(tenure_replica::removal_message(name)),

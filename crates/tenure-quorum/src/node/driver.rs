@@ -6,6 +6,7 @@ mod log_events;
 mod peers;
 #[cfg(test)]
 mod tests;
+mod waiting_founder;
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,10 @@ use tenure_core::{
     Moment, NodeId, SessionId,
     ledger::{Event, Location},
 };
-use tenure_protocol::server::{ClientRegistry, Voter};
+use tenure_protocol::{
+    rejoin::Decision,
+    server::{ClientRegistry, Voter},
+};
 use tenure_replica::{Config, Input, Output, RaftRole, Replica};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
@@ -23,6 +27,7 @@ use super::{
     connections::{Connections, NodeInfo},
     disk::{DiskEvent, DiskThreads},
     identity::{NodeContext, ReplicaState},
+    survey::Survey,
     timer::Timer,
 };
 use crate::{
@@ -35,6 +40,7 @@ use cluster_check::{PeerReport, bootstrap_delay};
 use inbox::Inbox;
 use log_events::LogEvent;
 use peers::PeerTable;
+use waiting_founder::WaitingFounder;
 
 /// Commands from the node's handle.
 #[derive(Debug)]
@@ -50,6 +56,7 @@ enum DriverEvent {
     Disk(DiskEvent),
     NodeCommand(NodeCommand),
     PeerReport(PeerReport),
+    Decision(Decision),
     Timer,
 }
 
@@ -65,6 +72,7 @@ pub(super) struct Driver {
     transport: Transport,
     inbox: Inbox,
     peers: PeerTable,
+    waiting_founder: Option<WaitingFounder>,
     fsync_times: LatencyHistogram,
     /// The term in which this node was elected, until its first entry commits.
     elected_term: Option<u64>,
@@ -95,6 +103,8 @@ impl Driver {
             state;
         let Connections { transport, events } = connections;
         let founders = storage::load_founders(&config.data_dir, &identity);
+        let is_waiting = is_founder && founding.is_some() && founders.is_none();
+        let survey = Survey::new(&config, credentials.as_ref()).filter(|_| is_waiting);
         let replica_config = Config {
             asks_founders: true,
             founders,
@@ -133,6 +143,7 @@ impl Driver {
                 known_peers,
                 storage::load_address_overrides(&config.data_dir),
             ),
+            waiting_founder: survey.map(WaitingFounder::new),
             identity,
             fsync_times: LatencyHistogram::default(),
             elected_term: None,
@@ -186,6 +197,7 @@ impl Driver {
                 () = tokio::task::yield_now(), if self.replica.has_unapplied_entries() => DriverEvent::Timer,
                 () = self.timer.expired() => DriverEvent::Timer,
                 Some(report) = self.peers.next_report() => DriverEvent::PeerReport(report),
+                Some(decision) = WaitingFounder::next_decision(self.waiting_founder.as_mut()) => DriverEvent::Decision(decision),
             };
             self.step(input);
             if self.inbox.backlog() > 0 {
@@ -227,6 +239,7 @@ impl Driver {
         match input {
             DriverEvent::Timer => self.replica.handle(Input::Tick, clock::now()),
             DriverEvent::PeerReport(report) => self.on_peer_report(report),
+            DriverEvent::Decision(decision) => self.on_decision(decision),
             DriverEvent::Disk(DiskEvent::Persisted(number, latency)) => {
                 tracing::debug!(number, "durable");
                 self.fsync_times.add(latency);
@@ -266,6 +279,7 @@ impl Driver {
                     self.transport.set_peers(addresses);
                 }
             }
+            TransportEvent::PeerFrame { .. } if self.is_bootstrap_suspended() => {}
             TransportEvent::PeerFrame { link, frame, hold: _permit } => {
                 self.replica.handle(Input::Peer { link, frame }, now);
             }
@@ -343,9 +357,13 @@ impl Driver {
         if std::mem::take(&mut self.needs_tick) || is_due {
             self.replica.handle(Input::Tick, clock::now());
         }
-        if let Some(lineage) = self.replica.ledger().lineage() {
+        if let Some(lineage) = self.replica.ledger().lineage()
+            && self.transport.founding().is_none()
+        {
+            self.metadata_writer.save_founding_id(lineage.founding);
             self.transport.set_founding(lineage.founding);
         }
+        self.transport.set_starting(self.replica.ledger().revision().get() == 0);
         let mut unflushed = BTreeSet::new();
         let mut flushed_early = false;
         while let Some(output) = self.replica.poll() {
@@ -357,6 +375,7 @@ impl Driver {
                 Output::Encode(pending_snapshot) => self.disk.encode(pending_snapshot),
                 Output::Open(transfer) => self.disk.decode(*transfer),
                 Output::Founded(founders) => {
+                    self.waiting_founder = None;
                     // The founders are written once per cluster, and must be durable before any
                     // later output.
                     if let Err(error) = self.metadata_writer.write_founders(&founders) {
@@ -364,6 +383,7 @@ impl Driver {
                         break;
                     }
                 }
+                Output::Send { .. } if self.is_bootstrap_suspended() => {}
                 Output::Send { to, frame } => {
                     if let Some(link) = self.transport.link(to) {
                         link.push(&frame);
@@ -402,7 +422,8 @@ impl Driver {
                     self.notifier.notify(Notice::Role { role, term, leader });
                 }
                 Output::HandedOver => self.stop_reason = Some(None),
-                Output::Stop { why: reason, outside } => self.stop_with_error(reason, outside),
+                Output::Stop { why: reason, outside: true } => self.on_excluded(reason),
+                Output::Stop { why: reason, outside: false } => self.stop_with_error(reason, false),
             }
         }
         // Flush to nodes first: there are few, and each notifies its own clients.

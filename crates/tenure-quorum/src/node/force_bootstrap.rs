@@ -76,8 +76,7 @@ async fn probe_founder(name: NodeName, address: String, options: ClientOptions) 
             Ok(view) if view.has_quorum() => {
                 return Some(format!(
                     "{} has a quorum, so the founders are not missing. Start {name} without \
-                     --founders-missing; if it has lost its data, let it join with an empty directory \
-                     (`tenure node --join`)",
+                     --founders-missing",
                     view.node
                 ));
             }

@@ -84,7 +84,7 @@ impl Founder {
             Some(member) => ClusterCheck::Stop(format!(
                 "{node} knows {0} as a node of cluster {cluster}, which keeps running without it, \
                  but its data directory was empty: a second cluster here would elect duplicate \
-                 leaders. To bring it back: `{join_command}` with an empty data directory",
+                 leaders. To bring it back, move the directory aside and run `{join_command}`",
                 member.name
             )),
             None if is_peer => ClusterCheck::Warn(format!(

@@ -120,7 +120,8 @@ pub(super) fn reconcile_with_directory(
     if unknown_names.is_empty() {
         tracing::warn!(
             "--peers differs from the list that founded cluster {actual_cluster}: {} stays in that cluster, as \
-             its data directory says",
+             its data directory says. If half of the nodes or more have new addresses, stop them, and \
+             run `tenure cluster recover --moved` on each",
             config.name
         );
     } else {

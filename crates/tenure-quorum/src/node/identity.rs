@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 
 use core::time::Duration;
 use tenure_core::{
-    NodeName,
+    ClusterId, NodeName,
     ledger::{Ledger, Outcome, Role, Versions},
 };
+use tenure_protocol::rejoin::Decision;
 use tenure_replica::{MemberRequest, Restored, WriteRequest};
 
 use super::{
@@ -19,6 +20,7 @@ use super::{
         reconcile_with_directory,
     },
     loopback_hostname::listen_towards_peers,
+    survey::Survey,
 };
 use crate::{
     client::{Client, ClientOptions, Endpoint},
@@ -83,20 +85,16 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<StartupState, Node
         ExpectedIdentity { name: Some(config.name.clone()), ..ExpectedIdentity::default() };
     let mut directory = DataDir::open(&config.data_dir, Some(&expected))?;
     reconcile_with_directory(&mut config, &mut directory)?;
+    // Ask before listening: founders that start together would wait for each other's response.
+    let existing_cluster = find_existing_cluster(&config, &directory, credentials.as_ref()).await;
     let mut listener = Listener::bind(&config.listen, Some(&config.data_dir.join(SOCKET_FILE)))?;
     listen_towards_peers(&mut listener, &config).await?;
     let mut address = match &config.advertise {
         Some(address) => address.clone(),
         None => listener.address().to_string(),
     };
-    let mut known_peers = Vec::new();
+    let mut joined = None;
     let mut initial_ledger = None;
-    if let Start::Join { contacts } = &config.start
-        && is_waiting_founder(&directory)
-        && contacts_in_other_cluster(contacts, &directory, credentials.as_ref()).await?
-    {
-        directory.forget_founding()?;
-    }
     match &config.start {
         Start::Found { peers, cluster } => {
             let members = founding_members(peers);
@@ -124,14 +122,23 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<StartupState, Node
                 let peers = peers.iter().cloned().collect();
                 directory.found(identity, &FoundingPeers { peers, cluster: cluster.clone() })?;
             }
+            // Only now is the directory known to be unused and writable.
+            if let Some((founding_id, contacts)) = existing_cluster {
+                tracing::info!("{} has no data, and joins its cluster again", config.name);
+                let target = (&contacts[..], Some(founding_id));
+                joined = Some(
+                    join(&config, target, &address, &mut directory, credentials.as_ref()).await?,
+                );
+            }
             // The node may have joined since, under another id.
-            let is_founder = directory.identity().is_some_and(|identity| identity.node == id);
+            let is_founder = joined.is_none()
+                && directory.identity().is_some_and(|identity| identity.node == id);
             initial_ledger = is_founder.then(|| Ledger::new(members));
         }
         Start::Join { contacts } => match directory.identity() {
             // An existing member contacts no one before serving. If all nodes restarted together,
             // they would deadlock waiting for each other.
-            Some(_) => {
+            Some(_) if contacts.is_empty() || !is_waiting_founder(&directory) => {
                 // The address that the other nodes have for this node.
                 let known_address = Addresses::load(&config.data_dir).map(|stored| stored.address);
                 if let Some(known_address) =
@@ -156,13 +163,15 @@ pub(super) async fn prepare(mut config: NodeConfig) -> Result<StartupState, Node
                     initial_ledger = founding_ledger(&directory);
                 }
             }
-            None => {
-                let credentials = credentials.as_ref();
-                let view = join(&config, contacts, &address, &mut directory, credentials).await?;
-                known_peers = other_replicas(view, &config.name);
+            _ => {
+                let target = (&contacts[..], None);
+                joined = Some(
+                    join(&config, target, &address, &mut directory, credentials.as_ref()).await?,
+                );
             }
         },
     }
+    let known_peers = joined.map(|view| other_replicas(view, &config.name)).unwrap_or_default();
     let uses_ephemeral_port = config.listen.ends_with(":0");
     let listen =
         if uses_ephemeral_port { listener.address().to_string() } else { config.listen.clone() };
@@ -289,40 +298,33 @@ fn not_in_peers(peers: &[(NodeName, String)], name: &NodeName) -> NodeError {
     NodeError::NotInPeers { name: name.clone(), peers: names.join(", ") }
 }
 
-/// Whether a waiting founder's contacts belong to a different cluster than the one it was founding.
-async fn contacts_in_other_cluster(
-    contacts: &[String],
+/// The founding id and addresses of the cluster that a founder without data should join, if any.
+async fn find_existing_cluster(
+    config: &NodeConfig,
     directory: &DataDir,
     credentials: Option<&Credentials>,
-) -> Result<bool, NodeError> {
-    if contacts.is_empty() {
-        return Ok(false);
-    }
-    let contact_cluster =
-        connect(contacts, credentials).await?.connected().map(|node| node.cluster);
-    Ok(contact_cluster.is_some()
-        && contact_cluster != directory.identity().map(|identity| identity.cluster))
+) -> Option<(ClusterId, Vec<String>)> {
+    let is_empty = || directory.identity().is_none() || is_waiting_founder(directory);
+    let survey =
+        Survey::new(config, credentials).filter(|_| !config.founders_missing && is_empty())?;
+    let Decision::Join(founding_id) = survey.run().await else { return None };
+    Some((founding_id, survey.contacts))
 }
 
-async fn connect(
-    contacts: &[String],
-    credentials: Option<&Credentials>,
-) -> Result<Client, NodeError> {
-    let endpoints = contacts.iter().cloned().map(Endpoint::Tcp).collect();
-    let options = ClientOptions { credentials: credentials.cloned(), ..ClientOptions::default() };
-    let join_error = |source| NodeError::Join { contacts: contacts.join(", "), source };
-    Client::connect(endpoints, options).await.map_err(join_error)
-}
-
+/// Joins under a new id, through those contacts that belong to `cluster`. The directory must be
+/// empty, or that of a waiting founder.
 async fn join(
     config: &NodeConfig,
-    contacts: &[String],
+    (contacts, cluster): (&[String], Option<ClusterId>),
     address: &str,
     directory: &mut DataDir,
     credentials: Option<&Credentials>,
 ) -> Result<ClusterView, NodeError> {
     let join_error = |source| NodeError::Join { contacts: contacts.join(", "), source };
-    let client = connect(contacts, credentials).await?;
+    let endpoints = contacts.iter().cloned().map(Endpoint::Tcp).collect();
+    let options =
+        ClientOptions { cluster, credentials: credentials.cloned(), ..ClientOptions::default() };
+    let client = Client::connect(endpoints, options).await.map_err(join_error)?;
     let directory_id = random_id()?;
     let request = MemberRequest::Add {
         name: config.name.clone(),
@@ -346,7 +348,11 @@ async fn join(
                 Identity { cluster: view.cluster, node: id, name, directory: directory_id };
             let is_relay = |member: &MemberView| member.id == id && member.role == Role::Relay;
             let voters = view.members.iter().any(is_relay).then(|| addresses_of_voters(&view));
+            if directory.identity().is_some() {
+                directory.forget_founding()?;
+            }
             directory.join(identity, &view.replaces, voters.as_deref())?;
+            view.founding.inspect(|id| directory.save_founding_id(*id));
             Ok(view)
         }
         Outcome::Refused(refusal) => {

@@ -16,6 +16,7 @@ mod founders;
 mod identity;
 mod loopback_hostname;
 mod relay;
+mod survey;
 mod timer;
 
 use std::{
@@ -73,6 +74,7 @@ struct Notifier {
     notices: UnboundedSender<Notice>,
     commits: UnboundedSender<u64>,
     is_excluded: Arc<AtomicBool>,
+    needs_restart: Arc<AtomicBool>,
 }
 
 impl Notifier {
@@ -84,6 +86,10 @@ impl Notifier {
     /// Records whether the node stops because its cluster has excluded it.
     fn set_excluded(&self, is_excluded: bool) {
         self.is_excluded.store(is_excluded, Ordering::Relaxed);
+    }
+
+    fn set_needs_restart(&self) {
+        self.needs_restart.store(true, Ordering::Relaxed);
     }
 }
 
@@ -99,6 +105,7 @@ pub struct Node {
     notices: Option<UnboundedReceiver<Notice>>,
     commits: Option<UnboundedReceiver<u64>>,
     is_excluded: Arc<AtomicBool>,
+    needs_restart: Arc<AtomicBool>,
 }
 
 /// The thread of a node that is starting or running. Dropping it stops the thread and waits for it.
@@ -122,10 +129,12 @@ impl Node {
         let (notices_tx, notices) = unbounded_channel();
         let (commits_tx, commits) = unbounded_channel();
         let is_excluded = Arc::default();
+        let needs_restart = Arc::default();
         let notifier = Notifier {
             notices: notices_tx,
             commits: commits_tx,
             is_excluded: Arc::clone(&is_excluded),
+            needs_restart: Arc::clone(&needs_restart),
         };
         let (control, mut control_rx) = unbounded_channel();
         let (ready_tx, ready_rx) = oneshot::channel();
@@ -159,6 +168,7 @@ impl Node {
             notices: Some(notices),
             commits: Some(commits),
             is_excluded,
+            needs_restart,
         })
     }
 
@@ -202,6 +212,13 @@ impl Node {
     #[must_use]
     pub fn is_outside(&self) -> bool {
         self.is_excluded.load(Ordering::Relaxed)
+    }
+
+    /// Whether the node stopped because it has no data, and its cluster became reachable only after
+    /// the start. Start it again with the same configuration: it then joins under a new id.
+    #[must_use]
+    pub fn needs_restart(&self) -> bool {
+        self.needs_restart.load(Ordering::Relaxed)
     }
 
     /// Creates an in-process client. Requires a Tokio runtime.
@@ -304,6 +321,9 @@ async fn start_node(config: NodeConfig, notifier: &Notifier) -> Result<NodeMode,
     let StartupState { context, state, listener } = identity::prepare(config).await?;
     let NodeContext { config, identity, address, credentials, .. } = &context;
     let connections = Connections::open(listener, config, identity, address, credentials.clone())?;
+    if let Some(founding_id) = context.directory.founding_id() {
+        connections.transport.set_founding(founding_id);
+    }
     Ok(match state {
         Some(state) => {
             let clients = ClientRegistry::new(ClientSockets::default());

@@ -84,6 +84,7 @@ impl RelayDriver {
         notifier: Notifier,
     ) -> Result<Self, NodeError> {
         connections.transport.set_accepts_nodes(false);
+        connections.transport.set_starting(true);
         let config = &context.config;
         let timeouts = RelayTimeouts::of(config.election_timeout);
         let identity = &context.identity;
@@ -106,9 +107,14 @@ impl RelayDriver {
         let timer = Timer::new().map_err(|source| NodeError::Thread { source })?;
         let join_error =
             |source| NodeError::Join { contacts: context.addresses().join(", "), source };
-        let upstream =
-            Client::for_relay(context.addresses(), context.voters.clone(), dialler, &options)
-                .map_err(join_error)?;
+        let upstream = Client::for_relay(
+            context.addresses(),
+            context.voters.clone(),
+            connections.transport.founding(),
+            dialler,
+            &options,
+        )
+        .map_err(join_error)?;
         let upstream_events = upstream.subscribe_raw();
         let relay = Relay::new(ClientSockets::default(), timeouts);
         Ok(Self {
@@ -271,6 +277,7 @@ impl RelayDriver {
         if transport.founding().is_none()
             && let Some(founding) = self.upstream.founding()
         {
+            self.context.directory.save_founding_id(founding);
             transport.set_founding(founding);
         }
         let mut queued_count = 0;
@@ -289,7 +296,9 @@ impl RelayDriver {
                     self.upstream.set_late_in_calm();
                 }
                 RelayEffect::Late(is_late) => self.upstream.set_late(is_late),
-                RelayEffect::Role(Some(Role::Relay)) => {}
+                RelayEffect::Role(Some(Role::Relay)) => {
+                    self.connections.transport.set_starting(false);
+                }
                 RelayEffect::Role(Some(Role::Learner | Role::Voter)) => {
                     self.exit = Some(ExitReason::Promoted);
                     break;

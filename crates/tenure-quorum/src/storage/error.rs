@@ -3,6 +3,7 @@
 use std::{io, path::PathBuf};
 
 use tenure_core::{ClusterId, NodeName};
+use tenure_replica::REJOIN_ADVICE;
 
 /// A storage failure. After any of these, the same [`super::Storage`] writes nothing more.
 /// Acknowledged data is intact unless the variant says otherwise.
@@ -92,9 +93,8 @@ pub enum StorageError {
     /// `identity.json` is corrupt or was edited. The log may be intact, but its owner is unknown.
     /// Nothing was modified.
     #[error(
-        "{} cannot be understood: {reason}. Restore that file if you have a copy of it; \
-         otherwise discard this data: start the node with an empty data directory and `tenure \
-         node --join`",
+        "{} cannot be understood: {reason}. Restore that file if you have a copy of it. \
+         {REJOIN_ADVICE}",
         path.display()
     )]
     IdentityUnreadable {
@@ -106,8 +106,7 @@ pub enum StorageError {
     /// The log exists, but `identity.json` was removed. Nothing was modified.
     #[error(
         "the data directory {} holds the votes and the log of a node, but identity.json is \
-         gone: restore that file, or give this node an empty directory and join it under a new \
-         id with `tenure node --join`",
+         gone. Restore that file if you have a copy of it. {REJOIN_ADVICE}",
         path.display()
     )]
     IdentityMissing {
@@ -119,7 +118,7 @@ pub enum StorageError {
     #[error(
         "the creation of a new cluster in the data directory {} was interrupted. Run the same \
          command again (`tenure cluster recover`, `tenure cluster restore`, `tenure node \
-         --founders-missing`), or give this node an empty directory",
+         --founders-missing`)",
         path.display()
     )]
     Unfinished {
@@ -151,8 +150,8 @@ pub enum StorageError {
     /// The files are left untouched.
     #[error(
         "{} is damaged at byte {offset}: {reason}. An interrupted write cannot cause this, so \
-         this node's votes and acknowledged entries may be lost and it must not vote again under \
-         its id: start {node} with an empty data directory and `tenure node --join`",
+         the votes and acknowledged entries of {node} may be lost and it must not vote again under \
+         its id. {REJOIN_ADVICE}",
         file.display()
     )]
     Corrupt {

@@ -1,17 +1,44 @@
-//! The data directory ids of the cluster's founding nodes.
+//! The data directory ids of the cluster's founding nodes, and its founding id.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use tenure_core::NodeId;
+use serde::{Deserialize, Serialize};
+use tenure_core::{ClusterId, NodeId};
 
 use super::{
     Storage,
-    data_dir::write_json,
+    data_dir::{DataDir, write_json},
     error::StorageError,
     node_dir::{Identity, NodeDir},
 };
 
 const FOUNDERS_FILE: &str = "founders.json";
+const FOUNDING_FILE: &str = "founding.json";
+
+/// The founding id is in the log too, but a node needs it before it has replayed any. The other
+/// fields identify a file that a recovery or an earlier node has left.
+#[derive(Serialize, Deserialize)]
+struct FoundingFile {
+    cluster: ClusterId,
+    directory: u64,
+    founding: ClusterId,
+}
+
+impl DataDir {
+    /// The founding id of the node's cluster, if it was saved.
+    pub(crate) fn founding_id(&self) -> Option<ClusterId> {
+        let bytes = fs::read(self.path().join(FOUNDING_FILE)).ok()?;
+        let FoundingFile { cluster, directory, founding } = serde_json::from_slice(&bytes).ok()?;
+        let identity = self.identity()?;
+        (identity.cluster == cluster && identity.directory == directory).then_some(founding)
+    }
+
+    pub(crate) fn save_founding_id(&self, founding: ClusterId) {
+        if let Ok(node_dir) = self.node_dir() {
+            MetadataWriter(node_dir).save_founding_id(founding);
+        }
+    }
+}
 
 /// Loads the founders' directory ids, if this node has contacted them before. Returns `None`, so
 /// that the node asks again, if the file is unreadable or was left by a previous node in this
@@ -36,6 +63,15 @@ impl Storage {
 }
 
 impl MetadataWriter {
+    /// After a failure, the node learns the id again at its next start.
+    pub(crate) fn save_founding_id(&self, founding: ClusterId) {
+        let Identity { cluster, directory, .. } = self.0.identity;
+        let file = FoundingFile { cluster, directory, founding };
+        if let Err(error) = write_json(&self.0, FOUNDING_FILE, &file) {
+            tracing::warn!(%error, "failed to persist the founding id");
+        }
+    }
+
     /// Returns once the file is durable.
     pub(crate) fn write_founders(
         &self,

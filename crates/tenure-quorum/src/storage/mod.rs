@@ -5,6 +5,7 @@
 //! identity.json                   the node that owns this directory
 //! address.json                    the node's listen and advertised addresses
 //! peers.json, founders.json       the founding nodes, and their data directory ids
+//! founding.json                   the cluster's founding id
 //! recovered.json, moved.json      after `tenure cluster recover`: clusters replaced, nodes moved
 //! restoring.json                  stands in for identity.json while a backup is being restored
 //! log-00000000000000000007        a log segment: 256 KiB, zero-filled, written from the front

@@ -1,6 +1,9 @@
 //! The accepting side of the connection handshake.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tenure_core::ledger::Lineage;
 use tokio::time::{sleep, timeout};
@@ -203,10 +206,16 @@ async fn admit(
     if conn.lacks_encryption() {
         return Err(Rejected::Unencrypted);
     }
-    shared
-        .identity
-        .check(hello, shared.founding_id())
-        .inspect_err(|rejection| report_foreign_node(shared, conn, hello, rejection))?;
+    let is_unsure = shared.founding_id().is_none() && shared.is_starting.load(Ordering::Relaxed);
+    match shared.identity.check(hello, shared.founding_id()) {
+        // Clients of every release retry after `NoLog`.
+        Err(Rejected::Cluster { replaced: false, .. })
+            if is_unsure && hello.dialler == DiallerKind::Client =>
+        {
+            return Err(Rejected::NoLog { name: shared.identity.name.clone() });
+        }
+        result => result.inspect_err(|reason| report_foreign_node(shared, conn, hello, reason))?,
+    }
     if let Some(cert_identity) = conn.cert_identity() {
         admission::check_cert_identity(cert_identity, &hello.dialler)?;
     }

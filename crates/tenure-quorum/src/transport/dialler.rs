@@ -20,7 +20,7 @@ use super::{
     backoff::jittered,
     event::TransportEvent,
     framing::FrameError,
-    handshake::{Connection, DialError, DialOptions, Target, dial},
+    handshake::{Connection, DialError, DialOptions, Target, dial_own_cluster},
     outbox::Outbox,
     peer,
     refresh::RefreshDeadline,
@@ -109,7 +109,8 @@ impl PeerDialler {
     async fn dial(&self) -> Option<PeerConnection> {
         let Self { shared, id, address, hello, options, failed_attempts } = self;
         let options = options.with_address_index(failed_attempts.load(Ordering::Relaxed));
-        let connection = match dial(Target::Tcp(address), hello, &options).await {
+        let attempt = dial_own_cluster(Target::Tcp(address), hello, &options, shared.founding_id());
+        let connection = match attempt.await {
             Ok(new_connection) => register(shared, *id, address, new_connection),
             Err(error) => {
                 report_error(shared, *id, address, error);

@@ -4,7 +4,7 @@ use std::{
     future::poll_fn, io, net::SocketAddr, path::Path, sync::Arc, task::Poll, time::Duration,
 };
 
-use tenure_core::NodeName;
+use tenure_core::{ClusterId, NodeName};
 use tokio::{io::AsyncWriteExt, net::TcpStream, time::timeout};
 
 use super::{
@@ -169,6 +169,32 @@ pub(crate) async fn dial(
     }
 }
 
+/// Like [`dial`], for a node or client that may know its cluster's founding id. Clusters that were
+/// founded with the same peers share their cluster id, so a rejection that would stop a node counts
+/// only if it is repeated for the founding id. The first attempt cannot ask for that id, because a
+/// peer that is catching up does not know it yet.
+pub(crate) async fn dial_own_cluster(
+    target: Target<'_>,
+    hello: &Hello,
+    options: &DialOptions,
+    founding_id: Option<ClusterId>,
+) -> Result<Connection, DialError> {
+    let connection = match dial(target, hello, options).await {
+        Err(DialError::Rejected(
+            Rejected::Directory { .. } | Rejected::NotMember { .. } | Rejected::Protocol { .. },
+        )) if founding_id.is_some() => {
+            dial(target, &Hello { cluster: founding_id, ..hello.clone() }, options).await?
+        }
+        result => result?,
+    };
+    match connection.welcome.founding.zip(founding_id) {
+        Some((ours, theirs)) if ours != theirs => {
+            Err(DialError::Rejected(Rejected::Cluster { ours, theirs, replaced: false }))
+        }
+        _ => Ok(connection),
+    }
+}
+
 async fn dial_once(
     target: Target<'_>,
     hello: &Hello,
@@ -264,6 +290,11 @@ async fn exchange_hello(
             }
         }
         Some((HelloResponse::Welcome(welcome), _)) => Err(DialError::Protocol(welcome.protocol)),
+        Some((HelloResponse::Rejected(Rejected::NoLog { .. }), _))
+            if hello.dialler == DiallerKind::Client =>
+        {
+            Err(DialError::NoFoundingId)
+        }
         Some((HelloResponse::Rejected(rejected), _)) => Err(DialError::Rejected(rejected)),
         None => Err(DialError::Closed),
     }

@@ -149,6 +149,12 @@ impl Transport {
         self.shared.accepts_nodes.store(accept, Ordering::Relaxed);
     }
 
+    /// While this is set and the founding id is unknown, a client that asks for another id is told
+    /// to retry instead of being rejected for good.
+    pub(crate) fn set_starting(&self, is_starting: bool) {
+        self.shared.is_starting.store(is_starting, Ordering::Relaxed);
+    }
+
     /// Serves a client in this process.
     pub fn attach(&self, node_end: LocalNodeEnd) {
         tokio::spawn(local::serve(self.shared.clone(), node_end));

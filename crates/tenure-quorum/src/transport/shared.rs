@@ -160,6 +160,8 @@ pub(crate) struct TransportShared {
     pub(crate) client_certs: ClientCertificates,
     /// Whether nodes may connect, or only clients.
     pub(crate) accepts_nodes: AtomicBool,
+    /// The node has heard nothing from its cluster yet, which may have a founding id.
+    pub(crate) is_starting: AtomicBool,
     pub(crate) registry: Mutex<Registry>,
     /// Wakes the diallers when a new peer connects.
     pub(crate) peer_connected: Notify,
@@ -191,6 +193,7 @@ impl TransportShared {
             refusals: RefusalCounters::default(),
             client_certs: ClientCertificates::default(),
             accepts_nodes: AtomicBool::new(true),
+            is_starting: AtomicBool::new(false),
             registry: Mutex::default(),
             peer_connected: Notify::new(),
             suspect_changed: Notify::new(),

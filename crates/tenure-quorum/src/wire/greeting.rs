@@ -166,8 +166,8 @@ pub enum Rejected {
     },
     /// The node's data directory id differs from the one on record.
     #[error(
-        "node {id} came back with a different data directory: a voter that lost its disk must not \
-         vote under its old id. Start {name} with an empty one and `tenure node --join`"
+        "node {id} ({name}) came back with a different data directory: a voter that lost its disk must not \
+         vote under its old id"
     )]
     Directory {
         /// The node that dialled.

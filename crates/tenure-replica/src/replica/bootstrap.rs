@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tenure_core::{Moment, NodeId};
 
 use super::{Now, Output, Replica};
+use crate::REJOIN_ADVICE;
 
 /// The bootstrap state that a founding node reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +89,8 @@ impl Replica {
             return Some(FounderStatus::New { directory });
         }
         let reported_directory = *self.founders.late_founders.get(&to)?;
+        // A node that has just joined has no log yet, and cannot vouch for anyone.
+        self.ledger.members().get(to)?;
         let mut directories = self.founders.directories.clone();
         if directories.is_empty() {
             // An older version bootstrapped the cluster. The ledger has the directories registered
@@ -159,9 +162,7 @@ impl Replica {
         let name = member.map_or_else(|| id.to_string(), |member| member.name.to_string());
         let reason = format!(
             "{name} had a different data directory when this cluster was founded. Its votes and \
-             log are lost, so it must not vote under its old id: start it with an empty data \
-             directory and `tenure node --join`. If most nodes have lost theirs, begin with \
-             `tenure cluster recover` on one that has not"
+             log are lost, so it must not vote under its old id. {REJOIN_ADVICE}"
         );
         self.outputs.push_back(Output::Stop { why: reason, outside: true });
     }

@@ -101,8 +101,9 @@ impl Replica {
         let reason = format!(
             "the log of {name} has diverged from the quorum leader's at or before index {index}, \
              as happens when any node's data directory is restored from a snapshot or a copy. \
-             Start {name} with an empty data directory and `tenure node --join`; if most nodes \
-             stop like this, run `tenure cluster recover` on one of them"
+             Keep this data directory: it holds acknowledged changes that the quorum lacks, and \
+             rejoining would lose them and let tokens fall. Stop all nodes, then run `tenure \
+             cluster recover` on one whose data was not restored (docs/recovery.md)"
         );
         self.divergence.state = State::Diverged(Some(reason));
         self.unapplied.clear();

@@ -4,7 +4,10 @@ use core::time::Duration;
 use tenure_core::{NodeId, ledger::Lineage};
 
 use super::{Now, Output, Replica};
-use crate::{PeerBody, PeerFrame, RaftRole, mesh::Route, raft::StepError, takeover::CampaignKind};
+use crate::{
+    PeerBody, PeerFrame, REJOIN_ADVICE, RaftRole, mesh::Route, raft::StepError,
+    takeover::CampaignKind,
+};
 
 impl Replica {
     pub(super) fn on_frame(&mut self, link: NodeId, frame: PeerFrame, now: Now) {
@@ -63,11 +66,8 @@ impl Replica {
                 }
                 match self.consensus.step(*message) {
                     Err(error @ StepError::LogLost { .. }) => {
-                        let reason = format!(
-                            "{error}. It must not vote under its old id: start {} with an empty \
-                             data directory and `tenure node --join`",
-                            self.name_of(self.config.id)
-                        );
+                        let reason =
+                            format!("{error}. It must not vote under its old id. {REJOIN_ADVICE}");
                         self.outputs.push_back(Output::Stop { why: reason, outside: true });
                     }
                     Err(StepError::Diverged { index }) => self.mark_diverged(index),

@@ -26,8 +26,8 @@ impl Replica {
         if self.founders.is_waiting() {
             return format!(
                 "the cluster is founded once all its founders have confirmed that they are new; \
-                 still waiting for: {}. To leave out a founder that is permanently gone: `tenure \
-                 node --founders-missing`",
+                 still waiting for: {}. If no node has data, and a founder is permanently gone: \
+                 `tenure node --founders-missing`",
                 missing.join(", ")
             );
         }

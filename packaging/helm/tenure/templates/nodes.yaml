@@ -1,7 +1,7 @@
 {{- $name := .Release.Name }}
 {{- $replicas := int .Values.replicas }}
 {{- if and (gt $replicas 3) (not .Values.founded) }}
-{{- fail "install three replicas first; when they vote, set founded=true and raise replicas" }}
+{{- fail "install three replicas first; when they vote, upgrade with --reuse-values, founded=true and more replicas" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap

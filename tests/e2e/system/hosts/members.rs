@@ -132,12 +132,12 @@ fn embedded_node_recovers_from_full_disk_data_loss_and_new_address() {
         output.is_ok_and(|output| output["node"] == own_name).then_some(())
     });
 
-    // After data loss, the node suggests `--join`, and that works.
+    // After data loss, the node rejoins by itself, and `--join` still works.
     let token = cluster.hosts.wait_for_work(1).token;
     cluster.hosts.kill(host, &name, "KILL");
     cluster.hosts.sh(host, &format!("rm -r {disk}/data"));
     cluster.start(host, "");
-    cluster.hosts.wait_for_log(&name, "tenure node --join");
+    cluster.wait_for_voters(host);
     cluster.hosts.kill(host, &name, "TERM");
     cluster.hosts.sh(host, &format!("rm -r {disk}/data"));
     cluster.start(host, "--join");

@@ -164,25 +164,17 @@ fn node_recovers_from_full_disk_data_loss_and_new_address() {
     cluster.start_node(host);
     cluster.wait_for_voters(other);
 
-    // After data loss, the node suggests `--join`, and that works.
+    // After data loss, the node rejoins by itself.
     cluster.hosts.kill(host, &name, "KILL");
     cluster.hosts.sh(host, &format!("rm -r {disk}/data"));
     cluster.start_node(host);
-    cluster.hosts.wait_for_exit(host, &name);
-    assert!(
-        cluster.hosts.read_log(&name).contains("tenure node --join"),
-        "{}",
-        cluster.hosts.read_log(&name)
-    );
-    cluster.hosts.sh(host, &format!("rm -r {disk}/data"));
-    let addr = |host| format!("{}:7400", SimulatedHosts::ip(host));
-    cluster.start_node_with(host, &format!("--listen {} --join {}", addr(host), addr(other)));
+    cluster.hosts.wait_for_log(&name, "joins its cluster again");
     cluster.wait_for_voters(other);
 
     // The node moves, and only it is given the new address.
     cluster.hosts.kill(host, &name, "TERM");
     cluster.hosts.set_ip(host, &SimulatedHosts::ip(host + 30));
-    cluster.start_node_with(host, &format!("--listen {}", addr(host + 30)));
+    cluster.start_node_with(host, &format!("--listen {}:7400", SimulatedHosts::ip(host + 30)));
     cluster.wait_for_voters(other);
     cluster.hosts.wait_for_work(1);
 }

@@ -122,13 +122,20 @@ fn a_pod_of_the_quorum_that_lost_its_volume_joins_again() {
     let delete_volume = |sandbox: &Sandbox, pod: &str| {
         sandbox.ok(&format!("cd /srv/{pod}; touch lost; kill -KILL $(cat node.pid) || :"));
     };
-    // While `TENURE_PEERS` is still set, the node creates data that it cannot use.
-    delete_volume(&sandbox, "tenure-2");
-    sandbox.wait_until("refusal of a founder without its data", |sandbox| {
-        sandbox.log("tenure-2").contains("must not vote")
+    let worker = "tenure run work --forever --ttl 15s --url tenure://10.0.0.9:7400,10.0.0.11:7400";
+    sandbox.start("worker", &format!("{worker} -- sh -c 'echo $TENURE_TOKEN >>tokens; sleep 999'"));
+    sandbox.wait_until("the worker, and the founding id", |sandbox| {
+        let status = sandbox.sh(&format!("tenure cluster status --json --url {url}"));
+        let status = status.and_then(|output| serde_json::from_str::<Value>(&output).ok());
+        status.is_some_and(|status| status["founding"].is_string())
+            && !sandbox.read("worker/tokens").is_empty()
     });
-    sandbox.write("settings", &format!("TENURE_JOIN={join_addrs}\n"));
-    for pod in ["tenure-2", "tenure-1"] {
+    for (last_id, pod) in (3..).zip(["tenure-0", "tenure-1", "tenure-2", "tenure-1"]) {
+        // The last round is that of a release with `founded=true`.
+        if last_id == 6 {
+            sandbox.write("settings", &format!("TENURE_JOIN={join_addrs}\n"));
+        }
+        let started_at = std::time::Instant::now();
         delete_volume(&sandbox, pod);
         // The node gets a new ID when it rejoins.
         sandbox.wait_until("new membership of the pod", |sandbox| {
@@ -136,10 +143,15 @@ fn a_pod_of_the_quorum_that_lost_its_volume_joins_again() {
             let output = output.and_then(|output| serde_json::from_str::<Value>(&output).ok());
             let members =
                 output.and_then(|item| item["members"].as_array().cloned()).unwrap_or_default();
-            members.iter().any(|item| item["node"] == pod && item["id"].as_u64() > Some(3))
+            members.iter().any(|item| item["node"] == pod && item["id"].as_u64() > Some(last_id))
         });
         sandbox.wait_until("quorum of pods again", has_all_voters);
+        println!("{pod} votes again after {:?}", started_at.elapsed());
     }
+    let leader: Value =
+        serde_json::from_str(&sandbox.ok(&format!("tenure leader work --json --url {url}")))
+            .unwrap();
+    assert_eq!(sandbox.read("worker/tokens").trim(), leader["leader"]["token"].to_string());
 }
 
 #[test]

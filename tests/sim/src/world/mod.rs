@@ -21,6 +21,7 @@ mod partition;
 mod peers;
 mod process;
 mod records;
+mod rejoin;
 mod relay;
 mod resource;
 mod restarts;
@@ -36,6 +37,7 @@ mod versions;
 use std::collections::BTreeMap;
 
 use tenure_core::ElectionName;
+use tenure_protocol::rejoin::PeerReport;
 use tenure_world::{Rng, Schedule};
 
 use crate::{
@@ -82,6 +84,10 @@ pub(crate) struct World {
     jobs: Option<jobs::JobPort>,
     /// Whether founders check with each other that the cluster is new.
     founder_check: bool,
+    /// Whether a node that loses its disk rejoins by itself, instead of being replaced.
+    rejoins: bool,
+    /// The report of another cluster's node, which responds at the address of its namesake.
+    twin_report: Option<PeerReport>,
     pub(crate) net: Net,
     pub(crate) nodes: Vec<Node>,
     pub(crate) processes: Vec<Process>,
@@ -178,6 +184,7 @@ impl World {
             Event::StepRecordClients => self.step_record_clients(),
             Event::Restart => self.restart_node(),
             Event::Stall => self.stall(),
+            Event::Survey { host, node } => self.survey(host, node),
         }
     }
 

@@ -218,6 +218,9 @@ impl World {
             return;
         }
         self.fault_counts.add(Kind::DiskLost);
+        if self.rejoins {
+            return self.wipe_and_restart(index);
+        }
         self.crash_node(index, false);
         let node = &mut self.nodes[index];
         node.disk = super::disk::Disk::default();

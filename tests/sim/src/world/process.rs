@@ -214,6 +214,8 @@ impl World {
             return;
         }
         let now = self.moment(index);
+        let is_ordered =
+            matches!(frame, NodeFrame::Contests(_)) && !self.has_mutant(Mutant::RollbackIgnored);
         let contests = match frame {
             NodeFrame::Answer { number, reply } => {
                 let process = &mut self.processes[index];
@@ -235,7 +237,12 @@ impl World {
             if let Some((_, token)) = &mut seen.holder {
                 *token = self.mutate_token(index, *token);
             }
-            self.processes[index].contender.on_update(&election, &seen, now);
+            let contender = &mut self.processes[index].contender;
+            if is_ordered {
+                contender.on_notification(&election, &seen, now);
+            } else {
+                contender.on_update(&election, &seen, now);
+            }
         }
     }
 
@@ -256,7 +263,13 @@ impl World {
                 self.processes[index].contender.on_response(request, &outcome, now);
             }
             ContenderUpdate::Renewed(session, renewal) => {
+                let had_session = process.contender.validity().is_some();
                 process.contender.on_renewed(session, renewal, now);
+                let gave_up = had_session && process.contender.validity().is_none();
+                if gave_up && self.mutant.is_none() && !self.invariants.expects_fork() {
+                    let message = format!("p{index} mistakes a lagging node for a rollback");
+                    self.invariants.machine_runs.record(self.now, message);
+                }
                 if self.mutant == Some(Mutant::CountsFromReceipt) {
                     let ttl = process.contender.ttl();
                     process.mutant_deadline = holder_deadline(now, ttl, self.setup.drift());

@@ -1,7 +1,7 @@
 //! Scripted incidents that the random faults cannot produce: they last too long, or break an
 //! assumption that the invariants rest on.
 
-use tenure_core::{Revision, ledger::Command};
+use tenure_core::{Revision, ledger::Command, timing::Ttl};
 use tenure_replica::Replica;
 use tenure_world::Rng;
 
@@ -15,7 +15,7 @@ use crate::{
 
 /// After an outage, every client must be served again within this time of the quorum's return.
 const RESUME_BOUND: u64 = 3000 * MS;
-/// Of this many consecutive seeds, the last three run one scenario each.
+/// Of this many consecutive seeds, the last few run one scenario each.
 const SEEDS_PER_SCENARIO: u64 = 40;
 
 /// One kind of incident.
@@ -27,11 +27,21 @@ pub enum Scenario {
     RevertedDisk,
     /// All disks are wiped, and the nodes found a cluster with the same peers.
     Refounding,
+    /// Nodes lose their disks, and restart with unchanged configuration.
+    WipedDisks,
+    /// All disks are reverted to before a handover, and the quorum is back before a lease ends.
+    ForgottenTenure,
 }
 
 impl Scenario {
     /// All scenarios.
-    pub const ALL: [Self; 3] = [Self::Outage, Self::RevertedDisk, Self::Refounding];
+    pub const ALL: [Self; 5] = [
+        Self::Outage,
+        Self::RevertedDisk,
+        Self::Refounding,
+        Self::WipedDisks,
+        Self::ForgottenTenure,
+    ];
 
     /// The `nth` seed that runs this scenario.
     #[must_use]
@@ -47,6 +57,8 @@ impl Scenario {
             }
             Some(Mutant::ChecksumsIgnored) => Some(Self::RevertedDisk),
             Some(Mutant::FoundingIgnored) => Some(Self::Refounding),
+            Some(Mutant::JoinsFirstPeer) => Some(Self::WipedDisks),
+            Some(Mutant::RollbackIgnored) => Some(Self::ForgottenTenure),
             Some(_) => None,
             None => Self::ALL.into_iter().find(|kind| kind.seed(0) == seed % SEEDS_PER_SCENARIO),
         }
@@ -54,40 +66,50 @@ impl Scenario {
 
     pub(crate) fn world(self, seed: u64, mutant: Option<Mutant>, keep_trace: bool) -> World {
         let mut rng = Rng::new(seed);
-        let voters = if self == Self::Outage { rng.pick(&[3, 3, 5]) } else { 3 };
-        let setup = Setup {
+        let voters =
+            if matches!(self, Self::Outage | Self::WipedDisks) { rng.pick(&[3, 3, 5]) } else { 3 };
+        let mut setup = Setup {
             relays: rng.pick(&[0, 0, 1]),
             snapshot_every: rng.pick(&[5, 4096]),
             ..Setup::basic(voters, 3)
         };
+        if self == Self::ForgottenTenure {
+            setup.ttl = Ttl::USUAL;
+        }
         World::build(rng, setup, FaultConfig::none(), mutant, keep_trace)
     }
 }
 
 impl World {
-    pub(crate) fn run_scenario(&mut self, scenario: Scenario) -> Result<RecoveryStats, Violation> {
+    /// Waits for the founding id, which identifies the cluster. It and the checksums exist only
+    /// once the cluster has raised its version.
+    pub(super) fn wait_for_founding_id(&mut self) -> Result<RecoveryStats, Violation> {
         self.recover()?;
-        // Wait for the founding id, which identifies the cluster. It and the checksums exist only
-        // once the cluster has raised its version.
         self.wait_for(self.recovery_bound(), |world| {
             let is_pinned = |index: usize| world.processes[index].link.finder.founding().is_some();
             let is_ready =
                 world.has_mutant(Mutant::FoundingIgnored) || world.candidates().all(is_pinned);
             (!is_ready).then(|| String::from("a candidate knows no founding id"))
-        })?;
+        })
+    }
+
+    pub(crate) fn run_scenario(&mut self, scenario: Scenario) -> Result<RecoveryStats, Violation> {
+        self.wait_for_founding_id()?;
         match scenario {
             Scenario::Outage => self.outage(),
             Scenario::RevertedDisk => self.revert_disk(),
             Scenario::Refounding => self.refound_cluster(),
+            Scenario::WipedDisks => self.wipe_disks(),
+            Scenario::ForgottenTenure => self.forget_tenure(),
         }
     }
 
-    fn run_for(&mut self, time: u64) -> Result<(), Violation> {
+    pub(super) fn run_for(&mut self, time: u64) -> Result<(), Violation> {
         self.run_until(self.now + time)
     }
 
     /// Runs until `unmet_condition` returns `None`. Taking longer than `bound` violates liveness.
-    fn wait_for(
+    pub(super) fn wait_for(
         &mut self,
         bound: u64,
         unmet_condition: impl Fn(&Self) -> Option<String>,
@@ -234,6 +256,35 @@ impl World {
         self.invariants
             .first_violation()
             .map_or(Ok(RecoveryStats { recovery_ns: 0, bound: self.recovery_bound() }), Err)
+    }
+
+    fn forget_tenure(&mut self) -> Result<RecoveryStats, Violation> {
+        self.fault_counts.add(Kind::DiskReverted);
+        // No candidate resigns by itself from here on.
+        self.stop_faults();
+        self.run_for(self.setup.ttl_ns())?;
+        let election = self.setup.elections[0].clone();
+        let leader = self.wait_for_quorum()?;
+        let backups: Vec<_> = self.nodes.iter().map(|node| node.disk.durable.clone()).collect();
+        let handover = Command::Reserve { election: election.clone(), to: None, if_token: None };
+        self.propose_on_node(leader, handover);
+        self.drive_node(leader);
+        self.run_for(self.setup.ttl_ns())?;
+
+        self.invariants.expect_fork();
+        for (index, backup) in backups.into_iter().enumerate() {
+            self.crash_node(index, false);
+            self.nodes[index].disk.durable = backup;
+            self.start_soon(Actor::Node(index));
+        }
+        self.wait_for_quorum()?;
+        self.wait_for(3 * self.setup.ttl_ns(), |world| {
+            let tenure =
+                world.newest_ledger().and_then(|ledger| ledger.election(&election)?.tenure());
+            let granted = tenure.map(|tenure| tenure.token);
+            let acting: Vec<_> = world.leaders().iter().map(|leader| Some(leader.2)).collect();
+            (acting != [granted]).then(|| format!("{acting:?} act, but the quorum has {granted:?}"))
+        })
     }
 
     fn refound_cluster(&mut self) -> Result<RecoveryStats, Violation> {

@@ -153,6 +153,7 @@ impl World {
         world.init_restarts(seed);
         world.init_versions(seed);
         world.init_stalls(seed);
+        world.rejoins = mutant.is_none() && seed % 4 == 2;
         world
     }
 
@@ -186,6 +187,8 @@ impl World {
             stalls: None,
             jobs: None,
             founder_check: false,
+            rejoins: false,
+            twin_report: None,
             net: Net::default(),
             nodes: Vec::new(),
             processes: Vec::new(),

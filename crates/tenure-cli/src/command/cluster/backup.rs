@@ -111,7 +111,7 @@ pub(super) async fn restore(args: RestoreArgs, global: &GlobalArgs, output: Outp
             Exit::Conflict,
             format!("{} is in use", path.display()),
             format!("the directory already holds the data of node {}", identity.name),
-            "give another one with --data-dir DIR, or move this one away",
+            "give another one with --data-dir DIR, or move this one aside",
         ));
     }
     let now = clock::wall_time();

@@ -159,7 +159,7 @@ pub(super) fn storage_failure(error: StorageError) -> Failure {
             Exit::Conflict,
             message,
             "the directory already holds a node's data",
-            "give another one with --data-dir DIR, or move this one away",
+            "give another one with --data-dir DIR, or move this one aside",
         ),
         StorageError::Io { cause, .. } => {
             Failure::io(message, cause, "check its owner and the disk")

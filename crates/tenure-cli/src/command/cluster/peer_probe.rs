@@ -237,8 +237,9 @@ impl PeerView {
     fn from_cluster_view(view: ClusterView) -> Self {
         let has_quorum = view.has_quorum();
         let status = view.status;
-        let log_position =
-            (status.role != RaftRole::Relay).then_some((status.term, status.last_index));
+        // A founder that has lost its data runs under its old id, with only the initial entry.
+        let has_log = status.role != RaftRole::Relay && status.last_index > 1;
+        let log_position = has_log.then_some((status.term, status.last_index));
         let nodes = view.members.into_iter();
         let nodes = nodes.map(|node| NodeInfo {
             id: node.id,
@@ -259,7 +260,7 @@ fn check_recovery_is_safe(
 ) -> CliResult<()> {
     let name = &data.identity.name;
     let join_advice = |address: &str| {
-        format!("move the data directory of {name} away, and start it with --join {address}")
+        format!("move the data directory of {name} aside, and start it with --join {address}")
     };
     for ProbedPeer { node: NodeInfo { name: peer_name, address, .. }, result } in peers {
         match result {
@@ -312,7 +313,10 @@ fn check_recovery_is_safe(
         let is_member = nodes.iter().any(|node| node.id == own_id);
         let advice = match live_voters.first().filter(|_| !is_member) {
             Some(voter) => join_advice(&voter.address),
-            None => format!("start {name} as usual, then check: tenure cluster status"),
+            None => format!(
+                "start {name} as usual, then check: tenure cluster status\nif it exits \
+                 because its log has diverged: stop all other nodes, and run this command again"
+            ),
         };
         let reason = format!("{} of {} voters live: {names}", live_voters.len(), voters.len());
         return refuse("a quorum still exists", reason, advice);
@@ -333,7 +337,8 @@ fn check_recovery_is_safe(
             &format!("{peer_name} still runs and may know more"),
             format!("its log is ahead of {name}'s"),
             format!(
-                "stop {peer_name}, and run this command there; or delete its data if you do not need it"
+                "stop {peer_name}, and run this command there; or here, if the data of {peer_name} \
+                 was restored from a snapshot"
             ),
         );
     }

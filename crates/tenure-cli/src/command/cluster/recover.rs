@@ -196,7 +196,7 @@ pub(super) async fn run(args: RecoverArgs, global: &GlobalArgs, output: Output) 
         output.info(&format!(
             "{name} is cluster {cluster} now; what it knew before is kept in {}\nstart it as \
              usual. It refuses the other nodes with their old data: move their data directories \
-             away, and start them with --join {address}\n{RESTART_CLIENTS_NOTICE}",
+             aside, and start them with --join {address}\n{RESTART_CLIENTS_NOTICE}",
             backup_path.display(),
         ));
     }
@@ -296,7 +296,7 @@ fn relocate(
         output.data(&json::text(&json!({ "node": data.identity.name, "moved": moves })))?;
     } else {
         output.info(&format!(
-            "{} looks for {} there. Repeat this on each node, then start them without --peers",
+            "{} looks for {} there. Repeat this on each node, then start them with the new addresses",
             data.identity.name,
             human::count(moves.len(), "node"),
         ));

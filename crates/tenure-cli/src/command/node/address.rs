@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 
+use rustix::io::Errno;
 use tenure_command::args::host;
 use tenure_quorum::{client::is_loopback, storage::Addresses};
 
@@ -50,6 +51,16 @@ pub(super) fn choose(
     let previous_advertised =
         previous.filter(|value| value.listen == listen).map(|value| value.address);
     (listen, advertise.or(peer_address).or(previous_advertised))
+}
+
+/// Replaces `[::]`, which stands for all interfaces, with `0.0.0.0` if the kernel has no IPv6.
+pub(super) fn fall_back_to_ipv4(listen: &mut String) {
+    let is_unsupported = |error| Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT);
+    if let Some(port) = listen.strip_prefix("[::]:")
+        && UdpSocket::bind("[::]:0").is_err_and(is_unsupported)
+    {
+        *listen = format!("0.0.0.0:{port}");
+    }
 }
 
 /// Whether other nodes can connect to the address as written.

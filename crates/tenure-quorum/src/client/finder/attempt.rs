@@ -1,5 +1,6 @@
 //! One attempt to find a node. This is the only part of the finder that does I/O.
 
+use tenure_core::ClusterId;
 use tokio::time::timeout;
 
 use super::{
@@ -8,7 +9,7 @@ use super::{
 };
 use crate::{
     client::{Endpoint, connection::NodeConnection},
-    transport::handshake::{self, DialError, DialOptions, dial},
+    transport::handshake::{self, DialError, DialOptions, dial_own_cluster},
     wire::{ClientFrame, ClientRequest, Hello, NodeFrame, Reply},
 };
 
@@ -23,6 +24,7 @@ pub(super) struct Attempt {
     /// a node that has just started or is partitioned is no improvement.
     pub(super) needs_quorum: bool,
     pub(super) hello: Hello,
+    pub(super) founding_id: Option<ClusterId>,
     pub(super) dial_options: DialOptions,
 }
 
@@ -47,9 +49,8 @@ impl Attempt {
             Endpoint::Tcp(address) => handshake::Target::Tcp(address),
             Endpoint::Unix(path) => handshake::Target::Unix(path),
         };
-        let connection =
-            dial(address, &self.hello, &self.dial_options.with_address_index(target.rotation))
-                .await?;
+        let options = self.dial_options.with_address_index(target.rotation);
+        let connection = dial_own_cluster(address, &self.hello, &options, self.founding_id).await?;
         let mut conn = NodeConnection::over_socket(connection, &self.hello.host);
         let confirm_timeout = self.dial_options.timeout;
         if self.needs_quorum && timeout(confirm_timeout, has_quorum(&mut conn)).await != Ok(true) {

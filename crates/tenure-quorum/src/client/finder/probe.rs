@@ -17,7 +17,7 @@ use crate::{
         handshake::{DialError, DialOptions, Target, dial, resolve},
         this_host,
     },
-    wire::Hello,
+    wire::{Hello, Welcome},
 };
 
 /// After the first response, wait four times its latency for the others, but at least this long.
@@ -68,7 +68,7 @@ pub(super) async fn probe_all(
     if endpoints.is_empty() {
         return Vec::new();
     }
-    let hello = Hello { cluster: None, host: anonymous_host(), ..hello.clone() };
+    let hello = Hello { host: anonymous_host(), ..hello.clone() };
     let dial_options = DialOptions { local_proof: false, ..dial_options.clone() };
     let resolved = resolve_all(endpoints, dial_options.timeout).await;
     let started_at = Instant::now();
@@ -81,7 +81,7 @@ pub(super) async fn probe_all(
                 Endpoint::Tcp(_) => Target::Tcp(&address),
                 Endpoint::Unix(path) => Target::Unix(path),
             };
-            (index, dial(target, &hello, &dial_options).await.map(|dialled| dialled.welcome))
+            (index, probe(target, &hello, &dial_options).await)
         });
     }
     let mut results: Vec<_> = resolved.iter().map(|_| None).collect();
@@ -110,6 +110,23 @@ pub(super) async fn probe_all(
         ProbeResult { endpoint, address, result, founding_id: founding }
     });
     probe_results.collect()
+}
+
+/// Asks a node for its cluster. A node that cannot tell yet whether the requested id is its
+/// founding id counts as unavailable, not as another cluster.
+async fn probe(
+    target: Target<'_>,
+    hello: &Hello,
+    options: &DialOptions,
+) -> Result<Welcome, DialError> {
+    let welcome = dial(target, &Hello { cluster: None, ..hello.clone() }, options).await?.welcome;
+    if welcome.founding.is_some() || hello.cluster.is_none_or(|id| id == welcome.cluster) {
+        return Ok(welcome);
+    }
+    match dial(target, hello, options).await {
+        Err(DialError::Rejected(_)) => Ok(welcome),
+        result => result.map(|connection| connection.welcome),
+    }
 }
 
 /// Resolves all endpoints. A name that fails to resolve is kept as it is.

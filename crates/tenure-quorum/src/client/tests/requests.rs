@@ -387,7 +387,7 @@ async fn relay_receives_voter_addresses_automatically() {
     let dialler = DiallerKind::Member { id, name, directory, at: Location::default() };
     let contacts = vec![node.address.clone()];
     let options = fast_options();
-    let client = Client::for_relay(contacts, Vec::new(), dialler, &options).unwrap();
+    let client = Client::for_relay(contacts, Vec::new(), None, dialler, &options).unwrap();
     let mut events = client.subscribe_raw();
     let first_reply = async {
         while let Some(event) = events.recv().await {

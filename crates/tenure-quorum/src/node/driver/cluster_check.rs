@@ -67,7 +67,7 @@ impl Driver {
             PeerReport::ClusterCheck(ClusterCheck::Stop(reason))
                 if self.is_unconfirmed_founder() =>
             {
-                self.stop_with_error(reason, true);
+                self.on_excluded(reason);
             }
             PeerReport::ClusterCheck(ClusterCheck::Warn(reason))
                 if self.peers.last_warning != reason =>

@@ -7,7 +7,7 @@ use tenure_core::{
     Incarnation, Moment, NodeId, NodeName, Revision,
     ledger::{Ledger, Members, Role},
 };
-use tenure_replica::Input;
+use tenure_replica::{Input, REJOIN_ADVICE};
 use tokio::task::JoinSet;
 
 use super::{Driver, cluster_check::PeerReport};
@@ -248,7 +248,8 @@ impl Driver {
         self.transport.set_accepts_nodes(knows_others);
         if !knows_others {
             let own_id = self.identity.clone();
-            let discovery = discovery::discover(own_id, contacts, credentials);
+            let discovery =
+                discovery::discover(own_id, self.transport.founding(), contacts, credentials);
             self.peers.probes.spawn(async { PeerReport::Discovery(discovery.await) });
         }
     }
@@ -303,7 +304,10 @@ impl Driver {
     /// once.
     pub(super) fn on_rejected(&mut self, peer: NodeId, reason: &Rejected) {
         let fatal_reason = match reason {
-            Rejected::Directory { .. } => Some(reason.to_string()),
+            // Without a founding id, the transport cannot tell whose word this is. A node that is
+            // really excluded loses its quorum, and stops at the next rejection.
+            _ if self.transport.founding().is_none() && self.voter.is_fresh() => None,
+            Rejected::Directory { .. } => Some(format!("{reason}. {REJOIN_ADVICE}")),
             // Stop, or this node could form a second quorum with other nodes that were down. A node
             // that has a quorum ignores the rejection, which may come from a test copy of a node.
             Rejected::Cluster { replaced: true, ours, .. } if !self.voter.is_fresh() => {
@@ -331,14 +335,16 @@ impl Driver {
                     tracing::debug!(%peer, %reason, "a peer rejected this node");
                 }
                 Rejected::Cluster { replaced: false, .. } if self.is_unconfirmed_founder() => {}
-                // Logged when the node stops.
+                // Logged when the node stops, or waits to rejoin.
                 _ if fatal_reason.is_some() => {}
                 _ => tracing::warn!(by = %peer, why = %reason, "a peer rejected this node"),
             }
             self.peers.last_rejections.insert(peer, reason.clone());
         }
-        if let Some(fatal_reason) = fatal_reason {
-            self.stop_with_error(fatal_reason, !matches!(reason, Rejected::Protocol { .. }));
+        match (fatal_reason, reason) {
+            (Some(message), Rejected::Protocol { .. }) => self.stop_with_error(message, false),
+            (Some(message), _) => self.on_excluded(message),
+            (None, _) => {}
         }
     }
 }

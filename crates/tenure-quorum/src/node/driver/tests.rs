@@ -35,6 +35,7 @@ impl Fixture {
             notices: unbounded_channel().0,
             commits: unbounded_channel().0,
             is_excluded: Default::default(),
+            needs_restart: Default::default(),
         };
         let mut driver = match start_node(config, &notifier).await.unwrap() {
             NodeMode::Replica(driver) => driver,

@@ -431,7 +431,7 @@ fn read_record(path: &Path) -> Result<Option<LeaderRecord>, StoreError> {
     let corrupt = |reason: String| StoreError::Refused {
         why: format!(
             "{} is not a valid election record ({reason}), so the last token is not known. Put a good \
-             copy in its place, or delete it if no resource remembers a token",
+             copy in its place, or move it aside if no resource remembers a token",
             path.display()
         ),
     };
@@ -451,8 +451,8 @@ fn read_slot(path: &Path, election: &ElectionName) -> Result<Option<Slot>, Store
     let slot = Slot::from_text(election, text.trim_end_matches('\n'));
     slot.map(Some).ok_or_else(|| StoreError::Refused {
         why: format!(
-            "{} is not a valid slot record: put a good copy in its place, or delete it if nothing may \
-             run twice",
+            "{} is not a valid slot record: put a good copy in its place, or move it aside if the last \
+             slot may run again",
             path.display()
         ),
     })

@@ -1,0 +1,25 @@
+//! Asks one node about its cluster. Unlike a [`Client`], this neither retries nor fails over.
+
+use super::{Client, ClientOptions, connection::NodeConnection, this_process};
+use crate::{
+    transport::handshake::{Target, dial},
+    wire::{ClientFrame, ClientRequest, ClusterView, DiallerKind, NodeFrame, Reply},
+};
+
+/// The view of the node at this address, if it responds in time.
+pub(crate) async fn describe(address: String, options: ClientOptions) -> Option<ClusterView> {
+    let (hello, dial_options) =
+        Client::handshake(DiallerKind::Client, this_process().ok()?, &options);
+    let request = async {
+        let connection = dial(Target::Tcp(&address), &hello, &dial_options).await.ok()?;
+        let mut connection = NodeConnection::over_socket(connection, &hello.host);
+        connection.sender.send(ClientFrame { number: 1, question: ClientRequest::Cluster }).ok()?;
+        loop {
+            let frame = connection.next().await.ok()?;
+            if let NodeFrame::Answer { reply: Reply::Cluster(view), .. } = frame {
+                return Some(*view);
+            }
+        }
+    };
+    tokio::time::timeout(options.timeout, request).await.ok()?
+}
