@@ -4,6 +4,7 @@ mod clients;
 mod dev;
 mod elections;
 mod faults;
+mod linearizability;
 mod members;
 mod probes;
 mod responses;
