@@ -1,14 +1,18 @@
 //! Relays (the role `member` in JSON) have no log. They forward to a voter, campaign, report the
 //! leader and replace dead voters.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tenure_testkit::assert_safe;
 
 use crate::support::{Cluster, DEMO, FailoverTimes, TIMEOUT, cluster::ClusterSpec, tenure};
 
 fn three_voters_two_relays(extra_args: &str) -> Cluster {
-    let mut cluster = ClusterSpec::new(3).with_args("--voters=3").with_args(extra_args).start();
+    start_with_two_relays(ClusterSpec::new(3).with_args(extra_args))
+}
+
+fn start_with_two_relays(voters: ClusterSpec) -> Cluster {
+    let mut cluster = voters.with_args("--voters=3").start();
     for name in ["n4", "n5"] {
         cluster.add_node(name);
         cluster.start_node(name);
@@ -53,7 +57,8 @@ fn relay_can_restart_on_new_address() {
 
 #[test]
 fn leader_on_relay_survives_voter_crash() {
-    let mut cluster = three_voters_two_relays("");
+    // The lease must outlast a Raft election, which takes over a second on a busy host.
+    let mut cluster = start_with_two_relays(ClusterSpec::new(3).with_ttl(Duration::from_secs(4)));
     let token = cluster.move_leader("n4");
     for _ in 0..3 {
         let journal_pos = cluster.journal.position();

@@ -12,7 +12,8 @@ use serde_json::Value;
 
 use super::process::{program, wait_timeout};
 
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
+/// On a busy host, an unoptimised restore of a full ledger takes about a minute.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// A command that has not been run yet.
 #[derive(Debug)]

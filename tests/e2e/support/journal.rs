@@ -1,7 +1,11 @@
 //! The events of all processes of a test, in the order in which they were read.
 
 use std::{
+    collections::BTreeMap,
     fmt::Write,
+    fs,
+    os::unix::process::ExitStatusExt,
+    process::ExitStatus,
     sync::{Condvar, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -38,6 +42,18 @@ impl Entry {
     pub(crate) fn leader(&self) -> Option<(String, u64)> {
         let leader = self.body.get("leader")?;
         Some((leader["id"].as_str()?.to_owned(), leader["token"].as_u64()?))
+    }
+
+    /// One line of a failure message, with the time since `start_ns`.
+    fn describe(&self, start_ns: u64) -> String {
+        let secs = Duration::from_nanos(self.mono_ns.saturating_sub(start_ns)).as_secs_f64();
+        let mut body = self.body.clone();
+        if let Some(body) = body.as_object_mut() {
+            for noise in ["v", "event", "at", "mono_ns", "node", "pid"] {
+                body.remove(noise);
+            }
+        }
+        format!("{secs:>9.4} {}#{} {} {body}\n", self.node, self.pid, self.event)
     }
 
     /// Whether this is `event` for `election`.
@@ -132,28 +148,58 @@ impl Journal {
         }
     }
 
-    /// The last entries, for failure messages. Omits `answer` events, which arrive by the hundred
-    /// each second.
+    /// For failure messages: the last `count` entries, and what each process last saw. Of the
+    /// frequent `answer` and `lease` events, which would displace all others, it keeps the last lease.
     pub(crate) fn tail(&self, count: usize) -> String {
         let all = self.lock();
-        let lines: Vec<_> = all.iter().filter(|line| line.event != "answer").collect();
-        let mut text = String::new();
-        let first = lines.first().map_or(0, |line| line.mono_ns);
-        for line in &lines[lines.len().saturating_sub(count)..] {
-            let secs = Duration::from_nanos(line.mono_ns.saturating_sub(first)).as_secs_f64();
-            let mut body = line.body.clone();
-            if let Some(body) = body.as_object_mut() {
-                for noise in ["v", "event", "at", "mono_ns", "node", "pid"] {
-                    body.remove(noise);
-                }
+        let first = all.first().map_or(0, |line| line.mono_ns);
+        let lines: Vec<_> =
+            all.iter().filter(|line| !matches!(&*line.event, "answer" | "lease")).collect();
+        let tail = &lines[lines.len().saturating_sub(count)..];
+        let mut text: String = tail.iter().map(|line| line.describe(first)).collect();
+        let mut processes = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for line in all.iter() {
+            let latest = processes.entry((&line.node, line.pid)).or_default();
+            if matches!(&*line.event, "view" | "role" | "lease" | "lost" | "killed") {
+                latest.insert(&line.event, line);
             }
-            let _ = writeln!(text, "{secs:>9.4} {}#{} {} {body}", line.node, line.pid, line.event);
+        }
+        for ((node, pid), latest) in processes {
+            let _ = writeln!(text, "--- {node}#{pid} ({}) last saw:", process_state(pid));
+            text.extend(latest.values().map(|line| line.describe(first)));
         }
         text
+    }
+}
+
+/// Whether a process runs, and its exit status if nobody has waited for it yet.
+fn process_state(pid: u32) -> String {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    // From field 3, the state, to field 52, the exit status: see proc(5).
+    let fields: Vec<_> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    match (fields.first(), fields.get(49).and_then(|status| status.parse().ok())) {
+        (Some(&"Z"), Some(status)) => ExitStatus::from_raw(status).to_string(),
+        (Some(&"T"), _) => "paused".into(),
+        (Some(&"Z") | None, _) => "exited".into(),
+        _ => "running".into(),
     }
 }
 
 /// The current time on the clock that all events use.
 pub(crate) fn now() -> u64 {
     tenure_quorum::clock::monotonic_nanos()
+}
+
+#[test]
+fn failure_message_shows_the_last_view_and_exit_status_of_each_node() {
+    let mut child = std::process::Command::new("sh").args(["-c", "exit 7"]).spawn().unwrap();
+    super::process::PidFd::new(child.id()).wait_for_exit();
+    let journal = Journal::default();
+    journal.record("n1", child.id(), r#"{"event":"view","reason":"no quorum"}"#);
+    journal.record("n2", std::process::id(), r#"{"event":"elected"}"#);
+    let message = journal.tail(1);
+    child.wait().unwrap();
+    for part in ["no quorum", "(exit status: 7)", "(running)"] {
+        assert!(message.contains(part), "{message}");
+    }
 }

@@ -90,7 +90,8 @@ fn run(root: &Path, addrs: &NodeAddresses) -> String {
 async fn a_quorum_conforms() {
     let root = tempfile::tempdir().expect("a directory");
     let url = run(root.path(), &plain());
-    let ttl = Duration::from_millis(800);
+    // Every grant waits for the disk, which other tests keep busy.
+    let ttl = Duration::from_millis(1500);
     let store = StoreConfig { url, ttl, expires: true, shared: true };
     check_conformance(&store, Path::new(env!("CARGO_BIN_EXE_testkit-candidate"))).await;
 }

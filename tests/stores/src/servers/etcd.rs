@@ -101,6 +101,8 @@ impl Etcd {
             ])
             .args(["--initial-cluster", &cluster.join(",")])
             .args(["--logger", "zap", "--log-outputs", "stderr"]);
+        // At the default cost, a login on a busy host outlasts the request timeout of a short lease.
+        command.args(["--bcrypt-cost", "4"]);
         if let Some((heartbeat, election)) = self.timing {
             command.args(["--heartbeat-interval", &heartbeat.to_string()]);
             command.args(["--election-timeout", &election.to_string()]);

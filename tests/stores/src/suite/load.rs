@@ -75,7 +75,14 @@ pub async fn many_candidates_lead_one_at_a_time(store: &StoreConfig, candidates:
     }
     let started = Instant::now();
     while history.tokens().len() < TENURES {
-        assert!(started.elapsed() < TEST_TIMEOUT * 4, "only {} tenures", history.tokens().len());
+        if started.elapsed() > TEST_TIMEOUT * 4 {
+            let view = electors[0].election("crowd").leader().await;
+            let waiting = candidate_tasks.len();
+            panic!(
+                "only the tokens {:?}; {waiting} candidates wait, and see {view:?}",
+                history.tokens()
+            );
+        }
         tokio::select! {
             Some(result) = candidate_tasks.join_next() => {
                 if let Err(error) = result {

@@ -30,17 +30,21 @@ fn name(name: &str) -> ElectionName {
 struct Process {
     backend: Arc<dyn Backend>,
     session: SessionId,
+    ttl: Ttl,
 }
 
 impl Process {
     async fn start(redis: &Redis, number: u64) -> Self {
+        Self::with_ttl(redis, number, ttl()).await
+    }
+
+    async fn with_ttl(redis: &Redis, number: u64, ttl: Ttl) -> Self {
         let process = Incarnation::from_random(number);
-        let url = redis.url_for(TTL).into();
-        let connect =
-            Connect { url, process, ttl: ttl(), timeout: TEST_TIMEOUT, only_looks: false };
+        let url = redis.url_for(ttl.get()).into();
+        let connect = Connect { url, process, ttl, timeout: TEST_TIMEOUT, only_looks: false };
         let backend = tenure_redis::connect(&connect).await.expect("Redis");
-        let process = Self { backend, session: SessionId { process, number: 1 } };
-        process.backend.open(process.session, ttl()).await.expect("a session");
+        let process = Self { backend, session: SessionId { process, number: 1 }, ttl };
+        process.backend.open(process.session, ttl).await.expect("a session");
         process
     }
 
@@ -54,7 +58,7 @@ impl Process {
         let value = Value::new(format!("value\u{e9} of {id}")).expect("a value");
         let session = self.session;
         let election = name(election);
-        self.backend.acquire(Bid { session, election, candidate, value, ttl: ttl() }).await
+        self.backend.acquire(Bid { session, election, candidate, value, ttl: self.ttl }).await
     }
 
     async fn token(&self, election: &str) -> Option<Token> {
@@ -74,7 +78,7 @@ impl Process {
     }
 
     fn hold(&self, election: &str, token: Token) -> Hold {
-        Hold { session: self.session, election: name(election), token, ttl: ttl() }
+        Hold { session: self.session, election: name(election), token, ttl: self.ttl }
     }
 
     async fn holding_of(&self, election: &str) -> Holding {
@@ -191,7 +195,9 @@ async fn renewal_bypasses_stuck_connection() {
 #[tokio::test]
 async fn bulk_renewal_reports_lost_elections() {
     let (_dir, redis) = start();
-    let one = Process::start(&redis, 1).await;
+    // A hundred grants must fit between two renewals, also on a busy host.
+    let ttl = Ttl::new(TTL * 5).expect("a ttl");
+    let one = Process::with_ttl(&redis, 1, ttl).await;
     let mut holds = Vec::new();
     one.elected("many/0").await;
     // More elections than one script call can renew.
@@ -211,7 +217,7 @@ async fn bulk_renewal_reports_lost_elections() {
     assert_eq!(named, lost);
     // All the others were extended by a full ttl.
     let left = one.holding_of("many/8").await.again.expect("a lease");
-    assert!(left > TTL / 2, "{left:?}");
+    assert!(left > ttl.get() / 2, "{left:?}");
     one.backend.close(one.session).await.expect("an answer");
     for election in ["many/0", "many/500", "many/1098"] {
         assert_eq!(one.holding_of(election).await.holder, None, "{election} after the end");
