@@ -51,7 +51,7 @@ run() { # name, command...
 }
 
 start=$(date +%s.%N)
-[ -x "$tenure" ] || { echo "error: build it first: cargo build --release, or set TENURE" >&2; exit 2; }
+[ -x "$tenure" ] || { echo "error: build it first: cargo build --release -p tenure-cli, or set TENURE" >&2; exit 2; }
 [ -x "$postgres/initdb" ] || { echo "error: install PostgreSQL, or set POSTGRES" >&2; exit 2; }
 if ! PYTHONPATH=$library /usr/bin/python3 -c 'import patroni, psycopg2' 2>/dev/null; then
     echo "installing Patroni in $library"

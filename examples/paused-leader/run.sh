@@ -102,7 +102,7 @@ find_tenure() {
         fi
     done
     say "building tenure, once"
-    (cd "$root" && cargo build --release --quiet) || fail "tenure cannot be built"
+    (cd "$root" && cargo build --release -p tenure-cli --quiet) || fail "tenure cannot be built"
     tenure=$target/release/tenure
 }
 

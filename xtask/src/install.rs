@@ -16,11 +16,40 @@ pub use self::release::{
     client_toolchains, conda_package, debian_program, helm, python_packages, store_servers,
 };
 use crate::failure::{Failure, Outcome};
-use crate::tier::Tier::{Clients, Compat, E2e, Stores, System};
+use crate::tier::Tier::{Clients, Compat, E2e, Lint, Stores, System, Unit};
 use crate::tier::{Selection, Tier};
 
 /// The tiers whose Rust tests start third-party servers.
 const SERVER_TIERS: &[Tier] = &[E2e, Stores, System, Compat];
+
+/// Keeps the machine's default settings for `tenure` away from everything that xtask runs.
+pub const NO_CLIENT_ENV: (&str, &str) = ("TENURE_CLIENT_ENV", "/dev/null");
+
+/// What the tiers install below `target/`.
+const LOCAL_INSTALLS: [(&[Tier], &str); 7] = [
+    (&[Lint], "cargo-deny and ShellCheck, from conda-forge"),
+    (&[Unit, E2e, Stores, System, Compat], "nextest, from conda-forge"),
+    (SERVER_TIERS, "etcd, from a crate"),
+    (&[Stores, System, Compat], "store servers and Kubernetes tools, from conda-forge"),
+    (&[E2e, Stores, System], "Moto, Patroni, Celery and etcd clients, with pip and npm"),
+    (&[E2e, Stores], "Porcupine and client-go, as Go modules"),
+    (&[Clients], "the client packages' test tools, with pip, npm, Go and Maven"),
+];
+
+/// Prints what the selected tiers are about to install.
+pub fn announce(selection: &Selection) {
+    let packages = Vec::from_iter(debian::missing_names(selection)).join(" ");
+    if !packages.is_empty() {
+        if rustix::process::geteuid().is_root() {
+            println!("will install on this system, with apt-get: {packages}");
+        } else {
+            println!("only root can install the missing Debian packages: {packages}");
+        }
+    }
+    for (_, what) in LOCAL_INSTALLS.iter().filter(|(tiers, _)| selection.includes_any(tiers)) {
+        println!("will install below target/, if missing: {what}");
+    }
+}
 
 /// The full path of a program on `PATH`.
 pub fn find(program: &str) -> Option<PathBuf> {
@@ -86,6 +115,8 @@ const NEXTEST: CargoTool =
     CargoTool { subcommand: "nextest", version: "0.9.132", purpose: "the test runner" };
 const DENY: CargoTool =
     CargoTool { subcommand: "deny", version: "0.19.0", purpose: "the check of dependencies" };
+const MUTANTS: CargoTool =
+    CargoTool { subcommand: "mutants", version: "27.1.0", purpose: "mutation testing" };
 
 impl CargoTool {
     fn prefix(&self) -> PathBuf {
@@ -116,6 +147,25 @@ pub fn nextest() -> Outcome {
 /// Ensures that `cargo deny` is installed.
 pub fn cargo_deny() -> Outcome {
     DENY.install()
+}
+
+/// Ensures that `cargo mutants` is installed. It mostly waits for cargo, so it is built unoptimised.
+pub fn cargo_mutants() -> Outcome {
+    if succeeds(cargo().args(["mutants", "--version"]).stdin(Stdio::null())) {
+        return Ok(());
+    }
+    let package = format!("cargo-mutants@{}", MUTANTS.version);
+    println!("    building {package} in {}: {}", MUTANTS.prefix().display(), MUTANTS.purpose);
+    let mut install = cargo();
+    install.args(["install", "--locked", "--debug", &package, "--root"]).arg(MUTANTS.prefix());
+    if install.status().is_ok_and(|status| status.success()) {
+        return Ok(());
+    }
+    Err(Failure::new(
+        format!("cannot install {package}"),
+        "cargo failed; see above",
+        "run `cargo install --locked cargo-mutants`",
+    ))
 }
 
 /// Installs ShellCheck and returns its path. The version is pinned, because each has new warnings.
@@ -165,6 +215,7 @@ pub fn servers_for(selection: &mut Selection) {
     selection.require(&[E2e, System], || RECIPES.install());
     selection.require(&[E2e, System], node_packages);
     selection.require(&[E2e], go_program);
+    selection.require(&[E2e], porcupine);
     selection.require(&[Stores, System, Compat], kubernetes::api_server);
     selection.require(&[Stores, System], kubernetes::deployment_tools);
     selection.require(&[Stores], kubernetes::client_go);
@@ -200,6 +251,21 @@ fn go_program() -> Outcome {
         "cannot build the Go etcd client",
         "go failed; see above",
         "run `apt-get install --reinstall golang-etcd-server-dev` as root, then try again",
+    ))
+}
+
+/// Builds the linearizability checker. Go rebuilds it only after a change.
+fn porcupine() -> Outcome {
+    let mut go = Command::new("go");
+    go.args(["build", "-buildvcs=false", "-o"]).arg(workspace().join("target/go/porcupine"));
+    go.current_dir(workspace().join("tests/e2e/porcupine")).env("CGO_ENABLED", "0");
+    if go.stdin(Stdio::null()).status().is_ok_and(|status| status.success()) {
+        return Ok(());
+    }
+    Err(Failure::new(
+        "cannot build the linearizability checker",
+        "go failed; see above",
+        "check that Go can download modules, then try again",
     ))
 }
 
@@ -420,8 +486,10 @@ pub fn cargo() -> Command {
             command.env_remove(name);
         }
     }
+    command.envs([NO_CLIENT_ENV]);
     let path = env::var_os("PATH").unwrap_or_default();
-    let dirs = env::split_paths(&path).chain([NEXTEST, DENY].map(|tool| tool.prefix().join("bin")));
+    let dirs = env::split_paths(&path)
+        .chain([NEXTEST, DENY, MUTANTS].map(|tool| tool.prefix().join("bin")));
     if let Ok(dirs) = env::join_paths(dirs) {
         command.env("PATH", dirs);
     }

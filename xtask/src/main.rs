@@ -6,6 +6,7 @@ mod dist;
 mod explore;
 mod fuzz;
 mod msrv;
+mod mutants;
 mod picture;
 mod released;
 mod sim;
@@ -38,6 +39,8 @@ enum Task {
     Sim(sim::SimArgs),
     /// Explore the state machines exhaustively, with more faults than the tests do
     Explore(explore::ExploreArgs),
+    /// Check with cargo-mutants that the tests notice changes to the safety rules
+    Mutants(mutants::MutantsArgs),
     /// Fuzz the parsers with fresh seeds
     Fuzz(fuzz::FuzzArgs),
     /// Compile the library with the oldest Rust version that it supports
@@ -58,6 +61,7 @@ fn main() -> ExitCode {
         Task::Released(args) => released::run(&args),
         Task::Sim(args) => sim::run(&args),
         Task::Explore(args) => explore::run(&args),
+        Task::Mutants(args) => mutants::run(&args),
         Task::Fuzz(args) => fuzz::run(&args),
         Task::Msrv => msrv::run(),
         Task::Dist(args) => dist::run(&args),

@@ -58,7 +58,7 @@ impl Terminal {
     fn tmux(&self, args: &[&str]) -> Command {
         let mut command = Command::new("tmux");
         command.args(["-u", "-f", "/dev/null", "-S"]).arg(&self.socket).args(args);
-        command.env_remove("NO_COLOR").env_remove("TENURE_URL");
+        command.env_remove("NO_COLOR").env_remove("TENURE_URL").envs([install::NO_CLIENT_ENV]);
         command
     }
 

@@ -53,7 +53,7 @@ pub(crate) fn run(args: &ReleasedArgs) -> Outcome {
     println!("==> upgrade tests");
     // Select the whole workspace, to reuse the build of `cargo xtask test`.
     let mut tests = install::cargo();
-    tests.args(["nextest", "run", "--workspace", "-E", TESTS, &jobs]);
+    tests.args(["nextest", "run", "--workspace", "--test=e2e", "-E", TESTS, &jobs]);
     run_checked(tests.current_dir(install::workspace()))
 }
 

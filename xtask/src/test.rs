@@ -2,6 +2,7 @@
 //!
 //! Tests spend most of their time waiting, so the lints run concurrently at idle priority.
 
+mod basic;
 mod plan;
 mod shell;
 mod step;
@@ -17,6 +18,7 @@ use xtask::failure::{Failure, Outcome};
 use xtask::install;
 use xtask::tier::{Selection, Tier};
 
+use self::basic::BasicTests;
 use self::plan::{Plan, Tools};
 use self::step::Step;
 
@@ -25,7 +27,10 @@ use self::step::Step;
 pub(crate) struct TestArgs {
     /// Run only this tier [default: all that can be set up; with CI=true, all or fail]
     tier: Option<Tier>,
-    /// Skip the docs and the end-to-end tests with real processes and servers
+    /// Leave out this tier; may be repeated
+    #[arg(long, value_name = "TIER", conflicts_with = "tier")]
+    skip: Vec<Tier>,
+    /// Run only lint, basic and unit, without rustdoc and the feature checks
     #[arg(long, conflicts_with = "tier")]
     quick: bool,
     /// Run the remaining steps after one has failed
@@ -43,18 +48,24 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
     let must_run_all = in_ci || args.tier.is_some();
     let mut selection = match args.tier {
         Some(tier) => Selection::new(&[tier]),
-        None if args.quick => Selection::new(&[Tier::Lint, Tier::Unit]),
+        None if args.quick => Selection::new(&[Tier::Lint, Tier::Basic, Tier::Unit]),
         None => Selection::new(Tier::all()),
     };
+    selection.ready.retain(|tier| !args.skip.contains(tier));
+    let metadata = crate::tidy::metadata().map_err(|why| {
+        Failure::new("cannot read the manifests", why, "fix that, then try again")
+    })?;
+    let basic = BasicTests::new(&metadata);
+    install::announce(&selection);
     let (tools, mut notes) = install_tools(&mut selection, in_ci)?;
     if must_run_all {
         selection.deny_skips()?;
     }
-    // `skip_test` in tests/e2e writes one file here for each skipped test.
+    // `skip_test` writes one file here for each skipped test.
     let skip_dir = install::workspace().join("target/tmp/not-done");
     let _ = fs::remove_dir_all(&skip_dir);
 
-    let build_steps = Plan::new(args, &selection.ready, tools).before;
+    let build_steps = Plan::new(args, &selection.ready, tools, &basic).before;
     // Download the servers while the compiler runs.
     let installer = thread::spawn(move || {
         install::servers_for(&mut selection);
@@ -64,11 +75,14 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
     run_in_order(&build_steps, args, &mut failed);
     // Wait even after a failure, so that no package is left half installed.
     let mut selection = installer.join().unwrap_or_else(|panic| resume_unwind(panic));
-    let plan = Plan::new(args, &selection.ready, tools);
+    let plan = Plan::new(args, &selection.ready, tools, &basic);
     if failed.is_empty() || args.keep_going {
         if must_run_all {
             selection.deny_skips()?;
         }
+        run_in_order(&plan.alone, args, &mut failed);
+    }
+    if failed.is_empty() || args.keep_going {
         run_concurrently(&plan, args, &mut failed);
     }
     run_in_order(&plan.after, args, &mut failed);
@@ -80,7 +94,8 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
     print_skipped_tests(&skip_dir);
     notes.iter().for_each(|note| println!("{note}"));
     if failed.is_empty() {
-        let count = build_steps.len() + plan.tests.len() + plan.background.len() + plan.after.len();
+        let stages = [&build_steps, &plan.alone, &plan.tests, &plan.background, &plan.after];
+        let count: usize = stages.iter().map(|steps| steps.len()).sum();
         println!("all {count} steps passed in {:.1} s", started.elapsed().as_secs_f32());
         return Ok(());
     }

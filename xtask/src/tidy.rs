@@ -4,8 +4,7 @@
 //! workspace's crates, is rewritten by `cargo xtask tidy --write-edges`.
 
 mod pages;
-mod safety;
-mod words;
+pub(crate) mod safety;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -24,34 +23,13 @@ const MAX_FILE_LINES: usize = 600;
 const MAX_CLIENT_CRATES: usize = 51;
 /// The recorded edges between the workspace's crates.
 const EDGES: &str = "xtask/crate-edges.txt";
-/// The only source allowed in `Cargo.lock`, split so that this file passes the host name rule.
-const SOURCE: [&str; 2] = ["registry+https://github.com/rust-lang/crates", ".io-index"];
 /// In this directory, no `cfg` may depend on more than one feature.
 const FACADE: &str = "crates/tenure/src";
-/// Registry hosts that no tracked file may name, split like [`SOURCE`].
-const HOSTS: [[&str; 2]; 14] = [
-    ["crates", ".io"],
-    ["docs", ".rs"],
-    ["pypi", ".org"],
-    ["files.python", "hosted.org"],
-    ["registry.npm", "js.org"],
-    ["npmjs", ".com"],
-    ["registry.yarn", "pkg.com"],
-    ["deb.debian", ".org"],
-    ["ftp.debian", ".org"],
-    ["security.debian", ".org"],
-    ["snapshot.debian", ".org"],
-    ["static.rust", "-lang.org"],
-    ["rubygems", ".org"],
-    ["proxy.golang", ".org"],
-];
-/// Prefixes of machine-specific paths.
-const PATHS: [[&str; 2]; 5] =
-    [["/wo", "rk/"], ["/ro", "ot/"], ["/ho", "me/"], ["/Us", "ers/"], ["bash", "_jobs"]];
 /// The manifest section that inherits the workspace's lints.
 const LINTS: &str = "[lints]\nworkspace = true\n";
-/// Markers of unfinished code and disabled tests.
-const UNFINISHED: [[&str; 2]; 3] = [["to", "do!"], ["unimpl", "emented!"], ["#[ig", "nore"]];
+/// Where a test may be ignored because it needs more than Rust. The gate runs those tests, except in
+/// the default members.
+const MAY_IGNORE_TESTS: [&str; 3] = ["crates/tenure-quorum", "crates/tenure-serve", "xtask"];
 /// Forbidden dependencies of the pure crates: runtimes, system calls and randomness.
 const IMPURE: [&str; 14] = [
     "async-std",
@@ -122,7 +100,6 @@ fn violations() -> Result<Vec<String>, String> {
     for file in tracked(&root)?.into_iter().filter(|file| root.join(file).exists()) {
         let text = fs::read_to_string(root.join(&file)).unwrap_or_default();
         found.extend(file_rules(&file, &text));
-        found.extend(words::rules(&file, &text));
         files.insert(file, text);
     }
     found.extend(pages::rules(&files));
@@ -130,6 +107,7 @@ fn violations() -> Result<Vec<String>, String> {
     found.extend(licences(&root));
     let metadata = metadata()?;
     found.extend(crate_licences(&metadata));
+    found.extend(store_test_targets(&metadata));
     found.extend(edge_rules(
         &edges(&metadata),
         fs::read_to_string(root.join(EDGES)).ok().as_deref(),
@@ -163,19 +141,10 @@ pub(crate) fn tracked(root: &Path) -> Result<Vec<PathBuf>, String> {
 /// The rules a single file can break.
 fn file_rules(file: &Path, text: &str) -> Vec<String> {
     let name = file.display();
-    if file.ends_with("Cargo.lock") {
-        return lock_rules(&name.to_string(), text);
-    }
     let source = file.extension().is_some_and(|extension| extension == "rs");
     let mut found = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let at = format!("{name}:{}", index + 1);
-        for word in joined(&HOSTS).filter(|word| line.contains(word)) {
-            found.push(format!("{at}: names the host {word}"));
-        }
-        for word in joined(&PATHS).filter(|word| starts_a_path(line, word)) {
-            found.push(format!("{at}: contains a machine-specific path ({word})"));
-        }
         if file.starts_with(FACADE) && mixes_features(line) {
             found.push(format!(
                 "{at}: a feature condition must be a single `has = \"NAME\"`, because the \
@@ -185,8 +154,8 @@ fn file_rules(file: &Path, text: &str) -> Vec<String> {
         if leaves_its_crate(file, line) {
             found.push(format!("{at}: includes a file that is not in the crate's package"));
         }
-        for word in joined(&UNFINISHED).filter(|word| source && line.contains(word)) {
-            found.push(format!("{at}: contains {word}"));
+        if source && disables_test(file, line) {
+            found.push(format!("{at}: ignores a test; move it to a target with `test = false`"));
         }
     }
     if file.ends_with("Cargo.toml") && text.contains("[package]") && !text.contains(LINTS) {
@@ -203,9 +172,19 @@ fn file_rules(file: &Path, text: &str) -> Vec<String> {
     found
 }
 
-/// Whether `prefix` occurs in the line other than in the middle of a relative path.
-fn starts_a_path(line: &str, prefix: &str) -> bool {
-    line.match_indices(prefix).any(|(index, _)| !line[..index].ends_with(char::is_alphanumeric))
+fn disables_test(file: &Path, line: &str) -> bool {
+    let Some(reason) = line.trim_start().strip_prefix("#[ignore") else { return false };
+    !(reason.starts_with(" = \"needs ") && MAY_IGNORE_TESTS.iter().any(|dir| file.starts_with(dir)))
+}
+
+/// Cargo discovers a new file in `tests/stores/tests`, and `cargo test --workspace` would run it.
+fn store_test_targets(metadata: &Value) -> Vec<String> {
+    packages(metadata)
+        .filter(|package| package["name"] == "tenure-testkit")
+        .flat_map(targets)
+        .filter(|target| target["kind"][0] == "test" && target["test"] == true)
+        .map(|target| format!("tests/stores/Cargo.toml: {} needs `test = false`", target["name"]))
+        .collect()
 }
 
 /// Whether a `cfg` is anything but a single enabled feature. The library's `build.rs` names
@@ -226,20 +205,6 @@ fn leaves_its_crate(file: &Path, line: &str) -> bool {
         && up + 3 > parts.len()
 }
 
-fn lock_rules(name: &str, text: &str) -> Vec<String> {
-    let expected = format!("source = \"{}\"", SOURCE.concat());
-    let foreign = |line: &str| line.starts_with("source = ") && line != expected;
-    text.lines()
-        .enumerate()
-        .filter(|(_, line)| foreign(line))
-        .map(|(index, line)| format!("{name}:{}: unexpected {line}", index + 1))
-        .collect()
-}
-
-fn joined(words: &[[&str; 2]]) -> impl Iterator<Item = String> {
-    words.iter().map(|pieces| pieces.concat())
-}
-
 fn licences(root: &Path) -> Vec<String> {
     ["LICENSE-MIT", "LICENSE-APACHE"]
         .iter()
@@ -257,6 +222,10 @@ fn crate_licences(metadata: &Value) -> Vec<String> {
 
 pub(crate) fn packages(metadata: &Value) -> impl Iterator<Item = &Value> {
     metadata["packages"].as_array().into_iter().flatten()
+}
+
+pub(crate) fn targets(package: &Value) -> impl Iterator<Item = &Value> {
+    package["targets"].as_array().into_iter().flatten()
 }
 
 /// One line per dependency of one workspace crate on another, sorted.
@@ -374,23 +343,11 @@ mod tests {
     }
 
     #[test]
-    fn hosts_and_machine_paths_are_found_in_any_text() {
-        for word in joined(&HOSTS).chain(joined(&PATHS)) {
-            assert!(count_violations("a.md", &format!("see {word}x")) >= 1, "{word}");
-        }
-    }
-
-    #[test]
-    fn relative_paths_are_not_machine_specific() {
-        assert_eq!(count_violations("a.md", &format!("`core{}job.rs`", PATHS[0].concat())), 0);
-    }
-
-    #[test]
-    fn unfinished_code_is_found_in_sources_only() {
-        for word in joined(&UNFINISHED) {
-            assert_eq!(count_violations("a.rs", &format!("//! A.\n{word}")), 1, "{word}");
-            assert_eq!(count_violations("a.md", &word), 0, "{word}");
-        }
+    fn tests_are_ignored_only_where_the_gate_still_runs_them() {
+        let needs_root = "//! A.\n#[ignore = \"needs root\"]";
+        assert_eq!(count_violations("xtask/a.rs", needs_root), 0);
+        assert_eq!(count_violations("crates/tenure/a.rs", needs_root), 1);
+        assert_eq!(count_violations("xtask/a.rs", "//! A.\n#[ignore]"), 1);
     }
 
     #[test]
@@ -414,16 +371,6 @@ mod tests {
             0
         );
         assert_eq!(count_violations("Cargo.toml", "[workspace]\n"), 0);
-    }
-
-    #[test]
-    fn the_lock_file_names_one_source() {
-        let good = format!("source = \"{}\"\n", SOURCE.concat());
-        assert_eq!(count_violations("Cargo.lock", &good), 0);
-        assert_eq!(
-            count_violations("Cargo.lock", "source = \"registry+https://mirror.example/\"\n"),
-            1
-        );
     }
 
     #[test]

@@ -11,7 +11,9 @@ use crate::failure::{Failure, Outcome};
 pub enum Tier {
     /// Formatting, tidy, cargo-deny, clippy, feature combinations and rustdoc
     Lint,
-    /// Unit tests, fixed simulator seeds and clusters on loopback; needs no server
+    /// Plain `cargo test`: the pure crates, the simulator, the library and the program
+    Basic,
+    /// The other tests that need no server, and the exhaustive explorations
     Unit,
     /// The binary, with real processes, signals and third-party clients
     E2e,
@@ -31,15 +33,16 @@ impl Tier {
         Self::value_variants()
     }
 
-    /// The nextest filter for this tier, or `None` if nextest does not run it.
+    /// The nextest filter for this tier, or `None` if nextest does not run it. The caller removes
+    /// the tests of [`Self::Basic`].
     pub fn filter(self) -> Option<&'static str> {
         match self {
-            Self::Lint | Self::Clients => None,
+            Self::Lint | Self::Basic | Self::Clients => None,
             Self::Unit => Some("not package(tenure-testkit) and not binary(=e2e)"),
             Self::E2e => Some("binary(=e2e) and not test(/^(stores|system|compat)::/)"),
             Self::Stores => Some("package(tenure-testkit) or (binary(=e2e) and test(/^stores::/))"),
             Self::System => Some("binary(=e2e) and test(/^system::/)"),
-            Self::Compat => Some("binary(=released) or (binary(=e2e) and test(/^compat::/))"),
+            Self::Compat => Some("binary(=e2e) and test(/^compat::/)"),
         }
     }
 }

@@ -64,6 +64,7 @@ mod tests {
     "#;
 
     #[test]
+    #[ignore = "needs nextest"]
     fn retry_hides_timeout_but_not_safety_violation() {
         let dir = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {

@@ -24,7 +24,7 @@ fn quick_start_lines() -> Vec<String> {
 fn quick_start_commands_work() {
     let lines = quick_start_lines();
     let [dev, test, install, job, service] = &lines[..] else { panic!("{lines:?}") };
-    assert!(include_str!("../../../.ci/run").contains(&format!("exec {test}\n")));
+    assert!(include_str!("../../../.ci/run").contains(&format!("\n{test}\n")));
     // The `cargo install` line must name this package.
     let package = install.rsplit(' ').next().unwrap();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

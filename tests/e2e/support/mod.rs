@@ -25,7 +25,7 @@ pub(crate) use candidate::Candidate;
 pub(crate) use cluster::{Cluster, Leader};
 pub(crate) use command::tenure;
 pub(crate) use failover_times::FailoverTimes;
-pub(crate) use tenure_test_support::ports;
+pub(crate) use tenure_test_support::{ports, skip_test};
 
 use std::time::Duration;
 
@@ -41,14 +41,4 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(25);
 pub(crate) fn raise_nofile_limit() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
-}
-
-/// Records that the test was skipped because this host lacks a prerequisite. `cargo xtask test`
-/// reports the number of skipped tests.
-pub(crate) fn skip_test(reason: &str) {
-    let test = std::thread::current().name().unwrap_or("a test").replace("::", ".");
-    println!("not done, because {reason}: {test}");
-    let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("not-done");
-    std::fs::create_dir_all(&dir).unwrap();
-    std::fs::write(dir.join(test), reason).unwrap();
 }

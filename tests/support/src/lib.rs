@@ -3,7 +3,7 @@
 pub mod ports;
 pub mod safety;
 
-use std::{panic::Location, time::Duration};
+use std::{fs, panic::Location, path::Path, thread, time::Duration};
 
 pub use self::ports::{free_address, free_port, free_ports};
 
@@ -21,4 +21,18 @@ pub fn with_timeout<T>(future: impl Future<Output = T>) -> impl Future<Output = 
         let result = tokio::time::timeout(TIMEOUT, future).await;
         result.unwrap_or_else(|_| panic!("timed out after {TIMEOUT:?} at {caller}"))
     }
+}
+
+/// Records that this host lacks a prerequisite of the test, for `cargo xtask test` to list. Plain
+/// `cargo test` would report such a test as passed, so it must not run there.
+///
+/// # Panics
+/// If the record cannot be written.
+#[expect(clippy::print_stdout, reason = "part of the test's output")]
+pub fn skip_test(reason: &str) {
+    let test = thread::current().name().unwrap_or("a test").replace("::", ".");
+    println!("not done, because {reason}: {test}");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tmp/not-done");
+    let written = fs::create_dir_all(&dir).and_then(|()| fs::write(dir.join(test), reason));
+    written.expect("the target directory is writable");
 }

@@ -158,9 +158,9 @@ pub(super) fn emulated_arm64(package: &Path) -> Outcome {
     run_script("packaging/arm64/try.sh", &[package, &install::target().join("arm64")])
 }
 
-/// Lints the GitHub Actions workflow.
+/// Lints the GitHub Actions workflows.
 pub(super) fn workflow() -> Outcome {
     let prefix = install::conda_package("actionlint=1.7.12", "the linter of the CI workflow")?;
     let mut actionlint = Command::new(prefix.join("bin/actionlint"));
-    run_checked(actionlint.arg(".github/workflows/ci.yml").current_dir(install::workspace()))
+    run_checked(actionlint.current_dir(install::workspace()))
 }

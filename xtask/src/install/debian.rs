@@ -1,13 +1,14 @@
 //! The Debian packages that the tests need, and their installation with apt.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{SERVER_TIERS, find};
+use super::{SERVER_TIERS, find, succeeds};
 use crate::failure::{Failure, Outcome};
-use crate::tier::Tier::{Clients, Compat, E2e, Stores, System};
+use crate::tier::Tier::{Clients, Compat, E2e, Lint, Stores, System, Unit};
 use crate::tier::{Selection, Tier};
 
 /// Whether this run has already refreshed the package lists.
@@ -61,6 +62,26 @@ const PACKAGES: &[(&str, &str, &str, &[Tier])] = &[
     ("/usr/share/doc/busybox-static/copyright", "busybox-static", "the test image", &[System]),
     ("sidekiq", "ruby-sidekiq", "the Sidekiq recipe", &[System]),
 ];
+
+/// The packages that the selected tiers lack, including those that are installed on demand.
+pub(super) fn missing_names(selection: &Selection) -> BTreeSet<&'static str> {
+    let tools: [(&str, &str, &[Tier]); 2] =
+        [("git", "git", &[Lint, Clients]), ("openssl", "openssl", &[Unit])];
+    let programs = PACKAGES
+        .iter()
+        .map(|&(program, name, _, tiers)| (program, name, tiers))
+        .chain(tools)
+        .filter(|(program, _, tiers)| selection.includes_any(tiers) && find(program).is_none());
+    let modules: [(&str, &str, &[Tier]); 2] = [
+        ("import pip", "python3-pip", &[E2e, Stores, System]),
+        ("import ensurepip", "python3-venv", &[Clients]),
+    ];
+    let modules = modules.into_iter().filter(|(import, _, tiers)| {
+        selection.includes_any(tiers)
+            && !succeeds(Command::new("/usr/bin/python3").args(["-c", import]))
+    });
+    programs.chain(modules).map(|(_, name, _)| name).collect()
+}
 
 /// Installs the missing packages of the selected tiers, in one call of apt.
 pub(super) fn install_for(selection: &mut Selection) {

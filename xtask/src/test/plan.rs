@@ -6,14 +6,13 @@ use xtask::install;
 use xtask::tier::Tier;
 
 use super::TestArgs;
+use super::basic::BasicTests;
 use super::step::{Action, Step};
 
-/// The tests of `--quick`. The end-to-end tests are integration tests of the binary's package.
-const QUICK: &str = "not (package(tenure-cli) and kind(test)) and not package(tenure-testkit)";
+/// Every test target. Only a name or a pattern selects those with `test = false`.
+const ALL_TESTS: [&str; 4] = ["--workspace", "--lib", "--bins", "--test=*"];
 /// The only test of the unit tier that runs `openssl`.
 pub(super) const NEEDS_OPENSSL: &str = "unsupported_key_error_names_the_curve";
-/// The only test of the unit tier that runs nextest.
-const NEEDS_NEXTEST: &str = "retry_hides_timeout_but_not_safety_violation";
 
 /// The client packages. Each has its own linters and tests, and all run the shared cases.
 const PACKAGES: [(&str, &str); 6] = [
@@ -39,6 +38,8 @@ pub(super) struct Tools {
 pub(super) struct Plan {
     /// Steps that need no server.
     pub(super) before: Vec<Step>,
+    /// Tests without retries, which must not compete with other steps.
+    pub(super) alone: Vec<Step>,
     pub(super) tests: Vec<Step>,
     /// Steps that run concurrently with the tests.
     pub(super) background: Vec<Step>,
@@ -47,26 +48,29 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn new(args: &TestArgs, tiers: &[Tier], tools: Tools) -> Self {
+    pub(super) fn new(args: &TestArgs, tiers: &[Tier], tools: Tools, basic: &BasicTests) -> Self {
         let jobs = format!("-j{}", args.jobs);
         let mut plan = Self::default();
         if tiers.contains(&Tier::Lint) {
             plan.add_lints(args, &jobs, tools);
         }
+        if tiers.iter().any(|tier| *tier != Tier::Lint) {
+            // This also builds the program and the library's examples, which other tiers run.
+            plan.before.push(cargo("build", None, &["test", "--no-run", &jobs]));
+        }
         if !tools.nextest && tiers.contains(&Tier::Unit) {
-            plan.tests = cargo_test(&jobs, tools);
-        } else if tiers.iter().any(|tier| tier.filter().is_some()) {
-            if tiers.contains(&Tier::Unit) && !args.quick {
-                let doctests = ["test", "--doc", "--workspace", &jobs];
-                plan.before.push(cargo("examples in docs", None, &doctests));
-            }
+            plan.alone.push(cargo("unit tests", None, &["test", "--workspace", &jobs]));
+            plan.alone.push(cargo("unit tests", None, &["test", "--test=cluster", &jobs]));
+        } else if tiers.contains(&Tier::Basic) {
+            plan.alone.push(cargo("basic tests", None, &["test", &jobs]));
+        }
+        if tools.nextest && tiers.iter().any(|tier| tier.filter().is_some()) {
             let list = install::workspace().join("target/tmp/tests.json");
             plan.before.push(build(&jobs, &list));
-            plan.tests.push(nextest(&jobs, &list, filter(args, tiers, tools).as_deref()));
-        } else if tiers.contains(&Tier::Clients) {
-            // With the same features and profile as the tests, to share their build.
-            let binary = ["build", "--profile", "test", "--workspace", "--test", "cli", &jobs];
-            plan.before.push(cargo("build", None, &binary));
+            if tiers.contains(&Tier::Unit) && !args.quick {
+                plan.before.push(doctests(&jobs, basic));
+            }
+            plan.tests.push(nextest(&list, &filter(tiers, tools, basic)));
         }
         if tiers.contains(&Tier::Clients) {
             plan.after = PACKAGES.iter().map(|(name, path)| script(name, path)).collect();
@@ -96,44 +100,35 @@ impl Plan {
     }
 }
 
-/// The nextest filter for `tiers`, or `None` to run every test.
-fn filter(args: &TestArgs, tiers: &[Tier], tools: Tools) -> Option<String> {
-    let filter = if args.quick {
-        QUICK.to_owned()
-    } else if Tier::all().iter().all(|tier| tier.filter().is_none() || tiers.contains(tier)) {
-        return None;
-    } else {
+/// The nextest filter for `tiers`.
+fn filter(tiers: &[Tier], tools: Tools, basic: &BasicTests) -> String {
+    let mut conditions = vec![basic.exclusion()];
+    if Tier::all().iter().any(|tier| tier.filter().is_some() && !tiers.contains(tier)) {
         let filters = tiers.iter().filter_map(|tier| tier.filter());
-        filters.map(|filter| format!("({filter})")).collect::<Vec<_>>().join(" or ")
-    };
-    Some(if tools.openssl { filter } else { format!("({filter}) and not test({NEEDS_OPENSSL})") })
+        let filters: Vec<_> = filters.map(|filter| format!("({filter})")).collect();
+        conditions.push(format!("({})", filters.join(" or ")));
+    }
+    if !tools.openssl {
+        conditions.push(format!("not test({NEEDS_OPENSSL})"));
+    }
+    conditions.join(" and ")
 }
 
-fn nextest(jobs: &str, list: &Path, filter: Option<&str>) -> Step {
-    // Nextest's own `-j` is the number of concurrent tests, which `.config/nextest.toml` sets.
-    let mut command_line = format!("cargo nextest run --workspace --build-jobs {}", &jobs[2..]);
+fn nextest(list: &Path, filter: &str) -> Step {
+    let targets = ALL_TESTS.join(" ").replace('*', "'*'");
+    let command_line = format!("cargo nextest run {targets} --run-ignored=all -E '{filter}'");
     // Use the prebuilt binaries: cargo would wait for the build lock, which the lints hold.
     let list = list.display().to_string();
-    let mut args = vec!["nextest", "run", "--binaries-metadata", &list];
-    if let Some(filter) = filter {
-        command_line.push_str(&format!(" -E '{filter}'"));
-        args.extend(["-E", filter]);
-    }
+    let args = ["nextest", "run", "--binaries-metadata", &list, "--run-ignored=all", "-E", filter];
     let action = Action::Tests(args.iter().map(ToString::to_string).collect());
     Step { name: "tests", command_line, action }
 }
 
-/// The unit tier without nextest. Cargo cannot exclude a single test target, so the binary's
-/// package needs its own command.
-fn cargo_test(jobs: &str, tools: Tools) -> Vec<Step> {
-    let mut libraries = vec!["test", "--workspace", jobs];
-    libraries.extend(["--exclude", "tenure-cli", "--exclude", "tenure-testkit"]);
-    libraries.extend(["--", "--skip", NEEDS_NEXTEST]);
-    if !tools.openssl {
-        libraries.extend(["--skip", NEEDS_OPENSSL]);
-    }
-    let binary = ["test", "-p", "tenure-cli", "--bins", "--test", "cli", jobs];
-    vec![cargo("library tests", None, &libraries), cargo("binary tests", None, &binary)]
+/// The remaining doctests. `--exclude` would change the features of dependencies, and rebuild them.
+fn doctests(jobs: &str, basic: &BasicTests) -> Step {
+    let mut args = vec!["test", "--doc", "--workspace", jobs, "--"];
+    args.extend(basic.dirs.iter().flat_map(|dir| ["--skip", dir]));
+    cargo("examples in docs", None, &args)
 }
 
 fn script(name: &'static str, path: &'static str) -> Step {
@@ -142,8 +137,8 @@ fn script(name: &'static str, path: &'static str) -> Step {
 }
 
 fn build(jobs: &str, list: &Path) -> Step {
-    let args = ["nextest", "list", "--workspace", "--build-jobs", &jobs[2..]];
-    let command_line = format!("cargo {}", args.join(" "));
+    let args = [&["nextest", "list", "--build-jobs", &jobs[2..]], &ALL_TESTS[..]].concat();
+    let command_line = format!("cargo {}", args.join(" ").replace('*', "'*'"));
     let only = ["--list-type", "binaries-only", "--message-format", "json"];
     let args = args.iter().chain(&only).map(ToString::to_string).collect();
     Step { name: "build", command_line, action: Action::Build { args, list: list.to_path_buf() } }
@@ -179,45 +174,56 @@ fn cargo(name: &'static str, env: Option<(&'static str, &'static str)>, args: &[
 mod tests {
     use super::*;
 
-    const ARGS: TestArgs = TestArgs { tier: None, quick: false, keep_going: false, jobs: 2 };
+    const ARGS: TestArgs =
+        TestArgs { tier: None, skip: Vec::new(), quick: false, keep_going: false, jobs: 2 };
     const TOOLS: Tools = Tools { nextest: true, openssl: true, deny: true, shellcheck: true };
 
     fn command_lines(steps: &[Step]) -> Vec<&str> {
         steps.iter().map(|step| step.command_line.as_str()).collect()
     }
 
+    fn plan(tiers: &[Tier], tools: Tools) -> Plan {
+        let basic = BasicTests {
+            binary_ids: vec!["a".into(), "a::b".into()],
+            dirs: vec!["crates/a/".into()],
+        };
+        Plan::new(&ARGS, tiers, tools, &basic)
+    }
+
     #[test]
-    fn full_run_filters_nothing() {
-        let plan = Plan::new(&ARGS, Tier::all(), TOOLS);
+    fn full_run_has_every_test_once() {
+        let plan = plan(Tier::all(), TOOLS);
         let before = [
             "cargo fmt --all --check",
             "cargo xtask tidy",
             "cargo deny check bans licenses sources",
             "target/tools/shellcheck/bin/shellcheck SCRIPT...",
-            "cargo test --doc --workspace -j2",
-            "cargo nextest list --workspace --build-jobs 2",
+            "cargo test --no-run -j2",
+            "cargo nextest list --build-jobs 2 --workspace --lib --bins --test='*'",
+            "cargo test --doc --workspace -j2 -- --skip crates/a/",
         ];
         assert_eq!(command_lines(&plan.before), before);
-        assert_eq!(command_lines(&plan.tests), ["cargo nextest run --workspace --build-jobs 2"]);
+        assert_eq!(command_lines(&plan.alone), ["cargo test -j2"]);
+        assert!(plan.tests[0].command_line.ends_with(" -E 'not binary_id({a,a::b})'"));
         assert_eq!(plan.background.len(), 12);
         assert_eq!(plan.after.len(), PACKAGES.len());
     }
 
     #[test]
     fn single_tier_runs_only_its_own_steps() {
-        let plan = Plan::new(&ARGS, &[Tier::System], TOOLS);
-        assert!(plan.tests[0].command_line.ends_with("test(/^system::/))'"));
-        assert!(plan.background.is_empty() && plan.after.is_empty());
-        assert!(Plan::new(&ARGS, &[Tier::Lint], TOOLS).tests.is_empty());
+        let system = plan(&[Tier::System], TOOLS);
+        assert!(system.tests[0].command_line.ends_with("test(/^system::/)))'"));
+        assert!(system.alone.is_empty() && system.background.is_empty() && system.after.is_empty());
+        assert!(plan(&[Tier::Lint, Tier::Basic], TOOLS).tests.is_empty());
     }
 
     #[test]
     fn unit_tier_falls_back_to_cargo_test() {
-        let plan =
-            Plan::new(&ARGS, &[Tier::Unit], Tools { nextest: false, openssl: false, ..TOOLS });
-        assert!(plan.before.is_empty());
-        assert!(command_lines(&plan.tests).iter().all(|line| line.starts_with("cargo test ")));
-        assert!(plan.tests[0].command_line.contains(NEEDS_OPENSSL));
-        assert!(include_str!("../violations.rs").contains(NEEDS_NEXTEST));
+        let plan = plan(&[Tier::Basic, Tier::Unit], Tools { nextest: false, ..TOOLS });
+        assert_eq!(
+            command_lines(&plan.alone),
+            ["cargo test --workspace -j2", "cargo test --test=cluster -j2"]
+        );
+        assert!(plan.tests.is_empty());
     }
 }

@@ -54,7 +54,7 @@ impl Step {
             Action::Script(path) => {
                 let mut script = Command::new(install::workspace().join(path));
                 script.env("TENURE_PROGRAM", install::target().join("debug/tenure"));
-                status(script.env_remove(CI).stdin(Stdio::null()))
+                status(script.envs([install::NO_CLIENT_ENV]).env_remove(CI).stdin(Stdio::null()))
             }
             Action::Build { args, list } => {
                 let dir = list.parent().map_or(Ok(()), fs::create_dir_all);

@@ -4,17 +4,16 @@ use std::path::Path;
 
 use super::pages::Files;
 
-/// Split so that the link check does not require the page to exist.
-const PAGE: [&str; 2] = ["docs", "safety.md"];
+/// The safety argument.
+pub(crate) const PAGE: &str = "docs/safety.md";
 /// The files that declare the simulator's mutants.
 const MUTANT_LISTS: [&str; 2] = ["tests/sim/src/mutant.rs", "tests/sim/src/stores/mutant.rs"];
 
 /// Checks each `path/to/file.rs::function` and `bug:name` on the page.
 pub(super) fn rules(files: &Files) -> Vec<String> {
-    let page = PAGE.join("/");
     let text_of = |path: &str| files.get(Path::new(path)).map_or("", String::as_str);
     let mut found = Vec::new();
-    for span in text_of(&page).split('`').filter(|span| !span.contains(char::is_whitespace)) {
+    for span in text_of(PAGE).split('`').filter(|span| !span.contains(char::is_whitespace)) {
         let exists = if let Some(name) = span.strip_prefix("bug:") {
             MUTANT_LISTS.iter().any(|list| text_of(list).contains(&format!("\"{name}\" by")))
         } else if let Some((stem, item)) = span.split_once(".rs::") {
@@ -24,7 +23,7 @@ pub(super) fn rules(files: &Files) -> Vec<String> {
             continue;
         };
         if !exists {
-            found.push(format!("{page}: {span} does not exist"));
+            found.push(format!("{PAGE}: {span} does not exist"));
         }
     }
     found
@@ -42,7 +41,7 @@ mod tests {
     fn named_functions_and_mutants_must_exist() {
         let count = |span: &str| {
             let files = Files::from([
-                (PAGE.join("/").into(), format!("See `{span}`.")),
+                (PAGE.into(), format!("See `{span}`.")),
                 ("a/b.rs".into(), "fn renew<T>() {}\nfn grant() {}".into()),
                 (MUTANT_LISTS[1].into(), "NoDrift = \"no-drift\" by \"fence\",".into()),
             ]);

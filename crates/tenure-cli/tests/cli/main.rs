@@ -18,6 +18,7 @@ fn tenure(arguments: &[&str], dir: &Path) -> Output {
         .env("XDG_RUNTIME_DIR", dir)
         .env("XDG_STATE_HOME", dir)
         .env("TENURE_ELECTIONS", dir.join("tenure/elections"))
+        .env("TENURE_CLIENT_ENV", "/dev/null")
         .env("COLUMNS", "100")
         .env("NO_COLOR", "1")
         .output()

@@ -161,6 +161,7 @@ mod tests {
 
     /// Regression: the error said that no key could be read.
     #[test]
+    #[ignore = "needs openssl"]
     fn unsupported_key_error_names_the_curve() {
         let dir = std::env::temp_dir().join(format!("tenure-p521-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();

@@ -251,12 +251,14 @@ async fn subscribers_receive_updates_matching_their_interest() {
     let WatchEvent::Push(next) = with_timeout(observer_watch.next()).await.unwrap() else {
         panic!("expected a push, but the connection was lost")
     };
-    assert_safe!(next.sighting.view.leader().expect("a leader").token > token, "{next:?}");
+    let leader = next.sighting.view.leader().filter(|leader| leader.id.as_str() == "two");
+    assert_safe!(leader.expect("the successor").token > token, "{next:?}");
     let ClientEvent::Frame(NodeFrame::Contests(next)) = with_timeout(raw.recv()).await.unwrap()
     else {
         panic!("expected an election update");
     };
-    assert_safe!(next[0].1.holder.expect("a holder").1 > token, "{next:?}");
+    let successor = next[0].1.holder.filter(|(session, _)| *session != holder.0);
+    assert_safe!(successor.expect("the successor").1 > token, "{next:?}");
 }
 
 /// The quorum leader and its term, as this node sees them.

@@ -112,10 +112,11 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_stops_the_node_and_loses_nothing() {
     let temp_dir = tempfile::tempdir().unwrap();
     let Some(disk) = SmallDisk::mount(temp_dir.path().join("disk")) else {
-        eprintln!("SKIPPED: the full disk is not tested, since only root may mount a tmpfs");
+        tenure_test_support::skip_test("only root may mount a tmpfs");
         return;
     };
     let mut directory = DataDir::open(disk.0.join("data"), None).unwrap();

@@ -27,7 +27,7 @@ const OTHER_UID: u32 = 3002;
 fn is_root() -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
-        println!("skipped: only root can be another user");
+        tenure_test_support::skip_test("only root can be another user");
     }
     is_root
 }
@@ -61,6 +61,7 @@ fn greeting(hello: &Hello) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn another_user_cannot_connect_as_a_node() {
     if !is_root() {
         return;
@@ -80,6 +81,7 @@ async fn another_user_cannot_connect_as_a_node() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn another_user_cannot_evict_or_see_other_sessions() {
     if !is_root() {
         return;
