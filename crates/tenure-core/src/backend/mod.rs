@@ -11,6 +11,7 @@ mod capabilities;
 mod hints;
 pub mod judge;
 mod pem;
+mod profile;
 mod record;
 mod registrar;
 mod url;
@@ -21,6 +22,7 @@ use core::{fmt, future::Future, pin::Pin, time::Duration};
 pub use capabilities::{Capabilities, Guarantee};
 pub use hints::Hints;
 pub use pem::{PemKind, decode_text, normalize_pem, tls_error_hint};
+pub use profile::StoreProfile;
 pub use record::Record;
 pub use registrar::{AdapterEffect, StoreAdapter, StoreOperation, StoreResponse};
 pub use url::{Host, Login, Secret, StoreUrl, UrlParts};
@@ -125,14 +127,13 @@ pub trait Backend: fmt::Debug + Send + Sync {
     }
 
     /// Reads the recorded slot without leading. Returns `None` if no slot was ever claimed.
+    ///
+    /// The default writes, so a store with read-only users must override it.
     fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
         // Sorts before every other name, so it is recorded only if there is no slot yet.
         let name = Value::new("!").unwrap_or_default();
         let probe = Slot { election, name, token: Token::default() };
-        Box::pin(async move {
-            let recorded = self.take(probe.clone()).await?;
-            Ok(Some(recorded).filter(|recorded| recorded.name != probe.name))
-        })
+        Box::pin(async move { Ok(Some(self.take(probe).await?).filter(Slot::is_claimed)) })
     }
 
     /// The run record of a job, if one is stored. Its content is opaque to the store.
@@ -258,6 +259,13 @@ impl Slot {
             Some(recorded) if recorded.name >= self.name => recorded,
             _ => self,
         }
+    }
+
+    /// False for the placeholder that the default [`Backend::slot`] stores, as releases up to 0.1.3
+    /// did on most stores.
+    #[must_use]
+    pub fn is_claimed(&self) -> bool {
+        self.name.as_str() != "!"
     }
 
     /// Encodes the slot as one line, for stores that keep text.

@@ -61,7 +61,15 @@ pub fn normalize_pem(bytes: &[u8], expected: PemKind) -> Result<Vec<u8>, String>
 pub fn tls_error_hint(error: &str) -> Option<&'static str> {
     let alert = error.split("received fatal alert: ").nth(1);
     if error.contains("invalid peer certificate") {
-        Some("?ca=FILE names the certificates to trust")
+        Some(if error.contains("not valid for name") {
+            "the host must be in the subjectAltName of the server's certificate"
+        } else if error.contains("certificate expired") || error.contains("not valid yet") {
+            "renew the server's certificate, or correct this host's clock"
+        } else if error.contains("CertVersion") {
+            "the server has an X.509 v1 certificate: reissue it with a subjectAltName"
+        } else {
+            "?ca=FILE names the certificates to trust"
+        })
     } else if alert
         .is_some_and(|alert| alert.contains("Certificate") || alert.starts_with("UnknownCA"))
     {

@@ -258,7 +258,7 @@ impl StoreUrl {
         }
     }
 
-    /// Rejects control characters, and credentials in a quorum URL.
+    /// Rejects control characters, credentials in a quorum URL, and an ambiguous directory.
     ///
     /// # Errors
     /// [`ConnectError::Url`] with the reason. It contains no secrets.
@@ -280,6 +280,11 @@ impl StoreUrl {
                        redis://user:password@host";
             return Err(self.refused(reason.to_owned()));
         }
+        if self.scheme() == "file" && Self::from(self.expose()) != *self {
+            let reason = "it ends in an encoded space or quote, or is encoded twice, so programs \
+                          would disagree about the directory; choose another name";
+            return Err(self.refused(reason.to_owned()));
+        }
         Ok(())
     }
 
@@ -290,7 +295,9 @@ impl StoreUrl {
     pub fn parts(&self) -> Result<UrlParts, ConnectError> {
         self.check()?;
         let Some(raw) = self.split() else {
-            return Err(self.refused(if self.0.contains('@') {
+            return Err(self.refused(if self.has_malformed_host_list() {
+                String::from("its list of hosts has a space or an extra comma: write HOST,HOST")
+            } else if self.0.contains('@') {
                 format!("it is unclear where its password ends: {ENCODING_HINT}")
             } else {
                 format!(
@@ -299,6 +306,12 @@ impl StoreUrl {
                 )
             }));
         };
+        if raw.login.is_some_and(is_repeated_login) {
+            return Err(self.refused(format!(
+                "several hosts have a login: write it once, as in USER:PASSWORD@HOST,HOST; \
+                 {ENCODING_HINT}"
+            )));
+        }
         let decode = |decode: &str| {
             decode_utf8(decode)
                 .ok_or_else(|| self.refused(String::from("a %XX in it is not UTF-8")))
@@ -361,6 +374,15 @@ impl StoreUrl {
     /// The first control or zero-width character.
     fn invalid_char(&self) -> Option<char> {
         self.0.chars().find(|c| c.is_control() || "\u{feff}\u{200b}".contains(*c))
+    }
+
+    /// Whether the hosts are a list with whitespace or an empty entry.
+    fn has_malformed_host_list(&self) -> bool {
+        let head = &self.0[..self.query_start().unwrap_or(self.0.len())];
+        let location = head.rsplit_once('@').or_else(|| head.split_once("://")).unwrap_or_default();
+        let hosts = location.1.split('/').next().unwrap_or_default();
+        hosts.contains(char::is_whitespace)
+            || (hosts.contains(',') && hosts.split(',').any(str::is_empty))
     }
 
     /// The index of the `?` that starts the settings.
@@ -429,6 +451,14 @@ fn is_ambiguous_login(scheme: &str, login: &str, head: &str) -> bool {
         _ => false,
     };
     is_valid_suffix && are_hosts(scheme, hosts)
+}
+
+/// Whether the apparent login is a list of URLs that repeat it, as in `:pw@a,:pw`.
+fn is_repeated_login(login: &str) -> bool {
+    let Some((first_login, rest)) = login.split_once('@') else { return false };
+    let user = first_login.split(':').next();
+    let mut entries = rest.split(',').skip(1).map(str::trim).filter(|entry| !entry.is_empty());
+    entries.any(|entry| entry.contains("://") || entry.split(':').next() == user)
 }
 
 /// Whether the query consists only of known settings.
@@ -509,7 +539,7 @@ fn decode_utf8(text: &str) -> Option<String> {
 /// encoded.
 ///
 /// Parsing the result again changes it if it ends in padding (`a%20`) or has a new escape
-/// (`%%34%31`). That cannot be fixed: it would move the elections of released programs.
+/// (`%%34%31`). Fixing that would move elections, so [`StoreUrl::check`] rejects such a directory.
 fn normalize_path(rest: &str) -> String {
     let decode = |text: &str, reserved: &[u8]| {
         // Some of these are special to a shell.

@@ -132,3 +132,27 @@ fn scheme_inside_a_setting_is_an_error() {
         assert!(StoreUrl::from(text).parts().is_err());
     }
 }
+
+#[test]
+fn mistakes_in_a_host_list_are_named() {
+    for (url, cause) in [
+        ("redis://:W7zk@a, b", "a space or an extra comma"),
+        ("redis://:W7zk@a,b,/0", "a space or an extra comma"),
+        ("redis://a:1 b:2", "a space or an extra comma"),
+        ("redis://:W7zk@a,redis://:W7zk@b", "write it once"),
+        ("redis://me:W7zk@a/0, redis://me:W7zk@b/0", "write it once"),
+    ] {
+        let error = format!("{}", StoreUrl::from(url).parts().expect_err(url));
+        assert!(error.contains(cause) && !error.contains("W7zk"), "{url}: {error}");
+    }
+    assert_eq!(password("redis://:a@b,c:d,@h"), "a@b,c:d,");
+}
+
+/// Regression: the library elected in `a `, and the program in `a`.
+#[test]
+fn directory_that_changes_when_parsed_again_is_rejected() {
+    for url in ["file:///a%20", "file:///a%22", "file:///%%34%31"] {
+        assert!(StoreUrl::from(url).check().is_err(), "{url}");
+    }
+    assert_eq!(StoreUrl::from("file:///a%20b/100%25").check(), Ok(()));
+}
