@@ -1,7 +1,9 @@
 //! A cluster client for commands. It converts every error into a [`Failure`].
 
 use std::{
+    fs::File,
     future::Future,
+    io::ErrorKind,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -12,7 +14,7 @@ use tenure_core::{
 };
 use tenure_quorum::{
     client::{Client, ClientError, ClientOptions, Endpoint, Watch, WatchEvent},
-    tls::Credentials,
+    tls::{Credentials, TlsError},
     wire::{ClientRequest, ClusterView, ElectionDetail, ElectionSummary, Push, Reply},
 };
 pub use tenure_replica::{MemberRequest, RaftRole, WriteRequest};
@@ -294,9 +296,9 @@ fn timed_out(timeout: Duration) -> Failure {
     )
 }
 
-/// An HTTP response starts with "HTTP", which the client parses as a frame length.
-fn is_http_response(error: &ClientError) -> bool {
-    error.to_string().contains(&format!(" {} bytes", u32::from_be_bytes(*b"HTTP")))
+fn is_permission_denied(error: &TlsError) -> bool {
+    let TlsError::File { path, .. } = error else { return false };
+    File::open(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 
 /// Converts a client error into a failure.
@@ -306,12 +308,6 @@ pub fn client_failure(error: &ClientError) -> Failure {
             "invalid cluster address",
             error,
             "give --url tenure://HOST:PORT[,HOST:PORT...] with the addresses of some nodes",
-        ),
-        ClientError::Unreachable { .. } if is_http_response(error) => Failure::new(
-            Exit::Unavailable,
-            "no node of the cluster responds",
-            error,
-            "this is an HTTP port; give the node's cluster port, which is 7400 by default",
         ),
         ClientError::Unreachable { .. } => Failure::new(
             Exit::Unavailable,
@@ -330,14 +326,14 @@ pub fn client_failure(error: &ClientError) -> Failure {
             Exit::Denied,
             "this client cannot use its certificates",
             reason,
-            if reason.to_string().contains("os error 13") {
+            if is_permission_denied(reason) {
                 "this user cannot read the file; change its owner or group"
             } else {
                 "inspect them with tenure certs show DIR; tenure certs issue creates new ones"
             },
         ),
         ClientError::Untrusted { endpoint, why: reason }
-            if reason.contains(&tenure_quorum::tls::TlsError::Plain.to_string()) =>
+            if reason.contains(&TlsError::Plain.to_string()) =>
         {
             Failure::new(
                 Exit::Denied,

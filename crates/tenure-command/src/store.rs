@@ -5,12 +5,12 @@ use std::time::Duration;
 use tenure::{Elector, ElectorBuilder, Error, Observer, Sighting};
 use tenure_core::{
     ElectionName, View,
-    backend::{ConnectError, StoreError, StoreUrl},
+    backend::{ConnectError, StoreError, StoreProfile, StoreUrl},
     timing::Ttl,
 };
 
 use crate::{
-    args, cluster_client, dirs,
+    cluster_client, dirs,
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
 };
@@ -20,68 +20,21 @@ pub(crate) fn is_external_store(url: &str) -> bool {
     url.split_once("://").is_some_and(|(scheme, _)| !matches!(scheme, "tenure" | "tenure+unix"))
 }
 
-/// The maximum TTL on Redis, unless the URL sets `longest=`.
-const REDIS_DEFAULT_MAX_TTL: Duration = Duration::from_secs(10);
-
-fn has_scheme(url: &StoreUrl, prefixes: &[&str]) -> bool {
-    prefixes.iter().any(|prefix| url.scheme().starts_with(prefix))
-}
-
-fn is_zookeeper(url: &StoreUrl) -> bool {
-    has_scheme(url, &["zk", "zookeeper"])
-}
-
-/// How long renewals need to succeed after an outage, for stores that recover unusually slowly. The
-/// ZooKeeper client backs off between connection attempts. With an ensemble, each renewal also
-/// takes three quarters of a tick, including the renewal in flight when the outage began.
-pub fn recovery_time(url: &StoreUrl) -> Option<Duration> {
-    let is_ensemble = url.expose().contains(',');
-    is_zookeeper(url).then(|| Duration::from_millis(if is_ensemble { 3500 } else { 1000 }))
-}
-
 /// Whether the URL names Leases of Kubernetes.
 pub fn is_kubernetes(url: &StoreUrl) -> bool {
-    has_scheme(url, &["k8s", "kubernetes"])
+    StoreProfile::of(url) == StoreProfile::KUBERNETES
 }
 
-fn is_redis(url: &StoreUrl) -> bool {
-    has_scheme(url, &["redis", "valkey", "unix"])
+/// How long the store may elect no leader although nobody leads. Unless it has a maximum ttl, that
+/// depends on the leases of other processes, which are assumed to be like `ttl` or a job's.
+pub fn grace_period(url: &StoreUrl, ttl: Ttl) -> Duration {
+    let profile = StoreProfile::of(url);
+    let longest_lease = profile.max_ttl.unwrap_or(ttl.max(Ttl::OF_JOBS).get());
+    profile.grace_period_note.map_or(Duration::ZERO, |_| longest_lease)
 }
 
-/// The store's maximum TTL, if it has one.
-pub fn max_ttl(url: &StoreUrl) -> Option<Ttl> {
-    if !is_redis(url) {
-        return None;
-    }
-    let (_, configured) = url.without("longest");
-    let configured = configured.first().and_then(|configured| args::duration(configured).ok());
-    Ttl::new(configured.unwrap_or(REDIS_DEFAULT_MAX_TTL)).ok()
-}
-
-/// Describes the situations in which this store temporarily grants no leases. The store does not
-/// report whether it is in such a situation now.
-pub fn blackout_reason(url: &StoreUrl) -> Option<&'static str> {
-    if is_redis(url) {
-        return Some(
-            "Redis elects no leader for longest= (10s by default) after its start, a flush, a \
-             promotion or its first use",
-        );
-    }
-    if is_kubernetes(url) {
-        return Some("candidates wait for the whole ttl of a Lease that was abandoned or deleted");
-    }
-    has_scheme(url, &["postgres"])
-        .then_some("PostgreSQL elects no leader for the longest ttl after a failover")
-}
-
-/// Describes the extra time that this store needs, with default settings, to expire a lost host's
-/// lease.
-pub fn expiry_delay_note(url: &StoreUrl) -> Option<&'static str> {
-    if has_scheme(url, &["etcd", "http"]) {
-        return Some("plus 1.2 s for etcd, which counts whole seconds");
-    }
-    is_zookeeper(url).then_some("plus up to 4 s for ZooKeeper, which counts ticks")
-}
+/// Why a candidate waits right after a handover.
+pub const HANDOVER_NOTE: &str = "after a handover, it lets other candidates go first";
 
 /// The status of a candidate that waits although there is no leader.
 pub fn waiting_message(blackout: Option<&str>) -> String {
@@ -223,9 +176,9 @@ pub fn to_failure(error: &Error) -> Failure {
                  running elsewhere, both elect leaders"
             ),
             format!(
-                "if a node has lost its data and created this cluster by mistake: start that \
-                 node with an empty directory and --join\nif you intend to use the new cluster: \
-                 add ?cluster={found} to the URL; once is enough"
+                "if a node has lost its data and created this cluster by mistake: move that \
+                 node's data directory aside, and start it with --join\nif you intend to use the \
+                 new cluster: add ?cluster={found} to the URL; once is enough"
             ),
         ),
         Error::Name(_)

@@ -10,28 +10,31 @@ use core::{
     sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
+use std::sync::Arc;
 
-use http::uri::PathAndQuery;
+use http::{Uri, uri::PathAndQuery};
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use prost::Message;
 use tenure_core::{
     Backoff, Span,
-    backend::{ConnectError, PemKind, StoreError, normalize_pem, tls_error_hint},
+    backend::{ConnectError, StoreError, tls_error_hint},
 };
 use tenure_etcd_api::{AuthenticateRequest, AuthenticateResponse};
+use tenure_tls::TlsClient;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_stream::Stream;
 use tonic::{
     Code, Request, Status, Streaming,
     client::Grpc,
     metadata::{Ascii, MetadataValue},
-    transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity},
+    transport::{Channel, Endpoint},
 };
 use tonic_prost::ProstCodec;
 
 use crate::{
     path,
-    url::{Credentials, EtcdConfig, TlsFiles},
+    url::{Credentials, EtcdConfig},
 };
 
 /// etcd closes connections that are pinged more often than every 5 s.
@@ -50,6 +53,7 @@ struct Member {
 /// Connections to the members of one etcd cluster.
 pub(crate) struct Client {
     members: Vec<Member>,
+    tls: Option<Arc<TlsClient>>,
     current: AtomicUsize,
     credentials: Option<Credentials>,
     token: Mutex<Option<MetadataValue<Ascii>>>,
@@ -89,7 +93,8 @@ impl Client {
         // Leave time to try every member once and the first one twice.
         let attempt_timeout =
             call_timeout / u32::try_from(config.members.len() + 1).unwrap_or(u32::MAX);
-        let tls = config.tls.as_ref().map(|tls| tls_config(tls, config)).transpose()?;
+        let tls = config.tls.clone().map(|files| TlsClient::new(files).map(Arc::new)).transpose();
+        let tls = tls.map_err(|why| ConnectError::Unusable { store: config.label(), why })?;
         let build_member = |name: &String| {
             if let Some(channel) = app_channel {
                 let channel = Mutex::new(channel.clone());
@@ -99,21 +104,24 @@ impl Client {
                 what: name.clone(),
                 why: error_chain(&error),
             };
-            let scheme = if tls.is_some() { "https" } else { "http" };
-            let mut endpoint = Endpoint::from_shared(format!("{scheme}://{name}"))
+            // With https:// here, tonic would do the handshake itself, with fixed certificates.
+            let mut endpoint = Endpoint::from_shared(format!("http://{name}"))
                 .map_err(invalid_url)?
                 .connect_timeout(attempt_timeout)
                 .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
                 .keep_alive_timeout(attempt_timeout)
                 .tcp_nodelay(true);
-            if let Some(tls) = &tls {
-                endpoint = endpoint.tls_config(tls.clone()).map_err(invalid_url)?;
+            if tls.is_some() {
+                let origin =
+                    Endpoint::from_shared(format!("https://{name}")).map_err(invalid_url)?;
+                endpoint = endpoint.origin(origin.uri().clone());
             }
-            let channel = Mutex::new(endpoint.connect_lazy());
+            let channel = Mutex::new(open_channel(&endpoint, tls.clone()));
             Ok(Member { name: name.clone(), endpoint: Some(endpoint), channel })
         };
         Ok(Self {
             members: config.members.iter().map(build_member).collect::<Result<_, _>>()?,
+            tls,
             current: AtomicUsize::new(0),
             credentials: config.credentials.clone(),
             token: Mutex::new(None),
@@ -131,7 +139,7 @@ impl Client {
     pub(crate) fn fail_over(&self, index: usize) {
         let member = &self.members[index];
         if let Some(endpoint) = &member.endpoint {
-            *member.channel.lock() = endpoint.connect_lazy();
+            *member.channel.lock() = open_channel(endpoint, self.tls.clone());
         }
         let next = (index + 1) % self.members.len();
         // If this fails, a concurrent call has already failed over.
@@ -351,7 +359,8 @@ fn with_hint(status: &Status) -> String {
         "remove user:password@ from the URL, or enable authentication in etcd"
     } else if status.code() == Code::PermissionDenied {
         "give the user's role readwrite permission on the prefix (etcdctl role \
-         grant-permission ROLE readwrite --prefix=true tenure/, or whatever prefix= in the URL says)"
+         grant-permission ROLE readwrite --prefix=true tenure/, or whatever prefix= in the URL says); \
+         commands that only read need read"
     } else if message.contains("space exceeded") {
         "its disk quota is used up: compact, defragment and disarm the alarm (etcdctl alarm \
          disarm)"
@@ -385,29 +394,18 @@ fn error_chain(error: &dyn core::error::Error) -> String {
     text
 }
 
-fn tls_config(tls: &TlsFiles, config: &EtcdConfig) -> Result<ClientTlsConfig, ConnectError> {
-    let read_pem = |file: &String, pem_kind| {
-        let contents = std::fs::read(file);
-        let contents =
-            contents.map_err(|error| format!("cannot be read: {error}; the URL names it"));
-        let decoded = contents.and_then(|bytes| normalize_pem(&bytes, pem_kind));
-        let unusable = |reason| ConnectError::Unusable {
-            store: config.label(),
-            why: format!("{file} {reason}"),
-        };
-        decoded.map_err(unusable)
-    };
-    let mut tls_config = match &tls.ca {
-        Some(ca) => ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(read_pem(ca, PemKind::Certificates)?)),
-        None => ClientTlsConfig::new().with_native_roots(),
-    };
-    if let Some((certificate, key)) = &tls.identity {
-        let certificate = read_pem(certificate, PemKind::Certificates)?;
-        tls_config =
-            tls_config.identity(Identity::from_pem(certificate, read_pem(key, PemKind::Key)?));
-    }
-    Ok(tls_config)
+/// Creates a channel that connects on demand.
+fn open_channel(endpoint: &Endpoint, tls: Option<Arc<TlsClient>>) -> Channel {
+    let Some(tls) = tls else { return endpoint.connect_lazy() };
+    endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
+        let tls = Arc::clone(&tls);
+        async move {
+            let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+            tls.connect(host, uri.port_u16().unwrap_or_default(), Some("h2"))
+                .await
+                .map(TokioIo::new)
+        }
+    }))
 }
 
 #[cfg(test)]

@@ -27,7 +27,8 @@ use tenure_core::{
 };
 
 use tenure_etcd_api::{
-    Empty, LeaseGrantRequest, LeaseGrantResponse, LeaseRequest, PutRequest, StatusResponse,
+    Empty, LeaseGrantRequest, LeaseGrantResponse, LeaseRequest, PutRequest, RangeRequest,
+    StatusResponse,
 };
 pub use tonic::transport::Channel;
 
@@ -110,7 +111,8 @@ async fn open(
 }
 
 /// Requests a one-second lease and writes a key with it. etcd rounds the TTL up to its minimum, and
-/// the write verifies that the user has the permissions needed for elections.
+/// the write verifies that the user has the permissions needed for elections. A read-only
+/// client only checks that it may read, and so does not learn the minimum.
 async fn probe(shared: &StoreState, connect: &Connect) -> Result<Duration, CallError> {
     let status: Result<StatusResponse, _> = shared.client.call(path::STATUS, Empty {}).await;
     match status {
@@ -122,6 +124,11 @@ async fn probe(shared: &StoreState, connect: &Connect) -> Result<Duration, CallE
         // In 3.6.0 to 3.6.11, only root may read the version.
         Err(CallError::Rejected(status)) if status.code() == tonic::Code::PermissionDenied => {}
         Err(error) => return Err(error),
+    }
+    if connect.only_looks {
+        let (key, range_end) = shared.keys.full_range();
+        let read = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
+        return shared.txn(vec![read.into()]).await.map(|_| Duration::from_secs(1));
     }
     // No session has the number 0.
     let id = lease_of(SessionId { process: connect.process, number: 0 });

@@ -381,12 +381,7 @@ impl StoreState {
         let key = self.keys.slot(&slot.election);
         for _ in 0..MAX_CAS_ATTEMPTS {
             let stored = self.get(&key).await?;
-            let previous = stored.as_ref().map(|stored| {
-                let text = core::str::from_utf8(&stored.value).ok();
-                text.and_then(|text| Slot::from_text(&slot.election, text))
-                    .ok_or_else(unexpected_response)
-            });
-            let previous = previous.transpose()?;
+            let previous = stored.as_ref().map(|kv| parse_slot(&slot.election, kv)).transpose()?;
             let updated = slot.clone().after(previous.clone());
             if previous.as_ref() == Some(&updated)
                 || self
@@ -417,6 +412,13 @@ impl StoreState {
         }
         if holdings.len() == names.len() { Ok(holdings) } else { Err(unexpected_response()) }
     }
+}
+
+fn parse_slot(election: &ElectionName, stored: &KeyValue) -> Result<Slot, StoreError> {
+    let text = core::str::from_utf8(&stored.value).ok();
+    text.and_then(|text| Slot::from_text(election, text)).ok_or_else(|| StoreError::Refused {
+        why: format!("{} does not contain a valid slot", String::from_utf8_lossy(&stored.key)),
+    })
 }
 
 fn transaction(operations: Vec<RequestOp>) -> TxnRequest {
@@ -536,6 +538,13 @@ impl Backend for Etcd {
         Box::pin(
             async move { self.shared.replace_run_record(&election, Some(expected), None).await },
         )
+    }
+
+    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+        Box::pin(async move {
+            let stored = self.shared.get(&self.shared.keys.slot(&election)).await?;
+            Ok(stored.map(|kv| parse_slot(&election, &kv)).transpose()?.filter(Slot::is_claimed))
+        })
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

@@ -1,6 +1,7 @@
 //! Parses etcd URLs: `etcd://user:password@host:port,host:port?prefix=tenure/`.
 
 use tenure_core::backend::{ConnectError, Host, Login, Secret, StoreUrl};
+use tenure_tls::TlsFiles;
 
 const DEFAULT_PORT: u16 = 2379;
 const DEFAULT_PREFIX: &str = "tenure/";
@@ -21,15 +22,6 @@ pub(crate) struct EtcdConfig {
 pub(crate) struct Credentials {
     pub(crate) user: String,
     pub(crate) password: Secret,
-}
-
-/// TLS settings.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct TlsFiles {
-    /// CA file to trust instead of the system roots.
-    pub(crate) ca: Option<String>,
-    /// Client certificate and key files.
-    pub(crate) identity: Option<(String, String)>,
 }
 
 impl EtcdConfig {
@@ -75,9 +67,9 @@ impl EtcdConfig {
                     ));
                 }
                 ("prefix", _) => self.prefix = value,
-                ("ca", Some(tls)) => tls.ca = Some(value),
-                ("cert", Some(_)) => certificate = Some(value),
-                ("key", Some(_)) => key = Some(value),
+                ("ca", Some(tls)) => tls.ca = Some(value.into()),
+                ("cert", Some(_)) => certificate = Some(value.into()),
+                ("key", Some(_)) => key = Some(value.into()),
                 ("ca" | "cert" | "key", None) => {
                     return Err(format!("{name}= requires etcds://, not etcd://"));
                 }
@@ -129,8 +121,8 @@ mod tests {
         let credentials = config.credentials.unwrap();
         assert_eq!((credentials.user.as_str(), credentials.password.expose()), ("u@x", "p:w"));
         assert_eq!(config.prefix, "a/b/");
-        let identity = Some((String::from("/d"), String::from("/e")));
-        assert_eq!(config.tls, Some(TlsFiles { ca: Some(String::from("/c.pem")), identity }));
+        let identity = Some(("/d".into(), "/e".into()));
+        assert_eq!(config.tls, Some(TlsFiles { ca: Some("/c.pem".into()), identity }));
         let plain = parsed("http://h1:2379,http://h2:2379");
         assert_eq!((plain.members.join(" "), plain.tls), (String::from("h1:2379 h2:2379"), None));
         assert!(parsed("https://h1:2379").tls.is_some());

@@ -2,7 +2,7 @@
 //! and should be read again.
 //!
 //! A single watch covers all elections under the prefix. If it breaks, it resumes from the revision
-//! after the last event. An idle watch is not assumed to be healthy: it gets a progress request,
+//! of the last event. An idle watch is not assumed to be healthy: it gets a progress request,
 //! and fails over to another member if there is no response.
 
 use core::time::Duration;
@@ -47,7 +47,8 @@ impl Watch {
     async fn run_stream(&mut self) -> (usize, String) {
         let (request_tx, request_rx) = mpsc::channel(4);
         let (key, range_end) = self.shared.keys.full_range();
-        let start_revision = self.next_revision;
+        // Since 3.5.22 and 3.6.2, a watch that starts in the future gets no progress responses.
+        let start_revision = (self.next_revision - 1).max(0);
         let create = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         // Cannot fail: the channel is still empty.
         let _ = request_tx
@@ -64,7 +65,7 @@ impl Watch {
             match timeout(recv_timeout, responses.message()).await {
                 Ok(Ok(Some(response))) => {
                     recv_timeout = self.idle_timeout;
-                    if let Err(reason) = self.on_response(&response) {
+                    if let Err(reason) = self.on_response(&response, start_revision) {
                         return (member_index, reason);
                     }
                 }
@@ -81,7 +82,7 @@ impl Watch {
         }
     }
 
-    fn on_response(&mut self, response: &WatchResponse) -> Result<(), String> {
+    fn on_response(&mut self, response: &WatchResponse, seen_revision: i64) -> Result<(), String> {
         if response.canceled {
             // The revision was compacted, so the missed events cannot be replayed.
             self.next_revision = 0;
@@ -96,7 +97,9 @@ impl Watch {
             tokio::spawn(Arc::clone(&self.shared).delete_strays(self.idle_timeout));
         }
         for event in &response.events {
-            self.on_event(event);
+            if event.kv.as_ref().is_some_and(|kv| kv.mod_revision > seen_revision) {
+                self.on_event(event);
+            }
         }
         Ok(())
     }

@@ -22,6 +22,7 @@ use crate::{
     config::ClusterConfig,
     dial::{Connection, Dialer, unavailable},
     login::Login,
+    url::KubernetesUrl,
 };
 
 /// For this long after its start, an API server may deny valid requests: it listens before it has
@@ -78,12 +79,13 @@ pub(crate) fn parse_date(headers: &HeaderMap) -> Option<Timestamp> {
 impl Api {
     pub(crate) async fn new(
         cluster: ClusterConfig,
+        url: KubernetesUrl,
         read_timeout: Duration,
         write_timeout: Duration,
     ) -> Result<Self, String> {
         let dialer = Dialer::new(&cluster)?;
         let cluster = Arc::new(cluster);
-        let login = Login::new(Arc::clone(&cluster)).await?;
+        let login = Login::new(Arc::clone(&cluster), url).await?;
         Ok(Self {
             cluster,
             dialer,
@@ -207,7 +209,8 @@ impl Api {
             // The server closed the connection, because it was idle or for a restart.
             self.record_failure();
         }
-        self.round_trip(self.dialer.dial(self.login.current().tls).await?, method, path, body).await
+        self.round_trip(self.dialer.dial(self.login.reload().await.tls).await?, method, path, body)
+            .await
     }
 
     async fn round_trip(
@@ -239,7 +242,7 @@ impl Api {
     /// Opens a streaming response on a dedicated connection.
     pub(crate) async fn stream(&self, path: &str) -> Result<Response<Incoming>, StoreError> {
         let opened = timeout(self.read_timeout, async {
-            let mut connection = self.dialer.dial(self.login.current().tls).await?;
+            let mut connection = self.dialer.dial(self.login.reload().await.tls).await?;
             self.send(&mut connection, &Method::GET, path, &Bytes::new()).await
         });
         opened.await.map_err(|error| unavailable(&error))?
@@ -280,7 +283,7 @@ impl Api {
 
     /// Explains an authentication failure.
     pub(crate) fn auth_error(&self, response: &ApiResponse) -> String {
-        let hint = self.login.current().refresh_error;
+        let hint = self.login.refresh_error();
         let hint = hint.as_deref().unwrap_or("check whether its token or certificate has expired");
         format!("it does not accept {} ({}); {hint}", self.cluster.origin, response.message())
     }

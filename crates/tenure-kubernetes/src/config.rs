@@ -43,8 +43,13 @@ impl Environment {
     }
 }
 
-/// A certificate, a key or a token. Files are reloaded periodically, because Kubernetes rotates
-/// them.
+/// A value from the downward API.
+pub(crate) fn pod_variable(name: &str) -> Option<String> {
+    let value = env::var(name).ok()?;
+    Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+/// A certificate, a key or a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Source {
     Kubeconfig(PathBuf),
@@ -56,12 +61,7 @@ impl Source {
     /// The source's content, passed through `check`. An error begins with the source's name.
     pub(crate) fn read<T>(&self, check: impl Fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
         match self {
-            Self::Kubeconfig(path) => {
-                let bytes = fs::read(path).map_err(|error| format!("cannot be read: {error}"));
-                bytes
-                    .and_then(|bytes| check(&bytes))
-                    .map_err(|reason| format!("{} {reason}", path.display()))
-            }
+            Self::Kubeconfig(path) => tenure_tls::read_file(path, check),
             Self::Inline(key, text) if key.ends_with("-data") => {
                 let text: String = text.expose().split_whitespace().collect();
                 let bytes = BASE64_STANDARD.decode(text).map_err(|_| String::from("is not base64"));
@@ -103,6 +103,20 @@ pub(crate) struct ClusterConfig {
     /// A certificate and its key.
     pub(crate) identity: Option<(Source, Source)>,
     pub(crate) plugin: Option<Plugin>,
+}
+
+impl ClusterConfig {
+    /// Takes the credentials from a later version of the kubeconfig, unless that selects another
+    /// context or server, or is incomplete.
+    pub(crate) fn update_credentials(&mut self, newer: Self) {
+        if (&newer.origin, &newer.server) == (&self.origin, &self.server) {
+            self.ca_certs = newer.ca_certs.or(self.ca_certs.take());
+            if newer.token.is_some() || newer.identity.is_some() {
+                self.token = newer.token;
+                self.identity = newer.identity;
+            }
+        }
+    }
 }
 
 /// Precedence: the URL's kubeconfig, `KUBECONFIG`, the pod, `~/.kube/config`.

@@ -1,8 +1,7 @@
 //! Connects to the API server, directly or through a proxy.
 
-use std::{io, net::IpAddr, sync::Arc, time::Duration};
+use std::{io, net::IpAddr, sync::Arc};
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
 use http_body_util::Full;
 use hyper::{
     Uri,
@@ -15,10 +14,10 @@ use hyper_util::{
 };
 use rustls::{ClientConfig, pki_types::ServerName};
 use tenure_core::backend::StoreError;
+use tenure_tls::connect_tcp;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    net::{TcpStream, lookup_host},
-    time::sleep,
+    net::TcpStream,
 };
 use tokio_rustls::TlsConnector;
 
@@ -26,9 +25,6 @@ use crate::config::ClusterConfig;
 
 /// Maximum size of a proxy's response headers, in bytes.
 const MAX_HEADER_BYTES: usize = 16 << 10;
-
-/// Delay before the next address of a host is tried in parallel (Happy Eyeballs, RFC 8305).
-const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 pub(crate) type Connection = SendRequest<Full<Bytes>>;
 
@@ -63,9 +59,7 @@ impl Dialer {
                         |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
                     read(name).or_else(|| read(&name.to_lowercase())).unwrap_or_default()
                 };
-                let proxies =
-                    Matcher::builder().https(variable("HTTPS_PROXY")).no(variable("NO_PROXY"));
-                proxies.build().intercept(&server)
+                proxy_for(&server, &variable("HTTPS_PROXY"), &variable("NO_PROXY"))
             }
         };
         if let Some(scheme) = proxy
@@ -84,13 +78,14 @@ impl Dialer {
 
     pub(crate) async fn dial(&self, tls: Arc<ClientConfig>) -> Result<Connection, StoreError> {
         let stream = match &self.proxy {
-            None => connect(&self.server).await.map_err(|error| unavailable(&error))?,
+            None => connect_tcp(host_and_port(&self.server))
+                .await
+                .map_err(|error| unavailable(&error))?,
             Some(proxy) => self.tunnel(proxy).await.map_err(|error| {
                 let (host, port) = host_and_port(proxy.uri());
                 unavailable(&format!("the proxy {host}:{port} (proxy-url or HTTPS_PROXY): {error}"))
             })?,
         };
-        stream.set_nodelay(true).map_err(|error| unavailable(&error))?;
         let Some(name) = self.tls_server_name.clone() else { return handshake(stream).await };
         match TlsConnector::from(tls).connect(name, stream).await {
             Ok(stream) => handshake(stream).await,
@@ -103,7 +98,7 @@ impl Dialer {
     }
 
     async fn tunnel(&self, proxy: &Intercept) -> io::Result<TcpStream> {
-        let mut stream = connect(proxy.uri()).await?;
+        let mut stream = connect_tcp(host_and_port(proxy.uri())).await?;
         let authority =
             format!("{}:{}", self.server.host().unwrap_or_default(), host_and_port(&self.server).1);
         let proxy_auth = proxy.basic_auth().and_then(|proxy_auth| proxy_auth.to_str().ok());
@@ -129,23 +124,18 @@ impl Dialer {
     }
 }
 
-/// Connects to the first address of a host that accepts the connection. An address that drops
-/// packets does not delay the others.
-async fn connect(uri: &Uri) -> io::Result<TcpStream> {
-    let mut addresses = lookup_host(host_and_port(uri)).await?;
-    let mut attempts = FuturesUnordered::new();
-    let mut error = io::Error::other("the name has no address");
-    loop {
-        attempts.extend(addresses.next().map(TcpStream::connect));
-        tokio::select! {
-            attempt = attempts.next() => match attempt {
-                Some(Ok(stream)) => return Ok(stream),
-                Some(Err(last_error)) => error = last_error,
-                None => return Err(error),
-            },
-            () = sleep(ATTEMPT_DELAY) => {}
+/// Applies `NO_PROXY` as Go does. hyper knows no ports and no `*.domain`, and applies `*` only to names.
+fn proxy_for(server: &Uri, https_proxy: &str, no_proxy: &str) -> Option<Intercept> {
+    let port_suffix = format!(":{}", host_and_port(server).1);
+    let mut hosts = Vec::new();
+    for entry in no_proxy.split(',').map(str::trim) {
+        if entry == "*" {
+            return None;
         }
+        let host = entry.strip_suffix(&port_suffix).filter(|_| entry.parse::<IpAddr>().is_err());
+        hosts.push(host.unwrap_or(entry).trim_matches(['[', ']']).trim_start_matches("*."));
     }
+    Matcher::builder().https(https_proxy).no(hosts.join(",")).build().intercept(server)
 }
 
 /// Host and port; an IPv6 address without its brackets.
@@ -166,4 +156,27 @@ async fn handshake(
 
 pub(crate) fn unavailable(reason: &dyn core::fmt::Display) -> StoreError {
     StoreError::Unavailable { why: reason.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_proxy_accepts_wildcards_and_ports() {
+        for (host, no_proxy, is_direct) in [
+            ("10.96.0.1", "", false),
+            ("10.96.0.1", "a, *", true),
+            ("10.96.0.1", "10.96.0.0/12", true),
+            ("10.96.0.1", "10.96.0.1:443", true),
+            ("10.96.0.1:6443", "10.96.0.1:443", false),
+            ("[fd00::1]", "[fd00::1]:443", true),
+            ("[fd00::1]", "fd00::1:443", false),
+            ("api.example", "*.example:443", true),
+        ] {
+            let server = format!("https://{host}").parse().unwrap();
+            let proxy = proxy_for(&server, "http://proxy:3128", no_proxy);
+            assert_eq!(proxy.is_none(), is_direct, "{host} with {no_proxy}");
+        }
+    }
 }

@@ -5,7 +5,6 @@
 //! own label, each on the condition that the pod is unchanged since the list. So a successor sees
 //! the claim of every predecessor that may still write, and removing it makes that write fail.
 
-use core::{fmt, str::FromStr};
 use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
@@ -13,48 +12,14 @@ use serde_json::{Value as Json, json};
 use tenure_core::{ElectionName, Token, backend::StoreError};
 
 use crate::{
+    config::pod_variable,
     dial::unavailable,
     leases::{Leases, MAX_ATTEMPTS},
     names,
-    publisher::pod_variable,
+    url::Label,
 };
 
 const REQUIRED_PERMISSIONS: &str = "get, list and patch on pods";
-
-/// `KEY=VALUE`.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Label {
-    key: String,
-    value: String,
-}
-
-impl FromStr for Label {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let is_name = |name: &str| {
-            name.len() <= 63
-                && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-                && name.ends_with(|c: char| c.is_ascii_alphanumeric())
-                && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
-        };
-        let is_key = |key: &str| match key.split_once('/') {
-            Some((prefix, name)) => names::is_subdomain(prefix) && is_name(name),
-            None => is_name(key),
-        };
-        let (key, value) = text
-            .split_once('=')
-            .filter(|(key, value)| is_key(key) && is_name(value))
-            .ok_or("a label is KEY=VALUE in the syntax of Kubernetes, as in role=leader")?;
-        Ok(Self { key: key.to_owned(), value: value.to_owned() })
-    }
-}
-
-impl fmt::Display for Label {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}", self.key, self.value)
-    }
-}
 
 #[derive(Debug)]
 pub(crate) struct PodLabel {

@@ -54,12 +54,13 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
         |reason| ConnectError::Unusable { store: String::from("Kubernetes"), why: reason };
     let cluster = config::find(&target, &Environment::current()).map_err(unusable)?;
     let pod_namespace = cluster.namespace.clone();
-    let namespace = target.namespace.unwrap_or_else(|| pod_namespace.clone());
+    let namespace = target.namespace.clone().unwrap_or_else(|| pod_namespace.clone());
     names::validate_label("the namespace", &namespace).map_err(unusable)?;
     // Slightly shorter than the caller's timeout, so that it gets the cause of a failure.
     let read_timeout = connect.timeout.min(connect.ttl.get()) * 9 / 10;
-    let api =
-        Api::new(cluster, read_timeout, connect.ttl.get() * 9 / 10).await.map_err(unusable)?;
+    let api = Api::new(cluster, target.clone(), read_timeout, connect.ttl.get() * 9 / 10)
+        .await
+        .map_err(unusable)?;
     probe(&api, connect.timeout).await?;
     let leases = Arc::new(Leases::new(api, namespace, target.prefix, connect.ttl));
     let slice = target.service.map(|route| {

@@ -1,4 +1,5 @@
-//! Credentials, refreshed in the background so that renewals do not wait for a plugin.
+//! Credentials. Files are read for each connection. A plugin runs in the background, so that
+//! renewals do not wait for it.
 
 use core::time::Duration;
 use std::{process::Stdio, sync::Arc};
@@ -6,9 +7,11 @@ use std::{process::Stdio, sync::Arc};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use hyper::header::HeaderValue;
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use serde_json::{Value as Json, json};
 use tenure_core::backend::decode_text;
+use tenure_tls::Reloading;
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
     process::Command,
@@ -18,11 +21,12 @@ use tokio::{
 };
 
 use crate::{
-    config::{ClusterConfig, Plugin, Source},
+    config::{self, ClusterConfig, Environment, Plugin, Source},
     tls,
+    url::KubernetesUrl,
 };
 
-/// How often credential files are reloaded, as in client-go.
+/// How often a token file is reloaded for open connections, as in client-go.
 const FILE_RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum time between refreshes, however many requests are rejected.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,77 +38,106 @@ const MAX_PLUGIN_OUTPUT: u64 = 1 << 20;
 pub(crate) struct Credentials {
     pub(crate) bearer: Option<HeaderValue>,
     pub(crate) tls: Arc<ClientConfig>,
-    /// Why the last refresh failed.
-    pub(crate) refresh_error: Option<String>,
 }
+
+/// A token, and a certificate with its key.
+type UserSources = (Option<Source>, Option<(Source, Source)>);
 
 #[derive(Debug)]
 pub(crate) struct Login {
-    current: watch::Receiver<Credentials>,
+    credentials: Arc<Reloading<Credentials>>,
+    /// Why the plugin's last run failed. Updated after every refresh.
+    plugin_error: watch::Receiver<Option<String>>,
     refresh_trigger: Arc<Notify>,
     _refresher: JoinSet<()>,
 }
 
 impl Login {
-    pub(crate) async fn new(cluster: Arc<ClusterConfig>) -> Result<Self, String> {
-        let (initial_credentials, mut refresh_after) = load(&cluster).await?;
-        let (sender, current) = watch::channel(initial_credentials);
+    pub(crate) async fn new(
+        cluster: Arc<ClusterConfig>,
+        url: KubernetesUrl,
+    ) -> Result<Self, String> {
+        let plugin_output = Arc::new(Mutex::new(None));
+        let mut refresh_after = refresh_plugin(&cluster, &plugin_output).await?;
+        let load = loader((*cluster).clone(), url, Arc::clone(&plugin_output));
+        let credentials = Arc::new(Reloading::new(load)?);
+        let (sender, plugin_error) = watch::channel(None);
         let refresh_trigger = Arc::new(Notify::new());
         let mut refresher = JoinSet::new();
         let trigger = Arc::clone(&refresh_trigger);
+        let shared_credentials = Arc::clone(&credentials);
         refresher.spawn(async move {
             loop {
                 let _ = timeout(refresh_after, trigger.notified()).await;
-                match load(&cluster).await {
-                    Ok((credentials, next_refresh)) => {
-                        sender.send_replace(credentials);
-                        refresh_after = next_refresh;
-                    }
-                    Err(reason) => {
-                        tracing::debug!(%reason, "no new credentials for Kubernetes");
-                        sender.send_modify(|old| old.refresh_error = Some(reason));
-                        refresh_after = MIN_REFRESH_INTERVAL * 10;
-                    }
-                }
+                let result = refresh_plugin(&cluster, &plugin_output).await;
+                tracing::debug!(?result, "refreshed the credentials for Kubernetes");
+                shared_credentials.reload().await;
+                refresh_after = result.clone().unwrap_or(MIN_REFRESH_INTERVAL * 10);
+                sender.send_replace(result.err());
                 sleep(MIN_REFRESH_INTERVAL).await;
             }
         });
-        Ok(Self { current, refresh_trigger, _refresher: refresher })
+        Ok(Self { credentials, plugin_error, refresh_trigger, _refresher: refresher })
     }
 
     pub(crate) fn current(&self) -> Credentials {
-        self.current.borrow().clone()
+        self.credentials.current()
+    }
+
+    /// Reads the files again, for a new connection.
+    pub(crate) async fn reload(&self) -> Credentials {
+        self.credentials.reload().await
+    }
+
+    /// Why the last refresh failed.
+    pub(crate) fn refresh_error(&self) -> Option<String> {
+        self.plugin_error.borrow().clone().or_else(|| self.credentials.error())
     }
 
     /// Triggers a refresh after the server rejected the credentials, and waits for its result.
     pub(crate) async fn refresh(&self) {
-        let mut current = self.current.clone();
-        current.mark_unchanged();
+        let mut refreshed = self.plugin_error.clone();
+        refreshed.mark_unchanged();
         self.refresh_trigger.notify_one();
         // Cannot fail: the refresh task lives as long as `self`.
-        let _ = current.changed().await;
+        let _ = refreshed.changed().await;
     }
 }
 
-/// Loads credentials, and returns them with the time until the next refresh.
-async fn load(cluster: &ClusterConfig) -> Result<(Credentials, Duration), String> {
-    let (token, identity, refresh_after) = match &cluster.plugin {
-        None => (cluster.token.clone(), cluster.identity.clone(), FILE_RELOAD_INTERVAL),
-        Some(plugin) => {
-            let plugin_error =
-                |reason| format!("the exec plugin {} {reason}", plugin.command.display());
-            let status = run(plugin, cluster).await.map_err(plugin_error)?;
-            let field = |key| {
-                let text = status[key].as_str().filter(|text| !text.is_empty())?;
-                Some(Source::Inline(key, text.to_owned().into()))
-            };
-            let identity = field("clientCertificateData").zip(field("clientKeyData"));
-            (field("token"), identity, refresh_delay(&status))
+/// Returns the function that reads the kubeconfig and the files that it names.
+fn loader(
+    mut cluster: ClusterConfig,
+    url: KubernetesUrl,
+    plugin_output: Arc<Mutex<Option<UserSources>>>,
+) -> impl FnMut() -> Result<Credentials, String> {
+    let environment = Environment::current();
+    move || {
+        if let Ok(newer) = config::find(&url, &environment) {
+            cluster.update_credentials(newer);
         }
+        let sources = plugin_output.lock().clone();
+        let (token, identity) =
+            sources.unwrap_or_else(|| (cluster.token.clone(), cluster.identity.clone()));
+        let bearer = token.map(|token| token.read(bearer_header)).transpose()?;
+        Ok(Credentials { bearer, tls: Arc::new(tls::config(&cluster, identity.as_ref())?) })
+    }
+}
+
+/// Runs the plugin, if there is one. Returns the time until the next refresh.
+async fn refresh_plugin(
+    cluster: &ClusterConfig,
+    output: &Mutex<Option<UserSources>>,
+) -> Result<Duration, String> {
+    let Some(plugin) = &cluster.plugin else { return Ok(FILE_RELOAD_INTERVAL) };
+    let plugin_error = |reason| format!("the exec plugin {} {reason}", plugin.command.display());
+    let status = run(plugin, cluster).await.map_err(plugin_error)?;
+    let field = |key| {
+        let text = status[key].as_str().filter(|text| !text.is_empty())?;
+        Some(Source::Inline(key, text.to_owned().into()))
     };
-    let bearer = token.map(|token| token.read(bearer_header)).transpose()?;
-    let tls = Arc::new(tls::config(cluster, identity.as_ref())?);
-    Ok((Credentials { bearer, tls, refresh_error: None }, refresh_after))
+    let identity = field("clientCertificateData").zip(field("clientKeyData"));
+    *output.lock() = Some((field("token"), identity));
+    Ok(refresh_delay(&status))
 }
 
 fn bearer_header(bytes: &[u8]) -> Result<HeaderValue, String> {

@@ -122,9 +122,3 @@ impl Publisher {
         tracing::debug!(?result, "cleaned up {}", self.resource.name());
     }
 }
-
-/// A value from the downward API.
-pub(crate) fn pod_variable(name: &str) -> Option<String> {
-    let value = std::env::var(name).ok()?;
-    Some(value.trim().to_owned()).filter(|value| !value.is_empty())
-}

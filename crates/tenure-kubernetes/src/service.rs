@@ -14,10 +14,10 @@ use tenure_core::{ElectionName, Token, backend::StoreError};
 use tokio::sync::OnceCell;
 
 use crate::{
+    config::pod_variable,
     dial::unavailable,
     leases::{Leases, MAX_ATTEMPTS},
     object::{TOKEN, annotate, annotation},
-    publisher::pod_variable,
     url::ServiceSpec,
 };
 

@@ -1,14 +1,49 @@
 //! Parses Kubernetes URLs:
 //! `k8s://[NAMESPACE][/PREFIX][?context=NAME&kubeconfig=FILE&service=NAME:PORT&label=KEY=VALUE]`
 
-use std::{path::PathBuf, str::FromStr};
+use std::{fmt, path::PathBuf, str::FromStr};
 
 use tenure_core::backend::{ConnectError, StoreUrl};
 
-use crate::{label::Label, names};
+use crate::names;
+
+/// `KEY=VALUE`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Label {
+    pub(crate) key: String,
+    pub(crate) value: String,
+}
+
+impl FromStr for Label {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let is_name = |name: &str| {
+            name.len() <= 63
+                && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+                && name.ends_with(|c: char| c.is_ascii_alphanumeric())
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        };
+        let is_key = |key: &str| match key.split_once('/') {
+            Some((prefix, name)) => names::is_subdomain(prefix) && is_name(name),
+            None => is_name(key),
+        };
+        let (key, value) = text
+            .split_once('=')
+            .filter(|(key, value)| is_key(key) && is_name(value))
+            .ok_or("a label is KEY=VALUE in the syntax of Kubernetes, as in role=leader")?;
+        Ok(Self { key: key.to_owned(), value: value.to_owned() })
+    }
+}
+
+impl fmt::Display for Label {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.key, self.value)
+    }
+}
 
 /// `web:8080`, or `web:http=8080,metrics=9090` for a Service whose ports have names.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ServiceSpec {
     pub(crate) service: String,
     pub(crate) ports: Vec<(String, u16)>,
@@ -42,7 +77,7 @@ impl FromStr for ServiceSpec {
 }
 
 /// A parsed URL.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct KubernetesUrl {
     /// Defaults to the namespace of the pod, or of the context.
     pub(crate) namespace: Option<String>,

@@ -1,6 +1,7 @@
 //! The connection settings: libpq's parameters and Tenure's, from a URL and the environment.
 
 use std::{
+    collections::BTreeMap,
     net::IpAddr,
     path::{Path, PathBuf},
     str::FromStr,
@@ -53,6 +54,8 @@ pub(crate) struct ConnectionSettings {
     passfile: Option<PathBuf>,
     /// The user that logs in if `config` names none.
     default_user: String,
+    /// The parameters that came from the environment, and their variables.
+    variables: BTreeMap<String, &'static str>,
     pub(crate) schema: String,
     pub(crate) table: String,
     /// Create missing tables.
@@ -137,6 +140,11 @@ impl RawParameters {
     }
 }
 
+fn variable_note(name: &str, variable: Option<&str>) -> String {
+    let Some(variable) = variable else { return String::new() };
+    format!(". The variable {variable} sets {name}=; an empty {name}= in the URL overrides that")
+}
+
 fn parse_config(parameters: &str) -> Result<Config, String> {
     Config::from_str(parameters)
         .map_err(|error| format!("{}; {EXAMPLE}", crate::error::format_with_causes(&error)))
@@ -174,13 +182,16 @@ impl ConnectionSettings {
             url_parameters.chain(query).map(|(name, value)| Parameter::new(name, value)).collect();
         environment.fill_in(&mut parameters);
         let mut raw_parameters = RawParameters::default();
+        let mut variables = BTreeMap::new();
         for Parameter { name, value, variable } in parameters {
-            raw_parameters.set(&name, &value).map_err(|reason| match variable {
-                Some(variable) => format!(
-                    "{reason}. The variable {variable} sets it; an empty {name}= in the URL overrides that"
-                ),
-                None => reason,
-            })?;
+            raw_parameters
+                .set(&name, &value)
+                .map_err(|reason| reason + &variable_note(&name, variable))?;
+            variables.extend(variable.map(|variable| (name, variable)));
+        }
+        // In the URL, a missing file is more likely a typo.
+        if variables.contains_key("sslcert") {
+            raw_parameters.ssl.ignore_missing_cert();
         }
 
         let mut config = parse_config(&raw_parameters.passthrough)?;
@@ -214,11 +225,22 @@ impl ConnectionSettings {
             ssl,
             passfile: raw_parameters.passfile.or_else(|| environment.default_passfile()),
             default_user: environment.user.clone(),
+            variables,
             schema: raw_parameters.schema.unwrap_or_else(|| String::from("public")),
             table: raw_parameters.table.unwrap_or_else(|| String::from("tenure_lease")),
             migrate: raw_parameters.migrate.unwrap_or(true),
             listen: raw_parameters.listen.unwrap_or(true),
         })
+    }
+
+    pub(crate) fn user(&self) -> &str {
+        self.config.get_user().unwrap_or(&self.default_user)
+    }
+
+    /// Sentences to append to an error, for those of these parameters that a variable has set. The
+    /// variable may be meant for another program.
+    pub(crate) fn variable_notes(&self, names: &[&str]) -> String {
+        names.iter().map(|name| variable_note(name, self.variables.get(*name).copied())).collect()
     }
 
     /// Whether a connection may be encrypted.
@@ -249,7 +271,7 @@ impl ConnectionSettings {
     /// Looks up the password in the password file. The error explains why there is none.
     pub(crate) fn stored_password(&self, endpoint: &Endpoint) -> Result<Vec<u8>, String> {
         let path = self.passfile.as_ref().ok_or("this user has no home directory")?;
-        let user = self.config.get_user().unwrap_or(&self.default_user);
+        let user = self.user();
         let database = self.config.get_dbname().unwrap_or(user);
         let address = endpoint.address.map(|address| address.to_string());
         let host = endpoint.host.clone().or(address).unwrap_or_default();

@@ -15,6 +15,7 @@ use tenure_core::{
     ElectionName, Span,
     backend::{ConnectError, Hints, StoreError},
 };
+use tenure_tls::TlsClient;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::lookup_host,
@@ -26,12 +27,12 @@ use tokio_postgres::{
     config::SslMode,
     types::{ToSql, Type},
 };
-use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::{
     address::{ConnectionSettings, Endpoint, is_balanced},
-    error,
+    error::{self, DialError, QueryError},
     sql::Statements,
+    tls,
 };
 
 /// The oldest `server_version_num` that supports our statements.
@@ -49,7 +50,7 @@ pub(crate) struct Dialer {
     pub(crate) settings: ConnectionSettings,
     /// Index of the endpoint that last accepted a connection.
     pub(crate) last_endpoint: AtomicUsize,
-    pub(crate) tls: TlsConnector,
+    pub(crate) tls: Option<TlsClient>,
     pub(crate) sql: Arc<Statements>,
     /// The pending change notifications, shared by all connections.
     pub(crate) hints: Arc<Mutex<Hints>>,
@@ -70,16 +71,6 @@ pub(crate) struct NotifyProbe {
     /// mistaken for a change.
     pub(crate) payload: String,
     pub(crate) received: Notify,
-}
-
-/// The TLS connector, or `None` for plaintext.
-#[derive(Clone)]
-pub(crate) struct TlsConnector(pub(crate) Option<MakeRustlsConnect>);
-
-impl core::fmt::Debug for TlsConnector {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.write_str(if self.0.is_some() { "rustls" } else { "plain" })
-    }
 }
 
 /// The server's durability settings.
@@ -108,21 +99,20 @@ pub(crate) struct PgConnection {
 impl Dialer {
     /// Connects within the timeout to a server that can hold elections.
     pub(crate) async fn dial(&self, listen: bool) -> Result<PgConnection, ConnectError> {
-        match tokio::time::timeout(self.timeout, self.connect(listen)).await {
-            Ok(connection) => connection,
-            Err(_) => Err(ConnectError::Unavailable {
-                store: self.label.clone(),
-                why: format!(
-                    "no connection within {}; check the host and port",
-                    Span(self.timeout)
-                ),
-            }),
-        }
+        let why = match tokio::time::timeout(self.timeout, self.connect(listen)).await {
+            Ok(Ok(connection)) => return Ok(connection),
+            Ok(Err(DialError::Failed(error))) => return Err(error),
+            Ok(Err(DialError::Standby)) => String::from(error::STANDBY_HINT),
+            Err(_) => {
+                format!("no connection within {}; check the host and port", Span(self.timeout))
+            }
+        };
+        Err(ConnectError::Unavailable { store: self.label.clone(), why })
     }
 
     /// Connects to the first server that can grant leases. If no server responds, the first server
     /// is retried in parallel, because the kernel retransmits a lost packet only after a second.
-    async fn connect(&self, listen: bool) -> Result<PgConnection, ConnectError> {
+    async fn connect(&self, listen: bool) -> Result<PgConnection, DialError> {
         let endpoints = &self.settings.endpoints;
         let first_index = if is_balanced(&self.settings.config) {
             std::process::id().try_into().unwrap_or(0)
@@ -143,7 +133,7 @@ impl Dialer {
         &self,
         endpoint: &Endpoint,
         listen: bool,
-    ) -> Result<PgConnection, ConnectError> {
+    ) -> Result<PgConnection, DialError> {
         let mut resolved_endpoints = Vec::new();
         if let (Some(name), None, false) = (&endpoint.host, endpoint.address, endpoint.is_socket())
         {
@@ -174,9 +164,9 @@ impl Dialer {
         count: usize,
         max_repeats: usize,
         attempt: impl Fn(usize) -> F,
-    ) -> Result<PgConnection, ConnectError>
+    ) -> Result<PgConnection, DialError>
     where
-        F: Future<Output = Result<PgConnection, ConnectError>>,
+        F: Future<Output = Result<PgConnection, DialError>>,
     {
         let mut untried_indices = 0..count;
         let mut pending_attempts: FuturesUnordered<_> =
@@ -196,8 +186,8 @@ impl Dialer {
                 }
             }
         }
-        Err(error::most_relevant(&failures)
-            .unwrap_or_else(|| self.unusable_error(String::from("no host"))))
+        let failure = failures.into_iter().min_by_key(DialError::rank);
+        Err(failure.unwrap_or_else(|| self.unusable_error(String::from("no host")).into()))
     }
 
     /// Connects to one server, trying each TLS mode that `sslmode` allows in order.
@@ -205,12 +195,12 @@ impl Dialer {
         &self,
         endpoint: &Endpoint,
         listen: bool,
-    ) -> Result<PgConnection, ConnectError> {
+    ) -> Result<PgConnection, DialError> {
         let mut configs = self.settings.configs(endpoint).into_iter().peekable();
         let backend_pid = Arc::new(Mutex::new(0));
         loop {
             let Some(config) = configs.next() else {
-                return Err(self.unusable_error(String::from("no sslmode is left to try")));
+                return Err(self.unusable_error(String::from("no sslmode is left to try")).into());
             };
             match self.open(&config, &backend_pid).await {
                 Ok((client, driver)) => {
@@ -223,9 +213,18 @@ impl Dialer {
                         self.settings.stored_password(endpoint).err().unwrap_or_default();
                     return Err(self.unusable_error(format!(
                         "it requires a password, but neither the URL nor PGPASSWORD has one, and {passfile_error}"
-                    )));
+                    )).into());
                 }
-                Err(error) => return Err(error::connect_error(&error, self.label.clone())),
+                Err(error) => {
+                    let mut failure = error::connect_error(&error, self.label.clone());
+                    if let ConnectError::Unusable { why, .. } = &mut failure
+                        && (error.code().is_none() || error::is_encryption_mismatch(&error))
+                    {
+                        let names = ["sslmode", "sslrootcert", "sslcert", "channel_binding"];
+                        *why += &self.settings.variable_notes(&names);
+                    }
+                    return Err(failure.into());
+                }
             }
         }
     }
@@ -235,9 +234,10 @@ impl Dialer {
         config: &Config,
         backend_pid: &Arc<Mutex<i32>>,
     ) -> Result<(Client, ConnectionTask), tokio_postgres::Error> {
-        match &self.tls.0 {
+        match &self.tls {
             Some(tls) if config.get_ssl_mode() != SslMode::Disable => {
-                let (client, connection) = config.connect(tls.clone()).await?;
+                let connector = tls::connector(tls, &self.settings).await;
+                let (client, connection) = config.connect(connector).await?;
                 Ok((client, self.drive(connection, backend_pid)))
             }
             _ => {
@@ -255,7 +255,7 @@ impl Dialer {
         driver: ConnectionTask,
         backend_pid: &Mutex<i32>,
         listen: bool,
-    ) -> Result<PgConnection, ConnectError> {
+    ) -> Result<PgConnection, DialError> {
         let to_connect_error = |error| error::connect_error(&error, self.label.clone());
         let row =
             client.query_typed_one(&self.sql.server_info, &[]).await.map_err(to_connect_error)?;
@@ -281,26 +281,29 @@ impl Dialer {
         ConnectError::Unusable { store: self.label.clone(), why }
     }
 
-    fn check_server(&self, row: &Row) -> Result<ServerInfo, ConnectError> {
+    fn check_server(&self, row: &Row) -> Result<ServerInfo, DialError> {
         let version: i32 = row.get("version");
         if version < MIN_SERVER_VERSION {
-            return Err(self.unusable_error(format!(
-                "it is version {}, and at least {} is needed",
-                version / 10_000,
-                MIN_SERVER_VERSION / 10_000
-            )));
+            return Err(self
+                .unusable_error(format!(
+                    "it is version {}, and at least {} is needed",
+                    version / 10_000,
+                    MIN_SERVER_VERSION / 10_000
+                ))
+                .into());
         }
         let is_read_only: bool = row.get("read_only");
         let is_user_setting: bool = row.get("user_reads");
         // During a switchover every server is a standby or read-only for a while.
         if row.get("recovering") || (is_read_only && !is_user_setting) {
-            let why = String::from(error::STANDBY_HINT);
-            return Err(ConnectError::Unavailable { store: self.label.clone(), why });
+            return Err(DialError::Standby);
         }
         if is_read_only && !self.read_only {
-            return Err(self.unusable_error(String::from(
-                "this user is read-only (default_transaction_read_only), so it cannot hold leases",
-            )));
+            let why = format!(
+                "this user is read-only (default_transaction_read_only), so it cannot hold leases{}",
+                self.settings.variable_notes(&["options"])
+            );
+            return Err(self.unusable_error(why).into());
         }
         Ok(ServerInfo {
             fsync: row.get("fsync"),
@@ -382,27 +385,26 @@ impl PgConnection {
         statement: &str,
         params: &[SqlParam<'_>],
         idle_timeout: Duration,
-    ) -> Result<Vec<Row>, StoreError> {
+    ) -> Result<Vec<Row>, QueryError> {
         let started_at = Instant::now();
         loop {
             match self.query_once(statement, params, idle_timeout).await {
-                Err((_, true)) if started_at.elapsed() < idle_timeout => {
+                Err(error) if error.is_conflict() && started_at.elapsed() < idle_timeout => {
                     // Add jitter so that conflicting statements do not retry in lockstep.
                     let jitter = started_at.elapsed().subsec_nanos() % 8_000;
                     tokio::time::sleep(Duration::from_micros(jitter.into())).await;
                 }
-                result => return result.map_err(|(error, _)| error),
+                result => return result,
             }
         }
     }
 
-    /// The flag in the error says whether an immediate retry may succeed.
     async fn query_once(
         &self,
         statement: &str,
         params: &[SqlParam<'_>],
         idle_timeout: Duration,
-    ) -> Result<Vec<Row>, (StoreError, bool)> {
+    ) -> Result<Vec<Row>, QueryError> {
         let sent_at = Instant::now();
         let query = self.client.query_typed(statement, params);
         tokio::pin!(query);
@@ -417,7 +419,7 @@ impl PgConnection {
                         if error::is_fatal(&error) {
                             self.close();
                         }
-                        (error::statement_error(&error), error::is_conflict(&error))
+                        QueryError::new(&error)
                     });
                 }
                 Err(_) if self.last_response_at() > idle_since => {}
@@ -425,7 +427,7 @@ impl PgConnection {
                     self.close();
                     let idle_timeout = Span(idle_timeout);
                     let why = format!("no response for {idle_timeout}; closed the connection");
-                    return Err((StoreError::Unavailable { why }, false));
+                    return Err(StoreError::Unavailable { why }.into());
                 }
             }
         }

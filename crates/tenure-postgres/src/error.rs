@@ -4,7 +4,93 @@ use core::error::Error as _;
 use std::io;
 
 use tenure_core::backend::{ConnectError, StoreError};
-use tokio_postgres::{Error, error::SqlState};
+use tokio_postgres::{
+    Error,
+    error::{DbError, SqlState},
+};
+
+/// A failed statement.
+#[derive(Debug, Clone)]
+pub(crate) struct QueryError {
+    pub(crate) error: StoreError,
+    /// The server's response, if there was one.
+    response: Option<Box<DbError>>,
+}
+
+impl QueryError {
+    pub(crate) fn new(error: &Error) -> Self {
+        Self { error: statement_error(error), response: error.as_db_error().cloned().map(Box::new) }
+    }
+
+    fn code(&self) -> &str {
+        self.response.as_ref().map_or("", |response| response.code().code())
+    }
+
+    /// Whether it failed only because of a concurrent transaction.
+    pub(crate) fn is_conflict(&self) -> bool {
+        [SqlState::T_R_SERIALIZATION_FAILURE.code(), SqlState::T_R_DEADLOCK_DETECTED.code()]
+            .contains(&self.code())
+    }
+
+    /// The server's message, if it denied access.
+    pub(crate) fn denial(&self) -> Option<&str> {
+        let response = self.response.as_ref()?;
+        (*response.code() == SqlState::INSUFFICIENT_PRIVILEGE).then(|| response.message())
+    }
+
+    /// Functions use the same SQLSTATE and the server's message is localized, so this looks for the
+    /// table's name.
+    pub(crate) fn is_denied_on(&self, table: &str) -> bool {
+        let name = table.rsplit('.').next().unwrap_or(table);
+        self.denial().is_some_and(|message| message.contains(name))
+    }
+
+    /// Reports a conflict, a lack of resources, a lock or a timeout as `Unavailable`.
+    pub(crate) fn into_retryable(self) -> StoreError {
+        let is_temporary =
+            ["40", "53", "55P03", "57"].iter().any(|class| self.code().starts_with(class));
+        match self.error {
+            StoreError::Refused { why } if is_temporary => StoreError::Unavailable { why },
+            error => error,
+        }
+    }
+}
+
+impl From<StoreError> for QueryError {
+    fn from(error: StoreError) -> Self {
+        Self { error, response: None }
+    }
+}
+
+impl From<QueryError> for StoreError {
+    fn from(error: QueryError) -> Self {
+        error.error
+    }
+}
+
+/// Why one server cannot be used.
+pub(crate) enum DialError {
+    Standby,
+    Failed(ConnectError),
+}
+
+impl DialError {
+    /// Of several servers' errors, the lowest is reported: first what an operator must fix, and last
+    /// a standby, which is healthy.
+    pub(crate) fn rank(&self) -> u8 {
+        match self {
+            Self::Standby => 2,
+            Self::Failed(ConnectError::Unavailable { .. }) => 1,
+            Self::Failed(_) => 0,
+        }
+    }
+}
+
+impl From<ConnectError> for DialError {
+    fn from(error: ConnectError) -> Self {
+        Self::Failed(error)
+    }
+}
 
 /// Formats an error with its chain of causes.
 pub(crate) fn format_with_causes(error: &Error) -> String {
@@ -35,12 +121,6 @@ fn is_connection_error(code: &SqlState) -> bool {
     matches!(code.code().get(..2), Some("08" | "57")) && *code != SqlState::QUERY_CANCELED
 }
 
-/// Whether a statement failed only because of a concurrent transaction.
-pub(crate) fn is_conflict(error: &Error) -> bool {
-    let codes = [&SqlState::T_R_SERIALIZATION_FAILURE, &SqlState::T_R_DEADLOCK_DETECTED];
-    error.code().is_some_and(|code| codes.contains(&code))
-}
-
 /// Whether toggling TLS may help: the handshake failed, or `pg_hba.conf` allows only the other
 /// mode.
 pub(crate) fn is_encryption_mismatch(error: &Error) -> bool {
@@ -62,7 +142,7 @@ fn is_standby(code: &SqlState) -> bool {
 
 /// Converts the error of a statement. A statement that the server rejected has changed nothing,
 /// because it was its own transaction.
-pub(crate) fn statement_error(error: &Error) -> StoreError {
+fn statement_error(error: &Error) -> StoreError {
     let why = format_with_causes(error);
     let Some(code) = error.code() else { return StoreError::Unavailable { why } };
     if is_connection_error(code) {
@@ -98,7 +178,7 @@ pub(crate) fn connect_error(error: &Error, store: String) -> ConnectError {
             let why = format!("the server is not PostgreSQL ({why}); check the host and port");
             return ConnectError::Unusable { store, why };
         }
-        if mentions_tls(&why) && !is_disconnect(error) {
+        if (mentions_tls(&why) || why.contains("channel binding")) && !is_disconnect(error) {
             let why = format!("{why}{}", certificate_hint(&why));
             return ConnectError::Unusable { store, why };
         }
@@ -107,7 +187,7 @@ pub(crate) fn connect_error(error: &Error, store: String) -> ConnectError {
     if why.contains(AURORA_WAL_ERROR) {
         return ConnectError::Unusable { store, why: format!("{why}; {AURORA_HINT}") };
     }
-    match hint_for(code) {
+    match hint_for(code).or_else(|| pooler_hint(error.as_db_error()?)) {
         Some(hint) => ConnectError::Unusable { store, why: format!("{why}; {hint}") },
         None => ConnectError::Unavailable { store, why },
     }
@@ -121,31 +201,36 @@ fn is_disconnect(error: &Error) -> bool {
     cause.is_some_and(|cause| kinds.contains(&cause.kind()))
 }
 
-/// Whether an error text from [`format_with_causes`] contains a transient SQLSTATE: a conflict, a lack of
-/// resources, a lock or a timeout.
-pub(crate) fn is_temporary(message: &str) -> bool {
-    ["(40", "(53", "(55P03)", "(57"].iter().any(|code| message.contains(code))
-}
-
-/// Picks the most useful error among several servers. Errors that an operator must fix rank first,
-/// and standbys, which are healthy, rank last.
-pub(crate) fn most_relevant(failures: &[ConnectError]) -> Option<ConnectError> {
-    let rank = |error: &&ConnectError| match error {
-        ConnectError::Unavailable { why, .. } if why.contains(STANDBY_HINT) => 2,
-        ConnectError::Unavailable { .. } => 1,
-        _ => 0,
-    };
-    failures.iter().min_by_key(rank).cloned()
+/// PgBouncer uses one SQLSTATE for outages and for logins that can never succeed, so only its
+/// message tells them apart.
+fn pooler_hint(response: &DbError) -> Option<&'static str> {
+    match response.message().split(':').next()? {
+        _ if *response.code() != SqlState::PROTOCOL_VIOLATION => None,
+        text if text.ends_with("authentication failed") || text == "no such user" => {
+            hint_for(&SqlState::INVALID_PASSWORD)
+        }
+        "no such database" => hint_for(&SqlState::INVALID_CATALOG_NAME),
+        text if text.starts_with("unsupported startup parameter") => {
+            Some("remove it; an empty options= in the URL overrides PGOPTIONS")
+        }
+        _ => None,
+    }
 }
 
 /// A suggested fix for a certificate that libpq would have accepted.
 fn certificate_hint(message: &str) -> &'static str {
     if message.contains("CertVersion") {
         "; it is an X.509 v1 certificate, as created by openssl x509 -req without -extfile: \
-         reissue it with subjectAltName, or skip verification (sslmode=require)"
+         reissue it with subjectAltName, or skip verification (sslmode=require without \
+         channel_binding=require)"
     } else if message.contains("not valid for") {
         "; sslmode=verify-full looks for the host in subjectAltName, never in CN: make the certificate \
          with one, or use sslmode=verify-ca"
+    } else if message.contains("HandshakeFailure") {
+        "; the server may require a client certificate, or have a key that is not supported: reissue \
+         its certificate with RSA, P-256 or P-384"
+    } else if message.contains("channel binding") {
+        "; channel_binding=require needs TLS, and scram-sha-256 in pg_hba.conf"
     } else {
         ""
     }

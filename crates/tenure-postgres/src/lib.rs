@@ -33,7 +33,7 @@ use tokio::sync::Notify;
 use tokio_postgres::types::Type;
 
 use address::ConnectionSettings;
-use connection::{Dialer, NotifyProbe, TlsConnector};
+use connection::{Dialer, NotifyProbe};
 use environment::Environment;
 use guarantees::NotifySupport;
 use reconnect::ReconnectingClient;
@@ -68,14 +68,11 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
         settings.config.tcp_user_timeout(connect.timeout);
     }
     let label = settings.label();
-    let tls = if settings.may_encrypt() {
-        Some(tls::connector(&settings).map_err(|why| {
-            let store = label.clone();
-            ConnectError::Unusable { store, why }
-        })?)
-    } else {
-        None
-    };
+    let tls =
+        settings.may_encrypt().then(|| tls::client(&settings)).transpose().map_err(|why| {
+            let why = why + &settings.variable_notes(&["sslrootcert", "sslcert", "sslkey"]);
+            ConnectError::Unusable { store: label.clone(), why }
+        })?;
     let sql = Arc::new(Statements::new(&settings.schema, &settings.table));
     let hints = Arc::default();
     let payload = format!("?{:016x}", connect.process.get());
@@ -85,7 +82,7 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
     let dialer = Arc::new(Dialer {
         settings,
         last_endpoint: AtomicUsize::new(0),
-        tls: TlsConnector(tls),
+        tls,
         sql: Arc::clone(&sql),
         hints: Arc::clone(&hints),
         probe: Arc::new(NotifyProbe { payload, received: Notify::new() }),
@@ -124,6 +121,7 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
         general_client,
         // The server must abort a blocked statement before the client drops the connection.
         lock_timeout: format!("{}ms", idle_timeout.as_millis() * 3 / 4),
+        slots_grant: schema::grant_statement(&dialer, true),
         has_tables: AtomicBool::new(has_tables),
         clock_jumps: Mutex::default(),
         notify_queue: Mutex::default(),

@@ -12,7 +12,10 @@ use tenure_core::backend::{ConnectError, StoreError};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio_postgres::Row;
 
-use crate::connection::{Dialer, PgConnection, SqlParam};
+use crate::{
+    connection::{Dialer, PgConnection, SqlParam},
+    error::QueryError,
+};
 
 /// Backoff between connection attempts, each of which makes a struggling server fork a process.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
@@ -108,16 +111,18 @@ impl ReconnectingClient {
         &self,
         statement: &str,
         params: &[SqlParam<'_>],
-    ) -> Result<Vec<Row>, StoreError> {
+    ) -> Result<Vec<Row>, QueryError> {
         let _guard = self.lock_unless_pipelining().await;
         let started_at = Instant::now();
         loop {
             let result = match self.connection().await {
                 Ok(connection) => connection.query(statement, params, self.idle_timeout).await,
-                Err(error) => Err(to_store_error(error)),
+                Err(error) => Err(to_query_error(error)),
             };
             match result {
-                Err(StoreError::Unavailable { .. }) if started_at.elapsed() < self.idle_timeout => {
+                Err(QueryError { error: StoreError::Unavailable { .. }, .. })
+                    if started_at.elapsed() < self.idle_timeout =>
+                {
                     tokio::time::sleep(MIN_BACKOFF).await;
                 }
                 result => return result,
@@ -130,11 +135,11 @@ impl ReconnectingClient {
         &self,
         (first, params): (&str, &[SqlParam<'_>]),
         (second, second_params): (&str, &[SqlParam<'_>]),
-    ) -> (Result<Vec<Row>, StoreError>, Result<Vec<Row>, StoreError>) {
+    ) -> (Result<Vec<Row>, QueryError>, Result<Vec<Row>, QueryError>) {
         let guard = self.lock_unless_pipelining().await;
         let connection = match self.connection().await {
             Ok(connection) => connection,
-            Err(error) => return (Err(to_store_error(error.clone())), Err(to_store_error(error))),
+            Err(error) => return (Err(to_query_error(error.clone())), Err(to_query_error(error))),
         };
         if guard.is_some() {
             let first = connection.query(first, params, self.idle_timeout).await;
@@ -149,9 +154,9 @@ impl ReconnectingClient {
     }
 }
 
-fn to_store_error(error: ConnectError) -> StoreError {
+fn to_query_error(error: ConnectError) -> QueryError {
     match error {
-        ConnectError::Unusable { why, .. } => StoreError::Refused { why },
-        error => StoreError::Unavailable { why: error.to_string() },
+        ConnectError::Unusable { why, .. } => StoreError::Refused { why }.into(),
+        error => StoreError::Unavailable { why: error.to_string() }.into(),
     }
 }

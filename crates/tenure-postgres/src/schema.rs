@@ -8,7 +8,7 @@ use tokio_postgres::types::Type;
 
 use crate::{
     connection::{Dialer, PgConnection},
-    error,
+    error::{self, QueryError},
     sql::{FORMAT_VERSION, Statements},
 };
 
@@ -51,11 +51,11 @@ pub(crate) async fn check_existing(
     migrate: bool,
 ) -> Result<bool, ConnectError> {
     if tables_exist(dialer, connection).await? {
-        check_format(dialer, connection, true).await?;
+        check_format(dialer, connection).await?;
         return Ok(true);
     }
     if !migrate {
-        return Err(missing_tables_error(dialer, &grant_statement(dialer, READ_PRIVILEGES, false)));
+        return Err(missing_tables_error(dialer));
     }
     let schema = dialer.settings.schema.as_str();
     let statement = "SELECT to_regnamespace($1) IS NOT NULL AS there";
@@ -79,10 +79,7 @@ pub(crate) async fn prepare(
     let sql = &dialer.sql;
     if !tables_exist(dialer, connection).await? {
         if !migrate {
-            return Err(missing_tables_error(
-                dialer,
-                &grant_statement(dialer, WRITE_PRIVILEGES, true),
-            ));
+            return Err(missing_tables_error(dialer));
         }
         if let Err(error) = run_migration(dialer, connection, &sql.create_tables).await {
             let error = error::connect_error(&error, dialer.label.clone());
@@ -91,7 +88,7 @@ pub(crate) async fn prepare(
                     "the tables cannot be created: {why}. Or have a privileged user run this, \
                      and then use migrate=no:\n{}{};",
                     sql.create_tables,
-                    grant_statement(dialer, WRITE_PRIVILEGES, true)
+                    grant_statement(dialer, true)
                 )),
                 error => error,
             });
@@ -110,11 +107,12 @@ pub(crate) async fn prepare(
             tracing::debug!(error = error::format_with_causes(&error), "no table for slots");
         }
     }
-    check_format(dialer, connection, false).await
+    check_format(dialer, connection).await
 }
 
-/// The error that asks an administrator to create the tables and run `grant`.
-fn missing_tables_error(dialer: &Dialer, grant: &str) -> ConnectError {
+/// The error that asks an administrator to create the tables.
+fn missing_tables_error(dialer: &Dialer) -> ConnectError {
+    let grant = grant_statement(dialer, true);
     let Statements { leases_table: leases, lineage_table: lineage, create_tables: schema, .. } =
         &*dialer.sql;
     dialer.unusable_error(format!(
@@ -149,12 +147,9 @@ async fn has_slots_table(dialer: &Dialer, connection: &PgConnection) -> Result<b
 }
 
 /// Converts the error of a query made while connecting.
-fn to_connect_error(dialer: &Dialer, error: StoreError) -> ConnectError {
-    match error {
+fn to_connect_error(dialer: &Dialer, error: QueryError) -> ConnectError {
+    match error.into_retryable() {
         StoreError::Unavailable { why } => {
-            ConnectError::Unavailable { store: dialer.label.clone(), why }
-        }
-        StoreError::Refused { why } if error::is_temporary(&why) => {
             ConnectError::Unavailable { store: dialer.label.clone(), why }
         }
         error => dialer.unusable_error(error.to_string()),
@@ -205,11 +200,12 @@ fn check_columns(
 }
 
 /// The `GRANT` statement that the owner of the tables must run for this user.
-fn grant_statement(dialer: &Dialer, privileges: &str, include_slots: bool) -> String {
+pub(crate) fn grant_statement(dialer: &Dialer, include_slots: bool) -> String {
     let Statements { leases_table: leases, lineage_table: lineage, slots_table: slots, .. } =
         &*dialer.sql;
     let slots = if include_slots { format!(", {slots}") } else { String::new() };
-    let user = dialer.settings.config.get_user().map_or_else(|| String::from("this user"), quoted);
+    let privileges = if dialer.read_only { READ_PRIVILEGES } else { WRITE_PRIVILEGES };
+    let user = quoted(dialer.settings.user());
     format!("GRANT {privileges} ON {leases}, {lineage}{slots} TO {user}")
 }
 
@@ -218,38 +214,22 @@ fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// Whether an error denies access to this table. The message is localized and functions use the
-/// same SQLSTATE, so match on the code and the table name.
-fn is_permission_denied(message: &str, table: &str) -> bool {
-    let name = table.rsplit('.').next().unwrap_or(table);
-    message.contains("42501") && message.contains(name)
-}
-
 /// Verifies the user's privileges and the format version of the tables.
-async fn check_format(
-    dialer: &Dialer,
-    connection: &PgConnection,
-    read_only: bool,
-) -> Result<(), ConnectError> {
+async fn check_format(dialer: &Dialer, connection: &PgConnection) -> Result<(), ConnectError> {
     let lineage = &dialer.sql.lineage_table;
-    let (statement, privileges, verb) = if read_only {
-        (&dialer.sql.check_read_access, READ_PRIVILEGES, "read")
+    let (statement, verb) = if dialer.read_only {
+        (&dialer.sql.check_read_access, "read")
     } else {
-        (&dialer.sql.check_write_access, WRITE_PRIVILEGES, "write to")
+        (&dialer.sql.check_write_access, "write to")
     };
     let result = connection.query(statement, &[], dialer.timeout).await;
     let is_denied = match &result {
         Ok(rows) => !rows.first().is_none_or(|row| row.get("allowed")),
         // Without `SELECT` on the table, the privilege check itself fails.
-        Err(StoreError::Refused { why }) => is_permission_denied(why, lineage),
-        Err(_) => false,
+        Err(error) => error.is_denied_on(lineage),
     };
     if is_denied {
-        let grant = grant_statement(
-            dialer,
-            privileges,
-            !read_only && has_slots_table(dialer, connection).await?,
-        );
+        let grant = grant_statement(dialer, has_slots_table(dialer, connection).await?);
         return Err(dialer.unusable_error(format!(
             "this user may not {verb} its tables; let their owner run: {grant}"
         )));
@@ -271,19 +251,6 @@ async fn check_format(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn permission_error_is_recognized_in_any_locale() {
-        for (message, is_denied) in [
-            ("permission denied for table jobs_line (42501)", true),
-            ("keine Berechtigung für Tabelle jobs_line (42501)", true),
-            ("permission denied for function pg_control_system (42501)", false),
-            ("relation \"jobs_line\" does not exist (42P01)", false),
-        ] {
-            assert_eq!(is_permission_denied(message, "public.jobs_line"), is_denied, "{message}");
-        }
-        assert_eq!(quoted("user"), "\"user\"");
-    }
 
     #[test]
     fn foreign_table_is_detected_by_its_columns() {

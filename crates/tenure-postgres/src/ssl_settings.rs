@@ -1,24 +1,14 @@
 //! libpq's `ssl*` parameters.
 
-use std::path::PathBuf;
+use std::{io::ErrorKind, path::PathBuf};
 
+use tenure_tls::Verification;
 use tokio_postgres::config::SslMode;
 
 use crate::environment::Environment;
 
 /// The values of `ssl_min_protocol_version`, in the order of their minor versions.
 const VERSIONS: [&str; 4] = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
-
-/// How the server's certificate is verified.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verification {
-    /// No verification, as in libpq for `prefer` and `require`.
-    Disabled,
-    /// Verify the issuer.
-    Issuer,
-    /// Verify the issuer and the host name.
-    Host,
-}
 
 /// Where the trusted certificates are.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,6 +68,14 @@ impl SslParameters {
         Ok(())
     }
 
+    /// Sends no certificate if its file does not exist, as libpq does.
+    pub(crate) fn ignore_missing_cert(&mut self) {
+        let error = self.cert.as_ref().and_then(|path| path.metadata().err());
+        self.no_cert |= error.is_some_and(|error| {
+            matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+        });
+    }
+
     pub(crate) fn resolve(self, environment: &Environment) -> Result<SslSettings, String> {
         let uses_system_roots = self.roots == Some(Roots::System);
         let roots = self.roots.or_else(|| environment.default_file("root.crt").map(Roots::File));
@@ -108,7 +106,7 @@ impl SslParameters {
         let default_key = environment.default_file("postgresql.key");
         let has_explicit_identity = self.cert.is_some() || self.key.is_some();
         let identity = self.cert.or(default_cert).zip(self.key.or(default_key));
-        if has_explicit_identity && identity.is_none() {
+        if has_explicit_identity && identity.is_none() && !self.no_cert {
             return Err(String::from(
                 "sslcert= and sslkey= (or PGSSLCERT and PGSSLKEY) must be given together",
             ));

@@ -31,7 +31,7 @@ use tenure_core::{
 use tokio_postgres::{Row, types::Type};
 
 use crate::{
-    clock_jump::ClockJumpDetector, connection::SqlParam, error::is_temporary,
+    clock_jump::ClockJumpDetector, connection::SqlParam, error::QueryError,
     reconnect::ReconnectingClient, sql::Statements,
 };
 
@@ -51,6 +51,8 @@ pub(crate) struct StoreState {
     pub(crate) capabilities: Capabilities,
     /// The value for the server's `lock_timeout` setting.
     pub(crate) lock_timeout: String,
+    /// The `GRANT` that gives this user access to all tables.
+    pub(crate) slots_grant: String,
     /// A read-only client does not create the tables; it waits for the first candidate to do so.
     pub(crate) has_tables: AtomicBool,
     pub(crate) clock_jumps: Mutex<ClockJumpDetector>,
@@ -165,7 +167,7 @@ impl StoreState {
         Ok(self.has_tables.load(Ordering::Relaxed))
     }
 
-    async fn table_exists(&self, table: &str) -> Result<bool, StoreError> {
+    async fn table_exists(&self, table: &str) -> Result<bool, QueryError> {
         let statement = "SELECT to_regclass($1) IS NOT NULL AS there";
         let exists = self.general_client.query(statement, &[(&table, Type::TEXT)]).await?;
         Ok(exists.first().is_some_and(|row| row.get("there")))
@@ -326,27 +328,43 @@ impl StoreState {
             .await
             .map_err(|error| self.slots_error(error))?;
         let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
+        self.parse_slot(slot.election, row)
+    }
+
+    async fn read_slot(&self, election: ElectionName) -> Result<Option<Slot>, StoreError> {
+        let Some(row) = self.slots_row(election.as_str()).await? else { return Ok(None) };
+        Ok(Some(self.parse_slot(election, &row)?).filter(Slot::is_claimed))
+    }
+
+    async fn slots_row(&self, key: &str) -> Result<Option<Row>, StoreError> {
+        if !self.has_slots_table().await? {
+            return Ok(None);
+        }
+        let query = format!("SELECT slot, token FROM {} WHERE election = $1", self.sql.slots_table);
+        let rows = self.general_client.query(&query, &[(&key, Type::TEXT)]).await;
+        Ok(rows.map_err(|error| self.slots_error(error))?.pop())
+    }
+
+    fn parse_slot(&self, election: ElectionName, row: &Row) -> Result<Slot, StoreError> {
         let name = Value::new(row.get::<_, &str>("slot")).map_err(|error| {
             let why = format!("{} contains an invalid slot: {error}", self.sql.slots_table);
             StoreError::Refused { why }
         })?;
-        Ok(Slot { name, token: Token::new(to_unsigned(row.get("token"))), ..slot })
+        Ok(Slot { election, name, token: Token::new(to_unsigned(row.get("token"))) })
     }
 
     /// Makes a temporary error retryable, and adds a hint for users whose privileges were granted
     /// before the slots table existed.
-    fn slots_error(&self, error: StoreError) -> StoreError {
-        let Statements { slots_table: slots, create_slots, .. } = &*self.sql;
-        match error {
-            StoreError::Refused { why } if is_temporary(&why) => StoreError::Unavailable { why },
-            StoreError::Refused { why } if why.contains("42501") => StoreError::Refused {
-                why: format!(
-                    "{why}. Slots have a table of their own; let the owner of the others run:\n\
-                     {create_slots};\nGRANT SELECT, INSERT, UPDATE ON {slots} TO this user"
-                ),
-            },
-            error => error,
+    fn slots_error(&self, error: QueryError) -> StoreError {
+        let Some(denial) = error.denial() else { return error.into_retryable() };
+        let mut statements = self.slots_grant.clone();
+        if !error.is_denied_on(&self.sql.slots_table) {
+            statements = format!("{};\n{statements}", self.sql.create_slots);
         }
+        let why = format!(
+            "{denial}. Slots and runs have a table of their own; let the owner run: {statements};"
+        );
+        StoreError::Refused { why }
     }
 
     /// Notifies observers of a grant in the background, batching concurrent grants.
@@ -363,7 +381,7 @@ impl StoreState {
                 let channel = &store.sql.channel;
                 let params = [(channel as _, Type::TEXT), (&names as _, Type::TEXT_ARRAY)];
                 if let Err(error) = store.general_client.query(&store.sql.notify, &params).await {
-                    tracing::debug!(%error, "NOTIFY failed; observers fall back to polling");
+                    tracing::debug!(error = %error.error, "NOTIFY failed; observers fall back to polling");
                 }
             }
         });
@@ -387,7 +405,7 @@ impl Backend for Postgres {
         Box::pin(async move {
             let StoreState { renewal_client: renewals, sql, lock_timeout, .. } = &*self.0;
             let params = [(lock_timeout as _, Type::TEXT), (&millis(ttl) as _, Type::INT8)];
-            renewals.query(&sql.open_session, &params).await.map(drop)
+            Ok(renewals.query(&sql.open_session, &params).await.map(drop)?)
         })
     }
 
@@ -400,7 +418,7 @@ impl Backend for Postgres {
                 (&i64::from(session.number), Type::INT8),
                 (&sql.channel, Type::TEXT),
             ];
-            work.query(&sql.close_session, params).await.map(drop)
+            Ok(work.query(&sql.close_session, params).await.map(drop)?)
         })
     }
 
@@ -451,6 +469,10 @@ impl Backend for Postgres {
 
     fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
         Box::pin(self.0.remove_run_record(election, expected))
+    }
+
+    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+        Box::pin(self.0.read_slot(election))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

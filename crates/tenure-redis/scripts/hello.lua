@@ -1,7 +1,8 @@
 -- Says which start of the server this is, and notes that it was seen.
--- KEYS: witness. Gives: name, and why it could not be noted, if so.
+-- KEYS: witness. ARGV: 1 for a reader, which notes nothing.
+-- Gives: name, and why it could not be noted, if so.
 local name = server()
-if name == '' then return { name } end
+if name == '' or ARGV[1] == '1' then return { name } end
 -- A server that is full or read-only says so here; holders must be able to renew.
 local noted, why = pcall(quiet, KEYS[1], name, 0, micros())
 if noted then return { name } end

@@ -16,11 +16,11 @@ use std::{
 
 use core::time::Duration;
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use redis::aio::MultiplexedConnection;
+use redis::RedisError;
 use tokio::{sync::Mutex, time::timeout};
 
 use crate::{
-    connector::Connector,
+    connector::{CommandConnection, Connector},
     error::{Failure, FailureKind, classify},
     health::ServerInfo,
     url::{Address, Login},
@@ -40,7 +40,7 @@ pub(crate) struct Cluster {
 struct Node {
     address: Address,
     /// The connection, and the run id of the server behind it.
-    connection: Mutex<Option<(MultiplexedConnection, String)>>,
+    connection: Mutex<Option<(CommandConnection, String)>>,
 }
 
 /// One node's view of who owns the slot.
@@ -141,26 +141,33 @@ impl Cluster {
 
     async fn request_vote(&self, node: &Node) -> Result<Vote, Failure> {
         let (mut connection, run_id) = self.connect(node).await?;
-        let response =
-            redis::cmd("EXISTS").arg(&self.key).query_async::<i64>(&mut connection).await;
-        let moved_to = match response {
-            Ok(_) => None,
-            // The node still owns a slot that it is migrating.
-            Err(error) if error.code() == Some("ASK") => None,
+        match self.redirect(&mut connection, &node.address).await {
+            Ok(moved_to) => Ok(Vote { run_id, moved_to }),
             Err(error) => {
-                match error.redirect_node().and_then(|(to, _)| parse_redirect(to, &node.address)) {
-                    Some(address) => Some(address),
-                    None => {
-                        *node.connection.lock().await = None;
-                        return Err(classify(&error).0);
-                    }
-                }
+                *node.connection.lock().await = None;
+                Err(classify(&error).0)
             }
-        };
-        Ok(Vote { run_id, moved_to })
+        }
     }
 
-    async fn connect(&self, node: &Node) -> Result<(MultiplexedConnection, String), Failure> {
+    /// Where the node at `address` redirects the keys, or `None` if it owns them.
+    pub(crate) async fn redirect(
+        &self,
+        connection: &mut CommandConnection,
+        address: &Address,
+    ) -> Result<Option<Address>, RedisError> {
+        match redis::cmd("EXISTS").arg(&self.key).query_async::<i64>(connection).await {
+            Ok(_) => Ok(None),
+            // The node still owns a slot that it is migrating.
+            Err(error) if error.code() == Some("ASK") => Ok(None),
+            Err(error) => {
+                let owner = error.redirect_node().and_then(|(to, _)| parse_redirect(to, address));
+                owner.map(Some).ok_or(error)
+            }
+        }
+    }
+
+    async fn connect(&self, node: &Node) -> Result<(CommandConnection, String), Failure> {
         let mut cached = node.connection.lock().await;
         if let Some(connected) = &*cached {
             return Ok(connected.clone());

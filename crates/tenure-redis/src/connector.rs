@@ -1,22 +1,24 @@
 //! Opens connections, handling TLS and authentication.
 
-use std::{fmt, path::Path};
+use std::{fmt, io, sync::Arc};
 
 use core::time::Duration;
 use redis::{
-    AsyncConnectionConfig, Client, ClientTlsConfig, ConnectionAddr, ErrorKind, IntoConnectionInfo,
-    RedisConnectionInfo, RedisError, TlsCertificates, aio::MultiplexedConnection,
+    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ErrorKind, IntoConnectionInfo, Pipeline,
+    RedisConnectionInfo, RedisError, RedisFuture, Value,
+    aio::{ConnectionLike, MultiplexedConnection, PubSub},
 };
-use tenure_core::backend::{PemKind, normalize_pem};
+use tenure_tls::{TlsClient, TlsFiles};
+use tokio::{task::JoinSet, time::timeout};
 
 use crate::{
     error::{Failure, implies_authenticated, is_auth_error},
-    url::{Address, Login, TlsFiles},
+    url::{Address, Login},
 };
 
 /// Opens connections to servers and sentinels.
 pub(crate) struct Connector {
-    tls: Option<TlsCertificates>,
+    tls: Option<Arc<TlsClient>>,
     /// The application's client, which has its own address, TLS settings and credentials.
     app_client: Option<Client>,
     timeout: Duration,
@@ -28,12 +30,65 @@ impl fmt::Debug for Connector {
     }
 }
 
-fn read_pem(path: &Path, pem_kind: PemKind) -> Result<Vec<u8>, Failure> {
-    let bytes = std::fs::read(path).map_err(|error| {
-        Failure::unusable(format!("{} cannot be read: {error}", path.display()))
-    })?;
-    normalize_pem(&bytes, pem_kind)
-        .map_err(|why| Failure::unusable(format!("{} {why}", path.display())))
+/// One server and login.
+pub(crate) struct ServerClient {
+    client: Client,
+    /// The client library accepts no certificate verifier, so it gets a stream that is already encrypted.
+    tls: Option<(Arc<TlsClient>, Address)>,
+}
+
+/// A multiplexed connection that closes when its last clone is dropped.
+#[derive(Debug, Clone)]
+pub(crate) struct CommandConnection {
+    inner: MultiplexedConnection,
+    /// A detached task would wait for outstanding responses forever.
+    _driver: Arc<JoinSet<()>>,
+}
+
+impl ConnectionLike for CommandConnection {
+    fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
+        self.inner.req_packed_command(command)
+    }
+
+    fn req_packed_commands<'a>(
+        &'a mut self,
+        pipeline: &'a Pipeline,
+        offset: usize,
+        count: usize,
+    ) -> RedisFuture<'a, Vec<Value>> {
+        self.inner.req_packed_commands(pipeline, offset, count)
+    }
+
+    fn get_db(&self) -> i64 {
+        self.inner.get_db()
+    }
+}
+
+impl ServerClient {
+    async fn connect(&self, response_timeout: Duration) -> Result<CommandConnection, RedisError> {
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(None)
+            .set_response_timeout(Some(response_timeout));
+        let mut tasks = JoinSet::new();
+        let inner = match &self.tls {
+            None => self.client.get_multiplexed_async_connection_with_config(&config).await?,
+            Some((tls, server)) => {
+                let stream = tls.connect(&server.host, server.port, None).await?;
+                let settings = self.client.get_connection_info().redis_settings();
+                let (connection, driver) =
+                    MultiplexedConnection::new_with_config(settings, stream, config).await?;
+                tasks.spawn(driver);
+                connection
+            }
+        };
+        Ok(CommandConnection { inner, _driver: Arc::new(tasks) })
+    }
+
+    pub(crate) async fn pubsub(&self) -> Result<PubSub, RedisError> {
+        let Some((tls, server)) = &self.tls else { return self.client.get_async_pubsub().await };
+        let stream = tls.connect(&server.host, server.port, None).await?;
+        PubSub::new(self.client.get_connection_info().redis_settings(), stream).await
+    }
 }
 
 impl Connector {
@@ -43,20 +98,8 @@ impl Connector {
         app_client: Option<Client>,
         timeout: Duration,
     ) -> Result<Self, Failure> {
-        let Some(files) = tls else { return Ok(Self { tls: None, app_client, timeout }) };
-        let ca =
-            files.ca.as_deref().map(|path| read_pem(path, PemKind::Certificates)).transpose()?;
-        let client_tls = match &files.identity {
-            None => None,
-            Some((certificate, key)) => Some(ClientTlsConfig {
-                client_cert: read_pem(certificate, PemKind::Certificates)?,
-                client_key: read_pem(key, PemKind::Key)?,
-            }),
-        };
-        // Only the first call in a process has an effect; an application that chose another
-        // provider keeps it.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        Ok(Self { tls: Some(TlsCertificates { client_tls, root_cert: ca }), app_client, timeout })
+        let tls = tls.cloned().map(TlsClient::new).transpose().map_err(Failure::unusable)?;
+        Ok(Self { tls: tls.map(Arc::new), app_client, timeout })
     }
 
     fn client(
@@ -64,9 +107,9 @@ impl Connector {
         server: &Address,
         login: Option<&Login>,
         database: i64,
-    ) -> Result<Client, RedisError> {
+    ) -> Result<ServerClient, RedisError> {
         if let Some(client) = &self.app_client {
-            return Ok(client.clone());
+            return Ok(ServerClient { client: client.clone(), tls: None });
         }
         let mut settings = RedisConnectionInfo::default().set_db(database);
         if let Some(Login { user, password, .. }) = login {
@@ -76,17 +119,14 @@ impl Connector {
             settings = settings.set_password(password.expose());
         }
         let host = server.host.clone();
-        let port = server.port;
-        let address = match &self.tls {
-            _ if server.is_socket() => ConnectionAddr::Unix(host.into()),
-            None => ConnectionAddr::Tcp(host, port),
-            Some(_) => ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None },
+        let address = if server.is_socket() {
+            ConnectionAddr::Unix(host.into())
+        } else {
+            ConnectionAddr::Tcp(host, server.port)
         };
         let info = address.into_connection_info()?.set_redis_settings(settings);
-        match &self.tls {
-            None => Client::open(info),
-            Some(certificates) => Client::build_with_tls(info, certificates.clone()),
-        }
+        let tls = self.tls.clone().map(|tls| (tls, server.clone()));
+        Ok(ServerClient { client: Client::open(info)?, tls })
     }
 
     /// Connects with the first login that is accepted. `None` means no authentication.
@@ -95,20 +135,17 @@ impl Connector {
         server: &Address,
         logins: &[Option<&Login>],
         database: i64,
-    ) -> Result<(Client, MultiplexedConnection), RedisError> {
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(self.timeout))
-            .set_response_timeout(Some(self.timeout));
+    ) -> Result<(ServerClient, CommandConnection), RedisError> {
         let mut auth_error = None;
         for login in logins {
             let client = self.client(server, *login, database)?;
             let attempt = async {
-                let mut connection =
-                    client.get_multiplexed_async_connection_with_config(&config).await?;
+                let connected = timeout(self.timeout, client.connect(self.timeout)).await;
+                let mut connection = connected.map_err(io::Error::from)??;
                 // A server reports that it requires authentication only in response to a command.
                 if login.is_none()
                     && let Err(error) =
-                        redis::cmd("PING").query_async::<redis::Value>(&mut connection).await
+                        redis::cmd("PING").query_async::<Value>(&mut connection).await
                     && !implies_authenticated(&error)
                 {
                     return Err(error);

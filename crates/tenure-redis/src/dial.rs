@@ -7,7 +7,7 @@ use core::{
     time::Duration,
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use redis::{Client, aio::MultiplexedConnection};
+use redis::{Client, RedisError};
 use tokio::{
     net::{TcpStream, lookup_host},
     time::timeout,
@@ -15,8 +15,8 @@ use tokio::{
 
 use crate::{
     cluster::Cluster,
-    connector::Connector,
-    error::{Failure, FailureKind, classify},
+    connector::{CommandConnection, Connector, ServerClient},
+    error::{Failure, classify, is_name_mismatch},
     health::ServerInfo,
     keys::Keys,
     scripts::Scripts,
@@ -37,8 +37,8 @@ pub(crate) struct Connection {
     pub(crate) address: Address,
     /// Identifies the server's current run, as reported by the handshake script `hello.lua`.
     pub(crate) server_id: String,
-    pub(crate) connection: MultiplexedConnection,
-    pub(crate) client: Client,
+    pub(crate) connection: CommandConnection,
+    pub(crate) client: ServerClient,
     pub(crate) server_info: ServerInfo,
 }
 
@@ -47,6 +47,11 @@ impl fmt::Debug for Connection {
         let Self { id, address, server_id, .. } = self;
         write!(f, "Connection({id}, {address}, {server_id})")
     }
+}
+
+enum Handshake {
+    Connected(Box<Connection>),
+    Redirected(Address),
 }
 
 #[derive(Debug)]
@@ -60,6 +65,7 @@ pub(crate) struct Dialer {
     cluster: Option<Cluster>,
     /// Timeout for one response.
     pub(crate) response_timeout: Duration,
+    read_only: bool,
     next_connection_id: AtomicU64,
 }
 
@@ -71,6 +77,7 @@ impl Dialer {
         keys: Keys,
         scripts: Scripts,
         response_timeout: Duration,
+        read_only: bool,
     ) -> Result<Self, Failure> {
         let nodes = match &config.deployment {
             Deployment::Server(address) if client.is_none() => Some(core::slice::from_ref(address)),
@@ -109,6 +116,7 @@ impl Dialer {
             sentinels,
             cluster,
             response_timeout,
+            read_only,
             next_connection_id,
         })
     }
@@ -116,10 +124,7 @@ impl Dialer {
     /// Connects to the current primary.
     pub(crate) async fn dial(&self) -> Result<Connection, Failure> {
         if let Deployment::Server(address) = &self.config.deployment {
-            match self.dial_at(address.clone()).await {
-                Err(error) if error.kind == FailureKind::Redirected && self.cluster.is_some() => {}
-                result => return result,
-            }
+            return self.dial_at(address.clone()).await;
         }
         let address = match (&self.sentinels, &self.cluster) {
             (Some(sentinels), _) => sentinels.primary().await?,
@@ -167,33 +172,61 @@ impl Dialer {
         timeout(PROBE_TIMEOUT, probing).await.is_ok()
     }
 
-    /// Connects to the primary at this address.
-    pub(crate) async fn dial_at(&self, address: Address) -> Result<Connection, Failure> {
-        // One timeout covers all round trips of the handshake.
-        let result = timeout(self.response_timeout * 2, self.handshake(address.clone())).await;
-        let result = result.unwrap_or_else(|_| Err(Failure::no_response("no response in time")));
-        result
-            .map_err(|error| Failure { message: format!("{address}: {}", error.message), ..error })
+    /// Connects to the primary at this address. The only node in a URL may redirect to another.
+    pub(crate) async fn dial_at(&self, mut address: Address) -> Result<Connection, Failure> {
+        let mut may_redirect = self.is_fixed_address(&address);
+        loop {
+            // One timeout covers all round trips of the handshake.
+            let handshake = self.handshake(address.clone(), core::mem::take(&mut may_redirect));
+            let result = timeout(self.response_timeout * 2, handshake).await;
+            match result.unwrap_or_else(|_| Err(Failure::no_response("no response in time"))) {
+                Ok(Handshake::Connected(connection)) => return Ok(*connection),
+                Ok(Handshake::Redirected(owner)) => address = owner,
+                Err(error) => {
+                    return Err(Failure {
+                        message: format!("{address}: {}", error.message),
+                        ..error
+                    });
+                }
+            }
+        }
     }
 
-    async fn handshake(&self, address: Address) -> Result<Connection, Failure> {
+    fn connect_failure(&self, address: &Address, error: &RedisError) -> Failure {
+        let mut failure = classify(error).0;
+        if self.config.tls.is_some() && error.is_timeout() {
+            // A plaintext port treats the TLS hello as an incomplete command and waits for the rest.
+            failure.message += "; if that port has no TLS, use redis:// instead of rediss://";
+        } else if !self.is_fixed_address(address) && is_name_mismatch(error) {
+            failure.message += match self.sentinels {
+                Some(_) => ", or set resolve-hostnames and announce-hostnames on the sentinels",
+                None => {
+                    ", or set cluster-announce-hostname and cluster-preferred-endpoint-type \
+                     hostname on every node"
+                }
+            };
+        }
+        failure
+    }
+
+    async fn handshake(&self, address: Address, may_redirect: bool) -> Result<Handshake, Failure> {
         let classify_error = |error| classify(&error).0;
         let logins = Login::attempts(self.config.login.as_ref());
         let connected = self.connector.connect(&address, &logins, self.config.database).await;
-        let (client, mut connection) = connected.map_err(|error| {
-            let mut failure = classify_error(error);
-            if self.config.tls.is_some() && failure.message.contains("in time") {
-                // A plaintext port treats the TLS hello as an incomplete command and waits for the
-                // rest.
-                failure
-                    .message
-                    .push_str("; if that port has no TLS, use redis:// instead of rediss://");
-            }
-            failure
-        })?;
+        let (client, mut connection) =
+            connected.map_err(|error| self.connect_failure(&address, &error))?;
         let info: String =
             redis::cmd("INFO").query_async(&mut connection).await.map_err(classify_error)?;
         let server_info = ServerInfo::parse(&info);
+        // Ask on this connection: behind a load balancer, the next one may reach another node.
+        if may_redirect
+            && server_info.is_in_cluster()
+            && let Some(cluster) = &self.cluster
+            && let Some(owner) =
+                cluster.redirect(&mut connection, &address).await.map_err(classify_error)?
+        {
+            return Ok(Handshake::Redirected(owner));
+        }
         server_info.check()?;
         // Confirm before running `hello.lua`, which starts the grace period for the previous
         // primary's leases.
@@ -201,7 +234,7 @@ impl Dialer {
             cluster.confirm(&address, server_info.run_id()).await?;
         }
         let mut hello = self.scripts.hello.prepare_invoke();
-        hello.key(self.keys.server_run());
+        hello.key(self.keys.server_run()).arg(self.read_only);
         let reply: Vec<String> =
             hello.invoke_async(&mut connection).await.map_err(classify_error)?;
         let mut reply = reply.into_iter();
@@ -213,6 +246,7 @@ impl Dialer {
             tracing::warn!(%address, %why, "Redis is rejecting writes");
         }
         let id = self.next_connection_id.fetch_add(1, Ordering::Relaxed);
-        Ok(Connection { id, address, server_id, connection, client, server_info })
+        let connection = Connection { id, address, server_id, connection, client, server_info };
+        Ok(Handshake::Connected(Box::new(connection)))
     }
 }

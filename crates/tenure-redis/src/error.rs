@@ -18,8 +18,6 @@ pub(crate) enum FailureKind {
     Rejected,
     /// The server is starting or not the primary, as during a failover.
     Failover,
-    /// Another node of the Redis Cluster owns the keys.
-    Redirected,
     /// The configuration must be changed first.
     Unusable,
 }
@@ -83,7 +81,7 @@ const KNOWN_ERRORS: [(&str, FailureKind, bool, &str); 15] = [
         true,
         "the Redis Cluster is down (-CLUSTERDOWN): some slot has no server",
     ),
-    ("MOVED", FailureKind::Redirected, true, REDIRECTED),
+    ("MOVED", FailureKind::Failover, true, REDIRECTED),
     ("ASK", FailureKind::Failover, false, MIGRATING),
     ("TRYAGAIN", FailureKind::Failover, false, MIGRATING),
     (
@@ -105,7 +103,8 @@ const KNOWN_ERRORS: [(&str, FailureKind, bool, &str); 15] = [
         false,
         "this user lacks the required permissions (-NOPERM). It needs: ACL SETUSER name on \
          >password ~{tenure}:* &{tenure}:* +@read +@write +@scripting +@pubsub +@connection +info \
-         +time, where prefix=NAME replaces {tenure} with {NAME}",
+         +time, where prefix=NAME replaces {tenure} with {NAME}. Commands that only read need no \
+         +@write",
     ),
     (
         "DENIED",
@@ -150,9 +149,7 @@ impl Failure {
     pub(crate) fn to_store_error(&self) -> StoreError {
         let why = self.message.clone();
         match self.kind {
-            FailureKind::NoResponse | FailureKind::Failover | FailureKind::Redirected => {
-                StoreError::Unavailable { why }
-            }
+            FailureKind::NoResponse | FailureKind::Failover => StoreError::Unavailable { why },
             FailureKind::Rejected | FailureKind::Unusable => StoreError::Refused { why },
         }
     }
@@ -229,6 +226,12 @@ pub(crate) fn is_temporary(error: &RedisError) -> bool {
     KNOWN_ERRORS
         .iter()
         .any(|(code, kind, ..)| *kind == FailureKind::Rejected && has_code(&message, code))
+}
+
+/// Whether rustls found that the server's certificate is for another host. The client library
+/// exposes only the text.
+pub(crate) fn is_name_mismatch(error: &RedisError) -> bool {
+    error.to_string().contains("certificate not valid for name")
 }
 
 /// Whether the server returns this error only to clients that it has accepted.
@@ -364,7 +367,7 @@ mod tests {
             ),
             ("ERR DB index is out of range", FailureKind::Unusable, true, "databases"),
             ("ERR Authentication required.", FailureKind::Unusable, false, "password"),
-            ("MOVED 3999 127.0.0.1:6381", FailureKind::Redirected, true, "slot"),
+            ("MOVED 3999 127.0.0.1:6381", FailureKind::Failover, true, "slot"),
             (
                 "ERR This Redis command is not allowed from script script: ab, on @user_script:1.",
                 FailureKind::Unusable,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::{Failure, FailureKind, REDIRECTED};
+use crate::error::{Failure, REDIRECTED};
 
 /// The parsed reply to `INFO`.
 #[derive(Debug, Clone, Default)]
@@ -52,10 +52,7 @@ impl ServerInfo {
             return Err(Failure::failover("Redis has just started and is loading its data"));
         }
         if self.get("role") == "slave" && self.is_in_cluster() {
-            return Err(Failure {
-                kind: FailureKind::Redirected,
-                message: String::from(REDIRECTED),
-            });
+            return Err(Failure::failover(REDIRECTED));
         }
         if self.get("role") == "slave" {
             return Err(Failure::failover(format!(

@@ -141,7 +141,7 @@ impl Subscriber {
         let channels: Vec<_> =
             self.followed_elections.iter().map(|name| self.keys.channel(name)).collect();
         let subscribed = tokio::time::timeout(self.manager.response_timeout(), async {
-            let (mut sink, stream) = connection.client.get_async_pubsub().await?.split();
+            let (mut sink, stream) = connection.client.pubsub().await?.split();
             for channels in channels.chunks(SUBSCRIBE_BATCH_SIZE) {
                 sink.subscribe(channels).await?;
             }

@@ -104,7 +104,14 @@ async fn open(
     let response_timeout =
         (connect.timeout.min(connect.ttl.get()) * 3 / 4).max(MIN_RESPONSE_TIMEOUT);
     let deployment = config.deployment.clone();
-    let dialer = Dialer::new(config, client, keys.clone(), scripts.clone(), response_timeout);
+    let dialer = Dialer::new(
+        config,
+        client,
+        keys.clone(),
+        scripts.clone(),
+        response_timeout,
+        connect.only_looks,
+    );
     let connected = match dialer {
         Ok(dialer) => ConnectionManager::new(dialer).await,
         Err(error) => Err(error),

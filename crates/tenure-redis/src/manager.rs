@@ -262,7 +262,7 @@ async fn watch_sentinel(
     loop {
         let pubsub = tokio::time::timeout(response_timeout * 2, async {
             let (client, _) = sentinels.connect(&sentinel).await?;
-            let mut pubsub = client.get_async_pubsub().await?;
+            let mut pubsub = client.pubsub().await?;
             pubsub.subscribe(SWITCH_MASTER_CHANNEL).await?;
             Ok::<_, redis::RedisError>(pubsub)
         });

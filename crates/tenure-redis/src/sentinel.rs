@@ -15,10 +15,10 @@ use std::{
 use core::time::Duration;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use redis::{Client, RedisError, aio::MultiplexedConnection};
+use redis::RedisError;
 
 use crate::{
-    connector::Connector,
+    connector::{CommandConnection, Connector, ServerClient},
     error::{Failure, classify},
     url::{Address, Login},
 };
@@ -30,7 +30,7 @@ pub(crate) const SWITCH_MASTER_CHANNEL: &str = "+switch-master";
 #[derive(Debug)]
 struct SentinelNode {
     address: Address,
-    connection: tokio::sync::Mutex<Option<MultiplexedConnection>>,
+    connection: tokio::sync::Mutex<Option<CommandConnection>>,
 }
 
 /// Sentinel addresses by ID.
@@ -68,7 +68,7 @@ impl Sentinels {
     pub(crate) async fn connect(
         &self,
         address: &Address,
-    ) -> Result<(Client, MultiplexedConnection), RedisError> {
+    ) -> Result<(ServerClient, CommandConnection), RedisError> {
         let logins = match &self.logins {
             (Some(sentinel_login), _) => vec![Some(sentinel_login)],
             (None, Some(server_login)) => vec![None, Some(server_login)],
@@ -200,10 +200,7 @@ impl Sentinels {
 
     /// Returns the cached connection or opens one. It is cloned rather than taken, because the
     /// query is cancelled as soon as the other sentinels form a majority.
-    async fn connection_to(
-        &self,
-        node: &SentinelNode,
-    ) -> Result<MultiplexedConnection, RedisError> {
+    async fn connection_to(&self, node: &SentinelNode) -> Result<CommandConnection, RedisError> {
         let mut cached = node.connection.lock().await;
         if let Some(connection) = &*cached {
             return Ok(connection.clone());

@@ -267,9 +267,21 @@ impl RedisStore {
         script.arg(slot.token.get()).arg(slot.name.as_str());
         let (reply, conn) = self.run_job_script(&script).await?;
         self.manager.confirm(&conn).await?;
+        self.parse_slot(&slot.election, reply)
+    }
+
+    async fn read_slot(&self, election: ElectionName) -> Result<Option<Slot>, StoreError> {
+        let script = self.scripts.take_slot.key(self.keys.slot(&election));
+        let (reply, conn): (Option<_>, _) = self.run_job_script(&script).await?;
+        self.manager.confirm(&conn).await?;
+        let slot = reply.map(|reply| self.parse_slot(&election, reply)).transpose()?;
+        Ok(slot.filter(Slot::is_claimed))
+    }
+
+    fn parse_slot(&self, election: &ElectionName, reply: redis::Value) -> Result<Slot, StoreError> {
         let text = redis::from_redis_value::<String>(reply).ok();
-        text.and_then(|text| Slot::from_text(&slot.election, &text)).ok_or_else(|| {
-            let why = format!("{} does not contain a valid slot", self.keys.slot(&slot.election));
+        text.and_then(|text| Slot::from_text(election, &text)).ok_or_else(|| {
+            let why = format!("{} does not contain a valid slot", self.keys.slot(election));
             StoreError::Refused { why }
         })
     }
@@ -466,6 +478,10 @@ impl Backend for RedisStore {
 
     fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
         Box::pin(self.call_run_record_script(election, vec![Vec::new(), expected]))
+    }
+
+    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+        Box::pin(self.read_slot(election))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

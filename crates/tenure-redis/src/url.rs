@@ -3,14 +3,13 @@
 use std::{fmt, path::PathBuf};
 
 use core::time::Duration;
-use tenure_core::backend::{ConnectError, Host, Secret, StoreUrl, UrlParts};
+use tenure_core::backend::{ConnectError, Host, Secret, StoreProfile, StoreUrl, UrlParts};
+use tenure_tls::TlsFiles;
 
 const DEFAULT_PREFIX: &str = "tenure";
 const REDIS_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
-/// The default maximum TTL of any candidate. No leader is elected for this long after a restart
-/// that may have lost data.
-const DEFAULT_MAX_TTL: Duration = Duration::from_secs(10);
+const DEFAULT_MAX_TTL: Duration = StoreProfile::REDIS.max_ttl.expect("Redis has a maximum ttl");
 
 /// One server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,15 +53,6 @@ impl Login {
             login => vec![login],
         }
     }
-}
-
-/// TLS settings.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct TlsFiles {
-    /// CA file to trust instead of the system roots.
-    pub(crate) ca: Option<PathBuf>,
-    /// Client certificate and key files.
-    pub(crate) identity: Option<(PathBuf, PathBuf)>,
 }
 
 /// One server, several nodes of a Redis Cluster, or a primary that is discovered through sentinels.
@@ -190,7 +180,7 @@ impl RedisConfig {
                     ));
                 }
                 ("longest", _) => {
-                    self.max_ttl = parse_duration(&value).ok_or_else(|| {
+                    self.max_ttl = StoreProfile::parse_max_ttl(&value).ok_or_else(|| {
                         String::from(
                             "longest= is the longest lease of any candidate, as 30s or 500ms",
                         )
@@ -264,16 +254,6 @@ fn parse_database(text: &str) -> Result<i64, String> {
             String::from("expected a database number after the host: redis://host:6379/0")
         }),
     }
-}
-
-/// `500ms`, `30s`, `5m` or `1h`.
-fn parse_duration(text: &str) -> Option<Duration> {
-    let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000)];
-    let millis = units.iter().find_map(|(unit, millis)| {
-        let number: u64 = text.strip_suffix(unit)?.trim().parse().ok()?;
-        number.checked_mul(*millis)
-    });
-    millis.filter(|millis| *millis > 0).map(Duration::from_millis)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use tenure_command::{
 };
 use tenure_core::{
     ElectionName,
+    backend::StoreProfile,
     job::JobSpec,
     partitions::partition_name,
     timing::{Ttl, adaptive::TtlRange},
@@ -86,13 +87,12 @@ impl Settings {
         let has_slot =
             options.candidate.once_per.is_some() || options.candidate.at_most_every.is_some();
         let defaults = if has_slot || options.is_lock { Defaults::JOB } else { Defaults::SERVICE };
-        let max_ttl = targets::store_url(global).and_then(tenure_command::store::max_ttl);
+        let profile = targets::store_url(global).map(StoreProfile::of);
+        let max_ttl = profile.and_then(|profile| Ttl::new(profile.max_ttl?).ok());
         let defaults = max_ttl.map_or(defaults, |max_ttl| defaults.with_max_ttl(max_ttl));
-        let on_kubernetes =
-            targets::store_url(global).is_some_and(tenure_command::store::is_kubernetes);
+        let on_kubernetes = profile == Some(StoreProfile::KUBERNETES);
         let defaults = if on_kubernetes { defaults.on_kubernetes() } else { defaults };
-        let recovery_time =
-            targets::store_url(global).and_then(tenure_command::store::recovery_time);
+        let recovery_time = profile.and_then(|profile| profile.recovery_time);
         let defaults =
             recovery_time.map_or(defaults, |recovery| defaults.with_recovery_time(recovery));
         let accept = |budget: &Budget| address::fits_budget(&options.address, budget);
@@ -252,7 +252,7 @@ impl Settings {
             budget: self.budget,
             // Only a fallback: a store that knows the leader responds sooner.
             wait_timeout: if timing.no_wait {
-                Some(self.request_timeout * 5 / 4)
+                Some(self.request_timeout * 5 / 4 + self.store.grace_period(self.budget.ttl))
             } else {
                 timing.wait
             },

@@ -1,7 +1,7 @@
 //! Selects the store: a URL, a local cluster, a quorum with an embedded node, or this user's files
 //! on this host.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use tenure::{Elector, ElectorBuilder, Error};
 use tenure_command::{
@@ -17,7 +17,7 @@ use tenure_command::{
 };
 use tenure_core::{
     NodeName, Zone,
-    backend::StoreUrl,
+    backend::{StoreProfile, StoreUrl},
     timing::{Drift, Ttl},
 };
 use tenure_quorum::{
@@ -130,7 +130,7 @@ impl StoreTarget {
     /// Describes when the store temporarily elects no leader.
     pub(crate) fn idle_reason(&self) -> Option<&'static str> {
         match self {
-            Self::Url(url, _) => store::blackout_reason(url),
+            Self::Url(url, _) => StoreProfile::of(url).grace_period_note,
             _ => None,
         }
     }
@@ -138,8 +138,16 @@ impl StoreTarget {
     /// Describes how much later than other stores this one expires a lease.
     pub(crate) fn expiry_lag_note(&self) -> Option<&'static str> {
         match self {
-            Self::Url(url, _) => store::expiry_delay_note(url),
+            Self::Url(url, _) => StoreProfile::of(url).expiry_delay_note,
             _ => None,
+        }
+    }
+
+    /// How long the store may elect no leader although nobody leads.
+    pub(crate) fn grace_period(&self, ttl: Ttl) -> Duration {
+        match self {
+            Self::Url(url, _) => store::grace_period(url, ttl),
+            _ => Duration::ZERO,
         }
     }
 

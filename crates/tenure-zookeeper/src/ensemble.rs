@@ -13,7 +13,7 @@ use tokio::{
     net::lookup_host,
     time::{Instant, sleep, timeout, timeout_at},
 };
-use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, SessionInfo, StateWatcher};
+use zookeeper_client::{Client, Error, SessionInfo, StateWatcher};
 
 use crate::handshake::is_standalone;
 
@@ -163,7 +163,7 @@ pub(crate) fn to_store_error(error: &Error, session: Option<SessionId>) -> Store
         (_, Some(session)) if is_session_over(error) => StoreError::NoSession { session },
         (Error::NoAuth | Error::AuthFailed, _) => StoreError::Refused {
             why: String::from(
-                "this user may not write there; check the user and the password in the URL, and \
+                "this user has no access there; check the user and the password in the URL, and \
                  the ACLs of the nodes (getAcl in zkCli)",
             ),
         },
@@ -195,12 +195,8 @@ impl Ensemble {
         }
     }
 
-    /// With a login, new nodes are accessible only to their creator; otherwise to everyone.
-    pub(crate) fn create_options(&self, mode: CreateMode) -> CreateOptions<'static> {
-        match self.connector.login {
-            Some(_) => mode.with_acls(Acls::creator_all()),
-            None => mode.with_acls(Acls::anyone_all()),
-        }
+    pub(crate) fn has_login(&self) -> bool {
+        self.connector.login.is_some()
     }
 
     /// Opens a connection for a session, unless there is one.

@@ -22,7 +22,7 @@ use tenure_core::{
     Span,
     backend::{Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError},
 };
-use zookeeper_client::{Client, CreateMode, Error};
+use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use ensemble::{Connector, Ensemble, with_alternate_addresses, with_retries};
 use handshake::{HandshakeError, SessionLimits};
@@ -42,7 +42,7 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
     let limits = probe_limits(&config, connect.timeout).await?;
     let tick = config.tick.unwrap_or_else(|| limits.tick());
     let ttl = connect.ttl.get();
-    if ttl > limits.max_timeout {
+    if ttl > limits.max_timeout && !connect.only_looks {
         let max_timeout = limits.max_timeout;
         return Err(unusable(format!(
             "its sessions last at most {max_timeout:?}; ask for a shorter ttl than {ttl:?}, or raise \
@@ -53,7 +53,7 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
     // timeout.
     let operation_timeout = connect.timeout.min(ttl.max(limits.min_timeout)) * 9 / 10;
     let report_delay = tick * 3 / 4;
-    if !limits.standalone && operation_timeout <= report_delay * 4 / 3 {
+    if !connect.only_looks && !limits.standalone && operation_timeout <= report_delay * 4 / 3 {
         return Err(unusable(format!(
             "a renewal takes {} with its ticks of {}; use a timeout above {}, or lower \
              its tickTime",
@@ -65,14 +65,14 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
     let rotation = usize::try_from(connect.process.get() % 1024).unwrap_or(0);
     let mut servers = config.servers.clone();
     servers.rotate_left(rotation % config.servers.len().max(1));
-    let shared_session_timeout = ttl.max(limits.min_timeout);
+    let shared_session_timeout = ttl.min(limits.max_timeout).max(limits.min_timeout);
     let connector =
         Connector { servers, login: config.login.clone(), was_standalone: limits.standalone };
     let ensemble =
         Ensemble::new(connector, operation_timeout, report_delay, shared_session_timeout);
     let store =
         ZooKeeper::new(ensemble, Paths::new(config.base.clone()), capabilities(&limits, tick));
-    let result = tokio::time::timeout(connect.timeout, prepare(&store)).await;
+    let result = tokio::time::timeout(connect.timeout, prepare(&store, connect.only_looks)).await;
     match result {
         Ok(Ok(())) => {
             warn_of_ignored_server(&config);
@@ -124,14 +124,21 @@ async fn probe_limits(
     Err(ConnectError::Unavailable { store: config.label(), why: reason })
 }
 
-/// Creates the parent nodes, and checks that this user may write under them.
-async fn prepare(store: &ZooKeeper) -> Result<(), StoreError> {
+/// Creates the parent nodes, and checks that this user may write under them. A read-only client
+/// only checks that it may read.
+async fn prepare(store: &ZooKeeper, read_only: bool) -> Result<(), StoreError> {
     let client = store.ensemble.shared_client().await?;
-    let options = store.ensemble.create_options(CreateMode::Persistent);
+    if read_only {
+        return with_retries!(store.ensemble, None, async {
+            store::ignore_missing(client.get_data(&store.paths.elections()).await.map(drop))
+        });
+    }
+    let acl = with_retries!(store.ensemble, None, store.new_node_acl(&client))?;
+    let options = CreateMode::Persistent.with_acls(Acls::new(&acl));
     for path in [store.paths.elections(), store.paths.sessions()] {
         create_with_parents(store, &client, &path, &options).await?;
         let probe = format!("{path}/{}", store::PROBE_PREFIX);
-        let ephemeral = store.ensemble.create_options(CreateMode::EphemeralSequential);
+        let ephemeral = CreateMode::EphemeralSequential.with_acls(Acls::new(&acl));
         with_retries!(store.ensemble, None, async {
             let (_, sequence) = client.create(&probe, &[], &ephemeral).await?;
             store::ignore_missing(client.delete(&format!("{probe}{sequence}"), None).await)

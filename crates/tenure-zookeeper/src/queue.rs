@@ -8,7 +8,7 @@ use tenure_core::{
     ElectionName, Revision, SessionId, Token, WallTime,
     backend::{Bid, Holding, Record, StoreError},
 };
-use zookeeper_client::{Client, CreateMode, Error, Stat};
+use zookeeper_client::{Acls, Client, CreateMode, Error, Stat};
 
 use crate::{
     claims::{CandidateNode, NodeState},
@@ -86,7 +86,8 @@ impl ZooKeeper {
 
     async fn create(&self, client: &Client, bid: &Bid) -> Result<CandidateNode, Error> {
         let prefix = self.paths.candidacy(&bid.election, bid.session);
-        let options = self.ensemble.create_options(CreateMode::EphemeralSequential);
+        let acl = self.new_node_acl(client).await?;
+        let options = CreateMode::EphemeralSequential.with_acls(Acls::new(&acl));
         // From here on the node may exist, even if the request fails.
         self.claims.lock().set_node(bid.session, &bid.election, NodeState::Unknown);
         loop {
@@ -99,7 +100,7 @@ impl ZooKeeper {
                 // ZooKeeper removes a container that has been empty for a while.
                 Err(Error::NoNode) => {
                     let parent = self.paths.election(&bid.election);
-                    let container = self.ensemble.create_options(CreateMode::Container);
+                    let container = CreateMode::Container.with_acls(Acls::new(&acl));
                     match client.create(&parent, &[], &container).await {
                         Ok(_) | Err(Error::NodeExists) => {}
                         Err(error) => return Err(error),

@@ -5,7 +5,7 @@ use tenure_core::{
     ElectionName,
     backend::{RunRecords, StoreError},
 };
-use zookeeper_client::{Client, CreateMode, Error};
+use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use crate::{
     ensemble::{to_store_error, with_retries},
@@ -77,7 +77,8 @@ impl ZooKeeper {
                 client.delete(path, Some(version)).await
             }
             (None, Some(record)) if expected.is_none() => {
-                let options = self.ensemble.create_options(CreateMode::Persistent);
+                let acl = self.new_node_acl(client).await?;
+                let options = CreateMode::Persistent.with_acls(Acls::new(&acl));
                 match client.create(&self.paths.runs(), &[], &options).await {
                     Ok(_) | Err(Error::NodeExists) => {}
                     Err(error) => return Err(error),
@@ -95,7 +96,7 @@ impl ZooKeeper {
 }
 
 /// The current data of a node, and its version.
-async fn get(client: &Client, path: &str) -> Result<Option<(Vec<u8>, i32)>, Error> {
+pub(crate) async fn get(client: &Client, path: &str) -> Result<Option<(Vec<u8>, i32)>, Error> {
     client.sync(path).await?;
     match client.get_data(path).await {
         Ok((bytes, stat)) => Ok(Some((bytes, stat.version))),

@@ -1,10 +1,13 @@
 //! Stores the last slot (the name or period for which a job ran) in one persistent node per
 //! election.
 
-use tenure_core::backend::{Slot, StoreError};
-use zookeeper_client::{Client, CreateMode, Error};
+use tenure_core::{
+    ElectionName,
+    backend::{Slot, StoreError},
+};
+use zookeeper_client::{Acls, Client, CreateMode, Error};
 
-use crate::{ensemble::with_retries, store::ZooKeeper};
+use crate::{ensemble::with_retries, runs::get, store::ZooKeeper};
 
 /// Maximum attempts to update a node that is being modified concurrently.
 const MAX_CAS_ATTEMPTS: usize = 16;
@@ -23,9 +26,26 @@ impl ZooKeeper {
         })
     }
 
+    pub(crate) async fn read_slot(
+        &self,
+        election: ElectionName,
+    ) -> Result<Option<Slot>, StoreError> {
+        let client = self.ensemble.shared_client().await?;
+        let path = self.paths.slot(&election);
+        let stored = with_retries!(self.ensemble, None, get(&client, &path))?;
+        let Some((bytes, _)) = stored else { return Ok(None) };
+        match Slot::from_text(&election, &String::from_utf8_lossy(&bytes)) {
+            None => {
+                Err(StoreError::Refused { why: format!("{path} does not contain a valid slot") })
+            }
+            slot => Ok(slot.filter(Slot::is_claimed)),
+        }
+    }
+
     async fn try_take_slot(&self, client: &Client, slot: &Slot) -> Result<Option<Slot>, Error> {
         let path = self.paths.slot(&slot.election);
-        let options = self.ensemble.create_options(CreateMode::Persistent);
+        let acl = self.new_node_acl(client).await?;
+        let options = CreateMode::Persistent.with_acls(Acls::new(&acl));
         for _ in 0..MAX_CAS_ATTEMPTS {
             client.sync(&path).await?;
             let write_result = match client.get_data(&path).await {

@@ -16,7 +16,7 @@ use tenure_core::{
     timing::Ttl,
 };
 use tokio::time::sleep;
-use zookeeper_client::{Client, CreateMode, Error};
+use zookeeper_client::{Acl, Acls, Client, CreateMode, Error, Permission};
 
 use crate::{
     claims::{Claims, NodeState},
@@ -96,11 +96,29 @@ impl ZooKeeper {
         Ok(elections.into_iter().collect())
     }
 
+    /// The ACL for a new node. With a login, that is its creator and the users to whom an operator
+    /// has opened `BASE/elections`: readers, or the same user with a new password. ZooKeeper itself
+    /// does not inherit ACLs.
+    pub(crate) async fn new_node_acl(&self, client: &Client) -> Result<Vec<Acl>, Error> {
+        if !self.ensemble.has_login() {
+            return Ok(Acls::anyone_all().to_vec());
+        }
+        let mut acl = match client.get_acl(&self.paths.elections()).await {
+            Err(Error::NoNode | Error::NoAuth) => Vec::new(),
+            result => result?.0,
+        };
+        // A client without a login may have created that node.
+        acl.retain(|entry| entry.scheme() != "world" || entry.permission() == Permission::READ);
+        acl.extend_from_slice(&Acls::creator_all());
+        Ok(acl)
+    }
+
     async fn open_session(&self, session: SessionId, ttl: Ttl) -> Result<(), StoreError> {
         let client = self.ensemble.open(session, ttl.get()).await?;
         let path = self.paths.session(session);
-        let options = self.ensemble.create_options(CreateMode::Ephemeral);
         with_retries!(self.ensemble, Some(session), async {
+            let acl = self.new_node_acl(&client).await?;
+            let options = CreateMode::Ephemeral.with_acls(Acls::new(&acl));
             match client.create(&path, &[], &options).await {
                 Ok(_) | Err(Error::NodeExists) => Ok(()),
                 Err(error) => Err(error),
@@ -333,6 +351,10 @@ impl Backend for ZooKeeper {
 
     fn remove_run_record(&self, election: ElectionName, expected: Vec<u8>) -> Answer<'_, bool> {
         Box::pin(self.replace_runs(election, Some(expected), None))
+    }
+
+    fn slot(&self, election: ElectionName) -> Answer<'_, Option<Slot>> {
+        Box::pin(self.read_slot(election))
     }
 
     fn take(&self, slot: Slot) -> Answer<'_, Slot> {

@@ -62,7 +62,8 @@ fn read_only_commands_create_no_tables_and_wait_for_the_first_candidate() {
     tenure("leader demo").url(&url).run().expect(1);
     let typo = tenure("ls").url(&format!("{url}&schema=nowhere")).run().expect(5);
     typo.assert_error(&["no schema nowhere", "schema=NAME"]);
-    let grant = "GRANT SELECT ON public.tenure_lease, public.tenure_lease_line TO \"app\"";
+    let grant = "GRANT SELECT ON public.tenure_lease, public.tenure_lease_line, \
+                 public.tenure_lease_slots TO \"app\"";
     let no_migrate = tenure("ls").url(&format!("{url}&migrate=no")).run().expect(5);
     no_migrate.assert_error(&["migrate=no", "CREATE TABLE IF NOT EXISTS", grant]);
 
@@ -85,4 +86,19 @@ fn read_only_commands_create_no_tables_and_wait_for_the_first_candidate() {
     // The leader is still leading, so reporting a vacancy would be wrong.
     server.sql(&format!("{grant}; DROP TABLE tenure_lease_line")).unwrap();
     tenure("leader demo").url(&url).run().expect(3).assert_error(&["tenure_lease_line"]);
+}
+
+#[test]
+fn variables_meant_for_the_command_are_ignored_or_named() {
+    let server = Postgres::start(&[]).unwrap();
+    let url = server.url().replace("sslmode=disable", "listen=no");
+    let run = |url: &str, name, value| tenure("run job -- true").url(url).env(name, value).run();
+    run(&url, "PGSSLCERT", "/nonexistent/postgresql.crt").expect(0);
+    for (variable, value, parameter) in [
+        ("PGOPTIONS", "-c default_transaction_read_only=on", "options="),
+        ("PGSSLMODE", "require", "sslmode="),
+    ] {
+        run(&url, variable, value).expect(125).assert_error(&[variable, parameter]);
+        run(&format!("{url}&{parameter}"), variable, value).expect(0);
+    }
 }

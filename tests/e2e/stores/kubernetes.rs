@@ -57,6 +57,7 @@ fn commands_and_shipped_manifests_work_on_real_api_server() {
     all_shipped_pods_pass_restricted_pod_security(&server);
     one_pod_of_the_deployment_leads(&server);
     service_endpoint_follows_leading_sidecar(&server);
+    super::maintenance::kubernetes_reader_and_rotation(&server);
 }
 
 fn commands_work_as_on_every_store(server: &Kubernetes) {
@@ -90,6 +91,14 @@ fn commands_work_as_on_every_store(server: &Kubernetes) {
     let web = HttpClient::at(&format!("http://127.0.0.1:{port}"));
     poll_condition("metrics of the election", || web.get("/metrics").text.contains("Jobs/nightly"));
     tenure("run Jobs/nightly --no-wait -- true").url(&url).run().expect(124);
+
+    // Regression: the pause after a handover was blamed on an abandoned Lease.
+    let mut alone = program();
+    alone.args(["run", "alone", "--forever", "--ttl", "4s", "--url", &url, "--", "sleep", "600"]);
+    let alone = Process::start("alone", alone, &dir.join("alone.log"), &journal);
+    tenure("leader alone --wait").url(&url).ok();
+    tenure("resign alone").url(&url).run();
+    poll_condition("the reason for the pause", || alone.stderr().contains("after a handover"));
 
     let run_once = || tenure("run once --once-per v1 -- echo ran").url(&url).run().out;
     assert_eq!([run_once(), run_once()], ["ran\n", ""]);

@@ -15,6 +15,7 @@ use tenure_command::{
     targets::{self, Target},
     web::{self, HttpArgs, ServerSetup},
 };
+use tenure_core::backend::StoreProfile;
 use tenure_core::timing::Drift;
 use tenure_run::{Notify, ServiceManager};
 use tenure_serve::http::Leads;
@@ -88,7 +89,7 @@ pub(crate) async fn run(mut args: AgentArgs, global: &GlobalArgs, output: Output
         output.info(&format!("the agent listens on {url}"));
     }
     if let Target::Store(url) = &target {
-        store::blackout_reason(url).inspect(|notice| output.info(notice));
+        StoreProfile::of(url).grace_period_note.inspect(|notice| output.info(notice));
     }
     ServiceManager::from_env(Notify::Auto)?.notify("READY=1");
     let serve = async {

@@ -25,6 +25,7 @@ use tenure_command::{
 };
 use tenure_core::{
     CandidateId, ElectionName, Token, Value,
+    backend::StoreProfile,
     ledger::Refusal,
     timing::{Drift, adaptive::TtlRange},
 };
@@ -214,7 +215,8 @@ pub(crate) async fn run(mut args: CampaignArgs, global: &GlobalArgs, output: Out
     held_tenures.count_renewals(&elector);
     let has_queue = elector.capabilities().queue;
     let ttl = args.ttl.map_or_else(|| elector.ttl(), |lease| lease.first().get());
-    let blackout_reason = targets::store_url(global).and_then(store::blackout_reason);
+    let blackout_reason =
+        targets::store_url(global).and_then(|url| StoreProfile::of(url).grace_period_note);
     let runner = CampaignRunner {
         args,
         id,
@@ -225,6 +227,7 @@ pub(crate) async fn run(mut args: CampaignArgs, global: &GlobalArgs, output: Out
         held_tenures,
         is_refusal_reported: Cell::new(false),
         token: Cell::new(None),
+        has_handed_over: Cell::new(false),
     };
     let exit = runner.contend(&elector, &mut signals).await;
     elector.close();
@@ -255,6 +258,8 @@ struct CampaignRunner {
     is_refusal_reported: Cell<bool>,
     /// The token of the current tenure.
     token: Cell<Option<Token>>,
+    /// The previous event was a handover.
+    has_handed_over: Cell<bool>,
 }
 
 impl CampaignRunner {
@@ -277,6 +282,7 @@ impl CampaignRunner {
         } else {
             self.format_event(event)
         };
+        self.has_handed_over.set(matches!(event, Event::Handover { .. }));
         self.output.data(&line)
     }
 
@@ -295,6 +301,9 @@ impl CampaignRunner {
                 format!("waits, number {position} in the queue")
             }
             Event::Waiting { rival: true, .. } => String::from("waits, somebody else leads"),
+            Event::Waiting { .. } if self.has_handed_over.get() => {
+                store::waiting_message(Some(store::HANDOVER_NOTE))
+            }
             Event::Waiting { .. } => store::waiting_message(self.blackout_reason),
             Event::Elected { token } => styler.good(format!("leads with token {token}")),
             Event::Retimed { ttl_ms, .. } => {

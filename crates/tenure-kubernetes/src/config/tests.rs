@@ -145,3 +145,24 @@ fn a_pod_needs_its_service_account() {
         ("https://[fd00::1]:443/".into(), "shop")
     );
 }
+
+#[test]
+fn credentials_are_updated_only_from_the_same_context_and_server() {
+    let config = |origin: &str, server, token: Option<&str>| ClusterConfig {
+        origin: origin.to_owned(),
+        server: Uri::from_static(server),
+        token: token.map(|token| Source::Inline("token", token.to_owned().into())),
+        ..ClusterConfig::default()
+    };
+    let mut current = config("prod", "https://a", Some("old"));
+    let renewed = config("prod", "https://a", Some("new"));
+    for newer in [
+        renewed.clone(),
+        config("prod", "https://a", None),
+        config("test", "https://a", Some("other")),
+        config("prod", "https://b", Some("other")),
+    ] {
+        current.update_credentials(newer);
+        assert_eq!(current, renewed);
+    }
+}

@@ -1,7 +1,8 @@
 //! How URLs and variables become connection settings.
 
 use super::*;
-use crate::ssl_settings::{Roots, Verification};
+use crate::ssl_settings::Roots;
+use tenure_tls::Verification;
 
 /// Parses a URL with these variables, as the operating system's user `me`.
 fn parse_with(url: &str, variables: &[(&str, &str)]) -> Result<ConnectionSettings, String> {

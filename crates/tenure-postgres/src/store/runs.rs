@@ -17,13 +17,8 @@ impl StoreState {
         &self,
         election: ElectionName,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        if !self.has_slots_table().await? {
-            return Ok(None);
-        }
-        let query = format!("SELECT slot FROM {} WHERE election = $1", self.sql.slots_table);
-        let rows = self.general_client.query(&query, &[(&key(&election), Type::TEXT)]).await;
-        let rows = rows.map_err(|error| self.slots_error(error))?;
-        Ok(rows.first().map(|row| row.get::<_, String>("slot").into_bytes()))
+        let row = self.slots_row(&key(&election)).await?;
+        Ok(row.map(|row| row.get::<_, String>("slot").into_bytes()))
     }
 
     pub(super) async fn list_run_records(&self, prefix: String) -> Result<RunRecords, StoreError> {

@@ -38,7 +38,7 @@ pub enum FrameError {
     #[error("this is not the tenure protocol (the first bytes are {0:02x?})")]
     Foreign([u8; 4]),
     /// The length prefix exceeds the limit.
-    #[error("a message of {length} bytes was announced, at most {max} are allowed")]
+    #[error("a message of {length} bytes was announced, at most {max} are allowed{}", http_hint(*.length))]
     Oversized {
         /// Bytes announced.
         length: u32,
@@ -51,6 +51,15 @@ pub enum FrameError {
     /// The read timed out.
     #[error("the expected data did not arrive within {0:?}")]
     Slow(Duration),
+}
+
+/// An HTTP response starts with "HTTP", which is read as a frame length.
+fn http_hint(length: u32) -> &'static str {
+    if length.to_be_bytes().ends_with(b"HTTP") {
+        "; this is an HTTP port: give the node's cluster port, which is 7400 by default"
+    } else {
+        ""
+    }
 }
 
 /// How long to wait for a message.

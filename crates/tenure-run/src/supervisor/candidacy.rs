@@ -7,6 +7,7 @@ use rustix::event::{PollFd, PollFlags};
 use tenure_command::{
     error::{CliResult, Failure},
     runtime::block_on,
+    store::HANDOVER_NOTE,
 };
 use tenure_core::{
     CandidateId, Sighting, View,
@@ -42,6 +43,8 @@ pub(super) struct Candidacy {
     service: watch::Sender<Option<ServiceStatus>>,
     failures: watch::Sender<FailureHistory>,
     campaign_pending: bool,
+    /// A handover was requested since this instance last began to lead or wait.
+    pub(super) is_handing_over: bool,
     /// Why the embedded node is not voting.
     pub(super) not_voting_reason: Option<String>,
     /// Why the store is unreachable or unusable.
@@ -119,6 +122,7 @@ impl Candidacy {
             service,
             failures,
             campaign_pending: false,
+            is_handing_over: false,
             not_voting_reason: None,
             failure: None,
         })
@@ -197,7 +201,8 @@ impl Candidacy {
     pub(super) fn queue(&mut self, position: u32, has_queue: bool, will_wait: bool) -> Event {
         self.leader_tracker.on_queued();
         let saw_other_leader = self.leader_tracker.saw_other_leader();
-        let idle_reason = self.store.idle_reason();
+        let handover_note = std::mem::take(&mut self.is_handing_over).then_some(HANDOVER_NOTE);
+        let idle_reason = handover_note.or(self.store.idle_reason());
         Event::Standby { position, has_queue, will_wait, saw_other_leader, idle_reason }
     }
 

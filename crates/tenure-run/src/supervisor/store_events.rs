@@ -63,6 +63,7 @@ impl Supervisor {
             }
             StoreEvent::Elected(election, token, lock) => {
                 candidacy.leader_tracker.on_elected(token);
+                candidacy.is_handing_over = false;
                 self.workload.children.lock = lock;
                 event_log.election = election.clone();
                 self.tenure.begin(election, token);
@@ -118,6 +119,7 @@ impl Supervisor {
                 self.handle(Input::Lost(self.workload.lease.deadline()));
             }
             StoreEvent::HandoverRequested => {
+                candidacy.is_handing_over = true;
                 event_log.emit_all(token.map(|token| Event::HandoverAsked { token }));
                 self.handle(Input::HandoverRequested);
             }

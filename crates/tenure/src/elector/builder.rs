@@ -6,7 +6,7 @@ use core::{ops::RangeInclusive, time::Duration};
 #[cfg(has = "client")]
 use tenure_core::{ClusterId, Incarnation};
 use tenure_core::{
-    backend::{Backend, Connect, ConnectError, StoreUrl},
+    backend::{Backend, Connect, ConnectError, StoreProfile, StoreUrl},
     candidate::Ticket,
     timing::{Drift, Ttl, adaptive::TtlRange},
 };
@@ -395,15 +395,8 @@ impl ElectorBuilder {
     }
 }
 
-/// The default TTL, chosen to survive a three-second outage of this store. A ZooKeeper ensemble
-/// confirms each renewal three quarters of a tick late, which counts twice: for the renewal that
-/// the outage interrupts, and for the first one after it.
 fn default_ttl(url: &StoreUrl) -> RangeInclusive<Duration> {
-    let ttl = match url.scheme() {
-        "zk" | "zookeeper" if url.expose().contains(',') => Duration::from_secs(8),
-        "k8s" | "kubernetes" => Ttl::ON_KUBERNETES.get(),
-        _ => Ttl::USUAL.get(),
-    };
+    let ttl = StoreProfile::of(url).default_ttl;
     ttl..=ttl
 }
 

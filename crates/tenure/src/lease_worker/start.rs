@@ -201,7 +201,10 @@ async fn connect_store(
                 return Err(Error::FixedTtl { store: capabilities.store.clone() });
             }
             let ttl = ttl.longest();
-            let ttl = capabilities.lease(ttl).map_err(|shortest| Error::TtlTooShort {
+            // A reader holds no lease, so the store's minimum does not apply.
+            let lease =
+                capabilities.lease(ttl).or_else(|min| connect.only_looks.then_some(ttl).ok_or(min));
+            let ttl = lease.map_err(|shortest| Error::TtlTooShort {
                 store: capabilities.store.clone(),
                 given: ttl.get(),
                 shortest,

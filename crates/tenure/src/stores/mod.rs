@@ -7,7 +7,7 @@ mod mem;
 use std::sync::Arc;
 
 use core::{fmt, pin::Pin};
-use tenure_core::backend::{Backend, Connect, ConnectError};
+use tenure_core::backend::{Backend, Connect, ConnectError, StoreProfile};
 
 pub(crate) use file::Locks;
 pub(crate) use mem::MemStoreHandle;
@@ -81,37 +81,37 @@ pub(crate) async fn connect(
 
 async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
     let scheme = connect.url.scheme();
-    match required_feature(scheme) {
+    match StoreProfile::of(&connect.url).feature {
         #[cfg(has = "etcd")]
-        Some("etcd") => tenure_etcd::connect(connect).await,
+        "etcd" => tenure_etcd::connect(connect).await,
         #[cfg(has = "zookeeper")]
-        Some("zookeeper") => tenure_zookeeper::connect(connect).await,
+        "zookeeper" => tenure_zookeeper::connect(connect).await,
         #[cfg(has = "redis")]
-        Some("redis") => tenure_redis::connect(connect).await,
+        "redis" => tenure_redis::connect(connect).await,
         #[cfg(has = "postgres")]
-        Some("postgres") => tenure_postgres::connect(connect).await,
+        "postgres" => tenure_postgres::connect(connect).await,
         #[cfg(has = "kubernetes")]
-        Some("kubernetes") => tenure_kubernetes::connect(connect).await,
-        Some("client") => Err(ConnectError::Url {
+        "kubernetes" => tenure_kubernetes::connect(connect).await,
+        _ if matches!(scheme, "tenure" | "tenure+unix") => Err(ConnectError::Url {
             what: format!("{scheme}://..."),
             why: String::from(
                 "this build has no quorum client: build the library with its feature client, or \
                  with tls if the nodes have certificates",
             ),
         }),
-        Some(feature) => Err(ConnectError::Url {
+        feature if !feature.is_empty() => Err(ConnectError::Url {
             what: format!("{scheme}://..."),
             why: format!(
                 "this build was made without {feature}: build the command with --features stores, \
                  or the library with its feature {feature}",
             ),
         }),
-        None if scheme.is_empty() => Err(ConnectError::Url {
+        _ if scheme.is_empty() => Err(ConnectError::Url {
             // Do not echo the URL: it may contain secrets.
             what: String::from("this URL"),
             why: format!("it has no scheme; supported schemes: {}", supported_urls()),
         }),
-        None => Err(ConnectError::Url {
+        _ => Err(ConnectError::Url {
             what: format!("{scheme}://..."),
             why: format!(
                 "there is no store of that kind in this build; supported schemes: {}",
@@ -121,48 +121,19 @@ async fn open(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError> {
     }
 }
 
-/// The Cargo feature that a URL scheme requires, including common aliases of the scheme.
-fn required_feature(scheme: &str) -> Option<&'static str> {
-    match scheme {
-        "tenure" | "tenure+unix" => Some("client"),
-        "etcd" | "etcds" | "http" | "https" => Some("etcd"),
-        "zk" | "zookeeper" => Some("zookeeper"),
-        "redis" | "rediss" | "redis+sentinel" | "rediss+sentinel" | "redis-sentinel"
-        | "rediss-sentinel" | "unix" | "redis+unix" | "redis+socket" | "redis-socket"
-        | "valkey" | "valkeys" | "valkey+sentinel" | "valkeys+sentinel" | "valkey+unix" => {
-            Some("redis")
-        }
-        "postgres" | "postgresql" => Some("postgres"),
-        "k8s" | "kubernetes" => Some("kubernetes"),
-        _ => None,
-    }
-}
-
 fn supported_urls() -> String {
-    let mut urls = vec!["mem://name"];
-    if cfg!(has = "linux") {
-        urls.insert(0, "file:///directory");
-    }
-    if cfg!(has = "postgres") {
-        urls.push("postgres://user@host/database");
-    }
-    if cfg!(has = "client") {
-        urls.insert(0, "tenure://host:port,host:port");
-    }
-    if cfg!(has = "etcd") {
-        urls.push("etcd://host:port,host:port");
-    }
-    if cfg!(has = "zookeeper") {
-        urls.push("zk://host:port,host:port/path");
-    }
-    if cfg!(has = "redis") {
-        urls.push("redis://host:port");
-        urls.push("redis+sentinel://host:port,host:port/name");
-    }
-    if cfg!(has = "kubernetes") {
-        urls.push("k8s://namespace");
-    }
-    urls.join(", ")
+    let stores = [
+        (cfg!(has = "client"), "tenure://host:port,host:port"),
+        (cfg!(has = "linux"), "file:///directory"),
+        (true, "mem://name"),
+        (cfg!(has = "postgres"), StoreProfile::POSTGRES.url_forms),
+        (cfg!(has = "etcd"), StoreProfile::ETCD.url_forms),
+        (cfg!(has = "zookeeper"), StoreProfile::ZOOKEEPER.url_forms),
+        (cfg!(has = "redis"), StoreProfile::REDIS.url_forms),
+        (cfg!(has = "kubernetes"), StoreProfile::KUBERNETES.url_forms),
+    ];
+    let urls = stores.into_iter().filter_map(|(is_built, forms)| is_built.then_some(forms));
+    urls.collect::<Vec<_>>().join(", ")
 }
 
 /// The guarantees of a Tenure quorum.

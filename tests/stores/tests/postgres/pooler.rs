@@ -17,11 +17,14 @@ use super::{TTL, server};
 /// connection.
 fn pooled(server: &Postgres, dir: &Path) -> (Server, String) {
     let port = free_port().expect("a port");
+    let users = dir.join("users");
+    std::fs::write(&users, "\"postgres\" \"secret\"\n").expect("a file");
     let config = format!(
         "[databases]\npostgres = host=127.0.0.1 port={} user=postgres\n\
          [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
-         auth_type = any\npool_mode = transaction\ndefault_pool_size = 3\n",
-        server.port()
+         auth_type = md5\nauth_file = {}\npool_mode = transaction\ndefault_pool_size = 3\n",
+        server.port(),
+        users.display()
     );
     let file = dir.join("pgbouncer.ini");
     std::fs::write(&file, config).expect("a configuration");
@@ -38,7 +41,7 @@ fn pooled(server: &Postgres, dir: &Path) -> (Server, String) {
     let pooler = Server::start(command.arg(&file), "pgbouncer", &dir.join("pgbouncer.log"));
     let mut pooler = pooler.unwrap_or_else(|error| panic!("{error}"));
     pooler.wait_for_port(port).unwrap_or_else(|error| panic!("{error}"));
-    (pooler, format!("postgres://postgres@127.0.0.1:{port}/postgres?sslmode=disable"))
+    (pooler, format!("postgres://postgres:secret@127.0.0.1:{port}/postgres?sslmode=disable"))
 }
 
 #[tokio::test]
@@ -54,6 +57,16 @@ async fn transaction_pooler_supports_elections_but_not_notifications() {
     let refused = Elector::builder().connect(&format!("{url}&require=push")).await;
     let Err(Error::Store(error)) = refused else { panic!("{refused:?}") };
     assert!(error.to_string().contains("pooler"), "{error}");
+
+    // Regression: PgBouncer reports these with the SQLSTATE of an outage, so jobs waited.
+    for url in [
+        url.replace("secret", "wrong"),
+        url.replace("/postgres?", "/typo?"),
+        format!("{url}&options=-cgeqo%3Doff"),
+    ] {
+        let error = Elector::connect(&url).await.expect_err(&url);
+        assert!(!error.is_retryable(), "{error}");
+    }
 
     let store = StoreConfig { url, ttl: TTL, expires: true, shared: true };
     only_one_of_many_leads(&store).await;

@@ -1,11 +1,14 @@
 //! The elections' hash slot moves to another node of a Redis Cluster.
 
-use std::time::{Duration, Instant};
+use std::{
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use tempfile::TempDir;
 use tenure_testkit::{
     TEST_TIMEOUT,
-    servers::{Redis, free_port},
+    servers::{Redis, Server, free_port},
     suite::never_two_leaders_during,
 };
 
@@ -65,9 +68,29 @@ fn wait_until_held_at(node: &Redis, election: &str) {
     });
 }
 
+/// Regression: after a redirect, the next connection reached the owner, which names no address.
+#[tokio::main(flavor = "current_thread")]
+async fn assert_balanced_address_works(dir: &TempDir, nodes: &[Redis]) {
+    let port = free_port().expect("a port");
+    let mut config = format!("listen redis\n bind 127.0.0.1:{port}\n balance roundrobin\n");
+    for node in nodes {
+        config += &format!(" server n{0} 127.0.0.1:{0}\n", node.port());
+    }
+    std::fs::write(dir.path().join("haproxy.cfg"), config).expect("a file");
+    let mut command = Command::new("haproxy");
+    command.args(["-db", "-f", "haproxy.cfg"]).current_dir(dir);
+    let mut haproxy =
+        Server::start(&mut command, "haproxy", &dir.path().join("log")).expect("HAProxy");
+    haproxy.wait_for_port(port).expect("HAProxy");
+    for _ in 0..6 {
+        tenure::Elector::connect(&format!("redis://127.0.0.1:{port}")).await.expect("the owner");
+    }
+}
+
 #[test]
 fn a_url_with_one_node_follows_a_planned_failover() {
-    let (_dir, nodes) = cluster();
+    let (dir, nodes) = cluster();
+    assert_balanced_address_works(&dir, &nodes[..2]);
     never_two_leaders_during(&store(&nodes[0].url(), TTL), program(), "planned", || {
         cli(&nodes[1], "CLUSTER FAILOVER");
         wait_until_held_at(&nodes[1], "planned");

@@ -14,8 +14,8 @@ use tenure_command::{
 };
 use tenure_core::{
     Moment, View,
-    backend::{Capabilities, Guarantee},
-    timing::{Drift, RenewalMode, Ttl, holder_deadline},
+    backend::{Capabilities, Guarantee, StoreProfile},
+    timing::{Drift, Ttl, holder_deadline},
 };
 
 use super::{Diagnostic, addresses, directory, is_risky};
@@ -41,8 +41,8 @@ pub(super) async fn probe(
     ttl: Ttl,
     global: &GlobalArgs,
 ) -> CliResult<StoreReport> {
-    // PostgreSQL reports missing privileges only to a candidate.
-    let read_only = !url.starts_with("postgres");
+    let profile = StoreProfile::of(&url.into());
+    let read_only = !profile.probes_as_candidate;
     let elector = store::elector_builder(global).ttl(ttl.get()).only_looks(read_only);
     let elector = elector.connect(url).await.map_err(|error| store::to_failure(&error))?;
     let mut latencies = Vec::new();
@@ -52,7 +52,7 @@ pub(super) async fn probe(
         let observed = observed.map_err(|error| store::to_failure(&error))?;
         if observed.view == View::Unknown {
             let mut failure = store::leader_unknown(observed.reason);
-            if store::is_kubernetes(&url.into()) {
+            if profile == StoreProfile::KUBERNETES {
                 failure.advice += "; if your Role allows single Leases, name one with --election";
             }
             return Err(failure);
@@ -71,9 +71,7 @@ pub(super) async fn probe(
     let median = latencies[LATENCY_SAMPLES / 2];
     let max_latency = latencies[LATENCY_SAMPLES - 1];
     let mut report = StoreReport::new(elector.capabilities(), ttl, median, max_latency);
-    if store::is_kubernetes(&url.into()) {
-        report.renew_interval = RenewalMode::Sequential.interval(report.ttl);
-    }
+    report.renew_interval = profile.renewal_mode.interval(report.ttl);
     if !missing_permissions.is_empty() {
         let finding = format!("a candidate would lack {}", missing_permissions.join(", "));
         report.checks.push(Diagnostic::warn_if(true, "rights", finding, "allow that in the Role"));
