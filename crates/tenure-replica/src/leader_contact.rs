@@ -75,7 +75,9 @@ mod tests {
     fn latest_leader_contact_of_any_voter_is_used() {
         let ms = Duration::from_millis;
         let mut contact = LeaderContact::new(at(100));
+        assert_eq!(contact.since_contact(at(200)), None);
         contact.record_contact(at(1_000));
+        assert_eq!(contact.since_contact(at(1_500)), Some(ms(500)));
         assert_eq!(contact.elapsed(at(1_500)), ms(500));
         contact.record_vote(7, Some(ms(400)), at(1_500));
         assert_eq!(contact.latest_before_election(7, at(1_500)), at(1_100));
@@ -112,5 +114,7 @@ mod tests {
         contact.record_vote(2, None, at(1_600));
         assert_eq!(contact.latest_before_election(3, at(2_000)), at(600));
         assert_eq!(contact.latest_before_election(4, at(2_000)), at(2_000));
+        contact.record_vote(4, Some(Duration::from_millis(100)), at(1_900));
+        assert_eq!(contact.latest_before_election(4, at(2_000)), at(1_800));
     }
 }

@@ -1,4 +1,4 @@
-//! Tests for the order and rate at which the quorum leader closes sessions that expire together.
+//! Tests for when, in which order and at which rate the quorum leader closes sessions.
 
 use super::*;
 use crate::{Proposal, decode};
@@ -202,4 +202,31 @@ fn quorum_leader_change_does_not_extend_leases() {
     }
     let lease_duration = cluster.now.since(stepped_down_at);
     assert!((MS * 3990..MS * 4100).contains(&lease_duration), "{lease_duration:?}");
+}
+
+/// The deposed leader is the only node that is both in the majority of the last renewal and in that
+/// of the next election. It receives no leader's messages, so its own leadership must count.
+#[test]
+fn lease_renewed_by_a_deposed_leader_is_waited_out() {
+    let mut cluster = Cluster::with_settings(3, MS * 50, |_, config| config);
+    let session = SessionId { process: Incarnation::from_random(1), number: 1 };
+    let ttl = Ttl::try_from(60_000).expect("a ttl in range");
+    cluster
+        .write(1, WriteRequest::Command(Command::OpenSession { session, ttl, supersedes: None }));
+    cluster.partitioned.insert(id(2));
+    cluster.run(3000);
+    let valid_until = cluster.now + ttl.get();
+    let renewal = cluster.request(1, ReplicaRequest::Confirm(vec![session]));
+    cluster.run(100);
+    assert!(cluster.responses.contains(&(renewal, ReplicaResponse::Confirmed { gone: vec![] })));
+
+    cluster.partitioned.insert(id(3));
+    cluster.run(2000);
+    assert!(!cluster.is_leader(1));
+    cluster.partitioned.remove(&id(2));
+    cluster.run(3000);
+    let left =
+        cluster.replicas.values().find_map(|replica| replica.session_left(session, cluster.now));
+    let expires_at = cluster.now + left.expect("a new quorum leader");
+    assert!(expires_at >= valid_until, "{expires_at:?} is before {valid_until:?}");
 }
