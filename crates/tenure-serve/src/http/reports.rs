@@ -4,16 +4,16 @@ use std::{sync::Arc, time::Duration};
 
 use hyper::Response;
 use serde_json::{Value, json};
-use tenure::{Ticket, job::driver};
+use tenure::{Error, Loss, Ticket, job::driver};
 use tenure_core::{
     CandidateId, ElectionName, Token,
-    ledger::{Command, Outcome},
+    ledger::Outcome,
     work::{Deadline, Run, RunResult, WorkReport},
 };
 use tenure_quorum::{
     client::{Client, ClientError},
     clock,
-    wire::{ClientRequest, ElectionDetail},
+    wire::{ClientRequest, ElectionDetail, Reply},
 };
 use tokio::{
     sync::OwnedSemaphorePermit,
@@ -23,7 +23,7 @@ use tokio::{
 use super::{
     body::Body,
     candidate::KEEPALIVE_INTERVAL,
-    candidate_request::{STORE_TIMEOUT, resolve_ttl, with_store_deadline},
+    candidate_request::{STORE_TIMEOUT, resolve_ttl, store_timed_out, with_store_deadline},
     candidate_start::to_problem,
     candidates::WITHDRAW_TIMEOUT,
     lines::JsonLinesWriter,
@@ -67,14 +67,10 @@ pub(super) async fn release(
             }
             Err(_) => {}
         }
-        let Ticket { session, token, .. } = ticket;
-        let has_ended =
-            |detail: &ElectionDetail| detail.history.iter().any(|past| past.token == token);
+        let token = ticket.token;
         let mut detail = client.brief(&election).await?;
-        if !detail.as_ref().is_some_and(has_ended) {
-            // A node reads its own ledger, which may lag.
-            client.ask(ClientRequest::Confirm).await?;
-            detail = client.brief(&election).await?;
+        if !detail.as_ref().is_some_and(|detail| has_ended(detail, token)) {
+            detail = read_confirmed(client, &election).await?;
         }
         let Some(detail) = detail else { return Ok(()) };
         let job = detail.line.work.as_ref().and_then(|work| work.job.as_ref());
@@ -96,14 +92,52 @@ pub(super) async fn release(
                 other => drop(other?),
             }
         }
-        if !has_ended(&detail) {
-            // Refused only if the tenure is over.
-            client.command(Command::Resign { session, election: election.clone(), token }).await?;
+        if !has_ended(&detail, token) {
+            resume_and_resign(state, &election, &id, ticket).await?;
         }
         Ok(())
     };
     with_store_deadline(Instant::now() + STORE_TIMEOUT, released).await??;
     Ok(response)
+}
+
+/// Only the holder of a session may release its tenure, so this port takes the session over.
+async fn resume_and_resign(
+    state: &ServerState,
+    election: &ElectionName,
+    id: &CandidateId,
+    ticket: Ticket,
+) -> Result<(), Problem> {
+    let resigned = async {
+        let elector = state.elector(ticket.ttl, Some(ticket)).await?;
+        let mut campaign = elector.campaign(election.as_str(), id.as_str()).start()?;
+        campaign.elected().await?.resign();
+        campaign.withdraw(WITHDRAW_TIMEOUT).await;
+        Ok(())
+    };
+    match resigned.await {
+        Err(Error::Lost(lost)) if lost.loss != Loss::Expired => return Ok(()),
+        other => other.map_err(|error| to_problem(&error))?,
+    }
+    match read_confirmed(state.source.quorum()?, election).await? {
+        Some(detail) if !has_ended(&detail, ticket.token) => Err(store_timed_out()),
+        _ => Ok(()),
+    }
+}
+
+/// A node reads its own ledger, which may lag.
+async fn read_confirmed(
+    client: &Client,
+    election: &ElectionName,
+) -> Result<Option<ElectionDetail>, Problem> {
+    match client.ask(ClientRequest::Confirm).await? {
+        reply @ Reply::Unavailable { .. } => Err(Problem::unexpected(&reply)),
+        _ => Ok(client.brief(election).await?),
+    }
+}
+
+fn has_ended(detail: &ElectionDetail, token: Token) -> bool {
+    detail.history.iter().any(|past| past.token >= token)
 }
 
 fn has_result(detail: &ElectionDetail, token: Token) -> bool {
