@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import ssl
 import subprocess
+import time
 from pathlib import Path
 
-from fixture import LONG, Fixture, Port, case
-from processes import Worker, expect
+from fixture import LONG, SHORT, Fixture, Port, case
+from processes import Worker, expect, until
 
 SECRET = "right-7c1f0b6e52d94a38a1c5"
 WRONG = "wrong-90e4d2a7b3c8416f95d0"
@@ -92,4 +93,30 @@ def rejects_credentials(fixture: Fixture) -> None:
     expect_failure(
         start(fixture, "password", f"https://tenure:{WRONG}@{place}", ca="ca.crt"), "password"
     )
+    other_name = f"https://localhost:{node.number}"
+    expect_failure(start(fixture, "wrong-name", other_name, ca="ca.crt"), "certificate")
     expect_failure(start(fixture, "scheme", f"tenure://{place}"), "tenure://")
+
+
+@case(15, "one bad port, and a rotation of the CA and the token")
+def rotates_credentials(fixture: Fixture) -> None:
+    node, home = secured_node(fixture), fixture.home
+    (home / "trusted").write_text((home / "ca.crt").read_text())
+    (home / "own-token").write_text(SECRET)
+    # The certificate does not list the first name.
+    ports = f"https://localhost:{node.number},{node.url}"
+    env = {"TENURE_HTTP_CA": f"{home}/trusted", "TENURE_HTTP_TOKEN_FILE": f"{home}/own-token"}
+    worker = fixture.worker("a", ports, ttl=SHORT, env=env)
+    worker.wait_for("work")
+
+    # The port changes first, so for a while it rejects this worker.
+    leaf = ("basicConstraints=CA:FALSE", "authorityKeyIdentifier=keyid")
+    issue(home, "tls", *leaf, "subjectAltName=IP:127.0.0.1", by="other-ca")
+    node.tls = ssl.create_default_context(cafile=home / "other-ca.crt")
+    (home / "token").write_text(f"{WRONG}\nspare-{SECRET}\n")
+    expect(node.request("GET", "/v1")[0] == 401, "the port still accepts the old token")
+    worker.wait_for("over")
+    until("the bad port is logged", lambda: "certificate" in worker.errors())
+    (home / "trusted").write_text((home / "other-ca.crt").read_text())
+    (home / "own-token").write_text((home / "token").read_text())
+    worker.wait_for("work", after=time.time())

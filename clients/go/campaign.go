@@ -27,8 +27,10 @@ type campaign struct {
 	ports     *picker
 	log       *slog.Logger
 	path      string
-	single    bool       // Try or Once
-	killTimer *killTimer // nil without WithKill
+	single    bool // Try or Once
+	slot      string
+	waitUntil time.Duration // by now()
+	killTimer *killTimer    // nil without WithKill
 }
 
 func (c *Client) newCampaign(election string, options []Option) (*campaign, error) {
@@ -38,6 +40,9 @@ func (c *Client) newCampaign(election string, options []Option) (*campaign, erro
 	}
 	if config.ttl < time.Millisecond {
 		return nil, fmt.Errorf("tenure: a lease of %v is too short: give a duration such as 5*time.Second", config.ttl)
+	}
+	if config.wait < 0 || config.expectEvery != nil && *config.expectEvery < 0 {
+		return nil, errors.New("tenure: the duration of WithWait or WithExpectEvery is negative")
 	}
 	ports, err := c.newPicker(election, config.logger)
 	if err != nil {
@@ -85,6 +90,8 @@ func (c *campaign) lead(ctx context.Context, body Body) error {
 
 func (c *campaign) attempt(ctx context.Context, slot string, body Body) error {
 	c.single = true
+	c.slot = slot
+	c.waitUntil = now() + c.wait
 	params := url.Values{"wait_ms": {"0"}}
 	if slot != "" {
 		params = url.Values{"slot": {slot}}
@@ -100,13 +107,13 @@ func (c *campaign) attempt(ctx context.Context, slot string, body Body) error {
 // contend tries the addresses in turn until a port registers the candidate.
 func (c *campaign) contend(ctx context.Context, params url.Values) (*registration, error) {
 	var inDoubt error // of a request that may have won the election or taken the slot
-	giveUp := now() + min(c.ttl, retryStoreTimeout)
+	giveUp := max(now(), c.waitUntil) + min(c.ttl, retryStoreTimeout)
 	for {
 		timeout := firstStoreTimeout
 		if c.ports.triedAll() {
 			timeout = retryStoreTimeout
 		}
-		reg, err := c.register(ctx, params, timeout, timeout+responseTimeout)
+		reg, err := c.register(ctx, params, timeout, timeout+responseTimeout+c.wait)
 		exhausted := c.single && now() > giveUp && c.ports.failures+1 >= max(len(c.ports.client.urls), minTries)
 		switch {
 		case err == nil:
@@ -120,7 +127,7 @@ func (c *campaign) contend(ctx context.Context, params url.Values) (*registratio
 				return nil, fmt.Errorf("tenure: the turn is taken, perhaps by a request of this process that failed: %w", inDoubt)
 			}
 			return nil, fmt.Errorf("%w: %w", ErrSkipped, err)
-		case isPermanent(err):
+		case c.ports.isFatal(err):
 			return nil, err
 		case exhausted:
 			return nil, fmt.Errorf("tenure: no port can serve the request, so the work may not be running anywhere: %w", err)
@@ -172,7 +179,7 @@ func (c *campaign) register(ctx context.Context, params url.Values, storeTimeout
 	reg.sent = now()
 	reg.stream, line, err = reg.openStream(ctx, http.MethodPut, c.path+"?"+query.Encode(), timeout, streamIdleTimeout+c.ttl)
 	if err != nil {
-		if !errors.As(err, &problem) || problem.Status >= 500 {
+		if !errors.As(err, &problem) && !isAccessError(err) || problem != nil && problem.Status >= 500 {
 			err = unknownOutcome{err}
 		}
 		return nil, err
@@ -203,7 +210,7 @@ func (c *campaign) register(ctx context.Context, params url.Values, storeTimeout
 func (r *registration) supports(name string) bool { return slices.Contains(r.capabilities, name) }
 
 func (c *campaign) reportsRun(reg *registration) bool {
-	return c.single && !c.withoutResult && reg.supports("result")
+	return c.single && !c.withoutResult && reg.supports("result") && (!c.unknownResult || reg.supports("jobs"))
 }
 
 // pinned encodes a query so that any port but this registration's rejects the request.
@@ -255,6 +262,16 @@ func (c *campaign) query(reg *registration, required url.Values, storeTimeout ti
 			return nil, permanentError{err}
 		}
 		query[name] = values
+	}
+	if wait := c.waitUntil - now(); c.single && wait > 0 {
+		query.Set("wait_ms", millis(wait))
+	}
+	if c.single && reg.supports("jobs") {
+		c.addJobOptions(query)
+		query.Set("skip_if_taken", "true")
+		if !c.tickAfter.IsZero() {
+			query.Set("slot_since_ms", millis(max(0, time.Since(c.tickAfter))))
+		}
 	}
 	if slot := query.Get("slot"); c.slotSince != "" && c.slotSince < slot {
 		if reg.supports("slot_since") {

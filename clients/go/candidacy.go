@@ -241,12 +241,14 @@ func (c *candidacy) awaitResume() {
 	}
 }
 
-// release tells the port that no body runs. If that fails, the lease expires.
+// release tells the port that no body runs.
 func (c *candidacy) release(ctx context.Context, result error) {
 	c.mu.Lock()
 	reg := c.reg
 	token := c.token
 	connected := c.connected
+	key := c.resumeKey
+	held := c.deadline > now()
 	c.mu.Unlock()
 	defer reg.close()
 	query := url.Values{}
@@ -256,15 +258,28 @@ func (c *candidacy) release(ctx context.Context, result error) {
 		return
 	}
 	if token != 0 && c.reportsRun(reg) {
-		query.Set("result", "ok")
-		if result != nil {
-			query.Set("result", "failed")
-			query.Set("error", fmt.Sprintf("%.200s", result))
-		}
+		c.addResult(query, result)
 	}
-	if _, err := reg.call(ctx, c.requestTimeout(), http.MethodDelete, c.path+reg.pinned(query), new(struct{})); err != nil {
-		if token != 0 && connected {
-			c.log.Warn("tenure: the release failed; the lease will expire instead", "token", token, "error", err)
+	first := reg.pinned(query)
+	if key != "" && reg.supports("release") {
+		query.Set("resume", key)
+		query.Set("slot", c.slot)
+		c.addJobOptions(query)
+	}
+	if c.single { // Only a single attempt waits for the store to confirm.
+		first = reg.pinned(query)
+	}
+	if _, err := reg.call(ctx, c.requestTimeout(), http.MethodDelete, c.path+first, new(struct{})); err != nil {
+		if query.Has("resume") {
+			query.Del("port") // With the key, any port can release.
+		} else if hasNothingToRetry(err) {
+			return
+		}
+		if token != 0 && (held || query.Has("result")) {
+			reg.close()
+			c.log.Warn("tenure: could not release; retrying until the lease is over", "token", token, "error", err)
+			c.ports.advance()
+			c.deliver(ctx, "release", c.requestTimeout(), http.MethodDelete, c.path+"?"+query.Encode())
 		}
 		return
 	}

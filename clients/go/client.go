@@ -1,6 +1,7 @@
 package tenure
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -31,14 +32,15 @@ const (
 // The options of a call are added to the Client's. Addresses, tokens and certificates are fixed by
 // [NewClient], and ignored in a call.
 type Client struct {
-	config    config
-	transport *http.Transport
-	urls      []string
+	config config
+	urls   []string
 
-	mu       sync.Mutex
-	bearer   string
-	lastGood int  // index into urls
-	down     bool // an outage has been logged
+	mu        sync.Mutex
+	transport *http.Transport
+	caText    []byte // what the CA file held when transport was made
+	bearer    string
+	lastGood  int  // index into urls
+	down      bool // an outage has been logged
 }
 
 // NewClient validates the options and reads the credential files. It does not connect yet.
@@ -51,31 +53,65 @@ func NewClient(options ...Option) (*Client, error) {
 	if c.bearer, err = c.config.bearerToken(); err != nil {
 		return nil, err
 	}
-	tlsConfig, err := c.config.tlsConfig()
-	if err != nil {
+	if err := c.loadTLS(); err != nil {
 		return nil, err
 	}
+	return c, nil
+}
+
+// loadTLS makes a new transport if the CA file has changed.
+func (c *Client) loadTLS() error {
+	caText, _ := readTextFile(c.config.ca) // tlsConfig reports the error.
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.transport != nil && bytes.Equal(caText, c.caText) {
+		return nil
+	}
+	tlsConfig, err := c.config.tlsConfig()
+	if err != nil {
+		return err
+	}
+	c.caText = caText
 	// A custom TLS config keeps the transport on HTTP/1, where a candidacy ends with its connection.
+	// Proxy variables are ignored, as in the other packages.
 	c.transport = &http.Transport{
-		Proxy:                  http.ProxyFromEnvironment, // never used for loopback
 		TLSClientConfig:        tlsConfig,
 		TLSHandshakeTimeout:    responseTimeout,
 		MaxResponseHeaderBytes: maxLineSize,
 		MaxIdleConnsPerHost:    16,
 		IdleConnTimeout:        30 * time.Second,
 	}
-	return c, nil
+	return nil
+}
+
+// credentials re-reads the files. One that is being replaced may be missing or empty for a moment,
+// so an error keeps what was read before.
+func (c *Client) credentials() (string, *http.Transport) {
+	_ = c.loadTLS()
+	token, err := c.config.bearerToken()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err == nil {
+		c.bearer = token
+	}
+	return c.bearer, c.transport
 }
 
 // Close closes the idle connections. It does not stop running calls: cancel their contexts.
-func (c *Client) Close() { c.transport.CloseIdleConnections() }
+func (c *Client) Close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.transport.CloseIdleConnections()
+}
 
 // A picker goes through the Client's addresses for one call. It is not safe for concurrent use.
 type picker struct {
-	client   *Client
-	log      *slog.Logger
-	index    int
-	failures int // since the last success
+	client    *Client
+	log       *slog.Logger
+	index     int
+	failures  int // since the last success
+	connected bool
+	rejecting map[int]bool // the addresses that gave an access error
 }
 
 func (c *Client) newPicker(election string, log *slog.Logger) (*picker, error) {
@@ -84,19 +120,24 @@ func (c *Client) newPicker(election string, log *slog.Logger) (*picker, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return &picker{client: c, log: log.With("election", election), index: c.lastGood}, nil
+	return &picker{client: c, log: log.With("election", election), index: c.lastGood, rejecting: map[int]bool{}}, nil
 }
 
-func (p *picker) current() endpoint {
-	c := p.client
-	token, err := c.config.bearerToken()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	// A token file that is being replaced may be missing or empty for a moment.
-	if err == nil {
-		c.bearer = token
+func (p *picker) current() endpoint { return endpoint{p.client.urls[p.index], p.client} }
+
+// isFatal is like isPermanent, but an access error counts only if every port gives one, and none has
+// worked before.
+func (p *picker) isFatal(err error) bool {
+	if !isAccessError(err) {
+		return isPermanent(err)
 	}
-	return endpoint{c.urls[p.index], c.bearer, c.transport}
+	logged := p.rejecting[p.index]
+	p.rejecting[p.index] = true
+	fatal := !p.connected && len(p.rejecting) == len(p.client.urls)
+	if !fatal && !logged {
+		p.log.Warn("tenure: cannot use a port", "port", p.current().url, "error", err)
+	}
+	return fatal
 }
 
 func (p *picker) advance() { p.index = (p.index + 1) % len(p.client.urls) }
@@ -122,6 +163,7 @@ func (p *picker) failed(ctx context.Context, err error) error {
 
 func (p *picker) succeeded() {
 	p.failures = 0
+	p.connected = true
 	p.client.mu.Lock()
 	recovered := p.client.down
 	p.client.down = false
@@ -144,10 +186,10 @@ func sleep(ctx context.Context, d time.Duration) error {
 	return ctx.Err()
 }
 
-// An endpoint is one address, with the bearer token that was current when it was picked.
+// An endpoint is one address of a Client.
 type endpoint struct {
-	url, bearer string
-	transport   *http.Transport
+	url    string
+	client *Client
 }
 
 // send returns the body of a 200 response. It follows no redirects, which could leak the token.
@@ -164,10 +206,11 @@ func (e endpoint) send(ctx context.Context, method, path string) (io.ReadCloser,
 	if body != nil {
 		request.Header.Set("Content-Type", "application/json")
 	}
-	if e.bearer != "" {
-		request.Header.Set("Authorization", "Bearer "+e.bearer)
+	bearer, transport := e.client.credentials()
+	if bearer != "" {
+		request.Header.Set("Authorization", "Bearer "+bearer)
 	}
-	response, err := e.transport.RoundTrip(request)
+	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return nil, connectionError(request.URL.Host, err)
 	}

@@ -156,7 +156,7 @@ func TestClientRemembersTheWorkingPortAndReportsResults(t *testing.T) {
 	}
 	defer client.Close()
 	ctx := context.Background()
-	client.Try(ctx, "good", idle)
+	client.Try(ctx, "good", idle, WithResult())
 	client.Once(ctx, "bad", "1", func(context.Context, *Leadership) error { return errors.New("no database") })
 	client.Try(ctx, "lock", idle, WithoutResult())
 	if rejected.Load() != 1 {

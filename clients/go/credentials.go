@@ -83,8 +83,8 @@ func (c *config) bearerToken() (string, error) {
 				lines = append(lines, line)
 			}
 		}
-		if len(lines) != 1 {
-			return "", fmt.Errorf("tenure: the token file %s has %d lines besides comments: it must hold the token on one line", c.tokenFile, len(lines))
+		if len(lines) == 0 {
+			return "", fmt.Errorf("tenure: the token file %s has no line besides comments: it must hold the token on one line", c.tokenFile)
 		}
 		secret = lines[0]
 	}

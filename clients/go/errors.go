@@ -59,6 +59,16 @@ type permanentError struct{ error }
 
 func (p permanentError) Unwrap() error { return p.error }
 
+// tlsError marks a TLS setup of one port that does not fit that of this process.
+type tlsError struct{ error }
+
+func (t tlsError) Unwrap() error { return permanentError(t) }
+
+// isAccessError reports whether one port's certificate, token or address is at fault.
+func isAccessError(err error) bool {
+	return errors.As(err, new(tlsError)) || isPermanent(err) && hasCode(err, "unauthorized", "other_user", "other_host", "other")
+}
+
 // unknownOutcome marks the failure of a request that the port may have carried out.
 type unknownOutcome struct{ error }
 
@@ -72,16 +82,16 @@ func isPermanent(err error) bool {
 	return errors.As(err, new(permanentError))
 }
 
-// connectionError adds advice to TLS errors, and marks them as permanent.
+// connectionError adds advice to TLS errors.
 func connectionError(host string, err error) error {
 	var alert *net.OpError
 	switch {
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		return permanentError{fmt.Errorf("tenure: the certificate of %s cannot be trusted: %w; name its CA in TENURE_HTTP_CA, and use a name that it lists", host, err)}
+		return tlsError{fmt.Errorf("tenure: the certificate of %s cannot be trusted: %w; name its CA in TENURE_HTTP_CA, and use a name that it lists", host, err)}
 	case errors.As(err, new(tls.RecordHeaderError)):
-		return permanentError{fmt.Errorf("tenure: %s does not encrypt: write http://, or start it with --http-certs", host)}
+		return tlsError{fmt.Errorf("tenure: %s does not encrypt: write http://, or start it with --http-certs", host)}
 	case errors.As(err, &alert) && alert.Op == "remote error" && alert.Err.Error() != "tls: internal error":
-		return permanentError{fmt.Errorf("tenure: %s refuses the connection: %w; name a certificate of its CA in TENURE_HTTP_CERT and TENURE_HTTP_KEY", host, err)}
+		return tlsError{fmt.Errorf("tenure: %s refuses the connection: %w; name a certificate of its CA in TENURE_HTTP_CERT and TENURE_HTTP_KEY", host, err)}
 	}
 	return fmt.Errorf("%s: %w", host, err)
 }

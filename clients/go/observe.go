@@ -55,7 +55,7 @@ func (c *Client) Leader(ctx context.Context, election string) (*Holder, error) {
 			return state.Leader, nil
 		case err == nil:
 			err = fmt.Errorf("%s cannot reach its store: %s", port.url, state.Reason)
-		case isPermanent(err):
+		case ports.isFatal(err):
 			return nil, err
 		}
 		failures = append(failures, err)
@@ -80,7 +80,7 @@ func (c *Client) Observe(ctx context.Context, election string) iter.Seq2[Event, 
 			switch {
 			case err == nil || ctx.Err() != nil:
 				return
-			case isPermanent(err):
+			case ports.isFatal(err):
 				yield(Event{View: Unknown}, err)
 				return
 			case connected && !yield(Event{Name: "disconnected", View: Unknown, Reason: err.Error()}, nil):

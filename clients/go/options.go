@@ -17,13 +17,17 @@ type config struct {
 	ca, certFile, keyFile string
 	logger                *slog.Logger
 
-	slotSince        string
-	id, value        string
-	ttl, hang        time.Duration
-	priority         int32
-	rank             uint64
-	kill, withoutPID bool
-	withoutResult    bool
+	slotSince                 string
+	id, value                 string
+	ttl, hang                 time.Duration
+	priority                  int32
+	rank                      uint64
+	kill, withoutPID          bool
+	withoutResult             bool
+	withResult, unknownResult bool
+	tickAfter                 time.Time
+	wait                      time.Duration
+	expectEvery               *time.Duration
 }
 
 var invalidNameChars = regexp.MustCompile(`[^A-Za-z0-9._-]`)
@@ -58,13 +62,14 @@ func WithToken(secret string) Option {
 	return func(c *config) { c.token, c.tokenFile = secret, "" }
 }
 
-// WithTokenFile names a file with that secret, which is re-read for each connection. The default is
+// WithTokenFile names a file with that secret, which is re-read for each request. The default is
 // TENURE_HTTP_TOKEN_FILE.
 func WithTokenFile(file string) Option {
 	return func(c *config) { c.token, c.tokenFile = "", file }
 }
 
-// WithCA names a PEM file with the CAs to trust. The default is TENURE_HTTP_CA, else the system's.
+// WithCA names a PEM file with the CAs to trust, which is re-read when it changes.
+// The default is TENURE_HTTP_CA, else the system's.
 func WithCA(file string) Option { return func(c *config) { c.ca = file } }
 
 // WithCertificate names the PEM files of a client certificate, which are re-read for each
@@ -99,8 +104,24 @@ func WithHang(hang time.Duration) Option { return func(c *config) { c.hang = han
 // the given one. The call is skipped if earliest or a later slot has been taken.
 func WithSlotSince(earliest string) Option { return func(c *config) { c.slotSince = earliest } }
 
-// WithoutResult keeps a [Try] or [Once] out of `tenure jobs`. Use it for a plain lock, or for a body
-// that does not know whether the work succeeded.
+// WithTickAfter says that the work of a [Once] became due after t, so that [WithSlotSince] ignores a
+// slot that was taken earlier.
+func WithTickAfter(t time.Time) Option { return func(c *config) { c.tickAfter = t } }
+
+// WithWait lets a [Try] or [Once] wait this long for its turn, or until its slot is taken.
+func WithWait(wait time.Duration) Option { return func(c *config) { c.wait = wait } }
+
+// WithExpectEvery makes the job overdue after this long without a success; 0 removes its deadline.
+func WithExpectEvery(period time.Duration) Option { return func(c *config) { c.expectEvery = &period } }
+
+// WithResult makes a [Try] appear in `tenure jobs` even if its election is not a job yet.
+func WithResult() Option { return func(c *config) { c.withResult = true } }
+
+// WithUnknownResult is for a body that does not know whether the work succeeded. If it returns nil, the
+// run meets the job's deadline, and is recorded with an unknown outcome.
+func WithUnknownResult() Option { return func(c *config) { c.unknownResult = true } }
+
+// WithoutResult keeps a [Try] or [Once] out of `tenure jobs` in any case.
 func WithoutResult() Option { return func(c *config) { c.withoutResult = true } }
 
 // WithoutPID makes the successor wait for the lease when this process dies. Use it if the work can

@@ -76,7 +76,7 @@ func (c *candidacy) resume(ctx context.Context, key string) *registration {
 		case hasCode(err, "tenure_over"):
 			c.end(fmt.Errorf("%w: it ended while no port was reachable", ErrLost), true)
 			return nil
-		case isPermanent(err):
+		case c.ports.isFatal(err):
 			c.end(err, false)
 			return nil
 		case c.ports.failed(ctx, err) != nil:
@@ -121,7 +121,7 @@ func (c *candidacy) checkLoop(ctx context.Context, reg *registration, lastMove t
 			if canMove && !ended && left < reg.ttl/2 && (lastMove == 0 || now()-lastMove > reg.ttl) {
 				return errNotRenewed
 			}
-		case canMove || left <= 0 || isPermanent(err):
+		case canMove || left <= 0 || c.ports.isFatal(err):
 			// Otherwise this port is all that keeps the tenure, and the next check may get through.
 			return err
 		}
@@ -187,6 +187,9 @@ func (c *candidacy) setToken(token uint64) bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if previous != token {
+		c.resumeKey = ""
+	}
 	c.token = token // The release must name the latest token.
 	return c.deadline-now() < c.reg.ttl/2
 }

@@ -27,14 +27,14 @@ type Body func(ctx context.Context, l *Leadership) error
 // When ctx ends, Lead waits for the body, releases, and returns the error of ctx, or that of a body
 // which failed while it stopped.
 //
-// Lead retries unreachable ports forever. It returns a permanent error, such as a wrong token, as a
-// [*Problem].
+// Lead retries unreachable ports forever. It returns a permanent error, such as a token that no port has
+// ever accepted, as a [*Problem].
 func Lead(ctx context.Context, election string, body Body, options ...Option) error {
 	return withClient(options, func(c *Client) error { return c.Lead(ctx, election, body) })
 }
 
 // Try runs body once if this process can lead immediately, and otherwise returns [ErrSkipped].
-// The body's result is reported to the cluster, where `tenure jobs` shows it.
+// The run appears in `tenure jobs` with [WithResult] or [WithExpectEvery], or if the election is a job.
 //
 // If the body was told to stop, it has not finished, and the error says why. If no port can serve
 // the request, the error is not ErrSkipped: it is unknown whether another process does the work.
@@ -44,7 +44,7 @@ func Try(ctx context.Context, election string, body Body, options ...Option) err
 
 // Once is like [Try], but also returns [ErrSkipped] if this slot or a later one has been taken.
 // Slots are compared byte by byte. The slot is recorded before body starts, so body runs at most
-// once for it, among all processes.
+// once for it, among all processes. The run appears in `tenure jobs`.
 func Once(ctx context.Context, election, slot string, body Body, options ...Option) error {
 	return withClient(options, func(c *Client) error { return c.Once(ctx, election, slot, body) })
 }

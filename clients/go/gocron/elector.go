@@ -7,9 +7,11 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
+	"github.com/google/uuid"
 	"tenure.example/tenure"
 )
 
@@ -41,10 +43,14 @@ func (t *term) run(job context.Context, body tenure.Body) error {
 // An Elector is for [gocron.WithDistributedElector]. Its zero value is ready, and lets no job start
 // until [Elector.Lead] has been elected.
 type Elector struct {
-	mu    sync.Mutex
-	term  *term
-	tasks sync.WaitGroup
+	deadlines
+	report atomic.Pointer[reportFunc] // set by Lead
+	mu     sync.Mutex
+	term   *term
+	tasks  sync.WaitGroup
 }
+
+type reportFunc func(job string, duration time.Duration, result error) error
 
 var _ gocron.Elector = (*Elector)(nil)
 
@@ -77,7 +83,16 @@ func (e *Elector) Run(ctx context.Context, scheduler gocron.Scheduler, election 
 // Lead contends until ctx ends, and returns as [tenure.Lead] does. Unlike [Elector.Run], it leaves
 // the scheduler to the caller, who must cancel ctx when that stops. Calls must not overlap.
 func (e *Elector) Lead(ctx context.Context, election string, options ...tenure.Option) error {
-	return tenure.Lead(ctx, election, func(ctx context.Context, l *tenure.Leadership) error {
+	client, err := tenure.NewClient(options...)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	report := reportFunc(func(job string, duration time.Duration, result error) error {
+		return client.Report(context.WithoutCancel(ctx), jobElection(election, job), duration, result, e.options(job)...)
+	})
+	e.report.Store(&report)
+	return client.Lead(ctx, election, func(ctx context.Context, l *tenure.Leadership) error {
 		slog.Info("tenure: this scheduler now runs the jobs", "election", election, "token", l.Token)
 		e.set(&term{ctx, l})
 		<-ctx.Done()
@@ -85,7 +100,25 @@ func (e *Elector) Lead(ctx context.Context, election string, options ...tenure.O
 		slog.Info("tenure: this scheduler now skips its ticks", "election", election, "cause", context.Cause(ctx))
 		e.tasks.Wait()
 		return nil
-	}, options...)
+	})
+}
+
+// Monitor is for [gocron.WithMonitorStatus]. It records each run in `tenure jobs` as ELECTION/JOB, with
+// the name from [gocron.WithName].
+func (e *Elector) Monitor() gocron.MonitorStatus { return monitor{e} }
+
+type monitor struct{ elector *Elector }
+
+func (monitor) IncrementJob(uuid.UUID, string, []string, gocron.JobStatus) {}
+
+func (monitor) RecordJobTiming(time.Time, time.Time, uuid.UUID, string, []string) {}
+
+func (m monitor) RecordJobTimingWithStatus(start, end time.Time, _ uuid.UUID, job string, _ []string, _ gocron.JobStatus, result error) {
+	if report := m.elector.report.Load(); report != nil && !errors.Is(result, ErrNotLeader) {
+		if err := (*report)(job, end.Sub(start), result); err != nil {
+			slog.Warn("tenure: could not record a run", "job", job, "error", err)
+		}
+	}
 }
 
 func (e *Elector) set(t *term) {

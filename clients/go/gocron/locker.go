@@ -19,6 +19,7 @@ const maxElectionLen = 255
 // A Locker is for [gocron.WithDistributedLocker] and [gocron.WithDistributedJobLocker]. Each job has
 // an election, which is held until the job has returned.
 type Locker struct {
+	deadlines
 	prefix  string
 	period  time.Duration
 	created time.Time
@@ -27,6 +28,20 @@ type Locker struct {
 	handled   sync.Map // by job: the time.Time of the last period in which Lock was called
 	held      sync.Map // by job: the *run in progress
 	reporting sync.Map // the jobs that have a Task, and so a result
+}
+
+// deadlines holds the time.Duration within which each job must succeed.
+type deadlines struct{ byJob sync.Map }
+
+// ExpectEvery makes a job overdue after this long without a success; 0 removes its deadline. gocron does
+// not tell a plug-in the schedule.
+func (d *deadlines) ExpectEvery(job string, period time.Duration) { d.byJob.Store(job, period) }
+
+func (d *deadlines) options(job string) []tenure.Option {
+	if period, ok := d.byJob.Load(job); ok {
+		return []tenure.Option{tenure.WithExpectEvery(period.(time.Duration))}
+	}
+	return nil
 }
 
 // A run is a job that holds its lock.
@@ -46,6 +61,8 @@ var _ gocron.Locker = (*Locker)(nil)
 // Use the shortest time between two ticks of any job as the period: time.Minute suits every cron line
 // without seconds. With a period of 0, runs are only kept from overlapping.
 func NewLocker(prefix string, period time.Duration, options ...tenure.Option) *Locker {
+	// The election may be held for a moment by a scheduler whose late tick is being refused.
+	options = append([]tenure.Option{tenure.WithWait(max(0, min(period/2, 2*time.Second)))}, options...)
 	client := sync.OnceValues(func() (*tenure.Client, error) { return tenure.NewClient(options...) })
 	return &Locker{prefix: prefix, period: period, created: time.Now(), client: client}
 }
@@ -53,9 +70,9 @@ func NewLocker(prefix string, period time.Duration, options ...tenure.Option) *L
 // An @ is escaped too, because it starts an escape.
 var invalidNameChars = regexp.MustCompile(`[^A-Za-z0-9._:/-]`)
 
-// election escapes the job's name, and replaces the end of a long one with a hash.
-func (l *Locker) election(job string) string {
-	name := l.prefix + "/" + invalidNameChars.ReplaceAllStringFunc(job, func(s string) string { return fmt.Sprintf("@%x", s) })
+// jobElection escapes the job's name, and replaces the end of a long one with a hash.
+func jobElection(prefix, job string) string {
+	name := prefix + "/" + invalidNameChars.ReplaceAllStringFunc(job, func(s string) string { return fmt.Sprintf("@%x", s) })
 	if len(name) <= maxElectionLen {
 		return name
 	}
@@ -68,12 +85,12 @@ func (l *Locker) attempt(ctx context.Context, job string, body tenure.Body) erro
 	if err != nil {
 		return err
 	}
-	var options []tenure.Option
+	options := append(l.options(job), tenure.WithResult())
 	if _, reports := l.reporting.Load(job); !reports {
-		options = append(options, tenure.WithoutResult())
+		options = append(options, tenure.WithUnknownResult())
 	}
 	if l.period <= 0 {
-		return client.Try(ctx, l.election(job), body, options...)
+		return client.Try(ctx, jobElection(l.prefix, job), body, options...)
 	}
 	// gocron does not pass the tick's time. It lies after this job's previous tick, and not after now.
 	current := periodOf(time.Now(), l.period)
@@ -83,8 +100,11 @@ func (l *Locker) attempt(ctx context.Context, job string, body tenure.Body) erro
 			return fmt.Errorf("%w: the job has already had a tick in this period", tenure.ErrSkipped)
 		}
 		earliest = previous.(time.Time).Add(l.period)
+	} else {
+		// The previous deployment may have run a tick in the period in which this one started.
+		options = append(options, tenure.WithTickAfter(l.created))
 	}
-	return client.Once(ctx, l.election(job), slot(current), body, append(options, tenure.WithSlotSince(slot(earliest)))...)
+	return client.Once(ctx, jobElection(l.prefix, job), slot(current), body, append(options, tenure.WithSlotSince(slot(earliest)))...)
 }
 
 // periodOf allows for a timer that fires a little before the wall clock reaches the tick.
@@ -145,7 +165,7 @@ type lock func() error
 
 func (unlock lock) Unlock(context.Context) error { return unlock() }
 
-// Task makes a task that is told to stop when its lock is about to end, and whose result appears in
+// Task makes a task that is told to stop when its lock is about to end, and whose outcome appears in
 // `tenure jobs`. The job must have that name, by [gocron.WithName].
 func (l *Locker) Task(job string, body tenure.Body) gocron.Task {
 	l.reporting.Store(job, true)

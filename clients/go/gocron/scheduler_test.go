@@ -165,3 +165,36 @@ func TestTaskResultsAreRecorded(t *testing.T) {
 		testnode.Until(t, "a run has "+want, func() bool { return node.LastResult(t, "jobs/"+want) == want })
 	}
 }
+
+// Regression: a new locker refused its first tick because of the previous deployment's slot.
+func TestFirstTickAfterADeployRuns(t *testing.T) {
+	t.Parallel()
+	node := testnode.StartNode(t)
+	ctx := context.Background()
+	previous, err := NewLocker("jobs", time.Second, as(node, "old")...).Lock(ctx, "invoices")
+	if err != nil {
+		t.Fatal(err)
+	}
+	previous.Unlock(ctx)
+	time.Sleep(100 * time.Millisecond)
+	locker := NewLocker("jobs", time.Second, as(node, "new")...)
+	time.Sleep(time.Second)
+	lock, err := locker.Lock(ctx, "invoices")
+	if err != nil {
+		t.Fatal(err)
+	}
+	lock.Unlock(ctx)
+	testnode.Until(t, "a plain task is recorded", func() bool { return node.LastResult(t, "jobs/invoices") == "succeeded" })
+}
+
+func TestMonitorRecordsTheLeadersRuns(t *testing.T) {
+	t.Parallel()
+	node := testnode.StartNode(t)
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	var elector Elector
+	scheduler := newScheduler(t, gocron.WithDistributedElector(&elector), gocron.WithMonitorStatus(elector.Monitor()))
+	addJob(t, scheduler, "bill", gocron.DurationJob(tick), gocron.NewTask(func() error { return errors.New("no database") }))
+	go elector.Run(ctx, scheduler, "shop", as(node, "a")...)
+	testnode.Until(t, "the failure is recorded", func() bool { return node.LastResult(t, "shop/bill") == "failed" })
+}

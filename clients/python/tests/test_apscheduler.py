@@ -17,10 +17,21 @@ from typing import Any
 import pytest
 from apscheduler.events import EVENT_JOB_SUBMITTED
 from apscheduler.executors.pool import ProcessPoolExecutor, ThreadPoolExecutor
-from support import LONG_TTL, TIMEOUT, until
+from apscheduler.schedulers import asyncio as asyncio_scheduler
+from apscheduler.schedulers import background
+from apscheduler.triggers.cron import CronTrigger
+from apscheduler.triggers.date import DateTrigger
+from apscheduler.triggers.interval import IntervalTrigger
+from support import LONG_TTL, TIMEOUT, request_json, until
 
 import tenure
-from tenure.apscheduler import AsyncIOScheduler, BackgroundScheduler, leadership
+from tenure.apscheduler import (
+    AsyncIOScheduler,
+    BackgroundScheduler,
+    leadership,
+    once_per_tick,
+    scheduled_time,
+)
 
 runs: queue.Queue[tuple[object, int]] = queue.Queue()
 
@@ -239,3 +250,62 @@ def test_a_job_that_is_cancelled_before_it_starts_does_not_block_the_release(
 
     asyncio.run(main())
     assert leader_id() is None and 'skipping job "sleep"' in caplog.text
+
+
+def recorded_job(node: tenure.LocalNode, name: str, result: str) -> Any:
+    def find() -> Any:
+        job = request_json(f"{node.url}/v1/jobs/{name.replace('/', '%2F')}")
+        return any(run["result"] == result for run in job.get("runs", [])) and job
+
+    return until(f"a run of {name} that has {result}", find)
+
+
+def test_a_leader_records_its_recurring_jobs(node: tenure.LocalNode, election: str) -> None:
+    campaign = tenure.campaign(election, at=node, ttl=LONG_TTL)
+    scheduler = BackgroundScheduler(campaign, timezone="UTC")
+    scheduler.add_job(lambda: 1 // 0, id="once", misfire_grace_time=None)
+    scheduler.add_job(lambda: 1 // 0, "interval", seconds=1, id="bad")
+    scheduler.add_job(now, "interval", seconds=1)
+    scheduler.start()
+    recorded_job(node, f"{election}/bad", "failed")
+    assert recorded_job(node, f"{election}/now", "succeeded")["expect_every_ms"] >= 60_000
+    scheduler.shutdown()
+    assert "code" in request_json(f"{node.url}/v1/jobs/{election}%2Fonce")
+
+
+def test_once_per_tick_in_threads_and_tasks(node: tenure.LocalNode, election: str) -> None:
+    ticks: list[tuple[datetime, int]] = []
+
+    def work() -> None:
+        ticks.append((scheduled_time(), leadership().token))
+
+    async def async_work() -> None:
+        work()
+
+    async def main() -> None:
+        threads = background.BackgroundScheduler(timezone="UTC")
+        tasks = asyncio_scheduler.AsyncIOScheduler(timezone="UTC")
+        trigger = CronTrigger(second="*", timezone="UTC")
+        once_per_tick(threads, election, trigger, at=node, id="a")(work)
+        once_per_tick(tasks, election, trigger, at=node, id="b")(async_work)
+        for change in threads.start, tasks.start, threads.shutdown:
+            change()
+            count = len(ticks)
+            await asyncio.to_thread(until, "a tick", lambda: len(ticks) > count)  # noqa: B023
+        tasks.shutdown()
+
+    asyncio.run(main())
+    assert len(dict(ticks)) == len(ticks) and not any(tick.microsecond for tick, _ in ticks)
+    assert recorded_job(node, election, "succeeded")["expect_every_ms"] >= 61_000
+
+
+def test_once_per_tick_refuses_what_replicas_compute_differently() -> None:
+    scheduler = background.BackgroundScheduler(timezone="UTC")
+    jittered = CronTrigger(hour=3, jitter=5, timezone="UTC")
+    for trigger in "cron", jittered, IntervalTrigger(hours=1), DateTrigger():
+        with pytest.raises(ValueError, match="would not agree"):
+            once_per_tick(scheduler, "job", trigger)
+    fixed = IntervalTrigger(hours=1, start_date="2020-01-01", timezone="UTC")
+    once_per_tick(scheduler, "job", fixed)
+    with pytest.raises(ValueError, match="cannot name a job"):
+        once_per_tick(scheduler, "my job", fixed)

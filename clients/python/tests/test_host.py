@@ -76,29 +76,19 @@ def test_a_crashed_program_exits_although_its_body_is_stuck(harness: Harness) ->
     assert process.exit_code() == 1 and "is still running" in process.output
 
 
-FLASK_APP = """
-import os, flask, common, tenure
+PID_APP = """
+import os, common, tenure
 def body(leadership):
     while leadership.sleep(0.1):
         common.emit("pid", os.getpid())
 tenure.campaign(common.ELECTION).start(body)
-flask.Flask("app").run(port=int(os.environ["PORT"]), use_reloader=True)
 """
-
-
-def test_the_parent_of_a_reloader_does_not_lead(harness: Harness) -> None:
-    (harness.folder / "app.py").write_text(FLASK_APP)
-    server = harness.python("app.py", PORT=free_address().split(":")[1])
-    until(
-        "the child to lead",
-        lambda: {line.token for line in server.events("pid")} - {server.popen.pid},
-    )
 
 
 def test_the_parent_of_runserver_never_leads(harness: Harness) -> None:
     settings = "SECRET_KEY = 'x'; DEBUG = True; ROOT_URLCONF = 'app'; urlpatterns = []"
     slow_start = f"import time; time.sleep(1); {settings}"
-    (harness.folder / "app.py").write_text(FLASK_APP.split("flask.Flask")[0] + slow_start)
+    (harness.folder / "app.py").write_text(PID_APP + slow_start)
     server = harness.python("-m", "django", "runserver", free_address(), "--settings=app")
     assert server.wait_for("pid").token != server.popen.pid
 
@@ -151,3 +141,19 @@ def test_a_waiting_candidate_is_not_warned_about_its_own_id(harness: Harness) ->
         harness.node(f"--http={address}")
     waiting.wait_for("work")
     assert "contends" not in waiting.output
+
+
+def test_no_stack_of_another_thread_is_read(harness: Harness) -> None:
+    """Regression: that crashed Python 3.11."""
+    program = "import sys, django.utils.autoreload, common, tenure; del sys._current_frames\n"
+    program += "tenure.campaign(common.ELECTION).lead(common.step)"
+    assert harness.python("-c", program).exit_code() == 0
+
+
+def test_the_documented_guard_for_the_reloader_of_flask(harness: Harness) -> None:
+    guard = re.findall(r"`(werkzeug[^`]+)`", (HERE.parent / "README.md").read_text())[0]
+    app = PID_APP.replace("\ntenure.", f"\nimport flask, werkzeug\nif {guard}: tenure.")
+    run = f"flask.Flask('app').run(port={free_address().split(':')[1]}, use_reloader=True)"
+    (harness.folder / "app.py").write_text(app + run)
+    server = harness.python("app.py")
+    assert server.wait_for("pid").token != server.popen.pid

@@ -339,7 +339,7 @@ def test_single_attempts_appear_as_jobs(harness: Harness) -> None:
     harness.node(f"--http={address}", listen=listen)
     tenure.campaign("good", at=address).try_lead(lambda _: None, slot="1")
     with pytest.raises(ZeroDivisionError):
-        tenure.campaign("bad", at=address).try_lead(lambda _: 1 // 0)
+        tenure.campaign("bad", at=address, record=True).try_lead(lambda _: 1 // 0)
     with tenure.campaign("lock", at=address).leadership(wait=1):
         pass
 

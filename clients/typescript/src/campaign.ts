@@ -2,7 +2,7 @@
 
 import { Candidacy } from './candidacy.js';
 import { CandidateRequest } from './candidate-request.js';
-import { hasCode, isRetryable, messageOf, Refused, Unavailable } from './errors.js';
+import { hasCode, messageOf, Refused, Unavailable } from './errors.js';
 import { type Leadership, LeadershipMonitor } from './leadership.js';
 import type { LeadOptions, TryOptions } from './options.js';
 import { PortSelector } from './port-selector.js';
@@ -89,7 +89,7 @@ class Campaign<T> {
       this.#selector.log(`${what}. Is ${this.#selector.current.name} a load balancer?`);
       await sleep(ttlMs, this.#signal);
     } else if (failure === undefined) this.#selector.rewind();
-    else if (isRetryable(failure) || hasCode(failure, 'no_candidate', 'wrong_port')) {
+    else if (this.#selector.mayRetry(failure) || hasCode(failure, 'no_candidate', 'wrong_port')) {
       await this.#selector.failed(failure, this.#signal);
     } else throw failure;
     return undefined;
@@ -110,7 +110,7 @@ class Campaign<T> {
       return { status: 'skipped' };
     }
     const nextMaySupport = hasCode(error, 'too_old') && this.#selector.count > 1;
-    if (!isRetryable(error) && !nextMaySupport) throw error;
+    if (!this.#selector.mayRetry(error) && !nextMaySupport) throw error;
     // After a port's crash, the candidate with our id is our own until its lease expires.
     const isExpected = hasCode(error, 'duplicate') && now() < this.#registeredUntil;
     await this.#selector.failed(error, this.#signal, isExpected);
@@ -119,11 +119,10 @@ class Campaign<T> {
   }
 
   /** Logs a skip unless it is the normal case: another candidate has taken this slot, or is taking it. */
-  #logSkippedSlot({ code, message }: Refused, slot: string): void {
+  #logSkippedSlot({ code, slot: taken }: Refused, slot: string): void {
     const { election, options } = this.#request;
     const skipping = `skipping slot ${slot} of ${election}`;
-    const taken = /has taken (.*), which/.exec(message)?.[1] ?? slot;
-    if (code === 'slot_taken' && taken !== slot) {
+    if (taken !== undefined && taken !== slot) {
       const next = `If a wrong clock caused that, run \`tenure forget ${election}\``;
       this.#selector.log(`${skipping}: the later slot ${taken} is already taken. ${next}`);
     } else if (code !== 'slot_taken' && options.waitMs) {

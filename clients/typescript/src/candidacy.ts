@@ -1,9 +1,10 @@
 /** One wait for the election and the tenure that follows, at one port or at several in turn. */
 
 import type { CandidateRequest } from './candidate-request.js';
-import { hasCode, isRetryable, Refused } from './errors.js';
+import { hasCode, messageOf, Refused } from './errors.js';
 import type { Port, PortMessage, Query } from './port.js';
 import type { PortSelector } from './port-selector.js';
+import { deliver } from './report.js';
 import { abortAfter, after, Notifier, now, onAbort, sleep, withTimeout } from './time.js';
 
 /** How long a port waits for its store by default, and in the first round over the ports. */
@@ -49,6 +50,8 @@ export class Candidacy {
   #hangMs: number;
   #connection: Connection | undefined;
   #resumeKey: string | undefined;
+  /** The resume key, which is kept after a loss: it still identifies the run. */
+  #releaseKey: string | undefined;
   /** After a loss, the port may elect this candidate again while the body is still stopping. */
   #latestToken: bigint | undefined;
   #isMoving = false;
@@ -80,18 +83,26 @@ export class Candidacy {
     this.#keepAlive().catch((error) => this.#finish('disconnected', error));
   }
 
-  /** Releases, once no body runs. If that fails, the lease expires. */
+  /** Releases, once no body runs. */
   async close(result: Query): Promise<void> {
     // Only a port that holds the tenure can release it.
     await this.changes.until(() => !this.#isMoving, Math.min(this.#requestTimeoutMs, this.deadline - now()));
     this.#closed.abort();
+    const isHeld = now() < this.deadline;
     this.deadline = 0;
     this.changes.notify();
     if (!this.#connection) return;
     const { port, features, portId, controller } = this.#connection;
+    const resume = features.includes('release') ? this.#releaseKey : undefined;
+    const ownQuery = {
+      token: this.token,
+      ...(features.includes('result') && result),
+      ...(resume && { resume, slot: this.#request.options.slot, ...this.#request.jobQuery }),
+    };
     const release = (token: bigint | undefined) => {
-      const reports = features.includes('result') && token !== undefined && token === this.token;
-      const query = { token, port: portId, ...(reports && result) };
+      // Only a single attempt waits for the store to confirm.
+      const isOwn = this.#request.isSingleAttempt && token !== undefined && token === this.token;
+      const query = { token, port: portId, ...(isOwn && ownQuery) };
       return this.#send(this.#requestTimeoutMs, undefined, (signal) => port.release(this.#request, query, signal));
     };
     const token = this.#latestToken;
@@ -105,6 +116,19 @@ export class Candidacy {
       if (hasCode(error, 'token_changed') && !controller.signal.aborted) {
         await release(this.#latestToken === token ? undefined : this.#latestToken).catch(() => {});
       }
+      controller.abort();
+      // Without a key, only the port that holds the tenure can release it.
+      const isOver = (failure: unknown) => !resume && hasCode(failure, 'no_candidate', 'token_changed');
+      if (this.token === undefined || isOver(error) || !(isHeld || result.result)) return;
+      const action = `release ${this.#request.election}`;
+      this.#selector.log(`could not ${action}: ${messageOf(error)}. Retrying until its lease is over`);
+      const query = { ...ownQuery, port: resume ? undefined : portId };
+      await this.#selector.failed(error, undefined);
+      await deliver(this.#selector, action, this.ttlMs, (next) =>
+        withTimeout(2 * this.#requestTimeoutMs, undefined, (signal) =>
+          next.release(this.#request, query, signal),
+        ).catch((failure) => (isOver(failure) ? undefined : Promise.reject(failure))),
+      );
     }
     controller.abort();
   }
@@ -289,7 +313,7 @@ export class Candidacy {
     // A leadership that lapsed unnoticed must see that first, and stay lapsed.
     this.changes.notify();
     if (isDuration(ttl_ms)) this.ttlMs = ttl_ms;
-    if (typeof resume === 'string') this.#resumeKey = resume;
+    if (typeof resume === 'string') this.#resumeKey = this.#releaseKey = resume;
     this.deadline = Math.max(this.deadline, sent + valid_ms);
     if (this.hasTime) this.#unconfirmedSince = Number.POSITIVE_INFINITY;
     this.changes.notify();
@@ -317,7 +341,7 @@ export class Candidacy {
         failure = error;
       }
       // While the lease lasts, the next port may accept what this one rejects.
-      const isFatal = !isRetryable(failure) && now() >= this.deadline;
+      const isFatal = !this.#selector.mayRetry(failure) && now() >= this.deadline;
       if (hasCode(failure, 'tenure_over') || (isFatal && hasCode(failure, 'too_old'))) {
         this.#finish('lost');
         return false;

@@ -4,7 +4,7 @@ import { readFileSync, readlinkSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { threadId } from 'node:worker_threads';
 import { badOption, Refused } from './errors.js';
-import type { TryOptions } from './options.js';
+import type { DeadlineOptions, TryOptions } from './options.js';
 import type { Candidate, Port, Query } from './port.js';
 import { now } from './time.js';
 
@@ -38,12 +38,18 @@ function millis(name: string, ms: number, min: number): number {
   throw badOption(`${name} cannot be ${ms}`, 'it counts milliseconds', `give a whole number of ${min} or more`);
 }
 
+export function deadlineQuery({ expectEveryMs, nextRunMs }: DeadlineOptions): Query {
+  if (expectEveryMs !== undefined) return { expect_every_ms: millis('expectEveryMs', expectEveryMs, 0) };
+  return nextRunMs === undefined ? {} : { next_run_ms: millis('nextRunMs', nextRunMs, 0) };
+}
+
 export class CandidateRequest implements Candidate {
   readonly id: string;
   readonly ttlMs: number;
   readonly isSingleAttempt: boolean;
   /** Whether the attempt is a run of a job, whose result appears in `tenure jobs`. */
   readonly isJob: boolean;
+  readonly jobQuery: Query;
   /** When a single attempt stops waiting for its turn, by `now`. */
   readonly waitUntil: number;
   readonly #hangMs: number;
@@ -52,7 +58,7 @@ export class CandidateRequest implements Candidate {
     readonly election: string,
     readonly options: TryOptions,
   ) {
-    const { id, slot, value, ttlMs = 5000, hangMs = Math.max(30_000, ttlMs), waitMs, record = true } = options;
+    const { id, slot, value, ttlMs = 5000, hangMs = Math.max(30_000, ttlMs), waitMs, record } = options;
     checkName('election', election);
     if (id !== undefined) checkName('id', id);
     if (slot !== undefined) checkName('slot', slot);
@@ -60,7 +66,9 @@ export class CandidateRequest implements Candidate {
     this.ttlMs = millis('ttlMs', ttlMs, 1);
     this.#hangMs = millis('hangMs', hangMs, 1);
     this.isSingleAttempt = waitMs !== undefined;
-    this.isJob = this.isSingleAttempt && record;
+    this.isJob = this.isSingleAttempt && record !== false;
+    const createsJob = record ?? Boolean(slot || options.expectEveryMs || options.nextRunMs);
+    this.jobQuery = this.isJob ? { create_job: createsJob, ...deadlineQuery(options) } : {};
     this.waitUntil = now() + millis('waitMs', waitMs ?? 0, 0);
     this.id = id ?? defaultId();
     if (id !== undefined) return;
@@ -99,6 +107,7 @@ export class CandidateRequest implements Candidate {
       ...ifSupported('grant', { grant: true }),
       ...ifSupported('timeout_ms', { timeout_ms: Math.ceil(storeTimeoutMs) }),
       ...(this.isJob && ifSupported('result', { run: true })),
+      ...ifSupported('jobs', { ...this.jobQuery, skip_if_taken: this.options.skipIfTaken }),
       ...(resumeKey === undefined && ifSupported('resume', { resumable: true })),
       ...required,
     };

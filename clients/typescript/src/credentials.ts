@@ -27,11 +27,14 @@ function text(path: string, what: string): string {
   return lines.filter(Boolean).join('\n');
 }
 
-function bearer({ token, tokenFile = process.env.TENURE_HTTP_TOKEN_FILE }: ConnectOptions): Record<string, string> {
+export function bearer({
+  token,
+  tokenFile = process.env.TENURE_HTTP_TOKEN_FILE,
+}: ConnectOptions): Record<string, string> {
   if (!token && !tokenFile) return {};
   const lines = (token || text(tokenFile ?? '', 'the token (tokenFile, TENURE_HTTP_TOKEN_FILE)')).trim().split('\n');
   // A single line is the token even if it starts with #.
-  const secret = lines.filter((line) => lines.length === 1 || !line.startsWith('#')).join('\n');
+  const secret = lines.find((line) => lines.length === 1 || !line.startsWith('#')) ?? '';
   if (!/^[!-~]+$/.test(secret)) {
     throw badOption('the token cannot be sent', 'it is not one word of ASCII', "copy the port's --http-token-file");
   }

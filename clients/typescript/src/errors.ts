@@ -7,6 +7,7 @@ export interface Problem {
   code: string;
   retryable?: boolean;
   status?: number;
+  slot?: string | undefined;
 }
 
 /** A port rejected the request, or an option is invalid. `tenure explain CODE` has details on a port's codes. */
@@ -16,12 +17,15 @@ export class Refused extends Error {
   readonly retryable: boolean;
   /** The HTTP status, if a port responded. */
   readonly status: number | undefined;
+  /** With `slot_taken`: the recorded slot, unless the port is older than 0.1.4. */
+  readonly slot: string | undefined;
 
-  constructor({ title, detail, next, code, retryable = false, status }: Problem) {
+  constructor({ title, detail, next, code, retryable = false, status, slot }: Problem) {
     super(`${title}: ${detail}. Next: ${next}`);
     this.code = code;
     this.retryable = retryable;
     this.status = status;
+    this.slot = slot;
   }
 }
 

@@ -2,8 +2,9 @@
 
 import * as http from 'node:http';
 import * as https from 'node:https';
+import { finished } from 'node:stream/promises';
 import type { TLSSocket } from 'node:tls';
-import { type Credentials, readCredentials } from './credentials.js';
+import { bearer, type Credentials, readCredentials } from './credentials.js';
 import { badOption, Refused } from './errors.js';
 import type { ConnectOptions } from './options.js';
 import type { Candidate, ElectionEvent, Port, PortMessage, Query, View } from './port.js';
@@ -19,6 +20,9 @@ const MAX_BODY_LENGTH = 16 << 20;
  */
 const POOL = { keepAlive: true, maxSockets: 4, timeout: 60_000 };
 const pools = { plain: new http.Agent(POOL), secure: new https.Agent(POOL) };
+/** Releases and reports wait for the store, and no check may queue behind them. */
+const WRITE_POOL = { ...POOL, maxSockets: 16 };
+const writePools = { plain: new http.Agent(WRITE_POOL), secure: new https.Agent(WRITE_POOL) };
 
 /** Reads a JSON object, and its tokens as bigint: `JSON.parse` alone would round them. */
 function parse<T>(text: string): T {
@@ -68,6 +72,7 @@ async function parseError(response: http.IncomingMessage): Promise<Refused> {
     next: field('next', 'check the URL, and any proxy between this process and the port'),
     code: field('code', 'other'),
     status,
+    slot: field('slot', '') || undefined,
     retryable: status >= 500 || status === 408 || status === 429 || problem?.retryable === true,
   });
 }
@@ -102,13 +107,14 @@ interface Request {
   signal: AbortSignal;
   /** A streaming response gets a dedicated connection. */
   isStream?: boolean;
+  isWrite?: boolean;
 }
 
 export class HttpPort implements Port {
   readonly name: string;
   readonly #url: URL;
   readonly #options: ConnectOptions;
-  #credentials: Credentials = { headers: {}, tls: {} };
+  #credentials: Credentials | undefined;
 
   constructor(url: string, options: ConnectOptions) {
     this.#url = parseUrl(url);
@@ -143,15 +149,26 @@ export class HttpPort implements Port {
   }
 
   check(candidate: Candidate, query: Query, signal: AbortSignal): Promise<PortMessage> {
+    this.#readFiles(true);
     return this.#call('POST', candidatePath(candidate, query, '/check'), signal);
   }
 
   async release(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void> {
-    await this.#call('DELETE', candidatePath(candidate, query), signal);
+    this.#readFiles();
+    await this.#call('DELETE', candidatePath(candidate, query), signal, query.resume !== undefined);
   }
 
   async report(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void> {
-    await this.#call('POST', candidatePath(candidate, query, '/result'), signal);
+    const suffix = query.token === undefined ? '/runs' : '/result';
+    await this.#call('POST', candidatePath(candidate, query, suffix), signal, true);
+  }
+
+  async watchRun(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void> {
+    this.#readFiles();
+    const path = candidatePath(candidate, query, '/result');
+    const response = await this.#open({ method: 'PUT', path, signal, isStream: true });
+    response.socket.unref();
+    await finished(response.resume());
   }
 
   async view(election: string, signal: AbortSignal): Promise<View> {
@@ -170,12 +187,18 @@ export class HttpPort implements Port {
     for await (const line of lines(response)) yield line.startsWith('data:') ? parse(line.slice(5)) : null;
   }
 
-  #readFiles(): void {
-    this.#credentials = readCredentials(this.#options, this.#isSecure);
+  #readFiles(onlyToken = false): void {
+    try {
+      if (onlyToken && this.#credentials) this.#credentials.headers = bearer(this.#options);
+      else this.#credentials = readCredentials(this.#options, this.#isSecure);
+    } catch (error) {
+      // A file that is being replaced may be missing or empty for a moment.
+      if (!this.#credentials) throw error;
+    }
   }
 
-  async #call<T>(method: string, path: string, signal: AbortSignal): Promise<T> {
-    return parse(await readBody(await this.#open({ method, path, signal })));
+  async #call<T>(method: string, path: string, signal: AbortSignal, isWrite = false): Promise<T> {
+    return parse(await readBody(await this.#open({ method, path, signal, isWrite })));
   }
 
   async #open(request: Request): Promise<http.IncomingMessage> {
@@ -186,19 +209,19 @@ export class HttpPort implements Port {
   }
 
   #send(options: Request): Promise<http.IncomingMessage> {
-    const { method, path, signal, isStream } = options;
+    const { method, path, signal, isStream, isWrite } = options;
     const body = method === 'POST' ? '{}' : undefined;
     return new Promise((resolve, reject) => {
       signal.throwIfAborted();
       const request = (this.#isSecure ? https : http).request({
-        ...this.#credentials.tls,
+        ...this.#credentials?.tls,
         // Given the URL itself, `https` of Node 18 ignores the path below.
         hostname: this.#url.hostname.replace(/^\[|\]$/g, ''),
         port: this.#url.port,
         method,
         path: this.#prefix + path,
-        headers: { ...this.#credentials.headers, ...(body && { 'content-type': 'application/json' }) },
-        agent: isStream ? false : pools[this.#isSecure ? 'secure' : 'plain'],
+        headers: { ...this.#credentials?.headers, ...(body && { 'content-type': 'application/json' }) },
+        agent: isStream ? false : (isWrite ? writePools : pools)[this.#isSecure ? 'secure' : 'plain'],
       });
       const cancel = onAbort(signal, () => {
         // A request that still waits for a connection would report its end only when it gets one.

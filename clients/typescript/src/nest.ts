@@ -12,12 +12,17 @@ import {
   type OnModuleDestroy,
 } from '@nestjs/common';
 import { ModulesContainer } from '@nestjs/core';
-import { type Leadership, type LeadOptions, lead, leader, resume } from './index.js';
+import { deadlineQuery } from './candidate-request.js';
+import { type DeadlineOptions, type Leadership, type LeadOptions, lead, leader, resume } from './index.js';
+import type { Query } from './port.js';
+import { electionName, failedRun, sendReport } from './report.js';
 
 /** How long the bootstrap waits for a vacant election, so that jobs that are due at the start run. */
 const BOOTSTRAP_TIMEOUT_MS = 1000;
 /** A follower skips every run, so it logs them in batches. */
 const LOG_DELAY_MS = 300_000;
+/** Of a job that runs more often, only some runs are recorded. */
+const REPORT_INTERVAL_MS = 500;
 
 export interface TenureOptions extends Omit<LeadOptions, 'signal'> {
   election: string;
@@ -38,6 +43,8 @@ export class TenureService implements OnApplicationBootstrap, OnModuleDestroy {
   readonly #jobs = new Set<Promise<unknown>>();
   /** By job: the first and last of the runs that were skipped and are not logged yet. */
   readonly #skipped = new Map<string, { from: Date; to: Date }>();
+  /** By job: the report in flight. */
+  readonly #reports = new Map<string, Promise<unknown>>();
   #leadership: Leadership | undefined;
   #campaign: Promise<unknown> | undefined;
   #logTimer: NodeJS.Timeout | undefined;
@@ -85,6 +92,26 @@ export class TenureService implements OnApplicationBootstrap, OnModuleDestroy {
     }
   }
 
+  /** Runs `job`, and records that in `tenure jobs` as `ELECTION/NAME`, unless its last run has just been recorded. */
+  async record<T>(name: string, job: () => T | PromiseLike<T>, deadline: DeadlineOptions = {}): Promise<T> {
+    const started = performance.now();
+    let result: Query = { result: 'ok' };
+    try {
+      return await job();
+    } catch (error) {
+      result = failedRun(error);
+      throw error;
+    } finally {
+      if (!this.#reports.has(name)) {
+        const options = { ...this.#options, log: this.#log };
+        const run = { ...result, duration_ms: Math.round(performance.now() - started) };
+        const sent = sendReport(electionName(`${options.election}/${name}`), run, deadline, options);
+        this.#reports.set(name, sent);
+        void sent.then(() => setTimeout(() => this.#reports.delete(name), REPORT_INTERVAL_MS).unref());
+      }
+    }
+  }
+
   async onApplicationBootstrap(): Promise<void> {
     const { election, onError } = this.#options;
     const options = { ...this.#options, log: this.#log };
@@ -106,6 +133,7 @@ export class TenureService implements OnApplicationBootstrap, OnModuleDestroy {
   async onModuleDestroy(): Promise<void> {
     this.#stop.abort();
     await this.#campaign;
+    await Promise.all(this.#reports.values());
   }
 
   onApplicationShutdown(): void {
@@ -173,8 +201,14 @@ function stopFirst(service: TenureService, modules: ModulesContainer): OnModuleD
 
 const SERVICE = Symbol('TenureService');
 
+export interface LeaderOnlyOptions extends Pick<DeadlineOptions, 'expectEveryMs'> {
+  /** Whether runs appear in `tenure jobs`. Default: with `@Cron`, `@Interval` or `expectEveryMs`. */
+  record?: boolean | undefined;
+}
+
 /** The method runs only in the instance that leads, and resolves with undefined in the others. */
-export function LeaderOnly(): MethodDecorator {
+export function LeaderOnly({ record, expectEveryMs }: LeaderOnlyOptions = {}): MethodDecorator {
+  deadlineQuery({ expectEveryMs });
   return (target, key, descriptor: PropertyDescriptor) => {
     const method = descriptor.value;
     const name = `${target.constructor.name}.${String(key)}`;
@@ -184,7 +218,13 @@ export function LeaderOnly(): MethodDecorator {
       const service = this[SERVICE];
       // Each instance has its own phase of an `@Interval`, so the previous leader may just have run it.
       const intervalMs = Reflect.getMetadata('SCHEDULE_INTERVAL_OPTIONS', descriptor.value)?.timeout;
-      if (service) return service.ifLeading(() => method.apply(this, args), { name, intervalMs });
+      const hasCron = typeof Reflect.getMetadata('SCHEDULE_CRON_OPTIONS', descriptor.value)?.cronTime === 'string';
+      // After a takeover, two intervals may pass between runs.
+      const deadline = { expectEveryMs, nextRunMs: intervalMs && Math.ceil(2 * intervalMs) };
+      const call = () => method.apply(this, args);
+      const job =
+        (record ?? (hasCron || intervalMs || expectEveryMs)) ? () => service?.record(name, call, deadline) : call;
+      if (service) return service.ifLeading(job, { name, intervalMs });
       throw new Error(`${name} has @LeaderOnly(), but Nest did not construct its object: list the class in providers`);
     };
     // `@Cron` and similar decorators keep their settings on the function, and may have been applied first.

@@ -1,34 +1,38 @@
 /** Lets one replica of many run each tick of a node-cron task. */
 
-import { createHash } from 'node:crypto';
-import { Refused, reportRun, type TryOptions, tryLead } from './index.js';
+import { Refused, type TryOptions, tryLead } from './index.js';
+import { electionName, failedRun, sendReport, watchRun } from './report.js';
 
 /** node-cron does not report the end of a cancelled run, so only the latest runs are remembered. */
 const MAX_OPEN_RUNS = 10_000;
+/** Each takes a connection. */
+const MAX_WATCHED_RUNS = 64;
 
 interface Task {
   name?: string | undefined;
   lastRun(): { error?: unknown } | null;
+  getNextRun?(): Date | null;
 }
 
-export interface CoordinatorOptions extends Omit<TryOptions, 'slot' | 'id' | 'record'> {
+interface Run {
+  task: string;
+  slot: string;
+  token: bigint;
+  started: number;
+  nextRunMs: number | undefined;
+  watch: AbortController;
+}
+
+export interface CoordinatorOptions extends Omit<TryOptions, 'slot' | 'id' | 'record' | 'nextRunMs'> {
   /** Prepended to the name of a task in the name of its election, where applications share a cluster. */
   prefix?: string | undefined;
-  /** The node-cron module. With it, each run appears in `tenure jobs` with its result. */
+  /** The node-cron module. With it, `tenure jobs` has each run's outcome and each task's deadline. */
   cron?: { getTasks(): Map<string, Task> } | undefined;
 }
 
 export interface Coordinator {
   shouldRun(key: string): Promise<boolean>;
   onComplete?(key: string): Promise<void>;
-}
-
-/** Any task name works: one that is not a valid election name gets a hash, so that it stays unique. */
-function electionName(name: string): string {
-  const valid = name.replace(/[^\w.:/@-]/g, '_').slice(0, 255);
-  return valid === name
-    ? name
-    : `${valid.slice(0, 200)}-${createHash('sha256').update(name).digest('hex').slice(0, 16)}`;
 }
 
 /**
@@ -38,7 +42,8 @@ function electionName(name: string): string {
 export function coordinator(options: CoordinatorOptions = {}): Coordinator {
   // Waiting for more than a lease outlasts a replica or port that died while it held the election.
   const { prefix = '', cron, ttlMs = 5000, hangMs = ttlMs, waitMs = ttlMs + 2000 } = options;
-  const runs = new Map<string, { task: string; slot: string; token: bigint; started: number }>();
+  const runs = new Map<string, Run>();
+  const findTask = (name: string) => [...(cron?.getTasks().values() ?? [])].find((task) => task.name === name);
   return {
     async shouldRun(key) {
       const [, task, slot] = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s.exec(key) ?? [];
@@ -51,9 +56,17 @@ export function coordinator(options: CoordinatorOptions = {}): Coordinator {
           code: 'bad_option',
         });
       }
-      const attempt = { ...options, ttlMs, hangMs, waitMs, slot, record: false };
+      // Read now: a task that a shutdown has stopped has no next run.
+      const next = findTask(task)?.getNextRun?.();
+      const nextRunMs = next ? Math.max(0, next.getTime() - Date.parse(slot)) : undefined;
+      const attempt = { ...options, ttlMs, hangMs, waitMs, slot, record: false, skipIfTaken: true };
       const { status, value: token } = await tryLead(electionName(prefix + task), ({ token }) => token, attempt);
-      if (cron && token !== undefined) runs.set(key, { task, slot, token, started: performance.now() });
+      if (token !== undefined) {
+        const watch = new AbortController();
+        runs.set(key, { task, slot, token, started: performance.now(), nextRunMs, watch });
+        if (runs.size <= MAX_WATCHED_RUNS)
+          void watchRun(electionName(prefix + task), { token, slot }, watch.signal, options);
+      }
       if (runs.size > MAX_OPEN_RUNS) runs.delete(runs.keys().next().value as string);
       // A slot that this replica has taken stays its own, even if the tenure ended early.
       return status === 'finished' || (status === 'stopped' && !options.signal?.aborted);
@@ -62,10 +75,13 @@ export function coordinator(options: CoordinatorOptions = {}): Coordinator {
     async onComplete(key) {
       const run = runs.get(key);
       runs.delete(key);
-      const last = run && [...(cron?.getTasks().values() ?? [])].find(({ name }) => name === run.task)?.lastRun();
-      if (!run || !last) return;
-      const report = { ...run, durationMs: performance.now() - run.started, error: last.error };
-      await reportRun(electionName(prefix + run.task), report, options);
+      if (!run) return;
+      const { token, slot, started, watch } = run;
+      const last = findTask(run.task)?.lastRun();
+      const result = last?.error === undefined ? { result: last ? 'ok' : 'unknown' } : failedRun(last.error);
+      const report = { token, slot, duration_ms: Math.round(performance.now() - started), ...result };
+      await sendReport(electionName(prefix + run.task), report, { ...options, nextRunMs: run.nextRunMs }, options);
+      watch.abort();
     },
   };
 }

@@ -1,7 +1,7 @@
 /** Reading an election without contending: its leader and its events. */
 
 import { checkName } from './candidate-request.js';
-import { hasCode, isRetryable, messageOf, Unavailable } from './errors.js';
+import { hasCode, messageOf, Unavailable } from './errors.js';
 import type { ConnectOptions } from './options.js';
 import type { ElectionEvent, Leader } from './port.js';
 import { PortSelector } from './port-selector.js';
@@ -25,7 +25,7 @@ export async function leader(election: string, options: ConnectOptions = {}): Pr
     } catch (error) {
       options.signal?.throwIfAborted();
       if (hasCode(error, 'no_election')) return null;
-      if (!isRetryable(error)) throw error;
+      if (!selector.mayRetry(error)) throw error;
       await selector.failed(error, options.signal);
       if (!selector.allFailed) continue;
       throw new Unavailable(`cannot tell who leads ${election}: ${messageOf(error)}. Retry later`, { cause: error });
@@ -56,7 +56,7 @@ export async function* observe(election: string, options: ConnectOptions = {}): 
         cancelTimer = abortAfter(STREAM_IDLE_TIMEOUT_MS, connection);
       }
     } catch (error) {
-      if (!isRetryable(error)) throw error;
+      if (!selector.mayRetry(error)) throw error;
       failure = error;
     } finally {
       cancel();

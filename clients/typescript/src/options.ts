@@ -40,11 +40,23 @@ export interface LeadOptions extends ConnectOptions {
   pid?: boolean | undefined;
 }
 
-export interface TryOptions extends LeadOptions {
+export interface DeadlineOptions {
+  /** The job is overdue after this long without a success; 0 for never. */
+  expectEveryMs?: number | undefined;
+  /** The time from this tick to the next. Without `expectEveryMs`, the job is overdue if that one is missed. */
+  nextRunMs?: number | undefined;
+}
+
+export interface TryOptions extends LeadOptions, DeadlineOptions {
   /** For how long to wait for the election. Default: 0. */
   waitMs?: number | undefined;
   /** Lead only if neither this key nor a later one, byte by byte, has been taken. */
   slot?: string | undefined;
-  /** Whether the run and its result appear in `tenure jobs`. Set it to false for a plain lock. Default: true. */
+  /** Whether the wait ends as soon as another candidate has taken the slot. */
+  skipIfTaken?: boolean | undefined;
+  /**
+   * Whether the run and its result appear in `tenure jobs`. By default they do if there is a slot or a deadline, or
+   * if the election is a job already.
+   */
   record?: boolean | undefined;
 }

@@ -1,6 +1,6 @@
 /** Tries the ports in round-robin order, and logs outages. */
 
-import { badOption, hasCode, messageOf } from './errors.js';
+import { badOption, hasCode, isRetryable, messageOf } from './errors.js';
 import { HttpPort } from './http.js';
 import type { ConnectOptions } from './options.js';
 import type { Port } from './port.js';
@@ -32,6 +32,8 @@ export class PortSelector {
   readonly #logged: Map<string, number>;
   readonly #names: string;
   readonly #isSticky: boolean;
+  readonly #rejecting = new Set<Port>();
+  #hasConnected = false;
   #index = 0;
   #failures = 0;
   #refusal: string | undefined;
@@ -69,7 +71,24 @@ export class PortSelector {
     this.#index = 0;
   }
 
+  /** All ports, with the current one first. */
+  get inOrder(): Port[] {
+    const index = this.#index % this.#all.length;
+    return [...this.#all.slice(index), ...this.#all.slice(0, index)];
+  }
+
+  /** A bad certificate, token or address is final only if every port has one, and none has worked before. */
+  mayRetry(error: unknown): boolean {
+    if (isRetryable(error)) return true;
+    if (!hasCode(error, 'tls', 'unauthorized', 'other_user', 'other_host', 'other', 'bad_option')) return false;
+    this.#rejecting.add(this.current);
+    if (!this.#hasConnected && this.#rejecting.size === this.#all.length) return false;
+    this.logThrottled(`access ${this.current.name}`, `cannot use ${this.current.name}: ${error.message}`);
+    return true;
+  }
+
   succeeded(): void {
+    this.#hasConnected = true;
     this.#failures = 0;
     this.#refusal = undefined;
     if (this.#isSticky) lastGood.set(this.#names, this.#index % this.#all.length);

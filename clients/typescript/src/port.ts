@@ -46,7 +46,10 @@ export interface Port {
   contend(candidate: Candidate, query: Query, signal: AbortSignal): Promise<AsyncGenerator<PortMessage, void>>;
   check(candidate: Candidate, query: Query, signal: AbortSignal): Promise<PortMessage>;
   release(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
+  /** Without a token, the run took place under another election. */
   report?(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
+  /** The run counts as lost if the signal is aborted, or this process ends, before its result is recorded. */
+  watchRun?(candidate: Candidate, query: Query, signal: AbortSignal): Promise<void>;
   view(election: string, signal: AbortSignal): Promise<View>;
   /** The current state of the election, then its events. A keepalive is null. */
   events(election: string, signal: AbortSignal): AsyncIterable<ElectionEvent | null>;

@@ -1,16 +1,20 @@
-/** Results of runs, for `tenure jobs`. */
+/** Results of runs, for `tenure jobs`, and the retries that they share with releases. */
 
-import { defaultId } from './candidate-request.js';
-import { isRetryable, messageOf } from './errors.js';
-import type { ConnectOptions } from './options.js';
-import type { Query } from './port.js';
+import { createHash } from 'node:crypto';
+import { setTimeout as delay } from 'node:timers/promises';
+import { deadlineQuery, defaultId } from './candidate-request.js';
+import { hasCode, messageOf } from './errors.js';
+import type { ConnectOptions, DeadlineOptions, LeadOptions } from './options.js';
+import type { Port, Query } from './port.js';
 import { PortSelector } from './port-selector.js';
-import { withTimeout } from './time.js';
+import { now, sleep, withTimeout } from './time.js';
 
-const TIMEOUT_MS = 5000;
+const TIMEOUT_MS = 6000;
+/** How long a caller waits for retries. Later ones keep no process alive. */
+const MAX_RETRY_WAIT_MS = 5000;
 const MAX_ERROR_LENGTH = 200;
 
-export interface RunReport {
+export interface RunReport extends DeadlineOptions {
   /** The token of the attempt that took the slot. */
   token: bigint;
   slot: string;
@@ -29,21 +33,62 @@ export function failedRun(error: unknown): Query {
  * not support this, and logs errors instead of rejecting.
  */
 export async function reportRun(election: string, run: RunReport, options: ConnectOptions = {}): Promise<void> {
-  const selector = new PortSelector(options, true);
   const { token, slot, durationMs, error } = run;
   const result = error === undefined ? { result: 'ok' } : failedRun(error);
-  const query = { token, slot, duration_ms: Math.round(durationMs), ...result };
-  for (;;) {
-    const port = selector.current;
-    try {
-      return await withTimeout(TIMEOUT_MS, undefined, async (signal) => {
-        const isSupported = (await port.features(signal)).includes('late_result');
-        if (isSupported) await port.report?.({ election, id: defaultId() }, query, signal);
-      });
-    } catch (failure) {
-      await selector.failed(failure, undefined);
-      if (isRetryable(failure) && !selector.allFailed) continue;
-      return selector.log(`cannot record the result of ${election}: ${messageOf(failure)}`);
-    }
+  await sendReport(election, { token, slot, duration_ms: Math.round(durationMs), ...result }, run, options);
+}
+
+export async function sendReport(election: string, run: Query, deadline: DeadlineOptions, options: LeadOptions) {
+  const jobQuery = deadlineQuery(deadline);
+  await deliver(new PortSelector(options, true), `record a run of ${election}`, options.ttlMs ?? 5000, (port) =>
+    withTimeout(TIMEOUT_MS, undefined, async (signal) => {
+      const features = await port.features(signal);
+      const token = features.includes('late_result') ? run.token : undefined;
+      const send = (query: Query) => port.report?.({ election, id: defaultId() }, query, signal);
+      if (features.includes('jobs')) await send({ ...run, ...jobQuery, token });
+      else if (token !== undefined && run.result !== 'unknown') await send(run);
+    }),
+  );
+}
+
+/** Has a port record the run as lost if `signal` is aborted, or this process ends, before there is a result. */
+export async function watchRun(election: string, run: Query, signal: AbortSignal, options: ConnectOptions) {
+  for (const port of new PortSelector(options, true).inOrder) {
+    await port.watchRun?.({ election, id: defaultId() }, run, signal).catch(() => {});
   }
+}
+
+/** Calls `send` for the ports in turn until it succeeds, for a lease and one round. */
+export async function deliver(
+  selector: PortSelector,
+  action: string,
+  ttlMs: number,
+  send: (port: Port) => Promise<void>,
+) {
+  const giveUp = now() + ttlMs;
+  const retry = async () => {
+    for (let failure: unknown; ; await delay(100 + Math.random() * 300, null, { ref: false })) {
+      for (const port of selector.inOrder) {
+        try {
+          return await send(port);
+        } catch (error) {
+          failure = error;
+        }
+      }
+      if (now() > giveUp || hasCode(failure, 'token_changed', 'no_election')) {
+        return selector.log(`could not ${action}: ${messageOf(failure)}`);
+      }
+    }
+  };
+  const done = new AbortController();
+  void retry().finally(() => done.abort());
+  await sleep(MAX_RETRY_WAIT_MS, done.signal);
+}
+
+/** Any task name works: one that is not a valid election name gets a hash, so that it stays unique. */
+export function electionName(name: string): string {
+  const valid = name.replace(/[^\w.:/@-]/g, '_').slice(0, 255);
+  return valid === name
+    ? name
+    : `${valid.slice(0, 200)}-${createHash('sha256').update(name).digest('hex').slice(0, 16)}`;
 }

@@ -35,8 +35,8 @@ describe('frameworks', { concurrency: 4 }, () => {
     const source = `${CRON.replace("'nightly'", "'nächtlicher Lauf'")}
       cron.schedule('* * * * * *', () => { throw new Error('no'); }, { name: 'broken', distributed: true });`;
     await Child.of(t, source, { TENURE_HTTP: url }).waitFor(DONE);
-    await tryLead('good', () => {}, { url });
-    await assert.rejects(tryLead('bad', () => assert.fail('line\nbreak'), { url }));
+    await tryLead('good', () => {}, { url, record: true });
+    await assert.rejects(tryLead('bad', () => assert.fail('line\nbreak'), { url, expectEveryMs: 60_000 }));
     await tryLead('lock', () => {}, { url, record: false });
     const expected = { bad: 'failed', broken: 'failed', good: 'succeeded', n_chtlicher_Lauf: 'succeeded' };
     await until('the results', async () => isDeepStrictEqual(await jobResults(url), expected));
@@ -47,6 +47,29 @@ describe('frameworks', { concurrency: 4 }, () => {
     await tryLead('nightly', () => {}, { url, slot: '2999-01-01T00:00:00.000Z' });
     const child = Child.of(t, CRON, { TENURE_HTTP: url });
     await until('the warning', () => /the later slot 2999-01-01\S+ is already taken/.test(child.errors));
+  });
+
+  it('node-cron records a killed run as lost', async (t) => {
+    const { url } = await node(t);
+    const child = Child.of(t, CRON.replace('is done`)', 'is done`) ?? new Promise(() => {})'), { TENURE_HTTP: url });
+    await child.waitFor(DONE, 1);
+    child.process.kill('SIGKILL');
+    await until('the loss', async () => (await jobResults(url)).nightly === 'lost');
+  });
+
+  it('Nest with slots runs each tick once, and finishes its run at SIGTERM', async (t) => {
+    const { url } = await node(t);
+    const apps = [0, 1].map(() => new Child(t, ['build/apps/ticks.mjs'], { TENURE_HTTP: url }));
+    const all = (word: string) => apps.flatMap((app) => app.matches(new RegExp(`^${word} (.*)`)));
+    for (const app of apps) await app.waitFor(/^started/);
+    for (const app of apps) {
+      const count = all('begin').length;
+      await until('a run', () => all('begin').length > count);
+      app.process.kill('SIGTERM');
+      await app.expectExit('SIGTERM');
+    }
+    assert.deepEqual([...new Set(all('begin'))], all('end'));
+    await until('the result', async () => (await jobResults(url)).ticks === 'succeeded');
   });
 
   it('Nest 12 orders its hooks and jobs', async (t) => checkNestLifecycle(t, 'build/apps/lifecycle.mjs'));
@@ -65,6 +88,7 @@ describe('frameworks', { concurrency: 4 }, () => {
     a.process.stdin.write('finish\n');
     await a.expectExit('SIGTERM');
     assert(BigInt(await b.waitFor(/^cron (\d+)/)) > BigInt(first));
+    await until('the record', async () => (await jobResults(url))['jobs/Jobs.tick'] === 'succeeded');
   });
 
   it('Nest runs no job of a leader that was frozen and replaced', async (t) => {

@@ -51,6 +51,8 @@ it('Nest 10, the oldest supported version, orders its hooks and jobs', async (t)
   await promisify(execFile)('npm', [...install, 'reflect-metadata@0.1.13', 'rxjs@7.8.2'], { cwd: project });
   copyFileSync(join(PACKAGE, 'build/apps/lifecycle.mjs'), join(project, 'app.mjs'));
   await checkNestLifecycle(t, join(project, 'app.mjs'));
+  copyFileSync(join(PACKAGE, 'build/apps/ticks.mjs'), join(project, 'ticks.mjs'));
+  await new Child(t, [join(project, 'ticks.mjs')], { TENURE_HTTP: (await node(t)).url }).waitFor(/^end .*000Z/);
 });
 
 it('the tarball works in an empty project', async (t) => {
@@ -93,6 +95,7 @@ it('the tarball works in an empty project', async (t) => {
   }
   const nest = example('Nest schedule').replace('0 3 * * *', '* * * * * *');
   const sources = {
+    'leader.cts': example('With one leader').replace('0 3 * * *', '* * * * * *'),
     ...{ 'first.mts': FIRST, 'types.mts': TYPES, 'nest.mts': nest },
     ...{ 'first.cts': FIRST_IN_COMMONJS, 'types.cts': TYPES, 'nest.cts': nest },
   };
@@ -100,6 +103,7 @@ it('the tarball works in an empty project', async (t) => {
   const how =
     '--strict --module nodenext --target es2022 --types node --experimentalDecorators --emitDecoratorMetadata';
   run(join(PACKAGE, 'node_modules/.bin/tsc'), ...how.split(' '), '--skipLibCheck', ...Object.keys(sources));
+  await works('leader.cjs', /the report is written under token \d+/);
   for (const kind of ['mjs', 'cjs']) {
     await works(`first.${kind}`, /billing under token \d+/);
     await works(`types.${kind}`, /token 1n/);

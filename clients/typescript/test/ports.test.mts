@@ -80,7 +80,7 @@ describe('ports', { concurrency: 4 }, () => {
       [{ url: secure, caFile: file('ca', 'SECRET') }, /not in PEM/],
       [{ url: secure, certFile: file('cert', '-----BEGIN CERTIFICATE-----\nSECRET') }, /client certificate/],
       [{ tokenFile: join(dir, 'SECRET') }, /cannot read the token.*ENOENT/],
-      [{ tokenFile: file('two', 'SECRET\nSECRET') }, /not one word/],
+      [{ tokenFile: file('two', 'SECRET SECRET') }, /not one word/],
       [{ ttlMs: Number.NaN }, /ttlMs cannot be NaN/],
       [{ ttlMs: 10 }, /too short/],
       [{ id: '\ud800' }, /the id cannot be sent/],

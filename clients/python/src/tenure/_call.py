@@ -9,10 +9,10 @@ from typing import Any, Callable
 
 from ._io_thread import log
 from ._leadership import Leadership
+from ._report import run_result
 from ._runner import Runner
 
 Body = Callable[[Leadership], Any]
-MAX_ERROR_LEN = 200
 
 
 class Call:
@@ -84,15 +84,8 @@ class Call:
 
     def report(self) -> None:
         """Sets the result that a single attempt reports when it releases."""
-        if self.error is not None:
-            message = f"{type(self.error).__name__}: {self.error}"
-        elif self._lease.stop_seen:
-            message = f"stopped: {self._leadership._stop_reason()}"
-        else:
-            self._runner.result = {"result": "ok"}
-            return
-        printable = "".join(char if char.isprintable() else " " for char in message[:MAX_ERROR_LEN])
-        self._runner.result = {"result": "failed", "error": printable}
+        stop = f"stopped: {self._leadership._stop_reason()}" if self._lease.stop_seen else None
+        self._runner.result = run_result(stop if self.error is None else self.error)
 
     def is_last(self) -> bool:
         """Whether `lead` should return. If not, gives the lease back so that it contends again."""

@@ -55,6 +55,9 @@ class Campaign:
         ends_with_process: Whether the next one may lead as soon as this process is dead. Turn it
             off if the body starts processes that can outlive it.
         on_overrun: With "kill", the kernel kills this process if a body outlasts its lease.
+        record: Whether runs appear in `tenure jobs`. By default a `try_lead` does if it has a slot
+            or `expect_every`, or if the election is a job already.
+        expect_every: The job is overdue after so many seconds without a success; 0 for never.
     """
 
     def __init__(
@@ -70,7 +73,11 @@ class Campaign:
         rank: int | None = None,
         ends_with_process: bool = True,
         on_overrun: Literal["kill"] | None = None,
+        record: bool | None = None,
+        expect_every: float | None = None,
     ) -> None:
+        if not 0 <= (expect_every or 0) < math.inf:
+            raise ValueError(f"expect_every is {expect_every}; give seconds, or 0 for never")
         if not election or id == "":
             raise ValueError("the election name or the candidate id is empty")
         if not (0 < ttl < float("inf") and 0 < hang < float("inf")):
@@ -79,7 +86,17 @@ class Campaign:
             raise ValueError(f'on_overrun is {on_overrun!r}; give "kill" or None')
         kill = on_overrun == "kill"
         self._config = Config(
-            election, id, ttl, hang, value, priority, rank, ends_with_process, kill
+            election,
+            id,
+            ttl,
+            hang,
+            value,
+            priority,
+            rank,
+            ends_with_process,
+            kill,
+            record,
+            expect_every,
         )
         self._at = None if at is None else resolve_ports(at)
         self._runners: set[Runner] = set()
@@ -146,7 +163,7 @@ class Campaign:
         """
         if self._needs_task(body, "atry_lead"):
             return self.atry_lead(body, slot=slot, timeout=timeout, wait=wait)
-        return self._lead_in_thread(self._runner(wait, timeout, slot=slot, is_job=True), body)
+        return self._lead_in_thread(self._attempt(wait, timeout, slot=slot), body)
 
     async def atry_lead(
         self,
@@ -157,7 +174,7 @@ class Campaign:
         wait: float = 0.0,
     ) -> Attempt[T]:
         """`try_lead` for asyncio."""
-        return await self._lead_in_task(self._runner(wait, timeout, slot=slot, is_job=True), body)
+        return await self._lead_in_task(self._attempt(wait, timeout, slot=slot), body)
 
     @contextlib.contextmanager
     def leadership(self, wait: float | None = None) -> Iterator[Leadership]:
@@ -247,6 +264,9 @@ class Campaign:
             return True
         log.warning("%s blocks this thread's event loop; use %s()", self.election, async_method)
         return False
+
+    def _attempt(self, wait: float, timeout: float, **options: Any) -> Runner:
+        return self._runner(wait, timeout, is_job=self._config.record is not False, **options)
 
     def _runner(self, wait: float | None = None, timeout: float = 0, **options: Any) -> Runner:
         if wait is None:
@@ -353,7 +373,7 @@ def _elected(runner: Runner, leadership: Leadership | None) -> Leadership:
     return leadership
 
 
-def _is_async(body: Body) -> bool:
+def _is_async(body: Callable[..., Any]) -> bool:
     return inspect.iscoroutinefunction(body) or inspect.iscoroutinefunction(type(body).__call__)
 
 

@@ -7,16 +7,15 @@ import contextlib
 import math
 import os
 import random
-import socket
 from dataclasses import dataclass
 from typing import Any, Callable
-from urllib.parse import quote, urlencode
 
-from ._errors import Error, Refused, Unavailable, is_retryable
+from ._errors import Error, Refused, Unavailable
 from ._http import parse_json
-from ._io_thread import RequestTimeout, cancel_all, log, timeout_after
+from ._io_thread import RequestTimeout, cancel_all, log, submit, timeout_after
 from ._notify import Notifier, clock
-from ._ports import Port, PortSelector, Stream, election_path
+from ._ports import Port, PortSelector, Stream, candidate_path, query_string
+from ._report import MAX_RETRY_WAIT, NOTHING_TO_RETRY, deliver
 
 # How long a port waits for its store by default, and in the first round over the ports.
 STORE_TIMEOUT = 5.0
@@ -41,15 +40,29 @@ class Config:
     rank: int | None
     ends_with_process: bool
     kill_on_overrun: bool
+    record: bool | None = None
+    expect_every: float | None = None
     #: For a single attempt: when it stops waiting for its turn, by `clock`.
     wait_until: float | None = None
     slot: str | None = None
     #: Whether the attempt is a run of a job, whose result appears in `tenure jobs`.
     is_job: bool = False
+    #: For a tick of a schedule: the seconds to the next one, or infinity after the last.
+    next_run: float | None = None
 
     @property
     def single_attempt(self) -> bool:
         return self.wait_until is not None
+
+    def deadline(self, next_run: float | None) -> dict[str, Any]:
+        """The parameters that say when the job is overdue."""
+        if self.expect_every is not None or next_run == math.inf:
+            return {"expect_every_ms": math.ceil((self.expect_every or 0) * 1000)}
+        return {} if next_run is None else {"next_run_ms": max(0, round(next_run * 1000))}
+
+    def job_query(self) -> dict[str, Any]:
+        creates_job = self.record or self.slot is not None or self.expect_every
+        return {"create_job": None if creates_job else "false", **self.deadline(self.next_run)}
 
 
 class Candidacy:
@@ -66,8 +79,7 @@ class Candidacy:
         self._config = config
         self._selector = selector
         self._changed = changed
-        name = config.id or f"{socket.gethostname()}-{os.getpid()}"
-        self._path = f"{election_path(config.election)}/candidates/{quote(name, safe='')}"
+        self._path = candidate_path(config.election, config.id)
         self._port: Port | None = None
         self._port_id: object = None
         self._features: list[Any] = []
@@ -94,12 +106,13 @@ class Candidacy:
         return not (self.lost or self.hand_over or self.failure or self.is_stranded)
 
     async def leave(self, result: dict[str, str]) -> None:
-        """Releases, once no body runs or will run. If that fails, the lease expires."""
+        """Releases, once no body runs or will run."""
 
         def is_settled() -> bool:
             can_resume = self._resume_key and not self.lost and clock() < self.deadline
             return self._connected or not (self._put_pending or can_resume)
 
+        failure = None
         try:
             # A pending PUT may bring a grant, and only a port that holds the tenure can release it.
             await self._notifier.wait_async(is_settled, 1.0)
@@ -107,12 +120,37 @@ class Candidacy:
             if not self._connected:
                 await cancel_all(self._task)
             if self._port and (self._connected or self._latest_token is not None):
-                with contextlib.suppress(Error), timeout_after(self._request_timeout, self._port):
-                    await self._delete(self._port, result if "result" in self._features else {})
-                    if self._port_id:  # Or the next PUT, at another port, may meet its own id.
-                        await asyncio.wait([self._task])
+                with timeout_after(min(self._request_timeout, 2.0), self._port):
+                    await self._delete(self._port, result)
+                # Or the next PUT, at another port, may meet its own id.
+                if self._port_id:
+                    await asyncio.wait([self._task], timeout=min(self._request_timeout, 5.0))
+        except Error as error:
+            failure = error
         finally:
             await cancel_all(self._task)
+        is_held = not self.lost and clock() < self.deadline
+        if failure and self.token is not None and (is_held or result):
+            await self._retry_release(failure, self._release_query(result))
+
+    def _release_query(self, result: dict[str, str]) -> dict[str, Any]:
+        query: dict[str, Any] = {"token": self.token}
+        if "result" in self._features:
+            query.update(result)
+        if "release" in self._features and self._resume_key:
+            query.update(self._config.job_query(), resume=self._resume_key, slot=self._config.slot)
+        return query
+
+    async def _retry_release(self, failure: Error, query: dict[str, Any]) -> None:
+        if "resume" not in query:  # Only the port that holds the tenure can release it.
+            if isinstance(failure, Refused) and failure.code in NOTHING_TO_RETRY:
+                return
+            query["port"] = self._port_id
+        action = f"release {self._config.election}"
+        log.warning("could not %s: %s. Retrying until its lease is over", action, failure)
+        path = self._path + query_string(query)
+        retries = submit(deliver(self._selector.from_next(), "DELETE", path, self.ttl, action))
+        await asyncio.wait([asyncio.wrap_future(retries)], timeout=MAX_RETRY_WAIT)
 
     @property
     def _request_timeout(self) -> float:
@@ -121,7 +159,9 @@ class Candidacy:
     async def _delete(self, port: Port, result: dict[str, str]) -> None:
         token = self._latest_token
         try:
-            fields = result if token is not None and token == self.token else {}
+            fields = (
+                self._release_query(result) if token is not None and token == self.token else {}
+            )
             await self._call(port, "DELETE", "", {"token": token, **fields})
         except Refused as refused:
             if refused.code != "token_changed":
@@ -139,7 +179,7 @@ class Candidacy:
 
         Returns the response, and the time just before its request was sent.
         """
-        path = self._path + suffix + _query_string({**query, "port": self._port_id})
+        path = self._path + suffix + query_string({**query, "port": self._port_id})
         give_up = clock() + min(self.ttl / 5, 2.0)
         attempts = 0
         while True:
@@ -163,7 +203,7 @@ class Candidacy:
                         self.lost = True
                         return
                     can_resume = self._resume_key and not (self.lost or self._leaving)
-                    if not (can_resume and is_retryable(error)):
+                    if not (can_resume and self._selector.may_retry(error)):
                         raise
                     await self._selector.failed(error)
         except Exception as error:
@@ -184,7 +224,7 @@ class Candidacy:
             sent = clock()
             try:
                 with timeout_after(timeout, port):
-                    await stream.request("PUT", self._path + _query_string(query))
+                    await stream.request("PUT", self._path + query_string(query))
                     first = parse_json(await stream.line(), port)
             finally:
                 self._put_pending = False
@@ -239,6 +279,10 @@ class Candidacy:
             query["resumable"] = "true"
         if "result" in features and config.is_job:
             query["run"] = "true"
+        if "jobs" in features and config.is_job:
+            query.update(config.job_query())
+        if "jobs" in features and config.next_run is not None:
+            query["skip_if_taken"] = "true"
         return query, timeout
 
     async def _read_events(self, stream: Stream, first: dict[str, Any], put_sent: float) -> None:
@@ -347,11 +391,6 @@ class Candidacy:
                 self._unconfirmed_since = math.inf
             if isinstance(key := response.get("resume"), str):
                 self._resume_key = key
-
-
-def _query_string(query: dict[str, Any]) -> str:
-    given = {name: value for name, value in query.items() if value is not None}
-    return f"?{urlencode(given, quote_via=quote)}" if given else ""
 
 
 async def _get_features(port: Port) -> list[Any]:

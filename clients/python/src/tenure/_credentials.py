@@ -13,7 +13,7 @@ from ._errors import Error, Unavailable
 
 @dataclass(frozen=True)
 class Credentials:
-    """Files are read for each connection, so that they can be rotated.
+    """Files are read at each use, so that they can be rotated.
 
     An unusable file raises `Unavailable`, which is retried: a rotation may be in progress.
     """

@@ -11,6 +11,10 @@ class Unavailable(Error):
     """No port responded, so the state of the election is unknown."""
 
 
+class TlsError(Error):
+    """The TLS setup of one port does not fit that of this process."""
+
+
 class NotElected(Error):
     """The wait for an election ended without a tenure."""
 
@@ -25,6 +29,16 @@ class Refused(Error):
         self.code = code
         self.retryable = retryable
         self.status = status
+        #: With the code `slot_taken`: the recorded slot, unless the port is older than 0.1.4.
+        self.slot: str | None = None
+
+
+def is_access_error(error: Error) -> bool:
+    """Whether one port's certificate, token or address is at fault, so that another may work."""
+    if isinstance(error, Refused):
+        codes = ("unauthorized", "other_user", "other_host", "other")
+        return error.code in codes and not error.retryable
+    return isinstance(error, TlsError)
 
 
 def is_retryable(error: Error) -> bool:

@@ -3,40 +3,36 @@
 from __future__ import annotations
 
 import dis
+import multiprocessing
 import os
 import sys
 import threading
+import traceback
 from types import FrameType
 
 # Pairs of module and function. These programs have no public way to tell.
-RELOADER_LOOPS = {
-    ("werkzeug._reloader", "restart_with_reloader"),
-    ("django.utils.autoreload", "restart_with_reloader"),
-    ("uvicorn.supervisors.basereload", "run"),
-}
 WORKER_ENTRY_POINTS = {
     ("uvicorn._subprocess", "subprocess_started"),
     ("gunicorn.arbiter", "spawn_worker"),
 }
 
 
-def main_thread_is_in(functions: set[tuple[str, str]]) -> bool:
-    if not any(module in sys.modules for module, _ in functions):
-        return False
-    frame = sys._current_frames().get(threading.main_thread().ident or 0)
-    if threading.current_thread() is threading.main_thread():
-        frame = sys._getframe()  # gevent changes thread ids.
-    while frame and (frame.f_globals.get("__name__"), frame.f_code.co_name) not in functions:
-        frame = frame.f_back
-    return frame is not None
+def is_server_worker() -> bool:
+    """Reads only this thread's stack: walking that of a running thread can crash Python 3.11."""
+    if threading.current_thread() is not threading.main_thread():
+        if "uvicorn._subprocess" in sys.modules and multiprocessing.parent_process():
+            return True
+        return "gunicorn.arbiter" in sys.modules
+    frames = (frame for frame, _ in traceback.walk_stack(sys._getframe()))
+    calls = ((frame.f_globals.get("__name__"), frame.f_code.co_name) for frame in frames)
+    return not WORKER_ENTRY_POINTS.isdisjoint(calls)
 
 
-def is_reloader_parent() -> bool:
-    # Django loads the application long before it starts its reloader.
+def is_runserver_parent() -> bool:
+    """Django's reloader loads the application in a parent process that never serves."""
     will_reload = sys.argv[1:2] == ["runserver"] and "--noreload" not in sys.argv
-    if will_reload and "django.utils.autoreload" in sys.modules:
-        return os.environ.get("RUN_MAIN") != "true"
-    return main_thread_is_in(RELOADER_LOOPS)
+    is_child = os.environ.get("RUN_MAIN") == "true"
+    return will_reload and "django.utils.autoreload" in sys.modules and not is_child
 
 
 def awaits_result(caller: FrameType) -> bool:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ._credentials import Credentials
-from ._errors import Error, Refused, Unavailable
+from ._errors import Error, Refused, TlsError, Unavailable
 from ._io_thread import new_socket
 
 MAX_LINE_LEN = 1 << 20
@@ -22,6 +22,7 @@ MAX_BODY_LEN = 8 << 20
 MAX_HEADERS = 100
 # Connections per port, shared by the checks of all campaigns in a process.
 POOL_SIZE = 4
+WRITE_POOL_SIZE = 16
 IDLE_TIMEOUT = 30
 
 
@@ -49,7 +50,9 @@ class HttpPort:
     async def call(self, method: str, path: str) -> dict[str, Any]:
         """Sends a short, idempotent request on a pooled connection."""
         pool = _pool(self)
-        async with pool.permits:
+        # Releases and reports wait for the store, and no check may queue behind them.
+        is_write = "resume=" in path or "/runs?" in path
+        async with pool.write_permits if is_write else pool.permits:
             while True:
                 reused = bool(pool.idle)
                 connection = pool.take() if reused else Connection(self)
@@ -68,6 +71,7 @@ class Pool:
 
     def __init__(self) -> None:
         self.permits = asyncio.Semaphore(POOL_SIZE)
+        self.write_permits = asyncio.Semaphore(WRITE_POOL_SIZE)
         self.idle: dict[Connection, asyncio.TimerHandle] = {}
         self.lookup: concurrent.futures.Future[Any] | None = None
 
@@ -140,6 +144,11 @@ class Connection:
         """Sends a request and reads the response headers. Raises for any status but 200."""
         self.reusable = False
         with self._translate_errors():
+            try:
+                self._token = self._port.credentials.bearer()
+            except Unavailable:
+                if not self._writer:  # Otherwise the file is being replaced.
+                    raise
             writer = self._writer or await self._open()
             body = "{}" if method == "POST" else ""
             head = [f"{method} {self._port.prefix}{path} HTTP/1.1", f"Host: {self._port.authority}"]
@@ -154,10 +163,7 @@ class Connection:
             while status < 200:
                 status = await self._read_head()
             if status != 200:
-                body_read = await self._read_body()
-                # The next connection rereads the token file.
-                self.reusable = self.reusable and status != 401
-                raise _parse_error(self._port, status, body_read)
+                raise _parse_error(self._port, status, await self._read_body())
 
     async def json(self) -> dict[str, Any]:
         with self._translate_errors():
@@ -180,7 +186,6 @@ class Connection:
 
     async def _open(self) -> asyncio.StreamWriter:
         port = self._port
-        self._token = port.credentials.bearer()
         context = port.credentials.context() if port.secure else None
         failure = OSError("its name has no address")
         for family, _, _, _, address in await _pool(port).addresses(port.host, port.number):
@@ -290,21 +295,23 @@ def _parse_error(port: HttpPort, status: int, body: bytes) -> Refused:
         message += " (this package reads the token from the file that TENURE_HTTP_TOKEN_FILE names)"
     # 501 means that the store never supports this request.
     retryable = problem.get("retryable") is True or (transient and status != 501)
-    return Refused(message, code, retryable, status)
+    refused = Refused(message, code, retryable, status)
+    refused.slot = problem.get("slot")
+    return refused
 
 
 def _tls_error(port: HttpPort, error: ssl.SSLError) -> Error:
     reason = getattr(error, "reason", None) or ""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return Error(
+        return TlsError(
             f"the certificate of {port} cannot be trusted: {error.verify_message}; name the file "
             "of its CA in TENURE_HTTP_CA, and use a host name that the certificate has"
         )
     if "ALERT" in reason and any(word in reason for word in ("CERTIFICATE", "_CA", "DECRYPT")):
-        return Error(
+        return TlsError(
             f"{port} rejects the client certificate ({reason}); set one signed by the port's CA in "
             "TENURE_HTTP_CERT and TENURE_HTTP_KEY"
         )
     if reason == "WRONG_VERSION_NUMBER":
-        return Error(f"{port} does not speak TLS; use http://, or start it with --http-certs")
+        return TlsError(f"{port} does not speak TLS; use http://, or start it with --http-certs")
     return Unavailable(f"{port}: {error}")

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from ._credentials import Credentials
 from ._errors import Error
-from ._host import WORKER_ENTRY_POINTS, main_thread_is_in
+from ._host import is_server_worker
 from ._io_thread import log
 from ._notify import Notifier, clock
 from ._ports import File, Ports, _port, defaults
@@ -152,7 +152,7 @@ class LocalNode(Ports):
 
 def _directory_of_workers() -> Path | None:
     """In a web server's worker: a directory that all workers of that server agree on."""
-    if not main_thread_is_in(WORKER_ENTRY_POINTS):
+    if not is_server_worker():
         return None
     parent = os.getppid()
     started = Path(f"/proc/{parent}/stat").read_bytes().rpartition(b")")[2].split()[19].decode()

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Generator
 from dataclasses import dataclass
 from typing import Any
 
-from ._errors import Error, Refused, Unavailable, is_retryable
+from ._errors import Error, Refused, Unavailable, is_access_error, is_retryable
 from ._http import parse_json
 from ._io_thread import call, submit, timeout_after
 from ._ports import At, Port, Ports, PortSelector, Stream, election_path, resolve_ports
@@ -62,13 +62,17 @@ async def aobserve(election: str, *, at: At = None) -> AsyncGenerator[dict[str, 
 
 async def _leader(election: str, ports: Ports) -> Leader | None:
     failures = []
+    rejections = 0
     for port in ports._ports:
         try:
             return await _get_leader(port, election)
         except Error as error:
             if isinstance(error, Refused) and error.code == "no_election":
                 return None
-            if not is_retryable(error):
+            rejections += is_access_error(error)
+            if rejections == len(ports._ports) or not (
+                is_access_error(error) or is_retryable(error)
+            ):
                 raise
             failures.append(str(error))
     raise Unavailable(f"it is not known who leads {election}: {'; '.join(failures)}")
@@ -114,7 +118,7 @@ class _Observer:
                 if self._stream:
                     self._stream.close()
                 self._stream = None
-                if not is_retryable(error):
+                if not self._selector.may_retry(error):
                     raise
                 await self._selector.failed(error)
             if self._in_sync and self._selector.exhausted:

@@ -6,12 +6,13 @@ import asyncio
 import os
 import random
 import re
+import socket
 from collections.abc import Sequence
 from typing import Any, Protocol, Union
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, urlencode, urlsplit
 
 from ._credentials import Credentials
-from ._errors import Error, Refused, Unavailable
+from ._errors import Error, Refused, Unavailable, is_access_error, is_retryable
 from ._http import HttpPort
 from ._io_thread import log
 
@@ -115,6 +116,16 @@ def _port(url: str, credentials: Credentials) -> HttpPort:
     return HttpPort(secure, host, number, quote(parts.path.rstrip("/"), "/%"), credentials)
 
 
+def candidate_path(election: str, id: str | None) -> str:
+    name = id or f"{socket.gethostname()}-{os.getpid()}"
+    return f"{election_path(election)}/candidates/{quote(name, safe='')}"
+
+
+def query_string(query: dict[str, Any]) -> str:
+    given = {name: value for name, value in query.items() if value is not None}
+    return f"?{urlencode(given, quote_via=quote)}" if given else ""
+
+
 def election_path(election: str) -> str:
     return f"/v1/elections/{quote(election, safe='')}"
 
@@ -137,6 +148,8 @@ class PortSelector:
         self._sticky = sticky
         self._index = _last_good.get(self._name, 0) if sticky else 0
         self._refusal = ""
+        self._has_connected = False
+        self._rejecting: set[int] = set()
         self._warnings: set[str] = set()
 
     @property
@@ -162,6 +175,20 @@ class PortSelector:
         """Whether a single attempt may give up. One address may be a balancer for several ports."""
         return self._failures + 1 >= max(3, len(self._ports))
 
+    def from_next(self) -> list[Port]:
+        """All ports, with the current one last."""
+        return [*self._ports[self._index + 1 :], *self._ports[: self._index + 1]]
+
+    def may_retry(self, error: Error) -> bool:
+        """An access error is final only if every port gives one, and none has worked before."""
+        if not is_access_error(error):
+            return is_retryable(error)
+        self._rejecting.add(self._index)
+        if not self._has_connected and len(self._rejecting) == len(self._ports):
+            return False
+        self.warn_once(str(error), f"{error}. Trying the next port")
+        return True
+
     def warn_once(self, topic: str, message: str) -> None:
         if topic not in self._warnings:
             self._warnings.add(topic)
@@ -172,6 +199,7 @@ class PortSelector:
         self._index = 0
 
     def succeeded(self) -> None:
+        self._has_connected = True
         self._failures = 0
         self._refusal = ""
         if self._sticky and self.has_alternatives:
@@ -184,7 +212,7 @@ class PortSelector:
         """Moves to the next port, with a random delay after each round."""
         self._failures += 1
         self._index = (self._index + 1) % len(self._ports)
-        if isinstance(error, Refused) and not error.retryable:
+        if isinstance(error, Refused) and not error.retryable and not is_access_error(error):
             if self._refusal != error.code and not expected:
                 self._refusal = error.code
                 log.warning("%s. Retrying", error)

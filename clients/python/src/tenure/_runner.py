@@ -9,13 +9,12 @@ from __future__ import annotations
 import asyncio
 import math
 import os
-import re
 import threading
 from typing import TYPE_CHECKING
 
 from ._candidacy import Candidacy, Config
-from ._errors import Error, Refused, Unavailable, is_retryable
-from ._host import is_reloader_parent
+from ._errors import Error, Refused, Unavailable, is_access_error
+from ._host import is_runserver_parent
 from ._io_thread import log, submit
 from ._leadership import Leadership, Lease
 from ._notify import Notifier, clock
@@ -26,8 +25,6 @@ if TYPE_CHECKING:
 
 NOT_OUR_TURN = ("not_elected", "slot_taken")
 REJECTED = ("duplicate", "banned")
-# A development server starts its reloader within this many seconds of loading the application.
-RELOADER_WINDOW = 30
 # A store may queue a candidate briefly even if the election is vacant.
 MAX_UNCONTESTED_WAIT = 0.5
 
@@ -41,8 +38,7 @@ class Runner:
         #: What a single attempt reports to the port.
         self.result = {"result": "failed", "error": "the body did not start"}
         self._selector = PortSelector(ports, sticky=config.single_attempt)
-        self._created = clock()
-        self._give_up = (config.wait_until or self._created) + timeout
+        self._give_up = (config.wait_until or clock()) + timeout
         self._pid = os.getpid()
         self._offer: Leadership | None = None
         self._candidacy: Candidacy | None = None
@@ -124,6 +120,9 @@ class Runner:
 
     async def _run(self) -> None:
         try:
+            if is_runserver_parent():
+                log.info("not contending for %s in the parent of a reloader", self.config.election)
+                return
             if self.config.kill_on_overrun:
                 from ._timer import KillTimer  # Loads ctypes only if needed.
 
@@ -167,14 +166,14 @@ class Runner:
         if config.single_attempt and self._is_skipped(code, failure):
             self._selector.succeeded()
             return False
-        if not isinstance(failure, Error) or not is_retryable(failure):
+        if not isinstance(failure, Error) or not self._selector.may_retry(failure):
             raise failure
         if clock() >= self._give_up and self._selector.tried_enough:
             raise Unavailable(
                 f"cannot tell whose turn it is in {config.election}: {failure}; "
                 "check that a port is running and can reach its store"
             )
-        if candidacy.put_sent and code not in REJECTED:
+        if candidacy.put_sent and code not in REJECTED and not is_access_error(failure):
             self._registered_until = clock() + 2 * candidacy.ttl
             self._may_have_slot |= code != "no_quorum"
         # After a port's crash, the candidate with our id is our own until its lease expires.
@@ -194,12 +193,14 @@ class Runner:
                 f"cannot tell who took slot {slot} of {election}: an earlier request of this "
                 "process may have taken it; check whether another process has done the work"
             )
-        taken = re.search(r"has taken (.*), which", str(failure)) if code == "slot_taken" else None
-        if taken and taken[1] != slot:
+        taken = failure.slot if isinstance(failure, Refused) else None
+        if code == "not_elected" and self.config.next_run is not None:
+            log.warning("skipping slot %s of %s: it is paused, or still running", slot, election)
+        elif taken and taken != slot:
             log.warning(
                 "skipping slot %s of %s: the later slot %s is already taken. If a wrong clock "
                 "caused that, run `tenure forget %s`",
-                *(slot, election, taken[1], election),
+                *(slot, election, taken, election),
             )
         is_waiting = clock() < (self.config.wait_until or 0)
         may_retry = self._registered_until > 0 or is_waiting
@@ -256,10 +257,6 @@ class Runner:
 
     def _on_change(self) -> None:
         """Applies the state of the candidacy to the running body."""
-        is_starting = clock() - self._created < RELOADER_WINDOW
-        if is_starting and not self.stopped and is_reloader_parent():
-            log.info("not contending for %s in the parent of a reloader", self.config.election)
-            self.stop()
         candidacy = self._candidacy
         lease = self._offer._lease if self._offer else None
         if lease is None or lease.returned or candidacy is None:

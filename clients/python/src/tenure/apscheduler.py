@@ -1,6 +1,6 @@
-"""The schedulers of APScheduler 3, which run jobs only while they lead.
+"""APScheduler 3: `once_per_tick` for its own schedulers, and schedulers that elect a leader.
 
-Each takes a campaign as its first argument, and is otherwise the class of the same name. They
+The latter take a campaign as their first argument, and are otherwise those of the same name. They
 override `_process_jobs` and `_lookup_executor`, and use `_jobstores`, `_jobstores_lock` and
 `_executors`: APScheduler has no public hook between finding a due job and running it.
 """
@@ -10,11 +10,11 @@ from __future__ import annotations
 import asyncio
 import collections
 import contextlib
-import contextvars
 import inspect
 import logging
 import math
 import random
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -27,11 +27,22 @@ from apscheduler.executors.pool import ProcessPoolExecutor
 from apscheduler.jobstores.memory import MemoryJobStore
 from apscheduler.schedulers import asyncio as asyncio_scheduler
 from apscheduler.schedulers import background, base, blocking
+from apscheduler.triggers.date import DateTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
 from . import Campaign, Error, Leadership
+from ._report import report_run, run_result
+from ._ticks import current as _current
+from ._ticks import once_per_tick, scheduled_time, seconds_to_next
 
-__all__ = ["AsyncIOScheduler", "BackgroundScheduler", "BlockingScheduler", "leadership"]
+__all__ = [
+    "AsyncIOScheduler",
+    "BackgroundScheduler",
+    "BlockingScheduler",
+    "leadership",
+    "once_per_tick",
+    "scheduled_time",
+]
 
 log = logging.getLogger("tenure")
 # For jobs that other processes add to a shared store. Less than the default misfire_grace_time.
@@ -40,14 +51,13 @@ DRAIN_POLL_INTERVAL = 0.01
 JOB_OPTIONS = ("args", "kwargs", "id", "name", "misfire_grace_time", "coalesce", "max_instances")
 SKIPPING = 'skipping the runs of job "%s" from %s to %s: %s'
 _IMPORTED_AT = time.time()
-_current: contextvars.ContextVar[Leadership] = contextvars.ContextVar("tenure.leadership")
 
 
 def leadership() -> Leadership:
     """In a job: the leadership under which it runs, for its token and for further checks."""
     if found := _current.get(None):
         return found
-    raise Error("leadership() must be called in a job of a scheduler from tenure.apscheduler")
+    raise Error("leadership() must be called in a job of tenure.apscheduler")
 
 
 class _Tenure:
@@ -106,7 +116,10 @@ class _Submission:
             except IndexError:  # The scheduler has just taken the rest back.
                 break
             previous = _current.set(self._tenure.leadership)
+            started = time.monotonic()
             yield run_time
+            duration = time.monotonic() - started
+            self._scheduler._ended_runs[self.job.id, run_time] = self.job, duration
             _current.reset(previous)
         self.rejected = True
         self.running = False
@@ -221,6 +234,10 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
         self._changed_jobs: dict[tuple[str, str], float] = {}
         self._immediate_jobs: set[str] = set()
         self.add_listener(self._on_job_change, events.EVENT_JOB_ADDED | events.EVENT_JOB_MODIFIED)
+        # The job and duration of each run, until the event with its outcome.
+        self._ended_runs: dict[tuple[str, datetime], tuple[Any, float]] = {}
+        outcomes = events.EVENT_JOB_EXECUTED | events.EVENT_JOB_ERROR | events.EVENT_JOB_MISSED
+        self.add_listener(self._on_run_end, outcomes)
 
     def start(self, paused: bool = False) -> None:
         for executor in self._executors.values():
@@ -258,6 +275,16 @@ class _Scheduler(base.BaseScheduler):  # type: ignore[misc]
     def _on_job_change(self, event: Any) -> None:
         if isinstance(self._jobstores.get(event.jobstore), MemoryJobStore):
             self._changed_jobs[event.job_id, event.jobstore] = time.time()
+
+    def _on_run_end(self, event: Any) -> None:
+        """Leaves out jobs that run only once, whose alerts no later run would end."""
+        job, duration = self._ended_runs.pop((event.job_id, event.scheduled_run_time), (None, 0))
+        if job and event.code != events.EVENT_JOB_MISSED and type(job.trigger) is not DateTrigger:
+            # A generated id differs from process to process.
+            task = job.name if re.fullmatch("[0-9a-f]{32}", job.id) else job.id
+            next_run = seconds_to_next(job.trigger, event.scheduled_run_time)
+            next_run += _max_jitter(job.trigger)
+            report_run(self._template, task, run_result(event.exception), duration, next_run)
 
     def _wake(self) -> None:
         # An AsyncIOScheduler raises these if it or its loop stops at the same moment.

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import logging
 import queue
-import re
 import signal
 import threading
 import time
@@ -20,6 +18,7 @@ from celery.utils.time import maybe_make_aware
 from kombu.exceptions import OperationalError
 
 from . import Campaign, Leadership
+from ._report import election_name, report_run, run_result
 
 __all__ = ["Scheduler"]
 
@@ -36,6 +35,7 @@ class _Abort(BaseException):
 class _Guard(beat.Scheduler):  # type: ignore[misc]
     """Mixed into the real scheduler: sends only while leading, and records only what was sent."""
 
+    campaign: Campaign
     leadership: Leadership
     #: Whether other beats read what this scheduler stores.
     shared = False
@@ -74,9 +74,18 @@ class _Guard(beat.Scheduler):  # type: ignore[misc]
                 log.error("%s is not sent: %s", entry.name, error)
                 raise _Abort from error
             self._record()  # As in Celery: a task that can never be sent must not block the rest.
+            self._report(entry, run_result(error))
             raise
         self._record()
+        self._report(entry, {"result": "unknown"})  # Only a worker learns the outcome.
         return result
+
+    def _report(self, entry: Any, result: dict[str, str]) -> None:
+        """Leaves out tasks that are sent only once, whose alerts no later run would end."""
+        is_periodic = isinstance(entry.schedule, (schedules.schedule, schedules.crontab))
+        if is_periodic and not getattr(getattr(entry, "model", None), "one_off", False):
+            next_run = entry.schedule.remaining_estimate(entry.schedule.now()).total_seconds()
+            report_run(self.campaign, entry.name, result, 0, next_run)
 
     def _record(self) -> None:
         self.unsent = False
@@ -111,7 +120,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         shared = not has_own_file and inner_class is not beat.Scheduler
         self._inner_class = type(inner_class.__name__, (_Guard, inner_class), {"shared": shared})
         self._options = options
-        election = app.conf.get("tenure_election") or _election_name(app.main)
+        election = app.conf.get("tenure_election") or election_name(f"beat-{app.main}")
         if not (app.main or app.conf.get("tenure_election") or lazy):
             log.warning(
                 "this Celery application has no name, so it shares the election %s with all other "
@@ -202,6 +211,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
     def _open_inner(self, leadership: Leadership) -> None:
         """Opens it for each tenure, so that it reads what the previous leader has stored."""
         inner = self._inner = self._inner_class(app=self.app, **self._options)
+        inner.campaign = self._template
         inner.leadership = leadership
         if hasattr(inner, "lock_key"):
             inner.lock_key = None
@@ -268,14 +278,6 @@ def _deferred_signals() -> Iterator[None]:
             signal.signal(number, handler)
         if received:
             signal.raise_signal(received[0])
-
-
-def _election_name(app_name: str | None) -> str:
-    name = f"beat-{app_name}"
-    valid = re.sub(r"[^A-Za-z0-9._:/@-]", "_", name)[:255]
-    if valid == name:
-        return name
-    return f"{valid[:200]}-{hashlib.sha256(name.encode()).hexdigest()[:16]}"
 
 
 def _interval(entry: Any) -> float:

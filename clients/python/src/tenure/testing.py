@@ -146,7 +146,9 @@ class _Election:
             raise Refused("another candidate leads", "not_elected")
         if slot is not None:
             if self.slot is not None and self.slot >= slot.encode():
-                raise Refused("the slot is taken", "slot_taken")
+                refused = Refused("the slot is taken", "slot_taken")
+                refused.slot = self.slot.decode()
+                raise refused
             self.slot = slot.encode()
         position = len(self.waiting) if self.leader else None
         stream.send("contends", ttl_ms=int(stream.query["ttl_ms"]), position=position)
@@ -257,6 +259,8 @@ class _MemoryPort:
     async def call(self, method: str, path: str) -> dict[str, Any]:
         if path == "/v1":
             return {"can": ["wait_ms", "slot"]}
+        if "/runs?" in path:
+            return {}
         election, rest, query = self.find(path)
         stream = election.candidate(rest[1])
         if stream is None:

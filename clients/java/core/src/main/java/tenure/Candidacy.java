@@ -172,7 +172,7 @@ final class Candidacy implements Registration.Listener {
         if (began && spec.singleAttempt()) {
             result = running.reported();
             if (result == null && spec.options().reportsResult()) {
-                result = finished || thrown != null ? RunResult.of(thrown) : new RunResult("it was told to stop");
+                result = finished || thrown != null ? RunResult.of(thrown) : RunResult.STOPPED;
             }
         }
         running = null;
@@ -195,16 +195,17 @@ final class Candidacy implements Registration.Listener {
         Registration last = registration;
         Registration holder = grant == null || last != null && last.holds(grant.token) ? null : grant.registration;
         inDoubt |= grant != null;
+        boolean retries = grant != null && (grant.deadline.left() > 0 || result != null);
         registration = null;
         grant = null;
-        release(last, () -> release(holder, this::onReleased));
+        release(last, retries, () -> release(holder, retries, this::onReleased));
     }
 
-    private void release(Registration registration, Runnable then) {
+    private void release(Registration registration, boolean retries, Runnable then) {
         if (registration == null) {
             then.run();
         } else {
-            registration.release(result, then);
+            registration.release(result, retries ? ports.fromLastGood() : null, then);
         }
     }
 
@@ -334,7 +335,7 @@ final class Candidacy implements Registration.Listener {
         } else if (grant != null) {
             grant.ending = true;
         } else if (spec.singleAttempt()) {
-            boolean failed = sent && (cause.status() == 0 || cause.status() >= 500);
+            boolean failed = sent && !cause.isAccessError() && (cause.status() == 0 || cause.status() >= 500);
             mayBeRegistered |= failed;
             inDoubt |= failed && !cause.is("no_quorum"); // That response never follows a recorded slot.
             onAttemptFailed(cause);
@@ -389,7 +390,7 @@ final class Candidacy implements Registration.Listener {
             String message = "the body of " + spec + " has not run, and perhaps no other has: an earlier request"
                     + " was cut off, and now " + cause.getMessage();
             finishWith(Outcome.SKIPPED, inDoubt ? TenureException.permanent("unknown_outcome", message) : null);
-        } else if (!cause.retryable() || cause.is("unsupported") && ++unsupported >= ports.size()) {
+        } else if (!picker.mayRetry(cause) || cause.is("unsupported") && ++unsupported >= ports.size()) {
             finishWith(Outcome.STOPPED, cause);
         } else if (exhausted) {
             finishWith(Outcome.STOPPED, Ports.allUnreachable(cause));
@@ -400,7 +401,7 @@ final class Candidacy implements Registration.Listener {
         return cause.is("duplicate") || cause.is("banned");
     }
 
-    private static boolean isRetryable(TenureException cause) {
-        return cause.retryable() || isIdRejected(cause);
+    private boolean isRetryable(TenureException cause) {
+        return picker.mayRetry(cause) || isIdRejected(cause);
     }
 }

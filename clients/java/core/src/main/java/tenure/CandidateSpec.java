@@ -11,6 +11,8 @@ import java.util.TreeMap;
  * @param slot what that attempt records, or null
  */
 record CandidateSpec(String election, String id, Options options, boolean singleAttempt, String slot) {
+    private static final List<String> JOB_PARAMETERS = List.of("create_job", "expect_every_ms");
+
     long ttl() {
         return Long.parseLong(options.parameters().get("ttl_ms"));
     }
@@ -31,6 +33,10 @@ record CandidateSpec(String election, String id, Options options, boolean single
     Port.Request put(List<?> capabilities, String key, long storeTimeoutMillis) {
         var query = new TreeMap<>(options.parameters());
         query.put("checks", "true");
+        query.keySet().removeAll(JOB_PARAMETERS);
+        if (capabilities.contains("jobs")) {
+            query.putAll(jobParameters());
+        }
         if (capabilities.contains("grant")) {
             query.put("grant", "true");
         }
@@ -66,6 +72,13 @@ record CandidateSpec(String election, String id, Options options, boolean single
         return new Port.Request("PUT", List.of("elections", election, "candidates", id), query);
     }
 
+    private Map<String, String> jobParameters() {
+        var query = new TreeMap<>(options.parameters());
+        query.keySet().retainAll(JOB_PARAMETERS);
+        query.putIfAbsent("create_job", Boolean.toString(slot != null));
+        return query;
+    }
+
     /** With {@code portId}, any other port rejects the request. Older ports have no id. */
     Port.Request check(String portId) {
         Map<String, String> query = portId.isEmpty() ? Map.of() : Map.of("port", portId);
@@ -73,8 +86,13 @@ record CandidateSpec(String election, String id, Options options, boolean single
     }
 
     /** A waiting candidate has no token, and a run that is not reported has no result. */
-    Port.Request delete(String portId, Long token, RunResult result) {
+    Port.Request delete(String portId, Long token, RunResult result, String key) {
         var query = new TreeMap<>(check(portId).query());
+        if (key != null) {
+            query.put("resume", key);
+            query.put("slot", slot == null ? "" : slot);
+            query.putAll(jobParameters());
+        }
         if (token != null) {
             query.put("token", Long.toUnsignedString(token));
         }

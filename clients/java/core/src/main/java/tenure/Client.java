@@ -101,10 +101,11 @@ public final class Client implements AutoCloseable {
             boolean anyResponded,
             CompletableFuture<View> view,
             TenureException cause) {
+        boolean mayRetry = picker.mayRetry(cause);
         picker.failed(cause);
         if (cause.is("no_election")) {
             view.complete(View.VACANT);
-        } else if (!cause.retryable()) {
+        } else if (!mayRetry) {
             view.completeExceptionally(cause);
         } else if (!picker.triedAll()) {
             requestView(request, picker, anyResponded, view);
@@ -166,7 +167,7 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
-        /** A PEM file with the certificates to trust, in place of the JVM's. */
+        /** A PEM file with the certificates to trust, in place of the JVM's. It is re-read for each connection. */
         public Builder ca(Path file) {
             ca = Objects.requireNonNull(file, "file");
             return this;

@@ -35,8 +35,8 @@ final class HttpPort implements Port {
     private final HttpClient http;
     private final Supplier<String> token;
     private final ThreadPoolExecutor requestPool = EventLoop.pool("tenure-ask", MAX_CONCURRENT_REQUESTS);
-    /** The application's view requests have their own pool, so that no check waits behind them. */
-    private final ThreadPoolExecutor viewPool = EventLoop.pool("tenure-view", MAX_CONCURRENT_REQUESTS);
+    /** Views and releases wait for the store. They have their own pool, so that no check waits behind them. */
+    private final ThreadPoolExecutor storePool = EventLoop.pool("tenure-store", 4 * MAX_CONCURRENT_REQUESTS);
 
     HttpPort(String url, HttpClient http, Supplier<String> token) {
         this.url = url;
@@ -56,7 +56,7 @@ final class HttpPort implements Port {
         // Not sendAsync: that finishes on the application's common pool, or on a new thread for each request.
         boolean isView = request.method().equals("GET") && !request.path().isEmpty();
         exchange.send(
-                isView ? viewPool : requestPool,
+                isView || request.query().containsKey("resume") ? storePool : requestPool,
                 () -> http.send(build(request), head -> exchange.begin(head.statusCode())));
     }
 
@@ -75,7 +75,7 @@ final class HttpPort implements Port {
     public void close() {
         // Not shutdown(): a body that has closed its own client still has to release.
         requestPool.setKeepAliveTime(1, TimeUnit.MILLISECONDS);
-        viewPool.setKeepAliveTime(1, TimeUnit.MILLISECONDS);
+        storePool.setKeepAliveTime(1, TimeUnit.MILLISECONDS);
     }
 
     private HttpRequest build(Request request) {

@@ -65,6 +65,11 @@ public final class Leadership {
         reported = RunResult.of(error);
     }
 
+    /** As {@link #reportResult}, for work whose outcome is hidden. Such a run meets the job's deadline. */
+    public void reportUnknownResult() {
+        reported = RunResult.UNKNOWN;
+    }
+
     RunResult reported() {
         return reported;
     }

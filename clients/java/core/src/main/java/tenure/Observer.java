@@ -97,7 +97,7 @@ public final class Observer implements AutoCloseable {
 
     private void onBroken(TenureException cause) {
         disconnect();
-        if (!cause.retryable()) {
+        if (!picker.mayRetry(cause)) {
             synchronized (unread) {
                 permanentError = cause;
                 unread.notifyAll();

@@ -78,13 +78,22 @@ public final class Options {
 
     /**
      * Whether {@link Campaign#tryLead} and {@link Campaign#oncePer} appear in {@code tenure jobs} with the body's
-     * result, which is the default. Turn it off for a plain lock.
+     * result. By default they do if there is a slot or a deadline, or if the election is a job already.
      */
     public Options reportsResult(boolean reports) {
-        return new Options(id, endsWithProcess, reports, parameters);
+        return new Options(id, endsWithProcess, reports, parameters).with("create_job", true);
     }
 
-    boolean reportsResult() {
+    /** The job is overdue after this long without a success. Zero removes its deadline. */
+    public Options expectEvery(Duration period) {
+        if (period.isNegative()) {
+            throw new IllegalArgumentException("expectEvery cannot be " + period + ": choose zero or more");
+        }
+        return with("expect_every_ms", period.toMillis()).with("create_job", true);
+    }
+
+    /** False if runs are kept out of {@code tenure jobs}. */
+    public boolean reportsResult() {
         return reportsResult;
     }
 

@@ -58,6 +58,8 @@ final class Ports {
 
     /** Goes through the ports in turn. */
     final class Picker {
+        private final Set<Port> rejecting = new HashSet<>();
+        private boolean hasConnected;
         private int index;
         private int failures;
         private int consecutiveErrors;
@@ -84,7 +86,21 @@ final class Ports {
             return failures >= all.size();
         }
 
+        /** An access error is final only if every port gives one, and none has worked before. */
+        boolean mayRetry(TenureException cause) {
+            if (!cause.isAccessError()) {
+                return cause.retryable();
+            }
+            boolean isNew = rejecting.add(port());
+            boolean mayRetry = hasConnected || rejecting.size() < all.size();
+            if (isNew && mayRetry) {
+                EventLoop.log(Level.WARNING, cause.getMessage() + ". Trying the next port", null);
+            }
+            return mayRetry;
+        }
+
         void responded() {
+            hasConnected = true;
             consecutiveErrors = 0;
             lastGood = index;
             if (outageLogged) {

@@ -2,6 +2,7 @@ package tenure;
 
 import java.lang.System.Logger.Level;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.BiConsumer;
@@ -20,6 +21,9 @@ final class Registration {
     private static final long FIRST_STORE_TIMEOUT = 1_500;
 
     static final long RETRY_STORE_TIMEOUT = 5_000;
+    /** How long the caller waits for the retries of a release. They then go on in the background. */
+    private static final long MAX_RETRY_WAIT = 5_000;
+
     private static final long MAX_LEASE_MILLIS = 86_400_000;
 
     /** The events of a registration. */
@@ -56,6 +60,9 @@ final class Registration {
     private long ttl;
     private long hang;
     private Long token;
+    /** The resume key of {@link #token}, if the port takes one in a release. */
+    private String releaseKey;
+
     private int failedChecks;
     private boolean registered;
     private boolean checking;
@@ -170,6 +177,7 @@ final class Registration {
                 listener.onRegistered();
                 if (namedToken != null && capabilities.contains("grant")) {
                     token = namedToken;
+                    keepKey(event);
                     listener.onGranted(namedToken, event, putSent.plus(millisField(event, "valid_ms", 0)));
                 }
             }
@@ -177,6 +185,7 @@ final class Registration {
                 // An event grants no time: it may have sat in a buffer.
                 if (namedToken != null && !namedToken.equals(token)) {
                     token = namedToken;
+                    releaseKey = null;
                     listener.onElected(namedToken);
                 }
                 scheduleCheck(0);
@@ -194,6 +203,14 @@ final class Registration {
             case "refused" -> fail(TenureException.transientError("banned", port + ": " + event.text("why")));
             case "left" -> fail(TenureException.unreachable(port, "it dropped the candidate"));
             default -> {}
+        }
+    }
+
+    private void keepKey(Json lease) {
+        if (capabilities.contains("release")
+                && token.equals(lease.number("token"))
+                && !lease.text("resume").isEmpty()) {
+            releaseKey = lease.text("resume");
         }
     }
 
@@ -232,6 +249,7 @@ final class Registration {
             scheduleCheck(token == null ? hang / 4 : 0);
             return;
         }
+        keepKey(response);
         ttl = millisField(response, "ttl_ms", ttl);
         Deadline until = sent.plus(millisField(response, "valid_ms", 0));
         scheduleCheck(until.left() < ttl / 2 ? ttl / 32 : ttl / 8);
@@ -272,8 +290,8 @@ final class Registration {
         }
     }
 
-    /** Tells the port that no body runs. If that fails, the lease expires. */
-    void release(RunResult result, Runnable then) {
+    /** Tells the port that no body runs. If that fails, it is retried at {@code retryAt}, unless that is null. */
+    void release(RunResult result, Ports.Picker retryAt, Runnable then) {
         leaving = true;
         timeoutTimer.cancel(false);
         nextCheck.cancel(false);
@@ -288,22 +306,54 @@ final class Registration {
             return;
         }
         Long namedToken = token;
-        delete(capabilities.contains("result") ? result : null, end, cause -> {
+        RunResult reported = capabilities.contains(result == RunResult.UNKNOWN ? "jobs" : "result") ? result : null;
+        delete(reported, end, cause -> {
             // It was elected meanwhile. Only its own lines count: another process may have the same id.
             if (cause.is("token_changed") && !closed && token != null && !token.equals(namedToken)) {
                 delete(null, end, again -> end.run());
                 return;
             }
-            if (namedToken != null && !closed) {
-                String text = spec + " could not release; the lease will expire: " + cause.getMessage();
-                EventLoop.log(Level.WARNING, text, null);
+            if (namedToken == null || retryAt == null || releaseKey == null && isDropped(cause)) {
+                end.run();
+                return;
             }
-            end.run();
+            close();
+            String text = spec + " could not release, and retries until its lease is over: " + cause.getMessage();
+            EventLoop.log(Level.WARNING, text, null);
+            retryAt.failed(cause);
+            var done = new CompletableFuture<Void>();
+            Future<?> timer = EventLoop.after(MAX_RETRY_WAIT, () -> done.complete(null));
+            done.thenRun(() -> timer.cancel(false)).thenRun(() -> EventLoop.run(then));
+            // Without a key, only the port that holds the tenure can release it.
+            retry(
+                    spec.delete(releaseKey == null ? portId : "", token, reported, releaseKey),
+                    retryAt,
+                    Deadline.in(ttl),
+                    done);
+        });
+    }
+
+    private static boolean isDropped(TenureException cause) {
+        return cause.is("no_candidate") || cause.is("token_changed");
+    }
+
+    private void retry(Port.Request request, Ports.Picker picker, Deadline giveUp, CompletableFuture<Void> done) {
+        picker.port().call(request, REQUEST_TIMEOUT, response -> done.complete(null), cause -> {
+            picker.failed(cause);
+            if (isDropped(cause)) {
+                done.complete(null);
+            } else if (giveUp.left() == 0 && picker.triedAll()) {
+                EventLoop.log(Level.WARNING, spec + " could not release: " + cause.getMessage(), null);
+                done.complete(null);
+            } else {
+                EventLoop.after(picker.backoffMillis(), () -> retry(request, picker, giveUp, done));
+            }
         });
     }
 
     private void delete(RunResult result, Runnable end, Consumer<TenureException> onFailure) {
-        var request = spec.delete(portId, token, result);
+        // Only a single attempt waits for the store to confirm.
+        var request = spec.delete(portId, token, result, spec.singleAttempt() ? releaseKey : null);
         callPinned(request, Deadline.in(REQUEST_TIMEOUT), 1, (response, sent) -> awaitEnd(end), onFailure);
     }
 

@@ -5,18 +5,20 @@ import java.util.Map;
 /**
  * How a single attempt ended, for {@code tenure jobs}.
  *
- * @param error null if it succeeded
+ * @param error null unless it failed
  */
-record RunResult(String error) {
+record RunResult(String result, String error) {
+    static final RunResult UNKNOWN = new RunResult("unknown", null);
+    static final RunResult STOPPED = new RunResult("failed", "it was told to stop");
     private static final int MAX_ERROR_LENGTH = 200;
 
     static RunResult of(Throwable error) {
-        return new RunResult(error == null ? null : error.toString());
+        return error == null ? new RunResult("ok", null) : new RunResult("failed", error.toString());
     }
 
     Map<String, String> parameters() {
         return error == null
-                ? Map.of("result", "ok")
-                : Map.of("result", "failed", "error", error.substring(0, Math.min(error.length(), MAX_ERROR_LENGTH)));
+                ? Map.of("result", result)
+                : Map.of("result", result, "error", error.substring(0, Math.min(error.length(), MAX_ERROR_LENGTH)));
     }
 }

@@ -1,8 +1,12 @@
 package tenure;
 
+import java.util.Set;
+
 /** A port rejected a request, none responds, or a setting is invalid. The message includes advice. */
 public final class TenureException extends RuntimeException {
     static final String UNREACHABLE = "unreachable";
+    private static final Set<String> ACCESS_ERRORS =
+            Set.of("certificate", "settings", "unauthorized", "other_user", "other_host", "other");
     private static final long serialVersionUID = 1;
 
     private final String code;
@@ -53,6 +57,11 @@ public final class TenureException extends RuntimeException {
     /** The HTTP status; 0 if there was none. */
     int status() {
         return status;
+    }
+
+    /** Whether one port's certificate, token or address is at fault, so that another may work. */
+    boolean isAccessError() {
+        return !retryable && ACCESS_ERRORS.contains(code);
     }
 
     boolean retryable() {

@@ -32,7 +32,7 @@ final class TextFile {
         return new String(bytes, isUtf16 ? StandardCharsets.UTF_16 : StandardCharsets.UTF_8).replace("\ufeff", "");
     }
 
-    /** Reads the file as the port does. */
+    /** The first of the tokens that a port would read from the file. */
     static String token(Path file) {
         List<String> lines = text(bytes(file, "token file"))
                 .lines()
@@ -43,7 +43,7 @@ final class TextFile {
         if (lines.size() > 1) {
             lines = lines.stream().filter(each -> !each.startsWith("#")).toList();
         }
-        if (lines.size() != 1 || !isToken(lines.get(0))) {
+        if (lines.isEmpty() || !isToken(lines.get(0))) {
             throw invalid(file, "token file", "a token is one word in ASCII. Copy the port's --http-token-file");
         }
         return lines.get(0);

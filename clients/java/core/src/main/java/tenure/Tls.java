@@ -18,6 +18,7 @@ import javax.net.ssl.SSLException;
 import javax.net.ssl.TrustManager;
 import javax.net.ssl.TrustManagerFactory;
 import javax.net.ssl.X509ExtendedKeyManager;
+import javax.net.ssl.X509TrustManager;
 
 /** Builds the TLS context from PEM files. */
 final class Tls {
@@ -28,14 +29,14 @@ final class Tls {
         try {
             var context = SSLContext.getInstance("TLS");
             KeyManager[] keyManagers = certificate == null ? null : new KeyManager[] {new Identity(certificate, key)};
-            context.init(keyManagers, ca == null ? null : trust(ca), null);
+            context.init(keyManagers, ca == null ? null : new TrustManager[] {new Trust(ca)}, null);
             return context;
         } catch (GeneralSecurityException | IOException e) {
             throw TenureException.permanent("settings", "this JVM cannot set up TLS: " + e + ". See its java.security");
         }
     }
 
-    private static TrustManager[] trust(Path ca) throws GeneralSecurityException, IOException {
+    private static X509TrustManager trust(Path ca) throws GeneralSecurityException, IOException {
         var store = KeyStore.getInstance(KeyStore.getDefaultType());
         store.load(null, null);
         for (var certificate : Pem.certificates(ca, "CA")) {
@@ -43,7 +44,38 @@ final class Tls {
         }
         var factory = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
         factory.init(store);
-        return factory.getTrustManagers();
+        return (X509TrustManager) factory.getTrustManagers()[0];
+    }
+
+    /** CAs that are re-read for each handshake. The JDK wraps this in its own check of the host name. */
+    private static final class Trust implements X509TrustManager {
+        private final Path ca;
+        private volatile X509TrustManager last;
+
+        Trust(Path ca) throws GeneralSecurityException, IOException {
+            this.ca = ca;
+            last = trust(ca);
+        }
+
+        @Override
+        public void checkServerTrusted(X509Certificate[] chain, String type) throws CertificateException {
+            try {
+                last = trust(ca);
+            } catch (GeneralSecurityException | IOException | TenureException e) {
+                EventLoop.log(Level.WARNING, e.getMessage() + ". The previous CA is used", null);
+            }
+            last.checkServerTrusted(chain, type);
+        }
+
+        @Override
+        public void checkClientTrusted(X509Certificate[] chain, String type) throws CertificateException {
+            last.checkClientTrusted(chain, type);
+        }
+
+        @Override
+        public X509Certificate[] getAcceptedIssuers() {
+            return last.getAcceptedIssuers();
+        }
     }
 
     /** A failure of TLS that a retry cannot fix; else null. */

@@ -170,7 +170,7 @@ class NodeTest extends CampaignCases {
     void singleAttemptsReportTheirResult() throws Exception {
         client.campaign(election, Node.LONG.reportsResult(false)).tryLead(leadership -> {});
         assertEquals("", node.lastResult(election));
-        client.campaign(election, Node.LONG).tryLead(leadership -> {});
+        client.campaign(election, Node.LONG.reportsResult(true)).tryLead(leadership -> {});
         assertEquals("succeeded", node.lastResult(election));
         Body<IOException> failing = leadership -> {
             throw new IOException("no database");

@@ -66,10 +66,15 @@ public final class Node implements AutoCloseable {
         }
     }
 
+    /** The record of a job, as JSON. */
+    public String job(String election) throws IOException, InterruptedException {
+        return send(HttpRequest.newBuilder(URI.create(url + "/v1/jobs/" + election.replace("/", "%2F"))))
+                .body();
+    }
+
     /** The result of a job's latest run, or "" if the election is not a job. */
     public String lastResult(String election) throws IOException, InterruptedException {
-        var job = URI.create(url + "/v1/jobs/" + election.replace("/", "%2F"));
-        var result = LAST_RESULT.matcher(send(HttpRequest.newBuilder(job)).body());
+        var result = LAST_RESULT.matcher(job(election));
         return result.find() ? result.group(1) : "";
     }
 

@@ -55,6 +55,8 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
     private static final System.Logger LOG = System.getLogger("tenure");
 
     private final Map<String, Leadership> held = new ConcurrentHashMap<>();
+    private final Map<String, Options> optionsByLock = new ConcurrentHashMap<>();
+    private final boolean recordsTasks;
     private final Client client;
     private final Options options;
 
@@ -66,8 +68,20 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
     /** With a client and options of its own. */
     public TenureLockProvider(Client client, Options options) {
         this.client = Objects.requireNonNull(client, "client");
-        // ShedLock does not tell its provider whether a task succeeded.
-        this.options = Objects.requireNonNull(options, "options").reportsResult(false);
+        recordsTasks = Objects.requireNonNull(options, "options").reportsResult();
+        // A tenure is no run until lockAtLeastFor has let its task start.
+        this.options = options.reportsResult(false);
+    }
+
+    /**
+     * Makes the task of this lock overdue after this long without a run; zero removes its deadline. ShedLock does not
+     * tell a provider the schedule.
+     *
+     * @return this provider
+     */
+    public TenureLockProvider expectEvery(String lockName, Duration period) {
+        optionsByLock.put(lockName, options.expectEvery(period));
+        return this;
     }
 
     /**
@@ -215,10 +229,11 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
         }
 
         private Outcome tryLead(Duration atMostFor, Body<RuntimeException> body) throws InterruptedException {
+            Options own = optionsByLock.getOrDefault(name, options);
             Duration lease = atMostFor.compareTo(MAX_LEASE) > 0 ? MAX_LEASE : atMostFor;
             if (lease.compareTo(options.ttl()) > 0) {
                 try {
-                    return tryLead(options.ttl(lease), body);
+                    return tryLead(own.ttl(lease), body);
                 } catch (TenureException e) {
                     if (!e.code().equals("bad_request")) {
                         throw e;
@@ -229,7 +244,7 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
                                     + " others out for only " + options.ttl() + ": " + e.getMessage());
                 }
             }
-            return tryLead(options, body);
+            return tryLead(own, body);
         }
 
         private Outcome tryLead(Options chosen, Body<RuntimeException> body) throws InterruptedException {
@@ -247,6 +262,9 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
         private void holdUntilUnlocked(Leadership granted) {
             if (!granted.check()) {
                 return;
+            }
+            if (recordsTasks) {
+                granted.reportUnknownResult(); // ShedLock does not tell whether a task succeeded.
             }
             leadership = granted;
             held.put(name, granted);
@@ -270,6 +288,9 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
             if (!unlocked.isDone()) {
                 LOG.log(Level.WARNING, "interrupting the task of " + name + ": its lock cannot be kept");
                 hasInterrupted = true;
+                if (recordsTasks) {
+                    leadership.reportResult(new LockException("its lock could not be kept"));
+                }
                 task.interrupt();
             }
         }

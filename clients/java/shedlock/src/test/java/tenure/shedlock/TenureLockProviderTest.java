@@ -203,9 +203,10 @@ class TenureLockProviderTest {
     }
 
     @Test
-    void onlyAKnownResultIsRecorded() throws Exception {
-        assertTrue(runs(a));
-        assertEquals("", node.lastResult("shedlock/" + name));
+    void everyTaskIsRecordedWithWhatIsKnown() throws Exception {
+        assertTrue(runs(a.expectEvery(name, HOUR)));
+        String job = node.job("shedlock/" + name);
+        assertTrue(job.contains("outcome_unknown") && job.contains(":3600000"), job);
         var lock = a.lock(new LockConfiguration(Instant.now(), name, HOUR, Duration.ZERO))
                 .orElseThrow();
         assertThrows(

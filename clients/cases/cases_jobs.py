@@ -1,0 +1,37 @@
+"""Case 25: releases and results that meet an outage, and which attempts are recorded."""
+
+from __future__ import annotations
+
+import json
+
+from fixture import LONG, Fixture, Port, case
+from processes import expect, until
+
+
+def last_result(node: Port) -> str | None:
+    status, body = node.request("GET", "/v1/jobs/cases%2Fe")
+    return str(json.loads(body)["last_run"]["result"]) if status == 200 else None
+
+
+@case(25, "a release and its result are retried at the next port")
+def retries_release(fixture: Fixture) -> None:
+    first, second = fixture.nodes(2)
+    proxy = fixture.proxy(first)
+
+    def run_without_slot() -> bool:
+        worker = fixture.worker("a", first, "--try", "--steps", 1, ttl=LONG)
+        worker.wait_for_exit()
+        return bool(worker.lines("work"))
+
+    expect(run_without_slot(), "the lock was not free")
+    until("the lock is free", lambda: not first.leader())
+    expect(last_result(first) is None, "an attempt without a slot has made a job")
+
+    worker = fixture.worker("a", f"{proxy.url},{second.url}", "--slot", "1", ttl=LONG)
+    worker.wait_for("work")
+    until("the start is recorded", lambda: last_result(first) == "running")
+    proxy.process.freeze()
+    worker.terminate()
+    until("the stopped run is recorded", lambda: last_result(first) == "failed")
+    until("the election, and the id at the first port, are free", run_without_slot)
+    until("the job's run without a slot is recorded", lambda: last_result(first) == "succeeded")

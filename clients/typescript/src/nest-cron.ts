@@ -1,0 +1,109 @@
+/** Cron jobs of Nest that every instance schedules, and that take a slot for each tick. */
+
+import { Inject, Logger, type OnModuleDestroy, type Provider } from '@nestjs/common';
+import { Cron, SchedulerRegistry } from '@nestjs/schedule';
+import { deadlineQuery } from './candidate-request.js';
+import { badOption } from './errors.js';
+import { type Body, type DeadlineOptions, type LeadOptions, tryLead } from './index.js';
+import { electionName } from './report.js';
+
+/** A call that comes later than this after its tick is not taken for that tick. */
+const MAX_DELAY_MS = 3_600_000;
+/** A timer may fire just before the wall clock reaches the tick. */
+const TIMER_TOLERANCE_MS = 20;
+
+export type TenureCronOptions = Omit<LeadOptions, 'signal'>;
+
+export interface TickOptions extends Pick<DeadlineOptions, 'expectEveryMs'> {
+  /** It must be the same in all instances. Default: that of the process. */
+  timeZone?: string | undefined;
+}
+
+/** Runs the `@OncePerTick` methods of a module. When the module is destroyed, it waits for them. */
+export class TenureCron implements OnModuleDestroy {
+  readonly #options: TenureCronOptions;
+  readonly #log: (message: string) => void;
+  /** By job: its latest tick. Each waits for the previous one, because a slot rules out all earlier ones. */
+  readonly #queues = new Map<string, Promise<unknown>>();
+  #isStopping = false;
+
+  static provider(options: TenureCronOptions = {}): Provider {
+    return { provide: TenureCron, useFactory: () => new TenureCron(options) };
+  }
+
+  constructor(options: TenureCronOptions = {}) {
+    this.#log = options.log ?? ((message) => new Logger('Tenure').warn(message));
+    this.#options = { ...options, log: this.#log };
+  }
+
+  /** Resolves with undefined if it is not this instance that runs the tick. */
+  run<T>(name: string, tick: Date, body: Body<T>, deadline: DeadlineOptions = {}): Promise<T | undefined> {
+    const { ttlMs = 5000, hangMs = Math.max(ttlMs, Math.min(30_000, deadline.nextRunMs ?? 30_000)) } = this.#options;
+    const slot = tick.toISOString();
+    // Outlasts an instance that died or was paused during the previous run.
+    const giveUp = performance.now() + 2 * ttlMs;
+    const attempt = async () => {
+      const waitMs = Math.round(giveUp - performance.now());
+      if (waitMs < 0) this.#log(`skipping slot ${slot} of ${name}: its previous tick took too long`);
+      if (waitMs < 0 || this.#isStopping) return undefined;
+      const options = { ...this.#options, ...deadline, hangMs, slot, waitMs, skipIfTaken: true };
+      return (await tryLead(name, body, options)).value;
+    };
+    const result = Promise.resolve(this.#queues.get(name)).then(attempt, attempt);
+    this.#queues.set(name, result);
+    return result;
+  }
+
+  async onModuleDestroy(): Promise<void> {
+    this.#isStopping = true;
+    await Promise.allSettled(this.#queues.values());
+  }
+}
+
+/** Nest does not pass the scheduled time, so this finds the latest that is due. */
+function dueTick(name: string, tickAfter: (time: number) => number): number {
+  const now = Date.now() + TIMER_TOLERANCE_MS;
+  for (let delay = 1000; delay < MAX_DELAY_MS; delay *= 2) {
+    let tick = tickAfter(now - delay);
+    if (tick > now) continue;
+    for (let next = tickAfter(tick); tick < next && next <= now; next = tickAfter(tick)) tick = next;
+    return tick;
+  }
+  throw new Error(`no tick of ${name} is due: only the scheduler may call a method with @OncePerTick`);
+}
+
+const RUNNER = Symbol('TenureCron');
+const REGISTRY = Symbol('SchedulerRegistry');
+
+/**
+ * In place of `@Cron`: one instance runs each tick, and passes its leadership and the tick to the method. `name` is
+ * the job's election, and its name in `tenure jobs` and in the `SchedulerRegistry`.
+ */
+export function OncePerTick(name: string, cronTime: string, options: TickOptions = {}): MethodDecorator {
+  const { timeZone, expectEveryMs } = options;
+  if (typeof name !== 'string' || !name || electionName(name) !== name) {
+    throw badOption(`"${name}" cannot name a job`, 'it names an election', 'use up to 255 letters, digits and ._:/@-');
+  }
+  if (typeof cronTime !== 'string') {
+    throw badOption(`cannot schedule ${name}`, 'instances might not agree on its ticks', 'give a cron expression');
+  }
+  deadlineQuery(options);
+  return (target, key, descriptor: PropertyDescriptor) => {
+    const method = descriptor.value;
+    Inject(TenureCron)(target, RUNNER);
+    Inject(SchedulerRegistry)(target, REGISTRY);
+    descriptor.value = async function (this: { [RUNNER]: TenureCron; [REGISTRY]: SchedulerRegistry }) {
+      const schedule = this[REGISTRY].getCronJob(name).cronTime;
+      const tickAfter = (time: number) => schedule.getNextDateFrom(new Date(time), timeZone).toMillis();
+      const tick = dueTick(name, tickAfter);
+      const deadline = { expectEveryMs, nextRunMs: Math.max(0, tickAfter(tick) - tick) };
+      return this[RUNNER].run(
+        name,
+        new Date(tick),
+        (leadership) => method.call(this, leadership, new Date(tick)),
+        deadline,
+      );
+    };
+    Cron(cronTime, timeZone ? { name, timeZone } : { name })(target, key, descriptor);
+  };
+}
