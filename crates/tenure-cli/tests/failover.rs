@@ -1,5 +1,5 @@
 //! Real processes that fail over on loopback. Plain `cargo test` runs these without retries, so
-//! they assert only what holds on a stalled machine. `tests/e2e` has the detailed scenarios.
+//! they assert no timing, and rely only on long leases. `tests/e2e` has the detailed scenarios.
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // test helpers may panic and print
 
 use std::{

@@ -250,7 +250,7 @@ fn blocking_api_elects_and_observes() {
 
 #[tokio::test]
 async fn renewal_latencies_are_reported_until_close() {
-    let ttl = Duration::from_millis(400);
+    let ttl = Duration::from_secs(6);
     let elector = Elector::builder().ttl(ttl).connect("mem://renewals").await.unwrap();
     let mut renewals = elector.renewals();
     let mut campaign = elector.campaign("e", "one").start().unwrap();

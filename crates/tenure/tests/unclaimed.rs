@@ -80,7 +80,7 @@ async fn new_campaign_waits_for_current_tenure_to_end() {
 async fn leader_with_replaced_campaign_is_notified_of_loss() {
     let dir = tempfile::tempdir().unwrap();
     let url = format!("file://{}", dir.path().display());
-    let elector = Elector::builder().ttl(Duration::from_secs(1)).connect(&url).await.unwrap();
+    let elector = Elector::builder().ttl(Duration::from_secs(5)).connect(&url).await.unwrap();
     let mut campaign = elector.campaign("demo", "one").start().unwrap();
     let leadership = with_timeout(campaign.elected()).await.unwrap();
     let mut next = elector.campaign("demo", "two").start().unwrap();

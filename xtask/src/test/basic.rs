@@ -40,7 +40,8 @@ impl BasicTests {
 
     /// A nextest filter for all other tests.
     pub(super) fn exclusion(&self) -> String {
-        format!("not binary_id({{{}}})", self.binary_ids.join(","))
+        let sets: Vec<_> = self.binary_ids.iter().map(|id| format!("binary_id(={id})")).collect();
+        format!("not ({})", sets.join(" | "))
     }
 }
 

@@ -60,7 +60,11 @@ impl Plan {
         }
         if !tools.nextest && tiers.contains(&Tier::Unit) {
             plan.alone.push(cargo("unit tests", None, &["test", "--workspace", &jobs]));
-            plan.alone.push(cargo("unit tests", None, &["test", "--test=cluster", &jobs]));
+            plan.alone.push(cargo(
+                "unit tests",
+                None,
+                &["test", "--test=cluster", "--test=service", &jobs],
+            ));
         } else if tiers.contains(&Tier::Basic) {
             plan.alone.push(cargo("basic tests", None, &["test", &jobs]));
         }
@@ -204,7 +208,9 @@ mod tests {
         ];
         assert_eq!(command_lines(&plan.before), before);
         assert_eq!(command_lines(&plan.alone), ["cargo test -j2"]);
-        assert!(plan.tests[0].command_line.ends_with(" -E 'not binary_id({a,a::b})'"));
+        assert!(
+            plan.tests[0].command_line.ends_with(" -E 'not (binary_id(=a) | binary_id(=a::b))'")
+        );
         assert_eq!(plan.background.len(), 12);
         assert_eq!(plan.after.len(), PACKAGES.len());
     }
@@ -222,7 +228,7 @@ mod tests {
         let plan = plan(&[Tier::Basic, Tier::Unit], Tools { nextest: false, ..TOOLS });
         assert_eq!(
             command_lines(&plan.alone),
-            ["cargo test --workspace -j2", "cargo test --test=cluster -j2"]
+            ["cargo test --workspace -j2", "cargo test --test=cluster --test=service -j2"]
         );
         assert!(plan.tests.is_empty());
     }

@@ -70,7 +70,7 @@ fn granted_token(action: &CasAction<()>) -> Option<u64> {
 fn renewal_restarts_expiry_but_annotation_does_not() {
     let tracker = &mut ExpiryTracker::new(ttl(10));
     assert_eq!(granted_token(&contend(tracker, Some(held_lease(10, 1)), 1_000)), None);
-    tracker.on_watch_event(held_lease(11, 2), at(2_000));
+    assert!(!tracker.on_watch_event(held_lease(11, 2), at(2_000)), "a renewal is no change");
     tracker.on_watch_event(held_lease(10, 1), at(3_000));
     tracker.on_watch_event(held_lease(12, 2), at(9_000));
     assert_eq!(granted_token(&contend(tracker, Some(held_lease(12, 2)), 11_999)), None);
