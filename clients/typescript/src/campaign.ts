@@ -126,7 +126,7 @@ class Campaign<T> {
       const next = `If a wrong clock caused that, run \`tenure forget ${election}\``;
       this.#selector.log(`${skipping}: the later slot ${taken} is already taken. ${next}`);
     } else if (code !== 'slot_taken' && options.waitMs) {
-      this.#selector.log(`${skipping}: not elected within ${options.waitMs} ms (${code})`);
+      this.#selector.log(`${skipping}: it is paused, or still running (${code})`);
     }
   }
 

@@ -6,6 +6,7 @@ import { deadlineQuery } from './candidate-request.js';
 import { badOption } from './errors.js';
 import { type Body, type DeadlineOptions, type LeadOptions, tryLead } from './index.js';
 import { electionName } from './report.js';
+import { Notifier } from './time.js';
 
 /** A call that comes later than this after its tick is not taken for that tick. */
 const MAX_DELAY_MS = 3_600_000;
@@ -23,8 +24,9 @@ export interface TickOptions extends Pick<DeadlineOptions, 'expectEveryMs'> {
 export class TenureCron implements OnModuleDestroy {
   readonly #options: TenureCronOptions;
   readonly #log: (message: string) => void;
-  /** By job: its latest tick. Each waits for the previous one, because a slot rules out all earlier ones. */
-  readonly #queues = new Map<string, Promise<unknown>>();
+  /** By job: its pending ticks. They go in order, because a slot rules out all earlier ones. */
+  readonly #queues = new Map<string, Date[]>();
+  readonly #changes = new Notifier();
   #isStopping = false;
 
   static provider(options: TenureCronOptions = {}): Provider {
@@ -37,26 +39,33 @@ export class TenureCron implements OnModuleDestroy {
   }
 
   /** Resolves with undefined if it is not this instance that runs the tick. */
-  run<T>(name: string, tick: Date, body: Body<T>, deadline: DeadlineOptions = {}): Promise<T | undefined> {
+  async run<T>(name: string, tick: Date, body: Body<T>, deadline: DeadlineOptions = {}): Promise<T | undefined> {
     const { ttlMs = 5000, hangMs = Math.max(ttlMs, Math.min(30_000, deadline.nextRunMs ?? 30_000)) } = this.#options;
     const slot = tick.toISOString();
     // Outlasts an instance that died or was paused during the previous run.
     const giveUp = performance.now() + 2 * ttlMs;
-    const attempt = async () => {
-      const waitMs = Math.round(giveUp - performance.now());
-      if (waitMs < 0) this.#log(`skipping slot ${slot} of ${name}: its previous tick took too long`);
-      if (waitMs < 0 || this.#isStopping) return undefined;
+    const queue = this.#queues.get(name) ?? [];
+    this.#queues.set(name, queue);
+    queue.push(tick);
+    try {
+      await this.#changes.until(() => queue[0] === tick || this.#isStopping, 2 * ttlMs);
+      if (this.#isStopping) return undefined;
+      if (queue[0] !== tick) {
+        this.#log(`skipping slot ${slot} of ${name}: it is still running`);
+        return undefined;
+      }
+      const waitMs = Math.max(1, Math.round(giveUp - performance.now()));
       const options = { ...this.#options, ...deadline, hangMs, slot, waitMs, skipIfTaken: true };
       return (await tryLead(name, body, options)).value;
-    };
-    const result = Promise.resolve(this.#queues.get(name)).then(attempt, attempt);
-    this.#queues.set(name, result);
-    return result;
+    } finally {
+      queue.splice(queue.indexOf(tick), 1);
+      this.#changes.notify();
+    }
   }
 
   async onModuleDestroy(): Promise<void> {
     this.#isStopping = true;
-    await Promise.allSettled(this.#queues.values());
+    await this.#changes.until(() => [...this.#queues.values()].every((queue) => queue.length === 0));
   }
 }
 

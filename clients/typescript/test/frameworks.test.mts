@@ -5,6 +5,8 @@ import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { tryLead } from 'tenure';
+import { TenureCron } from 'tenure/nest-cron';
+import { MemoryStore } from 'tenure/testing';
 import { Child, checkNestLifecycle, example, freeAddress, LONG_TTL_MS, node, queued, until } from './support.mjs';
 
 const CRON = example('node-cron').replace('0 3 * * *', '* * * * * *');
@@ -70,6 +72,13 @@ describe('frameworks', { concurrency: 4 }, () => {
     }
     assert.deepEqual([...new Set(all('begin'))], all('end'));
     await until('the result', async () => (await jobResults(url)).ticks === 'succeeded');
+  });
+
+  it('Nest with slots skips and logs a tick while its own run hangs', async () => {
+    const lines: string[] = [];
+    const cron = new TenureCron({ store: new MemoryStore(), ttlMs: 2000, log: (line) => lines.push(line) });
+    await cron.run('job', new Date(0), () => cron.run('job', new Date(1000), () => assert.fail('it overlaps')));
+    assert.match(lines.join(), /00:00:01.000Z of job: it is still running/);
   });
 
   it('Nest 12 orders its hooks and jobs', async (t) => checkNestLifecycle(t, 'build/apps/lifecycle.mjs'));

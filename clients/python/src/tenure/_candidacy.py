@@ -159,9 +159,9 @@ class Candidacy:
     async def _delete(self, port: Port, result: dict[str, str]) -> None:
         token = self._latest_token
         try:
-            fields = (
-                self._release_query(result) if token is not None and token == self.token else {}
-            )
+            # Only a single attempt waits for the store to confirm.
+            is_own = self._config.single_attempt and token is not None and token == self.token
+            fields = self._release_query(result) if is_own else {}
             await self._call(port, "DELETE", "", {"token": token, **fields})
         except Refused as refused:
             if refused.code != "token_changed":
