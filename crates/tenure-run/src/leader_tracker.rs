@@ -16,8 +16,8 @@ pub(crate) struct LeaderTracker {
     last_token: Option<Token>,
     /// Another process uses the same candidate id.
     has_duplicate_id: bool,
-    /// This process has campaigned long enough to have learned of its own grant.
-    grant_overdue: bool,
+    /// A tenure that has lasted long enough for this process to have learned of its own grant.
+    overdue_token: Option<Token>,
     /// This process campaigns for several elections (`--slots`).
     pub(crate) has_slots: bool,
     /// The known leader of each slot. Empty unless they are observed, as with `--no-wait`.
@@ -41,7 +41,7 @@ impl LeaderTracker {
             own_id,
             last_token: None,
             has_duplicate_id: false,
-            grant_overdue: false,
+            overdue_token: None,
             has_slots,
             slot_leaders: vec![None; observed_slots],
             has_slot_changed: false,
@@ -57,7 +57,7 @@ impl LeaderTracker {
     /// Resets the state for a new campaign.
     pub(crate) fn on_campaign(&mut self) {
         (self.is_queued, self.refusal_reason, self.outage_reported) = (false, None, false);
-        (self.has_duplicate_id, self.grant_overdue) = (false, false);
+        self.has_duplicate_id = false;
         self.slot_leaders.fill(None);
         self.has_slot_changed = false;
     }
@@ -72,9 +72,9 @@ impl LeaderTracker {
         (self.last_token, self.denial_reason) = (Some(token), None);
     }
 
-    /// This process has campaigned for a second.
-    pub(crate) fn on_grant_overdue(&mut self) {
-        self.grant_overdue = true;
+    /// This tenure was first observed a second ago.
+    pub(crate) fn on_grant_overdue(&mut self, token: Token) {
+        self.overdue_token = Some(token);
     }
 
     /// The store denies this process. Cleared when it is queued or elected.
@@ -128,7 +128,7 @@ impl LeaderTracker {
     pub(crate) fn saw_other_leader(&self) -> bool {
         let leader = self.observation.as_ref().and_then(|observation| observation.view.leader());
         leader.is_some_and(|leader| {
-            let is_duplicate = self.has_duplicate_id || self.grant_overdue;
+            let is_duplicate = self.has_duplicate_id || self.overdue_token == Some(leader.token);
             leader.id != self.own_id || (is_duplicate && self.last_token != Some(leader.token))
         })
     }
@@ -334,7 +334,12 @@ mod tests {
         assert!(!single.has_other_leader(), "the leader is this process's earlier tenure");
         // Another process may use the same id, but this process's own tenure does not count as
         // another leader.
-        single.on_grant_overdue();
+        single.on_grant_overdue(Token::new(9));
+        assert!(
+            !single.can_give_up(),
+            "a grant after a long wait is observed before it is reported"
+        );
+        single.on_grant_overdue(Token::default());
         assert!(single.can_give_up() && single.describe_other_leader().contains("another process"));
         single.on_elected(Token::default());
         assert!(!single.has_other_leader());

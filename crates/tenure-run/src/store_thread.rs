@@ -194,14 +194,19 @@ async fn forward_observations(
 ) {
     let Ok(mut observer) = elector.observe(election.as_str()).await else { return };
     let mut timeout_task = None;
+    let mut grant_timer = None;
     while let Some(observation) = observer.changed().await {
+        if let Some(token) = observation.view.leader().map(|leader| leader.token)
+            && grant_timer.as_ref().is_none_or(|(timed_token, _)| *timed_token != token)
+        {
+            let timer = events.send_after_timeout(StoreEvent::GrantOverdue(token));
+            grant_timer = Some((token, AbortOnDrop(timer)));
+        }
         if observation.view != View::Unknown {
             timeout_task = None;
         } else if timeout_task.is_none() {
             // A new reason for the same outage does not restart the timer.
-            timeout_task = Some(AbortOnDrop(
-                events.send_after_timeout(StoreEvent::Unresponsive { is_campaigning: false }),
-            ));
+            timeout_task = Some(AbortOnDrop(events.send_after_timeout(StoreEvent::Unresponsive)));
         }
         vacancy.send_replace(observation.view == View::Vacant);
         events.send(StoreEvent::Observed(Box::new(observation)));

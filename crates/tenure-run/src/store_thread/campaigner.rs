@@ -91,7 +91,7 @@ impl Campaigner {
     ) {
         let mut last_reason = None;
         let mut duplicate_seen_at = None;
-        self.events.send_after_timeout(StoreEvent::Unresponsive { is_campaigning: true });
+        self.events.send_after_timeout(StoreEvent::Unresponsive);
         let elector = self.elector.clone();
         let election = self.settings.election.clone();
         let pause_task =

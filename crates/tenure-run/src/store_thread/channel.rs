@@ -24,7 +24,9 @@ pub(crate) enum StoreEvent {
     /// This process is connected to the store.
     Connected,
     /// The store is slow to respond to a campaign, or to the first connection.
-    Unresponsive { is_campaigning: bool },
+    Unresponsive,
+    /// This tenure was observed so long ago that this process would know if it were its own.
+    GrantOverdue(Token),
     /// The store is slow to acknowledge a release or withdrawal.
     ReleaseUnacknowledged,
     /// The store is unreachable; connecting is retried.

@@ -85,7 +85,7 @@ impl Candidacy {
                 if let Some(listener) = listener {
                     http::start(listener, status);
                 }
-                sender.send_after_timeout(StoreEvent::Unresponsive { is_campaigning: false });
+                sender.send_after_timeout(StoreEvent::Unresponsive);
                 store_thread::serve(
                     settings,
                     id,

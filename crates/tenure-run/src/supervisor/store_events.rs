@@ -31,14 +31,12 @@ impl Supervisor {
                 }
             }
             // A slow release has its own event.
-            StoreEvent::Unresponsive { is_campaigning }
-                if token.is_none() && phase != Phase::Releasing =>
-            {
+            StoreEvent::Unresponsive if token.is_none() && phase != Phase::Releasing => {
                 event_log.emit_all(candidacy.on_unresponsive());
-                // By now this process would know of its own grant, so a leader with its id is a
-                // duplicate.
+            }
+            StoreEvent::GrantOverdue(observed_token) => {
+                candidacy.leader_tracker.on_grant_overdue(observed_token);
                 if is_campaigning {
-                    candidacy.leader_tracker.on_grant_overdue();
                     self.update_other_leader();
                 }
             }
@@ -52,9 +50,7 @@ impl Supervisor {
                 let reason = format!("the election is paused; run tenure resume {election}");
                 event_log.emit(&Event::Refused { reason });
             }
-            StoreEvent::Unresponsive { .. }
-            | StoreEvent::ReleaseUnacknowledged
-            | StoreEvent::Paused => {}
+            StoreEvent::Unresponsive | StoreEvent::ReleaseUnacknowledged | StoreEvent::Paused => {}
             StoreEvent::Waiting(position, has_queue) => {
                 event_log.emit(&candidacy.queue(position, has_queue, will_wait));
                 self.workload.front.send(&Message::Standby);
