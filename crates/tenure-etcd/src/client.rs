@@ -7,7 +7,7 @@
 use core::{
     error::Error as _,
     fmt,
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     time::Duration,
 };
 use std::sync::Arc;
@@ -54,6 +54,8 @@ struct Member {
 pub(crate) struct Client {
     members: Vec<Member>,
     tls: Option<Arc<TlsClient>>,
+    /// A call has succeeded since the last certificate error.
+    was_trusted: AtomicBool,
     current: AtomicUsize,
     credentials: Option<Credentials>,
     token: Mutex<Option<MetadataValue<Ascii>>>,
@@ -122,6 +124,7 @@ impl Client {
         Ok(Self {
             members: config.members.iter().map(build_member).collect::<Result<_, _>>()?,
             tls,
+            was_trusted: AtomicBool::new(false),
             current: AtomicUsize::new(0),
             credentials: config.credentials.clone(),
             token: Mutex::new(None),
@@ -160,6 +163,7 @@ impl Client {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, self.attempt_timeout / 2);
         let mut attempts = 0;
         let mut logged_in = false;
+        let mut has_timed_out = false;
         loop {
             let (index, member) = self.current();
             let deadline = call_deadline.min(Instant::now() + self.attempt_timeout);
@@ -167,8 +171,13 @@ impl Client {
                 self.login(member).await?;
                 self.call_once(member, path, message.clone()).await
             };
-            let action = match timeout_at(deadline, attempt).await {
-                Ok(Ok(response)) => return Ok(response),
+            let result = timeout_at(deadline, attempt).await;
+            has_timed_out |= result.is_err();
+            let action = match result {
+                Ok(Ok(response)) => {
+                    self.was_trusted.store(true, Ordering::Relaxed);
+                    return Ok(response);
+                }
                 Ok(Err(status)) => classify(status),
                 Err(_) => RetryAction::Failover(format!(
                     "no response within {}",
@@ -189,9 +198,17 @@ impl Client {
             attempts += 1;
             // Every member has been tried, and retrying does not fix a certificate error.
             if attempts >= self.members.len() && tls_error_hint(&reason).is_some() {
+                if self.was_trusted.swap(false, Ordering::Relaxed) {
+                    tracing::warn!(why = %reason, "cannot reconnect to etcd");
+                }
                 return Err(CallError::Untrusted(reason));
             }
             if attempts % self.members.len() == 0 {
+                // A token contains a log index. An etcd that was restored from a backup waits for
+                // that index instead of rejecting the token.
+                if has_timed_out {
+                    *self.token.lock() = None;
+                }
                 sleep(backoff.next_delay()).await;
             }
             if Instant::now() + INITIAL_BACKOFF >= call_deadline {

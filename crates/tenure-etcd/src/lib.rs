@@ -174,11 +174,13 @@ fn with_unreachable_hint(reason: &str) -> String {
         "list voting members: a learner cannot serve elections"
     } else if reason.contains("refused") {
         "is it running, and is the port right?"
-    } else if reason.contains("http2") || reason.contains("frame") || reason.contains("broken pipe")
+    } else if ["http2", "frame", "broken pipe", "connection reset"]
+        .iter()
+        .any(|text| reason.contains(text))
     {
         "another service may be listening there, or etcd with TLS (then write etcds://). http:// \
          selects etcd; for Tenure nodes write tenure://HOST:7400"
-    } else if reason.contains("tls handshake") {
+    } else if reason.contains("tls handshake") || reason.contains("corrupt message") {
         "it may not use TLS (then write etcd://)"
     } else {
         "is it running, and does it have a quorum?"

@@ -52,7 +52,7 @@ impl EtcdConfig {
             prefix: String::from(DEFAULT_PREFIX),
             tls: uses_tls.then(TlsFiles::default),
         };
-        config.apply_settings(parts.settings).map_err(|reason| invalid_url(&reason))?;
+        config.apply_settings(parts.settings).map_err(|reason| url.refused(reason))?;
         Ok(config)
     }
 

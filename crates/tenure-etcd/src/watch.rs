@@ -88,9 +88,13 @@ impl Watch {
             self.next_revision = 0;
             return Err(format!("{} {}", response.cancel_reason, response.compact_revision));
         }
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        if response.created && revision < seen_revision {
+            self.next_revision = 0;
+            return Err(String::from("the member lags, or was restored from a backup"));
+        }
         self.backoff = Duration::ZERO;
         if response.created && self.next_revision == 0 {
-            let revision = response.header.as_ref().map_or(0, |header| header.revision);
             self.next_revision = revision + 1;
             self.shared.watch_filter.lock().invalidate();
             self.shared.hints.lock().mark_all_changed();

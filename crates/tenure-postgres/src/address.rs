@@ -5,9 +5,11 @@ use std::{
     net::IpAddr,
     path::{Path, PathBuf},
     str::FromStr,
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tenure_core::backend::{ConnectError, Host, StoreUrl, UrlParts};
 use tokio_postgres::{
     Config,
@@ -44,6 +46,15 @@ impl Endpoint {
     }
 }
 
+#[derive(Default)]
+struct PasswordCache(Mutex<BTreeMap<String, Vec<u8>>>);
+
+impl core::fmt::Debug for PasswordCache {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str("***")
+    }
+}
+
 /// A parsed URL.
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionSettings {
@@ -52,6 +63,8 @@ pub(crate) struct ConnectionSettings {
     pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) ssl: SslSettings,
     passfile: Option<PathBuf>,
+    /// The last password found for each server, for while the file is being rewritten.
+    last_passwords: Arc<PasswordCache>,
     /// The user that logs in if `config` names none.
     default_user: String,
     /// The parameters that came from the environment, and their variables.
@@ -224,6 +237,7 @@ impl ConnectionSettings {
             endpoints,
             ssl,
             passfile: raw_parameters.passfile.or_else(|| environment.default_passfile()),
+            last_passwords: Arc::default(),
             default_user: environment.user.clone(),
             variables,
             schema: raw_parameters.schema.unwrap_or_else(|| String::from("public")),
@@ -275,12 +289,20 @@ impl ConnectionSettings {
         let database = self.config.get_dbname().unwrap_or(user);
         let address = endpoint.address.map(|address| address.to_string());
         let host = endpoint.host.clone().or(address).unwrap_or_default();
-        let file = passfile::read(path).map_err(|reason| format!("{} {reason}", path.display()))?;
-        let find = |host: &str| file.password(host, endpoint.port, database, user);
-        let for_localhost = endpoint.is_socket().then(|| find("localhost")).flatten();
-        for_localhost.or_else(|| find(&host)).ok_or_else(|| {
-            format!("{} has no line for {host}:{}:{database}:{user}", path.display(), endpoint.port)
-        })
+        let key = format!("{host}:{}:{database}:{user}", endpoint.port);
+        let found = passfile::read(path)
+            .map_err(|reason| format!("{} {reason}", path.display()))
+            .and_then(|file| {
+                let find = |host: &str| file.password(host, endpoint.port, database, user);
+                let for_localhost = endpoint.is_socket().then(|| find("localhost")).flatten();
+                for_localhost
+                    .or_else(|| find(&host))
+                    .ok_or_else(|| format!("{} has no line for {key}", path.display()))
+            });
+        let mut last_passwords = self.last_passwords.0.lock();
+        let password = found.or_else(|reason| last_passwords.get(&key).cloned().ok_or(reason))?;
+        last_passwords.insert(key, password.clone());
+        Ok(password)
     }
 
     /// Names the servers and the database in messages.

@@ -3,7 +3,7 @@
 use core::error::Error as _;
 use std::io;
 
-use tenure_core::backend::{ConnectError, StoreError};
+use tenure_core::backend::{ConnectError, StoreError, tls_error_hint};
 use tokio_postgres::{
     Error,
     error::{DbError, SqlState},
@@ -132,6 +132,7 @@ pub(crate) fn is_encryption_mismatch(error: &Error) -> bool {
 
 fn mentions_tls(message: &str) -> bool {
     ["TLS", "certificate"].iter().any(|word| message.contains(word))
+        || tls_error_hint(message).is_some()
 }
 
 fn is_standby(code: &SqlState) -> bool {
@@ -217,7 +218,7 @@ fn pooler_hint(response: &DbError) -> Option<&'static str> {
     }
 }
 
-/// A suggested fix for a certificate that libpq would have accepted.
+/// A suggested fix for an error of the TLS library.
 fn certificate_hint(message: &str) -> &'static str {
     if message.contains("CertVersion") {
         "; it is an X.509 v1 certificate, as created by openssl x509 -req without -extfile: \
@@ -226,6 +227,10 @@ fn certificate_hint(message: &str) -> &'static str {
     } else if message.contains("not valid for") {
         "; sslmode=verify-full looks for the host in subjectAltName, never in CN: make the certificate \
          with one, or use sslmode=verify-ca"
+    } else if message.contains("UnknownIssuer") {
+        "; sslrootcert=FILE names the certificates to trust"
+    } else if message.contains("fatal alert") && tls_error_hint(message).is_some() {
+        "; the server rejects this client's certificate: check sslcert= and sslkey="
     } else if message.contains("HandshakeFailure") {
         "; the server may require a client certificate, or have a key that is not supported: reissue \
          its certificate with RSA, P-256 or P-384"
@@ -250,11 +255,11 @@ fn hint_for(code: &SqlState) -> Option<&'static str> {
     let hints = [
         (
             &SqlState::INVALID_PASSWORD,
-            "check the password in the URL, where % is written as %25, or in PGPASSWORD",
+            "check the password in the URL, where % is written as %25, in PGPASSWORD or in ~/.pgpass",
         ),
         (
             &SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
-            "check user and database in the URL, and the server's pg_hba.conf",
+            "check user, database and sslcert= in the URL, and the server's pg_hba.conf",
         ),
         (&SqlState::INVALID_CATALOG_NAME, "create the database, or correct its name in the URL"),
         (&SqlState::INVALID_SCHEMA_NAME, "create the schema, or name one with schema=NAME"),

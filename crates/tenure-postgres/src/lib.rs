@@ -121,7 +121,8 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
         general_client,
         // The server must abort a blocked statement before the client drops the connection.
         lock_timeout: format!("{}ms", idle_timeout.as_millis() * 3 / 4),
-        slots_grant: schema::grant_statement(&dialer, true),
+        read_grant: schema::grant_statement(&dialer, connect.only_looks, true),
+        write_grant: schema::grant_statement(&dialer, false, true),
         has_tables: AtomicBool::new(has_tables),
         clock_jumps: Mutex::default(),
         notify_queue: Mutex::default(),

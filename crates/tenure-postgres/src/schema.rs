@@ -88,7 +88,7 @@ pub(crate) async fn prepare(
                     "the tables cannot be created: {why}. Or have a privileged user run this, \
                      and then use migrate=no:\n{}{};",
                     sql.create_tables,
-                    grant_statement(dialer, true)
+                    grant_statement(dialer, dialer.read_only, true)
                 )),
                 error => error,
             });
@@ -112,7 +112,7 @@ pub(crate) async fn prepare(
 
 /// The error that asks an administrator to create the tables.
 fn missing_tables_error(dialer: &Dialer) -> ConnectError {
-    let grant = grant_statement(dialer, true);
+    let grant = grant_statement(dialer, dialer.read_only, true);
     let Statements { leases_table: leases, lineage_table: lineage, create_tables: schema, .. } =
         &*dialer.sql;
     dialer.unusable_error(format!(
@@ -200,11 +200,11 @@ fn check_columns(
 }
 
 /// The `GRANT` statement that the owner of the tables must run for this user.
-pub(crate) fn grant_statement(dialer: &Dialer, include_slots: bool) -> String {
+pub(crate) fn grant_statement(dialer: &Dialer, read_only: bool, include_slots: bool) -> String {
     let Statements { leases_table: leases, lineage_table: lineage, slots_table: slots, .. } =
         &*dialer.sql;
     let slots = if include_slots { format!(", {slots}") } else { String::new() };
-    let privileges = if dialer.read_only { READ_PRIVILEGES } else { WRITE_PRIVILEGES };
+    let privileges = if read_only { READ_PRIVILEGES } else { WRITE_PRIVILEGES };
     let user = quoted(dialer.settings.user());
     format!("GRANT {privileges} ON {leases}, {lineage}{slots} TO {user}")
 }
@@ -229,7 +229,8 @@ async fn check_format(dialer: &Dialer, connection: &PgConnection) -> Result<(), 
         Err(error) => error.is_denied_on(lineage),
     };
     if is_denied {
-        let grant = grant_statement(dialer, has_slots_table(dialer, connection).await?);
+        let grant =
+            grant_statement(dialer, dialer.read_only, has_slots_table(dialer, connection).await?);
         return Err(dialer.unusable_error(format!(
             "this user may not {verb} its tables; let their owner run: {grant}"
         )));

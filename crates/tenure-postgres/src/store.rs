@@ -51,8 +51,9 @@ pub(crate) struct StoreState {
     pub(crate) capabilities: Capabilities,
     /// The value for the server's `lock_timeout` setting.
     pub(crate) lock_timeout: String,
-    /// The `GRANT` that gives this user access to all tables.
-    pub(crate) slots_grant: String,
+    /// The `GRANT` to advise when a read or a write of the slots table is denied.
+    pub(crate) read_grant: String,
+    pub(crate) write_grant: String,
     /// A read-only client does not create the tables; it waits for the first candidate to do so.
     pub(crate) has_tables: AtomicBool,
     pub(crate) clock_jumps: Mutex<ClockJumpDetector>,
@@ -300,14 +301,16 @@ impl StoreState {
     }
 
     async fn has_slots_table(&self) -> Result<bool, StoreError> {
-        self.table_exists(&self.sql.slots_table).await.map_err(|error| self.slots_error(error))
+        self.table_exists(&self.sql.slots_table)
+            .await
+            .map_err(|error| self.slots_error(error, &self.read_grant))
     }
 
     /// Version 0.1.0 did not create the slots table. Only a leader creates it.
     async fn ensure_slots_table(&self) -> Result<(), StoreError> {
         if !self.has_slots_table().await? {
             let created = self.general_client.query(&self.sql.create_slots, &[]).await;
-            created.map_err(|error| self.slots_error(error))?;
+            created.map_err(|error| self.slots_error(error, &self.write_grant))?;
         }
         Ok(())
     }
@@ -326,7 +329,7 @@ impl StoreState {
                 ],
             )
             .await
-            .map_err(|error| self.slots_error(error))?;
+            .map_err(|error| self.slots_error(error, &self.write_grant))?;
         let row = rows.first().ok_or_else(|| self.missing_lineage_error())?;
         self.parse_slot(slot.election, row)
     }
@@ -342,7 +345,7 @@ impl StoreState {
         }
         let query = format!("SELECT slot, token FROM {} WHERE election = $1", self.sql.slots_table);
         let rows = self.general_client.query(&query, &[(&key, Type::TEXT)]).await;
-        Ok(rows.map_err(|error| self.slots_error(error))?.pop())
+        Ok(rows.map_err(|error| self.slots_error(error, &self.read_grant))?.pop())
     }
 
     fn parse_slot(&self, election: ElectionName, row: &Row) -> Result<Slot, StoreError> {
@@ -355,9 +358,9 @@ impl StoreState {
 
     /// Makes a temporary error retryable, and adds a hint for users whose privileges were granted
     /// before the slots table existed.
-    fn slots_error(&self, error: QueryError) -> StoreError {
+    fn slots_error(&self, error: QueryError, grant: &str) -> StoreError {
         let Some(denial) = error.denial() else { return error.into_retryable() };
-        let mut statements = self.slots_grant.clone();
+        let mut statements = grant.to_owned();
         if !error.is_denied_on(&self.sql.slots_table) {
             statements = format!("{};\n{statements}", self.sql.create_slots);
         }

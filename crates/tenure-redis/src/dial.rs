@@ -197,6 +197,12 @@ impl Dialer {
         if self.config.tls.is_some() && error.is_timeout() {
             // A plaintext port treats the TLS hello as an incomplete command and waits for the rest.
             failure.message += "; if that port has no TLS, use redis:// instead of rediss://";
+        } else if self.config.tls.is_none()
+            && error.is_connection_dropped()
+            && !error.is_connection_refusal()
+            && !error.is_timeout()
+        {
+            failure.message += "; if that port has TLS, use rediss://";
         } else if !self.is_fixed_address(address) && is_name_mismatch(error) {
             failure.message += match self.sentinels {
                 Some(_) => ", or set resolve-hostnames and announce-hostnames on the sentinels",

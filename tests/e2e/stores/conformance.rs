@@ -64,7 +64,7 @@ pub(super) fn service_works_through_rotation(
         fs::remove_file(&heartbeat).unwrap();
         poll_condition(description, || heartbeat.exists());
     };
-    shell(dir, "truncate --size 100 ca.crt client.crt; rm client.key");
+    shell(dir, "truncate --size 100 ca.crt client.crt; rm client.key; : >pgpass");
     assert_reconnects("work while the files are half written");
     rotate();
     assert_reconnects("work with the new certificates");
@@ -96,11 +96,8 @@ pub(super) fn reading_commands_work(writer: &str, reader: &str) {
     }
     assert!(read_slot(reader, "report").unwrap().starts_with("v1 "));
     assert_eq!(read_slot(reader, "shop"), None);
-    assert_ne!(
-        tenure("forget report --yes").url(reader).run().code,
-        Some(0),
-        "the reader may write"
-    );
+    let denied = tenure("forget report --yes").url(reader).run();
+    assert!(denied.code != Some(0) && !denied.err.contains("GRANT SELECT ON"), "{denied:?}");
     tenure("forget report --yes").url(writer).ok();
 }
 

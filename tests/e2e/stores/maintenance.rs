@@ -20,7 +20,7 @@ fn tls_url(scheme: &str, proxy: &Proxy, dir: &Path) -> String {
 }
 
 #[test]
-fn etcd_rotation_and_reader() {
+fn etcd_rotation_reader_and_restore() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let [tls_port, port, peer_port] = [(); 3].map(|()| free_port().unwrap());
@@ -33,13 +33,14 @@ fn etcd_rotation_and_reader() {
     );
     let proxy = Proxy::start(tls_port).unwrap();
     let mut server = None;
-    service_works_through_rotation(dir, &tls_url("etcds", &proxy, dir), &proxy, || {
-        // etcd reads its CA only when it starts.
+    let mut restart = |data_dir| {
         drop(server.take());
         let mut etcd = Command::new("etcd");
-        etcd.args(args.split(' ')).current_dir(dir);
+        etcd.args(args.split(' ')).args(["--data-dir", data_dir]).current_dir(dir);
         server = Some(Server::start(&mut etcd, "etcd-server", &dir.join("log")).unwrap());
-    });
+    };
+    // etcd reads its CA only when it starts.
+    service_works_through_rotation(dir, &tls_url("etcds", &proxy, dir), &proxy, || restart("data"));
     for command in [
         "user add root:secret",
         "user grant-role root root",
@@ -54,6 +55,25 @@ fn etcd_rotation_and_reader() {
     let url = |user| format!("etcd://{user}:secret@127.0.0.1:{port}");
     reading_commands_work(&url("root"), &url("reader"));
     tenure("doctor").url(&url("reader")).run().assert_error(&["readwrite"]);
+
+    // Regression: a restored etcd never responded to requests with a token from before.
+    let ctl = format!("ETCDCTL_API=3 etcdctl --endpoints 127.0.0.1:{port} --user root:secret");
+    let cluster = format!("--initial-advertise-peer-urls {peer} --initial-cluster default={peer}");
+    shell(dir, &format!("{ctl} snapshot save backup"));
+    shell(dir, &format!("{ctl} snapshot restore backup --data-dir restored {cluster}"));
+    let journal = Arc::default();
+    let service = Wrapper::spawn(
+        dir,
+        &journal,
+        "w1",
+        "web",
+        &format!("--forever --ttl 3s --url {}", url("root")),
+        SLEEPER,
+    );
+    service.wait_for("elected");
+    let position = journal.position();
+    restart("restored");
+    service.wait_from(position, "elected");
 }
 
 #[test]
@@ -81,6 +101,11 @@ fn redis_rotation_reader_and_backup() {
     cli(&format!("ACL SETUSER reader on >secret {rights}"));
     reading_commands_work(&url, &url.replace("://", "://reader:secret@"));
 
+    tenure("run nightly --ttl 3s -- true")
+        .url(&url.replace("://", "://reader:secret@"))
+        .run()
+        .expect(125);
+
     // Regression: a backup changes the replication id, and the job gave up during the wait for that.
     cli(&format!("--rdb {}/backup.rdb", dir.display()));
     tenure("run nightly --no-wait --timeout 2s -- true").url(&url).ok();
@@ -93,16 +118,18 @@ fn postgres_rotation_reader_and_channel_binding() {
     let mut server = Postgres::start(&[]).unwrap();
     let data = server.sql("SHOW data_directory").unwrap();
     for statement in [
-        "CREATE ROLE app LOGIN SUPERUSER; CREATE ROLE reader LOGIN PASSWORD 'secret'",
+        "CREATE ROLE app LOGIN SUPERUSER PASSWORD 'secret'; CREATE ROLE reader LOGIN PASSWORD 'secret'",
         "ALTER SYSTEM SET ssl = on",
         "ALTER SYSTEM SET ssl_ca_file = 'ca.crt'",
     ] {
         server.sql(statement).unwrap();
     }
-    let rules = "hostssl all app all cert\nhost all reader all scram-sha-256\nhost all postgres all trust\n";
+    let rules = "hostssl all app all scram-sha-256 clientcert=verify-ca\n\
+                 host all reader all scram-sha-256\nhost all postgres all trust\n";
     fs::write(format!("{data}/pg_hba.conf"), rules).unwrap();
     let install = |server: &mut Postgres| {
         shell(dir, &format!("install -m 600 -o $(stat -c %u {data}) server.* ca.crt {data}"));
+        shell(dir, "echo '*:*:*:app:secret' >pgpass; chmod 600 pgpass");
         server.stop();
         server.restart().unwrap();
     };
@@ -110,7 +137,7 @@ fn postgres_rotation_reader_and_channel_binding() {
     let address = format!("127.0.0.1:{}/postgres", proxy.port());
     let url = format!(
         "postgres://app@{address}?sslmode=verify-full&sslrootcert={0}/ca.crt\
-         &sslcert={0}/client.crt&sslkey={0}/client.key",
+         &sslcert={0}/client.crt&sslkey={0}/client.key&passfile={0}/pgpass",
         dir.display()
     );
     service_works_through_rotation(dir, &url, &proxy, || install(&mut server));
@@ -124,7 +151,10 @@ fn postgres_rotation_reader_and_channel_binding() {
 
     let ls_with_binding = |url| tenure("ls").url(url).env("PGCHANNELBINDING", "require").run();
     ls_with_binding(&reader).expect(0);
-    ls_with_binding(&url).expect(5).assert_error(&["scram-sha-256", "PGCHANNELBINDING"]);
+    let without_password = server.url();
+    ls_with_binding(&without_password)
+        .expect(5)
+        .assert_error(&["scram-sha-256", "PGCHANNELBINDING"]);
     // The handshake of a server with an X.509 v1 certificate cannot be verified.
     shell(dir, "cp client.crt server.crt; cp client.key server.key");
     install(&mut server);

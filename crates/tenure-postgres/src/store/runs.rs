@@ -31,7 +31,7 @@ impl StoreState {
         loop {
             let params = [(&prefix as _, Type::TEXT), (&cursor as _, Type::TEXT)];
             let rows = self.general_client.query(&query, &params).await;
-            let rows = match rows.map_err(|error| self.slots_error(error)) {
+            let rows = match rows.map_err(|error| self.slots_error(error, &self.read_grant)) {
                 // To a user who may read only the leases, any election may be a job.
                 Err(error @ StoreError::Refused { .. }) => {
                     let names = self.list(prefix).await?.into_iter();
@@ -61,7 +61,7 @@ impl StoreState {
             (&expected as _, Type::TEXT),
         ];
         let rows = self.general_client.query(&self.sql.remove_run_record, &params).await;
-        Ok(!rows.map_err(|error| self.slots_error(error))?.is_empty())
+        Ok(!rows.map_err(|error| self.slots_error(error, &self.write_grant))?.is_empty())
     }
 
     pub(super) async fn replace_run_record(
@@ -80,7 +80,7 @@ impl StoreState {
             (&expected as _, Type::TEXT),
         ];
         let rows = self.general_client.query(&self.sql.replace_run_record, &params).await;
-        Ok(!rows.map_err(|error| self.slots_error(error))?.is_empty())
+        Ok(!rows.map_err(|error| self.slots_error(error, &self.write_grant))?.is_empty())
     }
 }
 
