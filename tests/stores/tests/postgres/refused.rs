@@ -84,10 +84,9 @@ async fn printed_sql_is_sufficient() {
     // Grants that predate the slots table are enough to lead.
     let refused =
         leadership.take("monday").await.expect_err("a slot without the right").to_string();
-    let grant = "GRANT SELECT, INSERT, UPDATE ON public.printed_slots TO";
     assert!(refused.contains(grant), "{refused}");
     assert!(matches!(elector.jobs("").await.as_deref(), Ok([(_, Err(_))])), "ls needs a listing");
-    server.sql(&format!("{grant} app")).expect("a grant");
+    server.sql(grant).expect("a grant");
     assert_eq!(leadership.take("monday").await.expect("a slot"), Taken::Ours);
     // They also suffice to forget a job. This listing takes two pages.
     server
