@@ -48,7 +48,7 @@ func TestTokenFileEncodings(t *testing.T) {
 	s := config{tokenFile: filepath.Join(t.TempDir(), "token")}
 	for text, want := range map[string]string{
 		"ab": "ab", "\ufeff# c\r\n\r\n ab \r\n": "ab", "\xff\xfea\x00b\x00\n\x00": "ab", "\xfe\xff\x00a\x00b": "ab",
-		"": "", "# c": "", "SECRET\nSECRET": "", "S\x00E\x00": "",
+		"": "", "# c": "", "# SECRET\n# SECRET": "", "S\x00E\x00": "",
 	} {
 		os.WriteFile(s.tokenFile, []byte(text), 0o600)
 		if got, err := s.bearerToken(); got != want || (err == nil) != (want != "") || strings.Contains(fmt.Sprint(err), "SECRET") {

@@ -16,6 +16,7 @@ interface Task {
 
 interface Run {
   task: string;
+  handle: Task | undefined;
   slot: string;
   token: bigint;
   started: number;
@@ -56,14 +57,15 @@ export function coordinator(options: CoordinatorOptions = {}): Coordinator {
           code: 'bad_option',
         });
       }
-      // Read now: a task that a shutdown has stopped has no next run.
-      const next = findTask(task)?.getNextRun?.();
+      // Read now: a shutdown removes the task, even while it runs.
+      const handle = findTask(task);
+      const next = handle?.getNextRun?.();
       const nextRunMs = next ? Math.max(0, next.getTime() - Date.parse(slot)) : undefined;
       const attempt = { ...options, ttlMs, hangMs, waitMs, slot, record: false, skipIfTaken: true };
       const { status, value: token } = await tryLead(electionName(prefix + task), ({ token }) => token, attempt);
       if (token !== undefined) {
         const watch = new AbortController();
-        runs.set(key, { task, slot, token, started: performance.now(), nextRunMs, watch });
+        runs.set(key, { task, handle, slot, token, started: performance.now(), nextRunMs, watch });
         if (runs.size <= MAX_WATCHED_RUNS)
           void watchRun(electionName(prefix + task), { token, slot }, watch.signal, options);
       }
@@ -77,7 +79,7 @@ export function coordinator(options: CoordinatorOptions = {}): Coordinator {
       runs.delete(key);
       if (!run) return;
       const { token, slot, started, watch } = run;
-      const last = findTask(run.task)?.lastRun();
+      const last = run.handle?.lastRun();
       const result = last?.error === undefined ? { result: last ? 'ok' : 'unknown' } : failedRun(last.error);
       const report = { token, slot, duration_ms: Math.round(performance.now() - started), ...result };
       await sendReport(electionName(prefix + run.task), report, { ...options, nextRunMs: run.nextRunMs }, options);

@@ -59,6 +59,13 @@ describe('frameworks', { concurrency: 4 }, () => {
     await until('the loss', async () => (await jobResults(url)).nightly === 'lost');
   });
 
+  it('node-cron records a failure after its shutdown', async (t) => {
+    const { url } = await node(t);
+    const fails = 'is done`) ?? cron.shutdown(1).then(() => Promise.reject(new Error()))';
+    Child.of(t, CRON.replace('is done`)', fails), { TENURE_HTTP: url });
+    await until('the failure', async () => (await jobResults(url)).nightly === 'failed');
+  });
+
   it('Nest with slots runs each tick once, and finishes its run at SIGTERM', async (t) => {
     const { url } = await node(t);
     const apps = [0, 1].map(() => new Child(t, ['build/apps/ticks.mjs'], { TENURE_HTTP: url }));
