@@ -74,7 +74,8 @@ pub use replica::{
     ReplicaResponse, StartError,
 };
 pub use status::{
-    LogPosition, PeerStatus, REJOIN_ADVICE, RaftRole, SnapshotProgress, Status, removal_message,
+    LogPosition, PeerStatus, REJOIN_ADVICE, RaftRole, SnapshotProgress, Status, divergence_message,
+    removal_message,
 };
 #[cfg(feature = "replica")]
 pub use transfer::{DecodedSnapshot, SnapshotAck, SnapshotChunk, SnapshotTransfer};

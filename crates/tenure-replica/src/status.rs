@@ -29,6 +29,18 @@ pub const REJOIN_ADVICE: &str = "If the other nodes have a quorum, move this nod
     aside and start it again with its --peers or --join. If not, keep the directory and see \
     docs/recovery.md";
 
+/// The message with which a node stops if the quorum lacks entries that it has committed.
+#[must_use]
+pub fn divergence_message(name: &str, index: u64) -> String {
+    format!(
+        "the log of {name} has diverged from the quorum leader's at or before index {index}, \
+         as happens when any node's data directory is restored from a snapshot or a copy. \
+         Keep this data directory: it holds acknowledged changes that the quorum lacks, and \
+         rejoining would lose them and let tokens fall. Stop all nodes, then run `tenure \
+         cluster recover` on one whose data was not restored (docs/recovery.md)"
+    )
+}
+
 /// The message with which a removed node stops. Its ID is never reused.
 #[must_use]
 pub fn removal_message(name: &NodeName) -> String {

@@ -6,7 +6,7 @@
 //! | damaged log; identity missing or unreadable | move aside and restart | `unusable_directory` |
 //! | removed node; founder that is not listed | move aside, `--join` | `removed_node` |
 //! | cluster founded by mistake; `--founders-missing` beside a quorum | move aside, `--join`; drop the flag | `mistaken_founder` |
-//! | diverged log; `recover` beside the reverted nodes | keep it, stop all, `recover` | `diverged_node` |
+//! | diverged log; `recover` beside the reverted nodes | keep it, stop all, `recover` | `diverged_node`, `forgotten_member` |
 //! | no quorum; wiped majority | `recover` | `wiped_majority` |
 //! | another survivor knows more, also in `--founders-missing`; replaced cluster | `recover` there; move aside, `--join` | `stale_survivor` |
 //! | a handover times out | `evict` | `frozen_leader` |
@@ -32,7 +32,7 @@ use crate::support::{
 struct Acknowledged(u64);
 
 impl Acknowledged {
-    const JOB: &str = "run report --once-per v1 -- echo ran";
+    const JOB: &str = "run report --once-per v1 --ttl 5s -- echo ran";
 
     fn write(cluster: &Cluster) -> Self {
         cluster.tenure("config set key value").ok();
@@ -51,7 +51,13 @@ impl Acknowledged {
 }
 
 fn next_token(cluster: &Cluster) -> u64 {
-    cluster.tenure("lock counter -- printenv TENURE_TOKEN").ok().out.trim().parse().unwrap()
+    cluster
+        .tenure("lock counter --ttl 5s -- printenv TENURE_TOKEN")
+        .ok()
+        .out
+        .trim()
+        .parse()
+        .unwrap()
 }
 
 fn three_nodes() -> Cluster {
@@ -80,24 +86,27 @@ fn join(cluster: &mut Cluster, name: &str) {
     cluster.start_node(name);
 }
 
-/// Makes sure that every running node knows all sessions to be closed: `recover` waits for leases.
+/// Makes sure that every running node has applied the writes so far.
 fn settle(cluster: &Cluster) {
     for name in cluster.live() {
         cluster.tenure_at(&name, "config set settled yes").ok();
     }
 }
 
+/// Damages a data directory, given its log file.
+type Damage = fn(&Path);
+
 #[test]
 fn unusable_directory() {
     let mut cluster = three_nodes();
     let acknowledged = Acknowledged::write(&cluster);
-    let damages: [(&str, fn(&Path)); 3] = [
+    let damages: [(&str, Damage); 3] = [
         ("is damaged", |log| {
             fs::File::options().write(true).open(log).unwrap().write_all_at(b"damage", 30).unwrap();
         }),
         ("is gone", |log| fs::remove_file(log.with_file_name("identity.json")).unwrap()),
         ("cannot be understood", |log| {
-            fs::write(log.with_file_name("identity.json"), "{}").unwrap()
+            fs::write(log.with_file_name("identity.json"), "{}").unwrap();
         }),
     ];
     for (name, (problem, damage)) in cluster.names().iter().zip(damages) {
@@ -185,6 +194,38 @@ fn diverged_node() {
         cluster.move_aside(name);
         join(&mut cluster, name);
     }
+    acknowledged.assert_kept(&cluster);
+}
+
+/// Regression: the reverted quorum ignored n1, which then looked like the broken node.
+#[test]
+fn forgotten_member() {
+    let mut cluster = three_nodes();
+    cluster.kill_all(&cluster.live());
+    let snapshots = ["n2", "n3"].map(|name| {
+        let snapshot = cluster.move_aside(name);
+        let copy = Command::new("cp").arg("-a").arg(&snapshot).arg(cluster.data_dir(name)).status();
+        assert!(copy.unwrap().success());
+        cluster.start_node(name);
+        (name, snapshot)
+    });
+    cluster.move_aside("n1");
+    cluster.start_node("n1");
+    cluster.wait_until_whole();
+    let acknowledged = Acknowledged::write(&cluster);
+    settle(&cluster);
+
+    cluster.kill_all(&cluster.live());
+    for (name, snapshot) in snapshots {
+        cluster.move_aside(name);
+        fs::rename(snapshot, cluster.data_dir(name)).unwrap();
+        cluster.start_node(name);
+    }
+    cluster.raft_leader();
+    assert_start_fails(&cluster, "n1", 7, &["Keep this data directory"]);
+    cluster.kill_all(&cluster.live());
+    recover(&cluster, "n1").expect(0);
+    cluster.start_node("n1");
     acknowledged.assert_kept(&cluster);
 }
 

@@ -1,7 +1,7 @@
 //! Finds a client's node: runs the attempts that [`tenure_protocol::finder`] schedules, and checks
 //! that the nodes belong to one cluster.
 
-mod attempt;
+pub(super) mod attempt;
 mod failures;
 mod probe;
 

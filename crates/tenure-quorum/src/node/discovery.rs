@@ -41,8 +41,10 @@ pub(super) fn other_replicas(view: ClusterView, own_name: &NodeName) -> Vec<Know
 /// The stop reason for a node whose cluster lost its quorum and was replaced.
 pub(super) fn replaced_message(name: &NodeName, successor: ClusterId) -> String {
     format!(
-        "the cluster of {name} lost its quorum and now runs as cluster {successor}. To bring this host \
-         back, move its data directory aside and use `tenure node --join`"
+        "the cluster of {name} lost its quorum and now runs as cluster {successor}. That cluster \
+         may lack settings and slots that this node has: all of them, if it began with \
+         --founders-missing. To bring this host back, move its data directory aside, keep it, and \
+         use `tenure node --join`"
     )
 }
 

@@ -4,6 +4,7 @@ mod cluster_check;
 mod inbox;
 mod log_events;
 mod peers;
+mod rollback_check;
 #[cfg(test)]
 mod tests;
 mod waiting_founder;
@@ -33,6 +34,7 @@ use super::{
 use crate::{
     clock,
     storage::{self, Identity, MetadataWriter},
+    tls::Credentials,
     transport::{LocalNodeEnd, PeerLink, Transport, TransportEvent},
     wire::{ClientFrame, ClientRequest, ClusterView, LatencyHistogram, MemberView},
 };
@@ -72,6 +74,7 @@ pub(super) struct Driver {
     transport: Transport,
     inbox: Inbox,
     peers: PeerTable,
+    credentials: Option<Credentials>,
     waiting_founder: Option<WaitingFounder>,
     fsync_times: LatencyHistogram,
     /// The term in which this node was elected, until its first entry commits.
@@ -143,6 +146,7 @@ impl Driver {
                 known_peers,
                 storage::load_address_overrides(&config.data_dir),
             ),
+            credentials: credentials.clone(),
             waiting_founder: survey.map(WaitingFounder::new),
             identity,
             fsync_times: LatencyHistogram::default(),
@@ -417,6 +421,9 @@ impl Driver {
                     self.transport.set_leader(leader.filter(|leader| *leader != own_id));
                     if leader.is_some() {
                         self.voter.record_quorum_leader(clock::wall_time());
+                    }
+                    if role == RaftRole::PreCandidate {
+                        self.schedule_rollback_check();
                     }
                     self.elected_term = (role == RaftRole::Leader).then_some(term);
                     self.notifier.notify(Notice::Role { role, term, leader });

@@ -47,7 +47,7 @@ impl Survey {
 
     /// Asks each peer once.
     pub(super) async fn run(&self) -> Decision {
-        let request = |address: &String| describe(address.clone(), self.options.clone());
+        let request = |address: &String| describe(address.clone(), self.options.clone(), false);
         let views = self.contacts.iter().map(request).collect::<JoinSet<_>>().join_all().await;
         self.node.decide(&views.into_iter().flatten().map(PeerReport::from).collect::<Vec<_>>())
     }

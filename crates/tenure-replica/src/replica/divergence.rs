@@ -14,7 +14,7 @@
 use tenure_core::{NodeId, ledger::Ledger};
 
 use super::{Output, Replica};
-use crate::{Checkpoint, Entry};
+use crate::{Checkpoint, Entry, divergence_message};
 
 #[derive(Debug)]
 pub(super) struct Divergence {
@@ -98,13 +98,7 @@ impl Replica {
             return;
         }
         let name = self.name_of(self.config.id);
-        let reason = format!(
-            "the log of {name} has diverged from the quorum leader's at or before index {index}, \
-             as happens when any node's data directory is restored from a snapshot or a copy. \
-             Keep this data directory: it holds acknowledged changes that the quorum lacks, and \
-             rejoining would lose them and let tokens fall. Stop all nodes, then run `tenure \
-             cluster recover` on one whose data was not restored (docs/recovery.md)"
-        );
+        let reason = divergence_message(&name, index);
         self.divergence.state = State::Diverged(Some(reason));
         self.unapplied.clear();
     }

@@ -80,7 +80,11 @@ pub(super) async fn ensure_quorum_lost(
         probe_all(&known_members, Some(data.identity.node), &options, &former_clusters).await;
     check_recovery_is_safe(data, recovered, &known_members, &peers)?;
     let voters = peers.iter().map(|peer| &peer.node).filter(|node| node.role == Role::Voter);
-    Ok(voters.map(|node| format!("{} ({})", node.name, node.address)).collect())
+    // A founder without data still reports the ids that the voters had at first.
+    let voters = voters.filter(|node| node.name != data.identity.name);
+    let voters: BTreeSet<_> =
+        voters.map(|node| format!("{} ({})", node.name, node.address)).collect();
+    Ok(voters.into_iter().collect())
 }
 
 /// Returns a node that reports a quorum, if the cluster that this state came from is still alive.
@@ -260,7 +264,10 @@ fn check_recovery_is_safe(
 ) -> CliResult<()> {
     let name = &data.identity.name;
     let join_advice = |address: &str| {
-        format!("move the data directory of {name} aside, and start it with --join {address}")
+        format!(
+            "move the data directory of {name} aside, and start it with --join {address} in \
+             place of --peers"
+        )
     };
     for ProbedPeer { node: NodeInfo { name: peer_name, address, .. }, result } in peers {
         match result {

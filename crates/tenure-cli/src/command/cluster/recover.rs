@@ -118,7 +118,7 @@ impl SafetyArgs {
         // The extra quarter exceeds the largest drift that a node can be configured with.
         let wait_time = max_ttl + max_ttl / 4;
         output.info(&format!(
-            "you lose what only the other nodes knew: later leaders, pauses, bans and taken \
+            "you lose what only the other nodes knew: later leaders, pauses, bans, settings and taken \
              slots\ntokens continue above {token_floor}, so that resources refuse every earlier \
              leader\nit takes {}: until then a former leader may still act",
             time::span(wait_time),
@@ -196,7 +196,8 @@ pub(super) async fn run(args: RecoverArgs, global: &GlobalArgs, output: Output) 
         output.info(&format!(
             "{name} is cluster {cluster} now; what it knew before is kept in {}\nstart it as \
              usual. It refuses the other nodes with their old data: move their data directories \
-             aside, and start them with --join {address}\n{RESTART_CLIENTS_NOTICE}",
+             aside, and start them with --join {address} in place of \
+             --peers\n{RESTART_CLIENTS_NOTICE}",
             backup_path.display(),
         ));
     }

@@ -60,7 +60,7 @@ impl Attempt {
     }
 }
 
-async fn has_quorum(connection: &mut NodeConnection) -> bool {
+pub(in crate::client) async fn has_quorum(connection: &mut NodeConnection) -> bool {
     if connection
         .sender
         .send(ClientFrame { number: u64::MAX, question: ClientRequest::Confirm })

@@ -22,6 +22,10 @@ pub(super) enum PeerReport {
     Discovery(DiscoveryResult),
     /// Whether this node belongs to another cluster.
     ClusterCheck(ClusterCheck),
+    /// It is time to ask whether the quorum was reverted.
+    RollbackCheckDue,
+    /// A quorum lacks changes that this node has applied.
+    RolledBack,
 }
 
 /// How long a lone founder listens before bootstrapping. There is no delay on loopback, where it
@@ -76,6 +80,8 @@ impl Driver {
                 self.peers.last_warning = reason;
             }
             PeerReport::ClusterCheck(_) => {}
+            PeerReport::RollbackCheckDue => self.check_for_rollback(),
+            PeerReport::RolledBack => self.on_rolled_back(),
         }
     }
 }

@@ -247,7 +247,10 @@ fn a_damaged_snapshot_is_refused() {
     }
     fs::remove_file(&file).unwrap();
     let error = open(&used_dir.path).unwrap_err().to_string();
-    assert!(error.contains("it is missing") && error.contains("start n1 with an empty"), "{error}");
+    assert!(
+        error.contains("it is missing") && error.contains(tenure_replica::REJOIN_ADVICE),
+        "{error}"
+    );
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn majority_with_lost_disks_does_not_bootstrap_again() {
     cluster.run(5000);
     let stopped: Vec<_> = cluster.stopped.iter().map(|(id, _)| id.get()).collect();
     assert_eq!(stopped, [1, 2]);
-    assert!(cluster.stopped.iter().all(|(_, reason)| reason.contains("tenure cluster recover")));
+    assert!(cluster.stopped.iter().all(|(_, reason)| reason.contains("docs/recovery.md")));
     assert!(cluster.replicas[&id(3)].ledger().revision() >= revision_before);
 }
 
