@@ -31,7 +31,8 @@ mod tests {
             let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let (server_socket, peer) = listener.accept().unwrap();
             let local = server_socket.local_addr().unwrap();
-            assert!(is_same_user_or_root(peer, local), "{address}");
+            let is_mapped = rustix::process::geteuid().as_raw() != OVERFLOW_UID;
+            assert_eq!(is_same_user_or_root(peer, local), is_mapped, "{address}");
             drop(client);
             assert!(!is_same_user_or_root(peer, local), "{address}: closed");
         }
