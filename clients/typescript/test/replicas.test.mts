@@ -3,10 +3,16 @@
 import assert from 'node:assert/strict';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Child, example, freeAddress, node, scratch, until } from './support.mjs';
+import { Child, example, freeAddress, node, queued, scratch, until } from './support.mjs';
 
 /** Each fault hits the replica that has just run a tick. Returns the ticks that nobody ran, and all output. */
-async function injectFaults(t: TestContext, start: (url: string) => Child, tick: RegExp, outageMs: number) {
+async function injectFaults(
+  t: TestContext,
+  start: (url: string) => Child,
+  tick: RegExp,
+  outageMs: number,
+  election?: string,
+) {
   const options = { http: await freeAddress(), dataDir: scratch(t) };
   const { url, close } = await node(t, options);
   const replicas = [start(url), start(url), start(url)];
@@ -20,6 +26,8 @@ async function injectFaults(t: TestContext, start: (url: string) => Child, tick:
     (await nextWorker()).process.kill(signal);
     replicas.push(start(url));
   }
+  // Only a standby that has started can log the ticks of the pause.
+  if (election) await nextWorker().then(() => queued(url, election));
   const paused = await nextWorker();
   paused.process.kill('SIGSTOP');
   await nextWorker();
@@ -60,7 +68,7 @@ describe('three replicas', { concurrency: 2 }, () => {
 
   it('Nest runs each tick once, or logs it', async (t) => {
     const start = (url: string) => new Child(t, ['build/apps/nest.mjs'], { TENURE_HTTP: url, TTL_MS: '3000' });
-    const { missed, output } = await injectFaults(t, start, /^cron \d+ at (\S+)/, 3000);
+    const { missed, output } = await injectFaults(t, start, /^cron \d+ at (\S+)/, 3000, 'jobs');
     const spans = [...output().matchAll(/skipped the runs of Jobs.tick from (\S+) to (\S+):/g)];
     for (const time of missed) {
       const isLogged = spans.some(([, from = '', to = '']) => Date.parse(from) < time + 1000 && time <= Date.parse(to));
