@@ -20,15 +20,15 @@ pub fn init(global: &GlobalArgs, default_filter: &str) {
         (false, 0) => default_filter
             .parse()
             .unwrap_or_else(|_| at_level(LevelFilter::WARN))
-            .with_target("tenure::elections", LevelFilter::OFF)
-            .with_target("tenure::audit", LevelFilter::INFO),
+            .with_target("tenure::elections", LevelFilter::OFF),
         (false, 1) => at_level(LevelFilter::INFO),
         (false, 2) => at_level(LevelFilter::DEBUG),
         (false, _) => at_level(LevelFilter::TRACE),
     };
     // Avoid `EnvFilter`: its regex support would be a tenth of the binary.
     let env_filter = std::env::var("TENURE_LOG").ok().and_then(|text| text.parse::<Targets>().ok());
-    let filter = env_filter.unwrap_or(level);
+    let filter =
+        env_filter.unwrap_or_else(|| level.with_target("tenure::audit", LevelFilter::INFO));
     let registry = tracing_subscriber::registry().with(filter);
     let stderr_layer = || fmt::layer().with_writer(std::io::stderr);
     // Initializing twice keeps the first subscriber, which is fine.

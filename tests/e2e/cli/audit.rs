@@ -1,4 +1,4 @@
-//! A node logs each operator action once, with its caller.
+//! A node logs each operator action once, with its caller and outcome.
 
 use crate::support::{cluster::ClusterSpec, web::HttpClient};
 
@@ -7,15 +7,21 @@ fn operator_actions_are_logged_with_their_caller() {
     let user = format!("caller=\"user {} at ", rustix::process::geteuid().as_raw());
     let with_certificates = ClusterSpec::new(1).with_certificates();
     for (spec, caller) in [(ClusterSpec::new(1), &*user), (with_certificates, "caller=\"client ")] {
-        let mut cluster = spec.with_args("--http=127.0.0.1:0").start();
+        let mut cluster = spec.with_args("--http=127.0.0.1:0 -q").start();
         cluster.leader();
         // A local client would switch to the socket file, where it presents no certificate.
         std::fs::remove_file(cluster.data_dir("n1").join("node.sock")).unwrap();
-        for args in ["lock old -- true", "pause demo", "forget old --yes", "config set key secret"]
-        {
+        // Regression: a new cluster defers `config set`, and each retry was logged.
+        for (args, code) in [
+            ("lock old -- true", 0),
+            ("pause demo", 0),
+            ("forget old --yes", 0),
+            ("forget demo --yes", 4),
+            ("config set key secret", 0),
+        ] {
             let mut command = crate::support::process::program();
             let output = command.env("TENURE_URL", cluster.url()).args(args.split(' ')).output();
-            assert!(output.as_ref().unwrap().status.success(), "{output:?}");
+            assert_eq!(output.as_ref().unwrap().status.code(), Some(code), "{output:?}");
         }
         HttpClient::of(&cluster, "n1").post("/v1/elections/demo/resume", "{}").ok();
 
@@ -24,11 +30,14 @@ fn operator_actions_are_logged_with_their_caller() {
         let expected = [
             format!(r#"action="pause" subject="demo" {caller}"#),
             format!(r#"action="forget" subject="old" {caller}"#),
+            format!(r#"action="forget" subject="demo" {caller}"#),
             format!(r#"action="config set" subject="key" {caller}"#),
             format!(r#"action="resume" subject="demo" {user}"#),
         ];
         assert_eq!(lines.len(), expected.len(), "{log}");
         assert!(lines.iter().zip(expected).all(|(line, text)| line.contains(&text)), "{log}");
+        let outcomes: Vec<_> = lines.iter().filter_map(|line| line.rsplit('"').nth(1)).collect();
+        assert_eq!(outcomes, ["accepted", "accepted", "refused", "accepted", "accepted"]);
         assert!(!log.contains("secret"), "{log}");
     }
 }

@@ -1,21 +1,100 @@
-//! Logs each operator action with its caller, on the node that the caller is connected to.
+//! Logs each operator action with its caller and outcome, on the node that the caller is connected
+//! to.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use rustix::net::sockopt::socket_peercred;
 use tenure_core::ledger::{
-    Command,
+    Command, Outcome, Refusal,
     records::{Condition, Operation},
 };
 use tenure_replica::{MemberRequest, WriteRequest};
 
 use super::{conn::Conn, owner::SocketOwner};
-use crate::wire::ClientRequest;
+use crate::wire::{ClientFrame, ClientRequest, NodeFrame, Reply};
 
-/// Logs the request if it is an operator action. The quorum may still refuse it.
-pub(super) fn log(request: &ClientRequest, conn: &Conn) {
-    if let Some((action, subject)) = describe(request)
-        && !is_own_process(conn)
-    {
-        tracing::info!(target: "tenure::audit", action, subject, caller = caller(conn), "operator action");
+/// Maximum number of one client's actions that wait for their outcome.
+const MAX_PENDING: usize = 64;
+
+/// An operator action in progress. It is logged when it is dropped, so a caller cannot hide it by
+/// disconnecting.
+#[derive(Debug)]
+pub struct OperatorAction {
+    action: String,
+    subject: String,
+    caller: String,
+    /// `None` if the request was not submitted, and the client will repeat it.
+    outcome: Option<&'static str>,
+}
+
+impl OperatorAction {
+    /// `subject` is the election, node or setting that the action concerns.
+    #[must_use]
+    pub fn begin(action: &str, subject: &str, caller: &str) -> Self {
+        Self {
+            action: action.to_owned(),
+            subject: subject.to_owned(),
+            caller: caller.to_owned(),
+            outcome: Some("unknown"),
+        }
+    }
+
+    /// Logs the action with the outcome in this response.
+    pub fn finish(mut self, response: &Reply) {
+        self.outcome = match response {
+            Reply::Outcome(Outcome::Refused(Refusal::Later { .. })) => None,
+            Reply::Outcome(Outcome::Transacted(result))
+                if result.done.as_ref().is_some_and(|done| !done.held) =>
+            {
+                Some("refused")
+            }
+            Reply::Outcome(Outcome::Refused(_) | Outcome::NotTransacted(_))
+            | Reply::Denied { .. } => Some("refused"),
+            Reply::Outcome(_) | Reply::Accepted => Some("accepted"),
+            _ => self.outcome,
+        };
+    }
+}
+
+impl Drop for OperatorAction {
+    fn drop(&mut self) {
+        if let Self { action, subject, caller, outcome: Some(outcome) } = &*self {
+            tracing::info!(target: "tenure::audit", action, subject, caller, outcome, "operator action");
+        }
+    }
+}
+
+/// One client's actions in progress, by the number of the request.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PendingActions(Arc<Mutex<BTreeMap<u64, OperatorAction>>>);
+
+impl PendingActions {
+    pub(super) fn on_request(&self, frame: &ClientFrame, conn: &Conn) {
+        if let Some((action, subject)) = describe(&frame.question)
+            && !is_own_process(conn)
+        {
+            let action = OperatorAction::begin(action, &subject, &caller(conn));
+            let mut pending = self.lock();
+            pending.insert(frame.number, action);
+            if pending.len() > MAX_PENDING {
+                pending.pop_first();
+            }
+        }
+    }
+
+    pub(super) fn on_response(&self, frame: &NodeFrame) {
+        if let NodeFrame::Answer { number, reply } = frame
+            && let Some(action) = self.lock().remove(number)
+        {
+            action.finish(reply);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, OperatorAction>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

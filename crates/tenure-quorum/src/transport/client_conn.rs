@@ -6,7 +6,7 @@ use tenure_replica::NodeInfo;
 
 use super::{
     admission::{authorize_request, restrict_other_user},
-    audit,
+    audit::PendingActions,
     conn::{Conn, Stream},
     event::{FlowControl, RelayPeer, TransportEvent},
     framing::FrameReader,
@@ -55,7 +55,8 @@ pub(crate) async fn serve(
     let redact_for = (peer_user != PeerUser::Trusted).then_some(process);
     let reads_parts = hello.reads_parts;
     let refusals = shared.refusals.clone();
-    let sender = ClientSender { channel, reads_parts, redact_for, refusals };
+    let actions = PendingActions::default();
+    let sender = ClientSender { channel, reads_parts, redact_for, refusals, actions };
     let connected =
         ConnectedClient { client, caller, cert_identity, peer_user, sender: sender.clone() };
     shared.emit(TransportEvent::ClientUp { client, process, member: relay, to: sender });
@@ -137,7 +138,7 @@ async fn read_requests(
                     continue;
                 }
                 if let Some(conn) = &connected.caller {
-                    audit::log(&frame.question, conn);
+                    connected.sender.actions.on_request(&frame, conn);
                 }
                 let permit = flow.acquire(bytes).await;
                 shared.emit(TransportEvent::ClientFrame { client, frame, hold: permit });

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use super::{
     LocalClient,
+    audit::PendingActions,
     client_conn::send_founding_id,
     event::{FlowControl, TransportEvent},
     sender::{CLIENT_QUEUE_LIMIT, Channel, ClientSender},
@@ -47,7 +48,8 @@ pub(crate) async fn serve(shared: Arc<TransportShared>, node_end: LocalNodeEnd) 
     let refusals = shared.refusals.clone();
     let reads_parts = true;
     let redact_for = None;
-    let sender = ClientSender { channel, reads_parts, redact_for, refusals };
+    let actions = PendingActions::default();
+    let sender = ClientSender { channel, reads_parts, redact_for, refusals, actions };
     shared.emit(TransportEvent::ClientUp { client, process, member: None, to: sender.clone() });
     let mut founding_id_task = pin!(send_founding_id(&shared, &sender));
     let flow = FlowControl::new(u32::try_from(REQUEST_QUEUE_LEN).unwrap_or(u32::MAX));

@@ -84,6 +84,8 @@ mod unix;
 use tenure_core::Incarnation;
 use tokio::sync::mpsc;
 
+#[cfg(node)]
+pub use audit::OperatorAction;
 pub(crate) use host::distance;
 pub use host::{random_incarnation, random_u64, this_host};
 #[cfg(not(portable))]

@@ -7,6 +7,7 @@ use tenure_replica::PeerFrame;
 use tokio::{sync::mpsc, task::JoinHandle};
 
 use super::{
+    audit::PendingActions,
     framing::{FrameError, Packet},
     outbox::{Outbox, QueueLimit, is_backlogged},
     oversized::{fallback_frame, without_parts},
@@ -117,6 +118,7 @@ pub struct ClientSender {
     /// Set for another user's process, which must not see other processes' sessions.
     pub(crate) redact_for: Option<Incarnation>,
     pub(crate) refusals: RefusalCounters,
+    pub(crate) actions: PendingActions,
 }
 
 #[derive(Debug, Clone)]
@@ -137,6 +139,7 @@ impl ClientSender {
 
     /// Queues a frame until [`ClientSender::flush`].
     pub fn queue(&self, frame: NodeFrame) {
+        self.actions.on_response(&frame);
         let frame = match self.redact_for {
             Some(process) => redact(frame, process),
             None => frame,

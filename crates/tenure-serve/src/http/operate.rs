@@ -14,7 +14,7 @@ use tenure_core::{
     ledger::{Command, Outcome},
 };
 use tenure_quorum::{
-    transport::SocketOwner,
+    transport::{OperatorAction, SocketOwner},
     wire::{ClientRequest, Reply},
 };
 
@@ -56,10 +56,6 @@ pub(super) fn describe_caller(head: &Parts, caller: Caller) -> String {
         (None, Some(owner)) => format!("user {} at {peer} over HTTP", owner.user),
         (None, None) => format!("{peer} over HTTP"),
     }
-}
-
-fn log_action(action: &str, subject: &str, caller: &str) {
-    tracing::info!(target: "tenure::audit", action, subject, caller, "operator action");
 }
 
 const BODY_HINT: &str = "send one JSON object, even if it is only {}";
@@ -156,8 +152,11 @@ pub(super) async fn apply_action(
             "resume it first",
         ));
     }
-    log_action(word, election.as_str(), caller);
-    match state.source.quorum()?.command(command).await? {
+    let quorum = state.source.quorum()?;
+    let action = OperatorAction::begin(word, election.as_str(), caller);
+    let outcome = quorum.command(command).await?;
+    action.finish(&Reply::Outcome(outcome.clone()));
+    match outcome {
         Outcome::Refused(refusal) => Err(Problem::refused(&refusal)),
         // The outcome is reported through the election's events.
         Outcome::Asked { token } => {
@@ -178,8 +177,12 @@ pub(super) async fn transfer_quorum(
     request: TransferRequest,
     caller: &str,
 ) -> Result<Value, Problem> {
-    log_action("cluster transfer", request.to.as_ref().map_or("", NodeName::as_str), caller);
-    match state.source.quorum()?.ask(ClientRequest::TransferQuorum { to: request.to }).await? {
+    let quorum = state.source.quorum()?;
+    let subject = request.to.as_ref().map_or("", NodeName::as_str);
+    let action = OperatorAction::begin("cluster transfer", subject, caller);
+    let response = quorum.ask(ClientRequest::TransferQuorum { to: request.to }).await?;
+    action.finish(&response);
+    match response {
         Reply::Accepted => Ok(json!({ "done": false })),
         other => Err(Problem::unexpected(&other)),
     }
