@@ -217,7 +217,9 @@ mod tests {
         let error = bind(&ListenAddress::Unix(file.clone())).unwrap_err();
         assert!(error.reason.contains("not a socket"), "{error:?}");
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "precious");
-        drop(UnixListener::bind(&stale).unwrap());
+        // A closed listener could live on in a child that another test is starting.
+        let kind = rustix::fs::FileType::Socket;
+        rustix::fs::mknodat(rustix::fs::CWD, &stale, kind, 0o600.into(), 0).unwrap();
         bind(&ListenAddress::Unix(stale)).unwrap();
     }
 }

@@ -20,6 +20,7 @@ use tenure_command::{
     targets::dev::{ClusterFile, Founder},
 };
 use tenure_core::{ElectionName, NodeName};
+use tenure_quorum::storage::UnlockOnDrop;
 
 use super::{DEFAULT_ELECTION, DEFAULT_NODES, DevConfig, LARGE_CLUSTER_NODES};
 
@@ -36,7 +37,7 @@ pub(super) struct ClusterDir {
     pub(super) dir: PathBuf,
     pub(super) file: ClusterFile,
     /// Held as long as this process lives.
-    _lock: File,
+    _lock: UnlockOnDrop,
     /// Used to build a short socket path when the directory's path is long.
     dir_fd: File,
 }
@@ -61,7 +62,7 @@ impl ClusterDir {
         let dir = fs::canonicalize(dir).map_err(|error| dir_error(&error))?;
         let dir_fd = File::open(&dir).map_err(|error| dir_error(&error))?;
         check_owner(&dir, &dir_fd)?;
-        let lock = lock_dir(&dir)?;
+        let lock = UnlockOnDrop(lock_dir(&dir)?);
         let file = match ClusterFile::read(&dir)? {
             Some(file) => update_cluster(file, config)?,
             None => new_cluster(config).map_err(|error| dir_error(&error))?,

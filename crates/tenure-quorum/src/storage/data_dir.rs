@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tenure_core::{ClusterId, NodeId, NodeName, ledger::Versions};
 
 use super::{
-    SEGMENT_BYTES,
+    SEGMENT_BYTES, UnlockOnDrop,
     disk::{Directory, Disk, write_atomic},
     error::StorageError,
     frame::{self, FrameStatus},
@@ -84,7 +84,7 @@ impl IdentityFile {
 pub struct DataDir {
     path: PathBuf,
     dir_handle: Directory,
-    lock: Arc<File>,
+    lock: Arc<UnlockOnDrop>,
     identity: Option<Identity>,
 }
 
@@ -224,7 +224,7 @@ impl DataDir {
         }
     }
 
-    pub(super) fn lock(&self) -> Arc<File> {
+    pub(super) fn lock(&self) -> Arc<UnlockOnDrop> {
         Arc::clone(&self.lock)
     }
 }
@@ -258,12 +258,12 @@ fn create_dir_all_synced(path: &Path) -> Result<(), StorageError> {
 #[must_use]
 pub fn is_in_use(path: &Path) -> bool {
     let Ok(file) = File::open(path.join(LOCK_FILE)) else { return false };
-    let result = rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared);
+    let result = rustix::fs::flock(&UnlockOnDrop(file).0, FlockOperation::NonBlockingLockShared);
     result == Err(rustix::io::Errno::WOULDBLOCK)
 }
 
 /// Takes the lock. The kernel releases it however the process exits.
-fn lock(path: &Path, dir_handle: &Directory) -> Result<File, StorageError> {
+fn lock(path: &Path, dir_handle: &Directory) -> Result<UnlockOnDrop, StorageError> {
     let io_error = |action| move |cause| StorageError::io(action, path.join(LOCK_FILE), cause);
     let file = dir_handle
         .open_with(LOCK_FILE, OFlags::RDWR | OFlags::CREATE)
@@ -279,7 +279,7 @@ fn lock(path: &Path, dir_handle: &Directory) -> Result<File, StorageError> {
     // The pid is only used in the error above, so a full disk must not prevent startup. The fixed
     // width makes a shorter pid overwrite a longer one completely.
     let _ = file.write_all_at(format!("{:>10}\n", std::process::id()).as_bytes(), 0);
-    Ok(file)
+    Ok(UnlockOnDrop(file))
 }
 
 pub(super) fn read_identity(

@@ -34,6 +34,7 @@ mod backup;
 mod data_dir;
 mod disk;
 mod error;
+mod file_lock;
 mod founders;
 mod frame;
 mod log_state;
@@ -48,7 +49,7 @@ mod snapshot;
 mod tests;
 mod wal;
 
-use std::{borrow::Cow, fmt, fs::File, sync::Arc};
+use std::{borrow::Cow, fmt, sync::Arc};
 
 use tenure_replica::{HardState, Persist, Restored};
 
@@ -65,6 +66,7 @@ pub use addresses::Addresses as Place;
 pub use backup::{Backup, BackupError};
 pub use data_dir::{DataDir, ExpectedIdentity, is_in_use};
 pub use error::StorageError;
+pub use file_lock::UnlockOnDrop;
 pub(crate) use founders::MetadataWriter;
 pub use founders::load_founders;
 pub use node_dir::Identity;
@@ -99,7 +101,7 @@ pub struct Storage {
     format: u64,
     /// Declared last, so that the background thread of `wal` exits before the directory is
     /// unlocked.
-    _lock: Option<Arc<File>>,
+    _lock: Option<Arc<UnlockOnDrop>>,
 }
 
 impl fmt::Debug for Storage {

@@ -22,6 +22,7 @@ fn batch(number: u64) -> [Persist; 2] {
 /// Not a test: the body of the child process for the tests below. Prints `ok N` once batch N is
 /// acknowledged.
 #[test]
+#[ignore = "needs a parent test"]
 fn child() {
     let Some(path) = env::var_os(CHILD_PATH) else { return };
     let directory = DataDir::open(path, None).unwrap();
@@ -39,7 +40,7 @@ struct ChildProcess(Child);
 impl ChildProcess {
     fn start(path: &Path) -> (Self, impl Iterator<Item = u64> + use<>) {
         let mut child = Command::new(env::current_exe().unwrap())
-            .args(["--exact", "storage::tests::processes::child", "--nocapture"])
+            .args(["--exact", "storage::tests::processes::child", "--nocapture", "--ignored"])
             .env(CHILD_PATH, path)
             .stdout(Stdio::piped())
             .stderr(Stdio::null())

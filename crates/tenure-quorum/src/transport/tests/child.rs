@@ -36,6 +36,7 @@ impl Helper {
     pub(super) fn start(role: &str, address: &str, socket: &str) -> Self {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["transport::tests::child::role", "--exact", "--nocapture", "--test-threads=1"])
+            .arg("--ignored")
             .envs([(ROLE, role), (ADDRESS, address), (SOCKET, socket)])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -76,6 +77,7 @@ fn wait_for_stdin_close() {
 
 /// Not a test: the entry point of the helper processes.
 #[test]
+#[ignore = "needs a parent test"]
 fn role() {
     let Ok(role) = std::env::var(ROLE) else { return };
     let address = std::env::var(ADDRESS).unwrap();

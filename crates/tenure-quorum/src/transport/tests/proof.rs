@@ -3,7 +3,7 @@
 use std::{
     fs,
     net::ToSocketAddrs,
-    os::unix::{fs::PermissionsExt, net::UnixListener},
+    os::unix::fs::PermissionsExt,
     time::Duration,
 };
 
@@ -201,8 +201,9 @@ async fn stopped_node_times_out_but_is_not_reported_dead() {
 async fn a_stale_socket_file_is_replaced_and_a_living_one_is_not() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("node.sock");
-    drop(UnixListener::bind(&path).unwrap());
-    assert!(path.exists(), "std leaves the file behind");
+    // A closed listener could live on in a child that another test is starting.
+    let kind = rustix::fs::FileType::Socket;
+    rustix::fs::mknodat(rustix::fs::CWD, &path, kind, 0o600.into(), 0).unwrap();
     let listener = Listener::bind("127.0.0.1:0", Some(&path)).unwrap();
     let mode = fs::metadata(&path).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode, 0o600);
