@@ -356,6 +356,9 @@ def stopped_member(cluster, primary, *_):
 
 
 def switchover(cluster, *_):
+    # A standby that has just begun to stream contends only after its next --ready-check.
+    check = [*AS_USER, "tenure", "check", "pg"]
+    wait_for("two candidates", lambda: b"'pg standbys'=2" in subprocess.run(check, check=False, capture_output=True).stdout)
     timeline = cluster.commits[-1][2]
     run("tenure", "-q", "resign", "pg")
     wait_for("a new timeline", lambda: cluster.commits[-1][2] > timeline)
