@@ -52,11 +52,15 @@ pub fn pass_on(command: &mut Command) {
     command.env(INHERITED_VAR, applied().map_or("", |file| &file.text));
 }
 
+/// The flag or variable that names a local directory, and so turns the file off.
+pub fn directory_source(global: &GlobalArgs) -> Option<&'static str> {
+    let variable = sanitize::DIR_VARS.into_iter().find(|name| args::dir_from_env(name).is_some());
+    variable.or(global.dir.as_ref().map(|_| "--dir"))
+}
+
 /// Fills in the file's defaults, unless a flag or variable names a URL or a directory.
 pub fn apply(global: &mut GlobalArgs) -> Result<(), clap::Error> {
-    let names_dir = |variable| args::dir_from_env(variable).is_some();
-    if global.url.is_some() || global.dir.is_some() || sanitize::DIR_VARS.into_iter().any(names_dir)
-    {
+    if global.url.is_some() || directory_source(global).is_some() {
         return Ok(());
     }
     let path = args::dir_from_env(PATH_VAR).unwrap_or_else(|| DEFAULT_PATH.into());

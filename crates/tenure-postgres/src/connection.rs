@@ -198,6 +198,7 @@ impl Dialer {
     ) -> Result<PgConnection, DialError> {
         let mut configs = self.settings.configs(endpoint).into_iter().peekable();
         let backend_pid = Arc::new(Mutex::new(0));
+        let mut first_failure = None;
         loop {
             let Some(config) = configs.next() else {
                 return Err(self.unusable_error(String::from("no sslmode is left to try")).into());
@@ -207,6 +208,8 @@ impl Dialer {
                     return self.initialize(client, driver, &backend_pid, listen).await;
                 }
                 Err(error) if configs.peek().is_some() && error::is_encryption_mismatch(&error) => {
+                    first_failure =
+                        Some((config.get_ssl_mode(), error::format_with_causes(&error)));
                 }
                 Err(error) if error::format_with_causes(&error).contains("password missing") => {
                     let passfile_error =
@@ -222,6 +225,13 @@ impl Dialer {
                     {
                         let names = ["sslmode", "sslrootcert", "sslcert", "channel_binding"];
                         *why += &self.settings.variable_notes(&names);
+                        if let Some((mode, cause)) = first_failure
+                            && cause != error::format_with_causes(&error)
+                        {
+                            let with = if mode == SslMode::Disable { "without" } else { "with" };
+                            *why +=
+                                &format!("; the first attempt, {with} TLS, failed too: {cause}");
+                        }
                     }
                     return Err(failure.into());
                 }

@@ -33,6 +33,8 @@ fn defaults_apply_in_every_usual_encoding() {
     }
     let report = tenure(dir.path(), &["doctor"]).output().unwrap();
     assert!(String::from_utf8_lossy(&report.stdout).contains("client.env"), "{report:?}");
+    let report = tenure(dir.path(), &["doctor"]).env("TENURE_DIR", dir.path()).output().unwrap();
+    assert!(String::from_utf8_lossy(&report.stdout).contains("TENURE_DIR selects"), "{report:?}");
 }
 
 #[test]

@@ -97,7 +97,7 @@ pub(super) fn reading_commands_work(writer: &str, reader: &str) {
     assert!(read_slot(reader, "report").unwrap().starts_with("v1 "));
     assert_eq!(read_slot(reader, "shop"), None);
     let denied = tenure("forget report --yes").url(reader).run();
-    assert!(denied.code != Some(0) && !denied.err.contains("GRANT SELECT ON"), "{denied:?}");
+    assert!(denied.code == Some(5) && !denied.err.contains("GRANT SELECT ON"), "{denied:?}");
     tenure("forget report --yes").url(writer).ok();
 }
 

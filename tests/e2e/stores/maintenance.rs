@@ -142,6 +142,10 @@ fn postgres_rotation_reader_and_channel_binding() {
     );
     service_works_through_rotation(dir, &url, &proxy, || install(&mut server));
 
+    // Regression: only the error of the fallback without TLS was shown.
+    let without_certificate = format!("postgres://app:secret@{address}?sslmode=prefer");
+    tenure("ls").url(&without_certificate).run().assert_error(&["valid client certificate"]);
+
     let reader = format!("postgres://reader:secret@{address}?sslmode=require");
     server.sql("GRANT SELECT ON tenure_lease, tenure_lease_line TO reader").unwrap();
     let advice = tenure("jobs rotated").url(&reader).run().out;

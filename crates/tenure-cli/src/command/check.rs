@@ -320,6 +320,9 @@ fn evaluate_leadership(info: &ElectionInfo<'_>, args: &CheckArgs, now: WallTime)
                 text.push_str(", ");
                 text.push_str(warning);
             }
+            if detail.is_none() && args.standbys.or(args.changes).is_some() {
+                text.push_str(" (--standbys and --changes have no effect on this store)");
+            }
             (if warnings.is_empty() { CheckState::Ok } else { CheckState::Warning }, text)
         }
     };
@@ -446,8 +449,10 @@ mod tests {
 
     #[test]
     fn output_follows_the_nagios_plugin_format() {
-        let good = evaluate_view(led_view(), None, Some(1));
-        assert_eq!(good.state, CheckState::Ok, "no warning if the store does not report standbys");
+        let unchecked = evaluate_view(led_view(), None, Some(1));
+        assert_eq!(unchecked.state, CheckState::Ok);
+        assert!(unchecked.text.contains("--standbys and --changes have no effect"));
+        let good = evaluate_view(led_view(), None, None);
         let vacant = evaluate_view(View::Vacant, None, None);
         assert_eq!(
             format_line(CheckState::Critical, &[good, vacant]),

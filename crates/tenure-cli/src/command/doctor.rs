@@ -155,7 +155,10 @@ pub(crate) async fn run(args: &DoctorArgs, global: &GlobalArgs, output: Output) 
 /// Where the store's URL comes from.
 fn url_source(global: &GlobalArgs) -> String {
     let Some(url) = &global.url else {
-        return String::from("none: elections are local to this user and machine");
+        return client_env::directory_source(global).map_or_else(
+            || String::from("none: elections are local to this user and machine"),
+            |source| format!("none: {source} selects local elections, and turns client.env off"),
+        );
     };
     match (client_env::applied(), std::env::var("TENURE_URL")) {
         (Some(file), _) => format!("from {}", file.path.display()),

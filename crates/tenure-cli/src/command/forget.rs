@@ -7,7 +7,7 @@ use std::{
 
 use clap::Args;
 use serde_json::json;
-use tenure::{Elector, work::ForgetOutcome};
+use tenure::{Elector, Error, work::ForgetOutcome};
 use tenure_command::{
     cluster_client::ClusterClient,
     error::{CliResult, Exit, Failure},
@@ -17,7 +17,7 @@ use tenure_command::{
     store,
     targets::{self, Target},
 };
-use tenure_core::{ElectionName, View, ledger::Command};
+use tenure_core::{ElectionName, View, backend::StoreError, ledger::Command};
 use tenure_quorum::wire::ElectionSummary;
 
 use super::evict::prompt_confirm;
@@ -116,11 +116,12 @@ impl Connection {
             Ok(ForgetOutcome::InUse) => {
                 fail(Exit::Conflict, "it has a leader", "wait until the run has ended, or stop it")
             }
-            Err(error) => fail(
-                Exit::Unavailable,
+            Err(error @ Error::Work(StoreError::Refused { .. })) => fail(
+                Exit::Denied,
                 &error.to_string(),
-                "check that the store runs and that this user may write to it",
+                "check that this user may write to the store",
             ),
+            Err(error) => fail(Exit::Unavailable, &error.to_string(), "check that the store runs"),
         }
     }
 }
