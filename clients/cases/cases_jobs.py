@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 
-from fixture import LONG, Fixture, Port, case
+from fixture import LONG, STEADY, Fixture, Port, case
 from processes import expect, until
+from scripted import Scripted
 
 
 def last_result(node: Port) -> str | None:
@@ -35,3 +36,13 @@ def retries_release(fixture: Fixture) -> None:
     until("the stopped run is recorded", lambda: last_result(first) == "failed")
     until("the election, and the id at the first port, are free", run_without_slot)
     until("the job's run without a slot is recorded", lambda: last_result(first) == "succeeded")
+
+
+@case(25, "a result that cannot be delivered is logged")
+def logs_lost_result(fixture: Fixture) -> None:
+    port = Scripted(fixture, STEADY)
+    port.on_can = lambda r: r.send_json(can=["wait_ms", "slot", "result"])
+    port.on_delete = lambda r: r.send_problem(503, "no_quorum")
+    worker = fixture.worker("a", port.url, "--slot", "1", "--steps", 1, ttl=STEADY)
+    worker.wait_for_exit()
+    expect("could not record the result" in worker.errors(), "the log does not name the result")

@@ -277,9 +277,13 @@ func (c *candidacy) release(ctx context.Context, result error) {
 		}
 		if token != 0 && (held || query.Has("result")) {
 			reg.close()
-			c.log.Warn("tenure: could not release; retrying until the lease is over", "token", token, "error", err)
+			action := "release"
+			if query.Has("result") {
+				action = "record the result and release"
+			}
+			c.log.Warn("tenure: could not "+action+"; retrying until the lease is over", "token", token, "error", err)
 			c.ports.advance()
-			c.deliver(ctx, "release", c.requestTimeout(), http.MethodDelete, c.path+"?"+query.Encode())
+			c.deliver(ctx, action, c.requestTimeout(), http.MethodDelete, c.path+"?"+query.Encode())
 		}
 		return
 	}

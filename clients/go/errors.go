@@ -30,6 +30,7 @@ type Problem struct {
 	Detail    string `json:"detail"`
 	Next      string `json:"next"`
 	Retryable bool   `json:"retryable"`
+	Slot      string `json:"slot"` // with slot_taken: the recorded slot, unless the port is older than 0.1.4
 }
 
 func (p *Problem) Error() string {

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -98,6 +99,25 @@ func TestOnlyTheLeaderRunsJobsAndItResignsWithoutAScheduler(t *testing.T) {
 		t.Error(err)
 	}
 	for testnode.Next(t, ran) == leader {
+	}
+}
+
+// Regression: a slot that blocks all ticks was logged like another replica's turn.
+func TestOnlyALaterSlotCausesAWarning(t *testing.T) {
+	t.Parallel()
+	node := testnode.StartNode(t)
+	const period = 1000 * time.Hour
+	ctx := context.Background()
+	for _, taken := range []string{slot(periodOf(time.Now(), period)), "manual-1"} {
+		if err := tenure.Once(ctx, "jobs/job", taken, func(context.Context, *tenure.Leadership) error { return nil }, as(node, "a")...); err != nil {
+			t.Fatal(err)
+		}
+		var log strings.Builder
+		logger := tenure.WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})))
+		_, err := NewLocker("jobs", period, append(as(node, "b"), logger)...).Lock(ctx, "job")
+		if !errors.Is(err, tenure.ErrSkipped) || strings.Contains(log.String(), "tenure forget") != (taken == "manual-1") {
+			t.Errorf("after %s: %v, with the log %q", taken, err, log.String())
+		}
 	}
 }
 

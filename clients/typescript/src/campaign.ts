@@ -123,7 +123,7 @@ class Campaign<T> {
     const { election, options } = this.#request;
     const skipping = `skipping slot ${slot} of ${election}`;
     if (taken !== undefined && taken !== slot) {
-      const next = `If a wrong clock caused that, run \`tenure forget ${election}\``;
+      const next = `If a wrong clock or a manual run caused that, run \`tenure forget ${election}\``;
       this.#selector.log(`${skipping}: the later slot ${taken} is already taken. ${next}`);
     } else if (code !== 'slot_taken' && options.waitMs) {
       this.#selector.log(`${skipping}: it is paused, or still running (${code})`);

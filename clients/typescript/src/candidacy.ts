@@ -120,7 +120,7 @@ export class Candidacy {
       // Without a key, only the port that holds the tenure can release it.
       const isOver = (failure: unknown) => !resume && hasCode(failure, 'no_candidate', 'token_changed');
       if (this.token === undefined || isOver(error) || !(isHeld || result.result)) return;
-      const action = `release ${this.#request.election}`;
+      const action = `${result.result ? 'record the result and release' : 'release'} ${this.#request.election}`;
       this.#selector.log(`could not ${action}: ${messageOf(error)}. Retrying until its lease is over`);
       const query = { ...ownQuery, port: resume ? undefined : portId };
       await this.#selector.failed(error, undefined);

@@ -146,7 +146,8 @@ class Candidacy:
             if isinstance(failure, Refused) and failure.code in NOTHING_TO_RETRY:
                 return
             query["port"] = self._port_id
-        action = f"release {self._config.election}"
+        verb = "record the result and release" if "result" in query else "release"
+        action = f"{verb} {self._config.election}"
         log.warning("could not %s: %s. Retrying until its lease is over", action, failure)
         path = self._path + query_string(query)
         retries = submit(deliver(self._selector.from_next(), "DELETE", path, self.ttl, action))

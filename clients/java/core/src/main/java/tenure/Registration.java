@@ -318,19 +318,21 @@ final class Registration {
                 return;
             }
             close();
-            String text = spec + " could not release, and retries until its lease is over: " + cause.getMessage();
+            // Without a key, only the port that holds the tenure can release it.
+            var request = spec.delete(releaseKey == null ? portId : "", token, reported, releaseKey);
+            String text = describeFailure(request, cause) + ". Retrying until its lease is over";
             EventLoop.log(Level.WARNING, text, null);
             retryAt.failed(cause);
             var done = new CompletableFuture<Void>();
             Future<?> timer = EventLoop.after(MAX_RETRY_WAIT, () -> done.complete(null));
             done.thenRun(() -> timer.cancel(false)).thenRun(() -> EventLoop.run(then));
-            // Without a key, only the port that holds the tenure can release it.
-            retry(
-                    spec.delete(releaseKey == null ? portId : "", token, reported, releaseKey),
-                    retryAt,
-                    Deadline.in(ttl),
-                    done);
+            retry(request, retryAt, Deadline.in(ttl), done);
         });
+    }
+
+    private String describeFailure(Port.Request delete, TenureException cause) {
+        String action = delete.query().containsKey("result") ? "record the result and release" : "release";
+        return spec + " could not " + action + ": " + cause.getMessage();
     }
 
     private static boolean isDropped(TenureException cause) {
@@ -343,7 +345,7 @@ final class Registration {
             if (isDropped(cause)) {
                 done.complete(null);
             } else if (giveUp.left() == 0 && picker.triedAll()) {
-                EventLoop.log(Level.WARNING, spec + " could not release: " + cause.getMessage(), null);
+                EventLoop.log(Level.WARNING, describeFailure(request, cause), null);
                 done.complete(null);
             } else {
                 EventLoop.after(picker.backoffMillis(), () -> retry(request, picker, giveUp, done));
