@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 /// Maximum number of words in README and `docs/` together, as `wc -w` counts them.
-const MAX_WORDS: usize = 23_100;
+const MAX_WORDS: usize = 21_800;
 /// Maximum number of pages in the manual.
 const MAX_PAGES: usize = 30;
 /// Folders whose pages are named by their full path in code, messages and packages.
