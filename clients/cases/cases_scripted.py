@@ -79,6 +79,24 @@ def no_time(fixture: Fixture) -> None:
     a.wait_for("work")
 
 
+@case(16, "a grant in the first line needs no check")
+def granted_at_once(fixture: Fixture) -> None:
+    port = Scripted(fixture, LONG)
+
+    def grant(put: Request) -> None:
+        put.begin(token=TOKEN, valid_ms=round(900 * LONG))
+        put.send_event("elected", token=TOKEN)
+        while not port.count("DELETE") and put.is_connected():
+            pass
+
+    port.on_can = lambda r: r.send_json(can=["wait_ms", "grant"])
+    port.on_put = grant
+    a = fixture.worker("a", port.url, "--try", "--steps", 5, ttl=LONG)
+    a.wait_for("work")
+    a.wait_for_exit()
+    expect(not port.count("POST"), "a has checked a lease that it had just got")
+
+
 @case(16, "stale lines and a stale response after a freeze")
 def stale(fixture: Fixture) -> None:
     port, check_arrived, frozen = Scripted(fixture, SHORT), threading.Event(), threading.Event()

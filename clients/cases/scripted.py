@@ -74,14 +74,14 @@ class Request(BaseHTTPRequestHandler):
     def deny(self) -> None:
         self.send_json(leads=False, token=None, valid_ms=0)
 
-    def begin(self) -> None:
+    def begin(self, **more: object) -> None:
         """Starts the response to a PUT."""
         self.close_connection = True
         self.send_response(200)
         self.send_header("Content-Type", "application/x-ndjson")
         self.send_header("Transfer-Encoding", "chunked")
         self.end_headers()
-        self.send_event("contends", ttl_ms=round(self.server.ttl * 1000), position=0)
+        self.send_event("contends", ttl_ms=round(self.server.ttl * 1000), position=0, **more)
 
     def chunk(self, data: bytes) -> None:
         self.wfile.write(b"%x\r\n%b\r\n" % (len(data), data))

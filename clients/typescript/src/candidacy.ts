@@ -257,6 +257,10 @@ export class Candidacy {
   async #sendChecks({ port, portId, controller }: Connection): Promise<unknown> {
     const isClosed = () => controller.signal.aborted || this.#closed.signal.aborted;
     const check = (signal: AbortSignal) => port.check(this.#request, { port: portId }, signal);
+    // A grant in the first line counts as the first check.
+    const connectedAt = now();
+    if (this.deadline - connectedAt > this.ttlMs / 2) await this.changes.until(isClosed, this.#checkIntervalMs(0));
+    this.#logStall(now() - connectedAt);
     let hasSucceeded = false;
     for (let failures = 0; !isClosed(); ) {
       const { token } = this;

@@ -291,6 +291,7 @@ class Candidacy:
         if first.get("event") == "contends" and "grant" in self._features and "valid_ms" in first:
             self._on_event({**first, "event": "elected"})
             self._renew(put_sent, first)
+            self._check_now = self._is_short()
         while True:
             if self._check_now:
                 self._notifier.notify()
@@ -310,8 +311,8 @@ class Candidacy:
             if self.token is None and line.get("position") is not None:
                 self.queued_since = clock()
         elif event == "elected" and token is not None:
+            self._check_now |= token != self._latest_token
             self._latest_token = token
-            self._check_now = True
             if self.token is None:
                 self.token = token
             self.lost |= token != self.token

@@ -178,7 +178,9 @@ final class Registration {
                 if (namedToken != null && capabilities.contains("grant")) {
                     token = namedToken;
                     keepKey(event);
-                    listener.onGranted(namedToken, event, putSent.plus(millisField(event, "valid_ms", 0)));
+                    Deadline until = putSent.plus(millisField(event, "valid_ms", 0));
+                    scheduleCheck(until.left() < ttl / 2 ? 0 : ttl / 8);
+                    listener.onGranted(namedToken, event, until);
                 }
             }
             case "elected", "renewed" -> {
@@ -187,8 +189,10 @@ final class Registration {
                     token = namedToken;
                     releaseKey = null;
                     listener.onElected(namedToken);
+                    scheduleCheck(0);
+                } else if (event.text("event").equals("renewed")) {
+                    scheduleCheck(0);
                 }
-                scheduleCheck(0);
             }
             case "hand_over" -> {
                 if (namedToken != null) {
