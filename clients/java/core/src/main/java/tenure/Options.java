@@ -81,6 +81,7 @@ public final class Options {
      * result. By default they do if there is a slot or a deadline, or if the election is a job already.
      */
     public Options reportsResult(boolean reports) {
+        // Also if false: a body that then calls Leadership.reportResult wants its run listed.
         return new Options(id, endsWithProcess, reports, parameters).with("create_job", true);
     }
 
