@@ -1,11 +1,6 @@
 //! Proof of death, and the cases that must not be mistaken for it.
 
-use std::{
-    fs,
-    net::ToSocketAddrs,
-    os::unix::fs::PermissionsExt,
-    time::Duration,
-};
+use std::{fs, net::ToSocketAddrs, os::unix::fs::PermissionsExt, time::Duration};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
