@@ -26,8 +26,6 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The compatibility tests build earlier releases.
-          fetch-depth: 0
           persist-credentials: false
       - name: Let the container's user read the checkout with git
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
