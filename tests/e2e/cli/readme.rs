@@ -68,7 +68,7 @@ fn quick_start_commands_work() {
     journal.wait(from, "the second to wait", |line| {
         line.pid == second.pid() && line.event == "standby"
     });
-    assert_eq!(run_count(), 2, "the standby must not start the service");
+    tenure_test_support::assert_safe!(run_count() == 2, "the standby started the service");
     first.request_stop(Signal::TERM);
     journal.wait(from, "the service of the second", |line| line.text("text") == "works");
     let _ = tenure("version").ok();

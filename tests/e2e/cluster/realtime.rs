@@ -32,6 +32,7 @@ fn realtime_allowed() -> bool {
         return true;
     }
     output.expect(125).assert_error(&["--realtime", "LimitRTPRIO", "leave --realtime out"]);
+    crate::support::skip_test("this user may not use real-time scheduling");
     false
 }
 

@@ -59,7 +59,7 @@ fn daily_slot_uses_local_time_zone() {
     }
     let run_with_interval = || job(dir.path(), "--at-most-every 1h").expect(0).out;
     assert!(run_with_interval().ends_with("Z\n"));
-    assert_eq!(run_with_interval(), "");
+    assert_safe!(run_with_interval().is_empty(), "the job ran twice within its interval");
     // An unknown zone name, as in a container without tzdata.
     let unknown_zone =
         run(dir.path(), "--once-per 1d --again").env("TZ", "Europe/Nowhere").arg("--");

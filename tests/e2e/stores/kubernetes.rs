@@ -101,7 +101,8 @@ fn commands_work_as_on_every_store(server: &Kubernetes) {
     poll_condition("the reason for the pause", || alone.stderr().contains("after a handover"));
 
     let run_once = || tenure("run once --once-per v1 -- echo ran").url(&url).run().out;
-    assert_eq!([run_once(), run_once()], ["ran\n", ""]);
+    assert_eq!(run_once(), "ran\n");
+    tenure_test_support::assert_safe!(run_once().is_empty(), "the slot ran twice");
     let report = tenure("doctor --json").url(&url).run().json()["store"].take();
     assert_eq!((&report["store"], &report["ttl_ms"]), (&json!("kubernetes"), &json!(14_000)));
     // Leases of other electors are listed too: the API server holds one for itself.

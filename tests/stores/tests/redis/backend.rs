@@ -267,7 +267,8 @@ async fn dead_leader_is_replaced_despite_wrong_key_expiry() {
         };
         let started = Instant::now();
         let token = two.elected("e").await;
-        assert!(token > dead && started.elapsed() >= TTL, "{:?}", started.elapsed());
+        assert_safe!(token > dead);
+        assert!(started.elapsed() >= TTL, "{:?}", started.elapsed());
         // An observer must not be sent into a busy retry loop.
         redis.cli(&["PERSIST", lease]).expect("an answer");
         assert_eq!(one.holding_of("e").await.again, None);
