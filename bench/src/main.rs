@@ -5,6 +5,7 @@
 mod case;
 mod etcd;
 mod failover;
+mod lock;
 mod nodes;
 mod ours;
 mod peers;
@@ -32,6 +33,9 @@ enum Task {
     /// Time from a leader's kill, resignation or handover until its successor holds a committed
     /// grant and every node shows it: Tenure, etcd and the floor (a minimal mock)
     Failover(failover::FailoverArgs),
+    /// Time to take and release an uncontended lock: the command, the Rust library and ShedLock,
+    /// each beside its peer
+    Lock(lock::LockArgs),
     /// Clusters of 3 to 1000 processes: time to form, idle cost, failover time
     Scale(scale::ScaleArgs),
     /// The same etcd clients against Tenure and etcd: cost of a put, a transaction, a renewal and a
@@ -61,6 +65,7 @@ fn main() -> ExitCode {
 fn run(task: &Task) -> Outcome {
     match task {
         Task::Failover(args) => failover::run(args),
+        Task::Lock(args) => lock::run(args),
         Task::Scale(args) => scale::run(args),
         Task::Port(args) => port::run(args),
         Task::Peers(args) => peers::run(args),

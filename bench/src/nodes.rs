@@ -1,4 +1,4 @@
-//! A three-node Tenure cluster, the same size as the etcd and ZooKeeper clusters.
+//! A Tenure cluster of the same size as the etcd and ZooKeeper clusters.
 
 use std::io;
 use std::net::TcpStream;
@@ -15,10 +15,12 @@ pub(crate) struct Nodes {
     /// Each node's listen address, and its etcd API address if enabled.
     addresses: Vec<(String, Option<String>)>,
     servers: Vec<Option<Server>>,
+    /// The HTTP port of a single node.
+    http: Option<String>,
 }
 
 impl Nodes {
-    /// Starts the nodes with default settings, optionally with the etcd API.
+    /// Starts three nodes with default settings, optionally with the etcd API.
     pub(crate) fn start(program: &Path, dir: &Path, with_etcd: bool) -> io::Result<Self> {
         let mut addresses = Vec::new();
         for _ in 0..3 {
@@ -26,10 +28,24 @@ impl Nodes {
             addresses.push((address()?, with_etcd.then(address).transpose()?));
         }
         let servers = addresses.iter().map(|_| None).collect();
-        let mut nodes = Self { program: program.into(), dir: dir.into(), addresses, servers };
+        let mut nodes =
+            Self { program: program.into(), dir: dir.into(), addresses, servers, http: None };
         // Spawn all first: no node becomes ready until all are running.
         (0..3).try_for_each(|index| nodes.spawn(index))?;
         (0..3).try_for_each(|index| nodes.wait_ready(index))?;
+        Ok(nodes)
+    }
+
+    /// Starts one node, with an HTTP port at this address.
+    pub(crate) fn start_single(program: &Path, dir: &Path, http: &str) -> io::Result<Self> {
+        let mut nodes = Self {
+            program: program.into(),
+            dir: dir.into(),
+            addresses: vec![(format!("127.0.0.1:{}", free_port()?), None)],
+            servers: vec![None],
+            http: Some(http.to_owned()),
+        };
+        nodes.restart(0)?;
         Ok(nodes)
     }
 
@@ -45,6 +61,7 @@ impl Nodes {
         if let Some(etcd) = &self.addresses[index].1 {
             command.args(["--etcd", etcd]);
         }
+        command.args(self.http.iter().flat_map(|http| ["--http", http]));
         let log = self.dir.join(format!("{name}.log"));
         self.servers[index] = Some(Server::start(&mut command, "the program under test", &log)?);
         Ok(())
