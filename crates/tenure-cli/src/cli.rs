@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use clap::{CommandFactory, FromArgMatches, Parser, error::ErrorKind, parser::ValueSource};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, error::ErrorKind, parser::ValueSource};
 use tenure_command::{
     client_env,
     global::GlobalArgs,
@@ -57,7 +57,10 @@ impl Cli {
                 if tenure_run::is_nested() { without_identity_env(command) } else { command };
             command.try_get_matches_from(&argv)
         };
-        let matches = try_parse(tree()).map_err(|error| match error.kind() {
+        // Help and errors always come from the full tree.
+        let job_matches = job_tree(&argv).and_then(|tree| try_parse(tree).ok());
+        let matches = job_matches.map_or_else(|| try_parse(tree()), Ok);
+        let matches = matches.map_err(|error| match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
                 let mut own_args = argv.iter().take_while(|arg| *arg != "--");
                 let is_brief = !own_args.any(|arg| arg == "--help");
@@ -139,6 +142,13 @@ fn unused_flag_error(flag: &str) -> clap::Error {
     clap::Error::raw(ErrorKind::ArgumentConflict, text)
 }
 
+/// The part of the tree that `tenure run` or `tenure lock` needs. Both of their processes parse the
+/// command line, and building the full tree would take most of their startup time.
+fn job_tree(argv: &[OsString]) -> Option<clap::Command> {
+    let job = tenure_run::Job::definition(argv.get(1)?.to_str()?)?;
+    Some(GlobalArgs::augment_args(clap::Command::new("tenure")).subcommand(job))
+}
+
 /// The full command tree, for completions and man pages.
 pub(crate) fn tree() -> clap::Command {
     Cli::command()
@@ -157,6 +167,20 @@ mod tests {
     #[test]
     fn clap_definition_is_valid() {
         tree().debug_assert();
+    }
+
+    #[test]
+    fn job_tree_parses_like_the_full_tree() {
+        for line in
+            ["tenure lock a -w 10 -q -- b -V", "tenure run a --json --forever -u mem:// -c b"]
+        {
+            let argv: Vec<_> = line.split(' ').map(OsString::from).collect();
+            let parse = |tree: clap::Command| {
+                let matches = tree.try_get_matches_from(&argv).unwrap();
+                format!("{:?}", Cli::from_arg_matches(&matches).unwrap())
+            };
+            assert_eq!(parse(job_tree(&argv).unwrap()), parse(tree()));
+        }
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl Backstop {
         // A stopped backstop does not read, and must not block the supervisor.
         fcntl_setfl(&writer, OFlags::NONBLOCK)?;
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("tenure").arg(SUBCOMMAND).current_dir("/").process_group(0);
+        command.arg0("tenure").arg(SUBCOMMAND).process_group(0);
         command.stdin(Stdio::from(reader)).stdout(Stdio::null()).stderr(Stdio::null());
         Ok((Self(command.spawn()?), writer.into()))
     }
@@ -96,6 +96,8 @@ impl BackstopPipe {
 pub(crate) fn main() -> ExitCode {
     // Ignore signals that are sent to all processes.
     let _signals = SignalReader::install();
+    // In a static program, `Command::current_dir` would cost the parent a full fork.
+    let _ = std::env::set_current_dir("/");
     let _ = rustix::thread::set_name(c"run-guard");
     let lines = io::stdin().lines().map_while(Result::ok);
     let group = lines.last().and_then(|line| line.parse().ok()).and_then(Pid::from_raw);

@@ -145,7 +145,7 @@ impl Children {
         let child_args = &self.settings.options.child;
         let (exec_error, error_writer) = io::pipe()?;
         rustix::fs::fcntl_setfl(&exec_error, rustix::fs::OFlags::NONBLOCK)?;
-        let error_writer = inheritable(&error_writer.into())?;
+        let error_writer = inheritable(error_writer)?;
         let launch = LaunchSpec {
             error_fd: Some(error_writer.as_raw_fd()),
             parent_pid: std::process::id(),
@@ -439,11 +439,17 @@ pub(crate) fn hook_command(
     Ok(command)
 }
 
+/// Call before any thread starts. Later, the kernel would wait for an RCU grace period to grow the
+/// descriptor table, which delays the command's start by ten milliseconds or more.
+pub(crate) fn grow_descriptor_table() {
+    let _ = inheritable(io::stdin());
+}
+
 /// Duplicates a descriptor without `CLOEXEC`. Uses a high number if the limit allows, because
 /// scripts use the low ones.
-fn inheritable(fd: &OwnedFd) -> io::Result<OwnedFd> {
+fn inheritable(fd: impl AsFd) -> io::Result<OwnedFd> {
     use rustix::io::{FdFlags, fcntl_dupfd_cloexec, fcntl_setfd};
-    let copy = fcntl_dupfd_cloexec(fd, 200).or_else(|_| fcntl_dupfd_cloexec(fd, 3))?;
+    let copy = fcntl_dupfd_cloexec(&fd, 200).or_else(|_| fcntl_dupfd_cloexec(&fd, 3))?;
     fcntl_setfd(&copy, FdFlags::empty())?;
     Ok(copy)
 }

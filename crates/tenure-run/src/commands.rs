@@ -129,6 +129,15 @@ pub enum Job {
 }
 
 impl Job {
+    /// The definition of `run` or `lock` alone.
+    pub fn definition(name: &str) -> Option<clap::Command> {
+        match name {
+            "run" => Some(RunArgs::augment_args(clap::Command::new("run"))),
+            "lock" => Some(LockArgs::augment_args(clap::Command::new("lock"))),
+            _ => None,
+        }
+    }
+
     /// Decides whether `--url` or `--peers` selects the store, and rejects flags that would then
     /// have no effect. Also notes whether `--backoff` was given. `matches` belongs to this subcommand.
     pub fn resolve_store_flags(

@@ -36,7 +36,7 @@ use self::{
 };
 use crate::{
     address::{Addresses, no_link_message},
-    children::{ChildKind, Children, KillOutcome},
+    children::{ChildKind, Children, KillOutcome, grow_descriptor_table},
     environment::{HookContext, candidate_id},
     front::{is_terminal_stop, previous_loss},
     health::{CheckOutcome, Health, NOT_READY},
@@ -99,6 +99,7 @@ pub(crate) fn run(settings: Settings, output: Output) -> CliResult<u8> {
 impl Supervisor {
     /// Sets up everything that the first effect needs.
     fn start(settings: Settings, output: Output) -> CliResult<Self> {
+        grow_descriptor_table();
         // Must come before any thread starts, because threads inherit the signal mask.
         let signals = SignalReader::install()
             .map_err(|error| Failure::out_of_resources("cannot handle signals", error))?;

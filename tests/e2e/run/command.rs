@@ -99,3 +99,17 @@ fn embedded_node_can_listen_on_other_address_than_in_peers() {
     assert!(output.out.starts_with("w1 "), "{output:?}");
     first.process.request_stop(Signal::TERM);
 }
+
+/// Regression: the table grew at the command's start, which took a third of a lock's time.
+#[test]
+fn supervisor_grows_its_descriptor_table_before_it_contends() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = tenure("lock a --ready-check")
+        .arg("sh -c 'grep FDSize /proc/$PPID/status'")
+        .arg("-c")
+        .arg("true")
+        .url(&format!("file://{}", dir.path().display()))
+        .ok();
+    let size = output.err.lines().find_map(|line| line.strip_prefix("FDSize:"));
+    assert!(size.unwrap().trim().parse::<u32>().unwrap() >= 256, "{output:?}");
+}
