@@ -20,6 +20,9 @@ use crate::support::{
 /// running.
 const FAKE_TIME: &str = "@2026-01-01 02:59:52";
 
+/// The assignment that puts a program under faketime.
+const PRELOAD: &str = "LD_PRELOAD=$(ls /usr/lib/*/faketime/libfaketime.so.1)";
+
 /// Sets up the sandbox's addresses and mounts.
 const SETUP_SCRIPT: &str = r#"set -e
 ip link set lo up
@@ -154,11 +157,15 @@ impl Sandbox {
 
     /// Installs `name` as a wrapper that runs `binary` with its clock set to `FAKE_TIME`.
     pub(super) fn fake_time_for(&self, name: &str, binary: &str) {
-        let preload = "LD_PRELOAD=$(ls /usr/lib/*/faketime/libfaketime.so.1)";
-        self.install_script(
-            name,
-            &format!("{preload} FAKETIME='{FAKE_TIME}' exec {binary} \"$@\""),
-        );
+        let script = format!("{PRELOAD} FAKETIME='{FAKE_TIME}' exec {binary} \"$@\"");
+        self.install_script(name, &script);
+    }
+
+    /// Like `fake_time_for`, but `command` sets its clock itself, by copying the variable `START`
+    /// to `FAKETIME`. On a busy machine, the job's time can pass while an interpreter loads.
+    pub(super) fn fake_time_after_loading(&self, name: &str, command: &str) {
+        let variables = format!("{PRELOAD} FAKETIME_NO_CACHE=1 FAKETIME=+0 START='{FAKE_TIME}'");
+        self.install_script(name, &format!("{variables} exec {command} \"$@\""));
     }
 
     /// Replaces `tenure run` with a stub that just runs the command, as a control.
@@ -232,13 +239,16 @@ impl Sandbox {
         condition: impl Fn(&Self) -> bool,
     ) {
         let deadline = Instant::now() + timeout;
+        // Back off: most conditions start processes, and would starve the one under test.
+        let mut interval = Duration::from_millis(20);
         while !condition(self) {
             assert!(
                 Instant::now() < deadline,
                 "no {description} within {timeout:?}\n{}",
                 self.logs()
             );
-            std::thread::sleep(Duration::from_millis(20));
+            std::thread::sleep(interval);
+            interval = Duration::from_millis(250).min(interval * 2);
         }
     }
 

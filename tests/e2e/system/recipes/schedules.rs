@@ -138,7 +138,11 @@ fn only_one_of_two_celery_beats_sends_tasks() {
     let Some(mut sandbox) = Sandbox::new() else { return };
     let mut recipe = Recipe::from_title("Celery beat");
     sandbox.start_redis();
-    sandbox.fake_time_for("celery", "/usr/bin/python3 -m celery");
+    let main = "import os, celery.apps.beat, celery.bin.celery, kombu.transport.redis\n\
+        os.environ['FAKETIME'] = os.environ['START']\n\
+        celery.bin.celery.main()";
+    sandbox.write("celery_main.py", main);
+    sandbox.fake_time_after_loading("celery", "/usr/bin/python3 /srv/celery_main.py");
     let tasks = recipe.take_file("tasks.py");
     for host in HOSTS.iter().chain(&["worker"]) {
         sandbox.write(&format!("{host}/tasks.py"), tasks);
@@ -157,7 +161,8 @@ fn only_one_of_two_clocks_enqueues_sidekiq_jobs() {
     let Some(mut sandbox) = Sandbox::new() else { return };
     let mut recipe = Recipe::from_title("Sidekiq");
     sandbox.start_redis();
-    sandbox.fake_time_for("ruby", "/usr/bin/ruby");
+    sandbox.write("set_clock.rb", "ENV['FAKETIME'] = ENV['START']");
+    sandbox.fake_time_after_loading("ruby", "/usr/bin/ruby -r sidekiq -r /srv/set_clock.rb");
     let jobs = recipe.take_file("jobs.rb");
     let clock = recipe.take_file("clock.rb");
     for host in HOSTS.iter().chain(&["worker"]) {
