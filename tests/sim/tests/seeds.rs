@@ -4,7 +4,7 @@
 use tenure_sim::{Report, Scenario, Store, run, run_jobs, run_seeds, run_store};
 
 const SEEDS: u64 = 150;
-const JOB_SEEDS: u64 = 100;
+const JOB_SEEDS: u64 = 200;
 
 /// Seeds that exposed bugs which have since been fixed.
 #[rustfmt::skip]
@@ -42,6 +42,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     2_110_192,
     // Simulator bug: its final check did not wait for a slow snapshot to reach a follower.
     20_014_960,
+    // A lagging node reported a grant whose eviction the candidate had missed: two leaders.
+    7_310_287,
 ];
 
 /// Regression seeds for the modelled stores, each with its store.

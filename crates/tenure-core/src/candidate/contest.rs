@@ -5,6 +5,10 @@
 //! reported as ended or revoked, is never resumed, whatever arrives late: tokens up to the last one
 //! seen are not accepted again.
 //!
+//! **Invariant:** no grant is accepted while the campaign is unanswered. A lagging node can report a
+//! tenure that began and ended without this process knowing. The response follows the election's
+//! current state, which supersedes such a report.
+//!
 //! A [`Standing`] is the candidate's eligibility, priority and rank. [`Action::Tell`] notifies the
 //! application.
 
@@ -320,7 +324,13 @@ impl Contest {
             }
             Outcome::Waiting { position } => {
                 actions.push_back(Action::Tell(Notice::Waiting { election, position: *position }));
-                Transition::Wait
+                let update = self.latest_update.as_ref();
+                match update.and_then(|update| update.token_of(session)) {
+                    Some(token) if token > self.last_token => {
+                        self.reconcile(session, is_lease_valid, actions)
+                    }
+                    _ => Transition::Wait,
+                }
             }
             Outcome::Refused(refusal) => {
                 let refusal = refusal.clone();
@@ -424,7 +434,8 @@ impl Contest {
 
     /// Whether a notification is missing. The store owes none to a candidate that is not queued.
     pub(super) fn is_store_behind(&self) -> bool {
-        self.is_store_behind && matches!(self.state, State::Waiting | State::Leading { .. })
+        self.is_store_behind
+            && matches!(self.state, State::Waiting | State::Resuming { .. } | State::Leading { .. })
     }
 
     /// The lease is valid again after local expiry. No work ran, but the store may have elected
@@ -454,9 +465,8 @@ impl Contest {
         actions: &mut VecDeque<Action>,
     ) -> Transition {
         let Some(update) = self.latest_update.clone() else { return Transition::Wait };
-        let own_token =
-            update.holder.filter(|(holder, _)| *holder == session).map(|(_, token)| token);
-        if matches!(self.state, State::Joining { leaving: false } | State::Waiting)
+        let own_token = update.token_of(session);
+        if self.state == State::Waiting
             && let Some(token) = own_token.filter(|token| *token > self.last_token)
         {
             if update.revoked {

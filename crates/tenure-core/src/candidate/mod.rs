@@ -54,6 +54,13 @@ pub struct HolderStatus {
     pub revoked: bool,
 }
 
+impl HolderStatus {
+    /// The token of this session's tenure, if it is the holder.
+    fn token_of(&self, session: SessionId) -> Option<Token> {
+        self.holder.filter(|(holder, _)| *holder == session).map(|(_, token)| token)
+    }
+}
+
 /// An action that the caller must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
@@ -332,11 +339,10 @@ impl Contender {
     /// Handles a renewal acknowledgement, which proves that the store's leader still led after
     /// receiving the renewal.
     ///
-    /// Everything that the store knew about this process's elections when it *received* the renewal
-    /// must already have been passed to [`Contender::on_update`], including for elections that have
-    /// removed this candidate. An eviction only waits out renewals received before it, so an
-    /// acknowledgement that overtook the eviction would keep the lease valid locally for longer
-    /// than the eviction waits.
+    /// Everything that the store knew about this session's elections when it *received* the renewal
+    /// must already have been passed to [`Contender::on_update`]. An eviction only waits out
+    /// renewals received before it, so an acknowledgement that overtook the eviction would keep the
+    /// lease valid locally for longer than the eviction waits.
     pub fn on_renewed(&mut self, session: SessionId, renewal: u64, now: Moment) {
         if !self.session_state.is_current(session) {
             return;

@@ -5,8 +5,9 @@
 //! one; the effective TTL is printed when it is not 1 s. `answer #2 leading 7` responds to a
 //! request, and `renewed 1` acknowledges a renewal. `seen demo rev=9 holder=s1:7 revoked` is an
 //! update from the store, where `s1` is this process's first session and `other` is another
-//! process. `ask-on`, as the first command, makes a waiting contender keep its session after local
-//! expiry. `resume demo s1:7` starts a new contender from a ticket.
+//! process; `notified` is the same from a node. `ask-on`, as the first command, makes a waiting
+//! contender keep its session after local expiry. `resume demo s1:7` starts a new contender
+//! from a ticket.
 
 use std::fmt::Write;
 
@@ -105,14 +106,16 @@ impl Runner {
             }
             "resign" => self.contender.resign(&election, line.option("to").map(candidate)),
             "stopped" => self.contender.on_work_stopped(&election, self.now),
-            "seen" => {
+            verb @ ("seen" | "notified") => {
                 let seen = HolderStatus {
                     revision: Revision::new(line.number("rev")),
                     holder: line.option("holder").map(holder),
                     handover: line.has("handover"),
                     revoked: line.has("revoked"),
                 };
-                self.contender.on_update(&election, &seen, self.now);
+                let deliver =
+                    if verb == "seen" { Contender::on_update } else { Contender::on_notification };
+                deliver(&mut self.contender, &election, &seen, self.now);
             }
             other => panic!("{other} is not a command"),
         }
