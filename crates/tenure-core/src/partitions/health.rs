@@ -16,8 +16,10 @@ use crate::{Moment, Token, work::FailureHistory};
 
 /// How long a failure or a tenure must last to count as persistent.
 pub(super) const STABILITY_WINDOW: Duration = Duration::from_secs(30);
-/// How long a participant stands aside.
+/// How long a participant stands aside the first time.
 pub(super) const STEP_ASIDE_DURATION: Duration = Duration::from_secs(600);
+/// The limit of the backoff.
+const MAX_STEP_ASIDE_DURATION: Duration = Duration::from_secs(24 * 3600);
 /// The polling interval while there are no events.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -34,6 +36,8 @@ pub(super) struct HealthTracker {
     relapsed: BTreeSet<u32>,
     /// The end of the current or last period of standing aside.
     aside_until: Option<Moment>,
+    /// The planned length of that period.
+    aside_duration: Duration,
     /// While standing aside: since when no partition has been stable.
     stalled_since: Option<Moment>,
 }
@@ -137,9 +141,16 @@ impl HealthTracker {
         token.filter(|(token, _)| token.is_none()).map(|(_, since)| *since)
     }
 
-    /// Starts standing aside.
+    /// Starts standing aside. Each return takes partitions from healthy participants, so the period
+    /// doubles until the work has recovered.
     pub(super) fn stand_aside(&mut self, now: Moment) {
-        self.aside_until = Some(now + STEP_ASIDE_DURATION);
+        // The third slow failure can come two recovery periods after the first.
+        let is_relapse = self.aside_until.is_some_and(|returned_at| {
+            now.since(returned_at) < FailureHistory::RECOVERED_AFTER * 3
+        });
+        let duration = if is_relapse { self.aside_duration * 2 } else { STEP_ASIDE_DURATION };
+        self.aside_duration = duration.min(MAX_STEP_ASIDE_DURATION);
+        self.aside_until = Some(now + self.aside_duration);
         self.stalled_since = None;
         self.failures.clear();
         self.relapsed.clear();
@@ -181,6 +192,21 @@ impl HealthTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Regression: a broken participant interrupted healthy work every ten minutes, for ever.
+    #[test]
+    fn period_of_standing_aside_doubles_until_the_work_recovers() {
+        let mut health = HealthTracker::default();
+        let mut returned_at = Moment::default();
+        let minutes_of_work = [1, 1, 25, 1, 1, 1, 1, 1, 1, 1, 30];
+        let minutes_aside = minutes_of_work.map(|minutes| {
+            let now = returned_at + Duration::from_secs(minutes * 60);
+            health.stand_aside(now);
+            returned_at = health.aside_deadline(now).expect("it stands aside");
+            returned_at.since(now).as_secs() / 60
+        });
+        assert_eq!(minutes_aside, [10, 20, 40, 80, 160, 320, 640, 1280, 1440, 1440, 10]);
+    }
 
     #[test]
     fn third_slow_failure_without_a_recovery_is_persistent() {

@@ -150,7 +150,8 @@ impl Shares {
 
     /// Like [`Shares::ended`], but for failed work, which is retried after a delay. If all of this
     /// participant's partitions fail for 30 seconds while most others keep running, the other
-    /// participants take over its share for ten minutes. If only some do, those move.
+    /// participants take over its share for ten minutes, doubled at each relapse. If only some fail,
+    /// those move.
     pub fn failed(&mut self, partition: u32) {
         let now = system::moment();
         self.sharing.failed(partition, now + self.participant.settle_time, now);
@@ -205,7 +206,7 @@ impl Shares {
             tracing::warn!(
                 family = self.participant.family.name,
                 "all partitions fail here while most run elsewhere: other participants take over for \
-                 ten minutes"
+                 ten minutes or more"
             );
             self.seat_claim = ElectionClaim::None;
             self.sharing.set_seated(false);

@@ -242,7 +242,7 @@ fn failing_participant_loses_its_share_temporarily() {
         world.settle(&[]);
         assert!(healthy_lead_all(&world), "{:?}", world.leaders);
         world.failing_participants.clear();
-        world.now = world.now + STEP_ASIDE_DURATION;
+        world.now = world.now + STEP_ASIDE_DURATION * 2;
         world.settle(&[]);
         assert!(world.is_balanced(), "{:?}", world.leaders);
     }
