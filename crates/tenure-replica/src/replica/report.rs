@@ -26,7 +26,8 @@ impl Replica {
         if self.founders.is_waiting() {
             return format!(
                 "the cluster is founded once all its founders have confirmed that they are new; \
-                 still waiting for: {}. If no node has data, and a founder is permanently gone: \
+                 still waiting for: {}. If the cluster has run before, recover it from a node \
+                 with data, or a backup. Only if it never has, and a founder will never come: \
                  `tenure node --founders-missing`",
                 missing.join(", ")
             );
