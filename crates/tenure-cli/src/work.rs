@@ -16,7 +16,9 @@ use tenure_command::{
 use tenure_core::{
     ElectionName, View, WallTime,
     backend::{StoreError, StoreUrl},
-    work::{FailureHistory, FailureReason, Job, JobHealth, Run, RunResult, ServiceStatus},
+    work::{
+        FailureHistory, FailureReason, Job, JobHealth, Run, RunResult, ServiceState, ServiceStatus,
+    },
 };
 use tenure_serve::work::{WorkView, summary_run};
 
@@ -61,8 +63,13 @@ impl WorkSummary {
 }
 
 fn describe_service(status: &ServiceStatus, failures: &FailureHistory, now: WallTime) -> String {
-    let state = if status.is_restarting(now) { "restarting" } else { status.state.as_str() };
-    let mut parts = vec![state.to_owned()];
+    let mut parts = vec![match status.state {
+        state if !status.is_restarting(now) => state.as_str().to_owned(),
+        ServiceState::Running => {
+            format!("running again for {}", time::span(now.since(status.since)))
+        }
+        _ => String::from("restarting"),
+    }];
     parts.extend(status.last_exit.map(|exit| format!("last exit with {exit}")));
     if status.restarts > 0 {
         parts.push(count(status.restarts as usize, "restart"));
@@ -162,4 +169,30 @@ fn unavailable(error: &Error) -> Failure {
     let advice =
         "check that the store runs; if it cannot list its jobs, name one: tenure jobs NAME";
     Failure::new(Exit::Unavailable, "cannot read the run records", error, advice)
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::Token;
+
+    use super::*;
+
+    /// Regression: a command was shown as "restarting" for the first minute of its run.
+    #[test]
+    fn command_that_runs_after_a_failure_is_shown_as_running() {
+        let describe = |state| {
+            let status = ServiceStatus {
+                token: Token::new(1),
+                sequence: 1,
+                state,
+                since: WallTime::from_micros(0),
+                restarts: 0,
+                failures: 1,
+                last_exit: None,
+            };
+            describe_service(&status, &FailureHistory::default(), WallTime::from_micros(12_000_000))
+        };
+        assert_eq!(describe(ServiceState::Running), "running again for 12 s");
+        assert_eq!(describe(ServiceState::Starting), "restarting");
+    }
 }

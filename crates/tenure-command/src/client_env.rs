@@ -66,7 +66,7 @@ pub fn apply(global: &mut GlobalArgs) -> Result<(), clap::Error> {
     let path = args::dir_from_env(PATH_VAR).unwrap_or_else(|| DEFAULT_PATH.into());
     let to_error = |reason: String| {
         let text = format!(
-            "cannot use {}\n{reason}\nthis file names the machine's store: correct it, or give --url",
+            "cannot use {}\n{reason}\nthis file names the machine's store: correct it or its permissions, or give --url",
             path.display()
         );
         clap::Error::raw(ErrorKind::InvalidValue, text)

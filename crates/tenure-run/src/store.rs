@@ -5,6 +5,7 @@ use std::{path::PathBuf, time::Duration};
 
 use tenure::{Elector, ElectorBuilder, Error};
 use tenure_command::{
+    client_env,
     cluster::Cluster,
     dirs,
     error::{CliResult, Exit, Failure},
@@ -238,7 +239,12 @@ impl StoreTarget {
                 if error.is_retryable() { Exit::Unavailable } else { Exit::Internal },
                 format!("cannot contend through {}", self.describe()),
                 error,
-                "check --url, or give --peers",
+                match client_env::applied() {
+                    Some(file) => format!("check {}, which names this store", file.path.display()),
+                    None => String::from(
+                        "check --url or TENURE_URL, and the login and files that it names",
+                    ),
+                },
             ),
         }
     }

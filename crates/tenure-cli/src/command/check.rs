@@ -337,7 +337,7 @@ pub(crate) async fn fetch_voter_view(
     if targets::store_url(global).is_some() {
         return Err(Failure::usage(
             "this store has no quorum of Tenure nodes to check",
-            "",
+            "name an election or a job",
             "tenure check ELECTION, or tenure doctor --url URL",
         ));
     }
