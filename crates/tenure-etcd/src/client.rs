@@ -20,21 +20,21 @@ use tenure_core::{
     Backoff, Span,
     backend::{ConnectError, StoreError, tls_error_hint},
 };
-use tenure_etcd_api::{AuthenticateRequest, AuthenticateResponse};
 use tenure_tls::TlsClient;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_stream::Stream;
 use tonic::{
     Code, Request, Status, Streaming,
     client::Grpc,
-    metadata::{Ascii, MetadataValue},
+    metadata::MetadataValue,
     transport::{Channel, Endpoint},
 };
 use tonic_prost::ProstCodec;
 
 use crate::{
+    login::{AuthToken, Login},
     path,
-    url::{Credentials, EtcdConfig},
+    url::EtcdConfig,
 };
 
 /// etcd closes connections that are pinged more often than every 5 s.
@@ -50,6 +50,43 @@ struct Member {
     channel: Mutex<Channel>,
 }
 
+impl Member {
+    fn channel(&self) -> Channel {
+        self.channel.lock().clone()
+    }
+
+    async fn grpc(&self) -> Result<Grpc<Channel>, Status> {
+        let mut grpc = Grpc::new(self.channel());
+        grpc.ready().await.map_err(|error| Status::unavailable(error_chain(&error)))?;
+        Ok(grpc)
+    }
+
+    async fn call_once<Req, Resp>(
+        &self,
+        path: &'static str,
+        message: Req,
+        token: Option<&AuthToken>,
+    ) -> Result<Resp, Status>
+    where
+        Req: Message + 'static,
+        Resp: Message + Default + 'static,
+    {
+        let mut grpc = self.grpc().await?;
+        let codec: ProstCodec<Req, Resp> = ProstCodec::default();
+        let path_and_query = PathAndQuery::from_static(path);
+        if path == path::KEEP_ALIVE {
+            // KeepAlive is a streaming RPC. Use one stream per request, so that the call's deadline
+            // detects a hung stream.
+            let requests = request(tokio_stream::once(message), token);
+            let responses = grpc.streaming(requests, path_and_query, codec).await?;
+            let response = responses.into_inner().message().await?;
+            return response
+                .ok_or_else(|| Status::unavailable("the stream ended without a response"));
+        }
+        Ok(grpc.unary(request(message, token), path_and_query, codec).await?.into_inner())
+    }
+}
+
 /// Connections to the members of one etcd cluster.
 pub(crate) struct Client {
     members: Vec<Member>,
@@ -57,8 +94,7 @@ pub(crate) struct Client {
     /// A call has succeeded since the last certificate error.
     was_trusted: AtomicBool,
     current: AtomicUsize,
-    credentials: Option<Credentials>,
-    token: Mutex<Option<MetadataValue<Ascii>>>,
+    login: Option<Login>,
     /// Timeout for one attempt on one member.
     pub(crate) attempt_timeout: Duration,
     /// Timeout for a call, including retries.
@@ -126,8 +162,7 @@ impl Client {
             tls,
             was_trusted: AtomicBool::new(false),
             current: AtomicUsize::new(0),
-            credentials: config.credentials.clone(),
-            token: Mutex::new(None),
+            login: config.credentials.clone().map(Login::new),
             attempt_timeout,
             call_timeout,
         })
@@ -163,38 +198,40 @@ impl Client {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, self.attempt_timeout / 2);
         let mut attempts = 0;
         let mut logged_in = false;
-        let mut has_timed_out = false;
         loop {
             let (index, member) = self.current();
             let deadline = call_deadline.min(Instant::now() + self.attempt_timeout);
+            let mut token = None;
             let attempt = async {
-                self.login(member).await?;
-                self.call_once(member, path, message.clone()).await
+                token = self.token(index).await?;
+                member.call_once(path, message.clone(), token.as_ref()).await
             };
             let result = timeout_at(deadline, attempt).await;
-            has_timed_out |= result.is_err();
+            let is_token_suspect = result.is_err() && token.is_some();
             let action = match result {
                 Ok(Ok(response)) => {
                     self.was_trusted.store(true, Ordering::Relaxed);
                     return Ok(response);
                 }
                 Ok(Err(status)) => classify(status),
-                Err(_) => RetryAction::Failover(format!(
-                    "no response within {}",
-                    Span(self.attempt_timeout)
-                )),
+                Err(_) => RetryAction::Failover(self.describe_timeout(token.as_ref())),
             };
             let reason = match action {
                 RetryAction::Fail(status) => return Err(CallError::Rejected(status)),
-                RetryAction::Reauthenticate if self.credentials.is_some() && !logged_in => {
+                RetryAction::Reauthenticate if self.login.is_some() && !logged_in => {
                     logged_in = true;
-                    *self.token.lock() = None;
+                    self.discard_token(token.as_ref());
                     continue;
                 }
                 RetryAction::Reauthenticate => format!("{} does not accept the login", member.name),
                 RetryAction::Failover(cause) => format!("{}: {cause}", member.name),
             };
             self.fail_over(index);
+            // A token contains a log index. An etcd that was restored from a backup waits for that
+            // index instead of rejecting the token.
+            if is_token_suspect && let Some(login) = &self.login {
+                login.refresh(index, member.channel());
+            }
             attempts += 1;
             // Every member has been tried, and retrying does not fix a certificate error.
             if attempts >= self.members.len() && tls_error_hint(&reason).is_some() {
@@ -204,42 +241,12 @@ impl Client {
                 return Err(CallError::Untrusted(reason));
             }
             if attempts % self.members.len() == 0 {
-                // A token contains a log index. An etcd that was restored from a backup waits for
-                // that index instead of rejecting the token.
-                if has_timed_out {
-                    *self.token.lock() = None;
-                }
                 sleep(backoff.next_delay()).await;
             }
             if Instant::now() + INITIAL_BACKOFF >= call_deadline {
                 return Err(CallError::NoResponse(reason));
             }
         }
-    }
-
-    async fn call_once<Req, Resp>(
-        &self,
-        member: &Member,
-        path: &'static str,
-        request: Req,
-    ) -> Result<Resp, Status>
-    where
-        Req: Message + 'static,
-        Resp: Message + Default + 'static,
-    {
-        let mut grpc = self.grpc(member).await?;
-        let codec: ProstCodec<Req, Resp> = ProstCodec::default();
-        let path_and_query = PathAndQuery::from_static(path);
-        if path == path::KEEP_ALIVE {
-            // KeepAlive is a streaming RPC. Use one stream per request, so that the call's deadline
-            // detects a hung stream.
-            let requests = self.request(tokio_stream::once(request));
-            let responses = grpc.streaming(requests, path_and_query, codec).await?;
-            let response = responses.into_inner().message().await?;
-            return response
-                .ok_or_else(|| Status::unavailable("the stream ended without a response"));
-        }
-        Ok(grpc.unary(self.request(request), path_and_query, codec).await?.into_inner())
     }
 
     /// Opens a stream to the current member and returns it with the member's index. The stream ends
@@ -254,10 +261,11 @@ impl Client {
         Resp: Message + Default + 'static,
     {
         let (index, member) = self.current();
+        let mut token = None;
         let open_stream = async {
-            self.login(member).await?;
-            let mut grpc = self.grpc(member).await?;
-            let mut requests = self.request(requests);
+            token = self.token(index).await?;
+            let mut grpc = member.grpc().await?;
+            let mut requests = request(requests, token.as_ref());
             let require_leader = MetadataValue::from_static("true");
             requests.metadata_mut().insert("hasleader", require_leader);
             let codec: ProstCodec<Req, Resp> = ProstCodec::default();
@@ -267,44 +275,40 @@ impl Client {
             Ok(Ok(responses)) => Ok(responses.into_inner()),
             Ok(Err(status)) => {
                 if matches!(classify(status.clone()), RetryAction::Reauthenticate) {
-                    *self.token.lock() = None;
+                    self.discard_token(token.as_ref());
                 }
                 Err(describe_status(&status))
             }
-            Err(_) => Err(format!("no response within {}", Span(self.attempt_timeout))),
+            Err(_) => Err(self.describe_timeout(token.as_ref())),
         };
         (index, result)
     }
 
-    async fn grpc(&self, member: &Member) -> Result<Grpc<Channel>, Status> {
-        let mut grpc = Grpc::new(member.channel.lock().clone());
-        grpc.ready().await.map_err(|error| Status::unavailable(error_chain(&error)))?;
-        Ok(grpc)
+    /// The token for a request to the member with this index, or `None` without credentials.
+    async fn token(&self, index: usize) -> Result<Option<AuthToken>, Status> {
+        let Some(login) = &self.login else { return Ok(None) };
+        login.token(index, self.members[index].channel()).await.map(Some)
     }
 
-    fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        if let Some(token) = &*self.token.lock() {
-            request.metadata_mut().insert("token", token.clone());
+    fn discard_token(&self, rejected: Option<&AuthToken>) {
+        if let Some(login) = &self.login {
+            login.discard(rejected);
         }
-        request
     }
 
-    /// Authenticates if credentials are configured and no token is cached.
-    async fn login(&self, member: &Member) -> Result<(), Status> {
-        let Some(Credentials { user, password }) = &self.credentials else { return Ok(()) };
-        if self.token.lock().is_some() {
-            return Ok(());
-        }
-        let request =
-            AuthenticateRequest { name: user.clone(), password: password.expose().to_owned() };
-        let response: AuthenticateResponse =
-            self.call_once(member, path::AUTHENTICATE, request).await?;
-        let token = response.token.parse();
-        let token = token.map_err(|_| Status::internal("etcd returned a malformed token"))?;
-        *self.token.lock() = Some(token);
-        Ok(())
+    /// `token` is the one that the attempt had obtained.
+    fn describe_timeout(&self, token: Option<&AuthToken>) -> String {
+        let stage = if self.login.is_some() && token.is_none() { " to the login" } else { "" };
+        format!("no response{stage} within {}", Span(self.attempt_timeout))
     }
+}
+
+fn request<T>(message: T, token: Option<&AuthToken>) -> Request<T> {
+    let mut request = Request::new(message);
+    if let Some(token) = token {
+        request.metadata_mut().insert("token", token.clone());
+    }
+    request
 }
 
 /// Why a call failed.

@@ -10,6 +10,7 @@
 mod claims;
 mod client;
 mod keys;
+mod login;
 mod path;
 mod store;
 mod url;

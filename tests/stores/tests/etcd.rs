@@ -282,6 +282,16 @@ fn enable_auth(etcd: &Etcd) {
     }
 }
 
+/// Creates the worker again, which revokes its auth tokens. A restart does not: they are in the log.
+fn recreate_worker(etcd: &Etcd) {
+    for arguments in
+        [&["delete", "worker"][..], &["add", "worker:pass"], &["grant-role", "worker", "jobs"]]
+    {
+        let root = ["--user=root:pass", "--command-timeout=60s", "user"];
+        Etcd::ctl(etcd.port(), &[&root, arguments].concat()).unwrap();
+    }
+}
+
 /// etcd 3.6.0 to 3.6.11 report their version only to root.
 #[tokio::test]
 async fn newer_versions_work_for_non_root_users() {
@@ -323,13 +333,45 @@ async fn logins_are_checked_and_survive_a_restart() {
     let elector = elector.unwrap_or_else(|error| panic!("{error}"));
     let mut first = elector.campaign("first", "c").start().unwrap();
     let leadership = first.elected().await.unwrap();
-    // The restarted member no longer knows the auth token.
     etcd.kill(0);
     etcd.restart(0).unwrap();
     let mut second = elector.campaign("second", "c").start().unwrap();
     let elected = tokio::time::timeout(TEST_TIMEOUT, second.elected()).await;
     drop(elected.expect("no new login").unwrap());
     assert!(leadership.check().is_ok(), "{:?}", leadership.check());
+}
+
+/// Regression: every attempt started its own login and abandoned it at its timeout. etcd hashes the
+/// password all the same, so a slow etcd fell further behind with each retry.
+#[tokio::test]
+async fn slow_login_is_shared_and_outlives_calls() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut etcd = start(dir.path(), 1);
+    enable_auth(&etcd);
+    // About a second for each login, while an attempt gets 450 ms.
+    etcd.bcrypt_cost = 14;
+    etcd.kill(0);
+    etcd.restart(0).unwrap();
+    recreate_worker(&etcd);
+    let connect = Connect {
+        url: etcd.url().replace("etcd://", "etcd://worker:pass@").as_str().into(),
+        process: Incarnation::from_random(1),
+        ttl: Ttl::new(TTL).unwrap(),
+        timeout: TEST_TIMEOUT,
+        only_looks: true,
+    };
+    let backend = tenure_etcd::connect(&connect).await.unwrap_or_else(|error| panic!("{error}"));
+
+    recreate_worker(&etcd);
+    let logins_before = etcd.logins().unwrap();
+    let mut readers = tokio::task::JoinSet::new();
+    for number in 0..20 {
+        let backend = Arc::clone(&backend);
+        let election = ElectionName::new(format!("e{number}")).unwrap();
+        readers.spawn(async move { while backend.look(vec![election.clone()]).await.is_err() {} });
+    }
+    tokio::time::timeout(TEST_TIMEOUT, readers.join_all()).await.expect("no login succeeded");
+    assert_eq!(etcd.logins().unwrap() - logins_before, 1);
 }
 
 /// A learner responds to some requests, but cannot serve elections.

@@ -23,6 +23,9 @@ pub struct Etcd {
     dir: PathBuf,
     /// Heartbeat interval and election timeout in milliseconds; `None` for etcd's defaults.
     timing: Option<(u32, u32)>,
+    /// The bcrypt cost of passwords that are set after the next start. At etcd's default of 10, a
+    /// login on a busy host can outlast a short lease.
+    pub bcrypt_cost: u8,
     ports: Vec<(u16, u16)>,
     members: Vec<Option<Server>>,
 }
@@ -72,7 +75,7 @@ impl Etcd {
         let members = (0..members).map(|_| None).collect();
         let program = program.to_owned();
         let dir = dir.to_owned();
-        let mut etcd = Self { program, dir, timing, ports, members };
+        let mut etcd = Self { program, dir, timing, bcrypt_cost: 4, ports, members };
         for index in 0..etcd.members.len() {
             etcd.members[index] = Some(etcd.spawn(index, etcd.ports[index].0)?);
         }
@@ -101,8 +104,7 @@ impl Etcd {
             ])
             .args(["--initial-cluster", &cluster.join(",")])
             .args(["--logger", "zap", "--log-outputs", "stderr"]);
-        // At the default cost, a login on a busy host outlasts the request timeout of a short lease.
-        command.args(["--bcrypt-cost", "4"]);
+        command.args(["--bcrypt-cost", &self.bcrypt_cost.to_string()]);
         if let Some((heartbeat, election)) = self.timing {
             command.args(["--heartbeat-interval", &heartbeat.to_string()]);
             command.args(["--election-timeout", &election.to_string()]);
@@ -184,6 +186,13 @@ impl Etcd {
         } else {
             Err(io::Error::other(String::from_utf8_lossy(&stderr).into_owned()))
         }
+    }
+
+    /// The number of logins that the first member has received since it started.
+    #[must_use]
+    pub fn logins(&self) -> Option<u64> {
+        let labels = r#"grpc_method="Authenticate",grpc_service="etcdserverpb.Auth",grpc_type="unary""#;
+        metric(self.port(), &format!("grpc_server_started_total{{{labels}}}"))
     }
 
     /// The first member's client port.
