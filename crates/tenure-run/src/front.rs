@@ -52,14 +52,13 @@ use crate::{
     process_tree::{self, WaitResult},
     settings::Settings,
     shared_deadline::SharedDeadline,
-    sigint::SigintWatcher,
+    sigint::{CtrlC, SigintWatcher},
     signals::{SIGCHLD, SIGINT, SIGTSTP, SignalReader},
+    supervisor_loss::{LOST_VAR, REASON_KILLED, REASON_STALLED, advice},
 };
 
 /// Set in the environment of the supervisor.
 pub(crate) const SUPERVISOR_VAR: &str = "TENURE_RUN_WARDEN";
-/// Set for a restarted supervisor: the token of the lost tenure, and the reason.
-const LOST_VAR: &str = "TENURE_RUN_LOST";
 /// After the deadline, the kill is repeated with backoff while the supervisor is unresponsive.
 const MIN_KILL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_KILL_INTERVAL: Duration = Duration::from_secs(1);
@@ -110,6 +109,7 @@ struct Front {
     standby_delay: Option<Duration>,
     /// The signal that requested shutdown.
     stop_signal: Option<i32>,
+    ctrl_c: CtrlC,
     /// Delay before the process table is scanned again.
     kill_interval: Duration,
     manager: ServiceManager,
@@ -142,6 +142,7 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
         addresses: settings.options.address.clone(),
         standby_delay: settings.standby_after_loss().then_some(settings.options.restart.backoff.0),
         stop_signal: None,
+        ctrl_c: CtrlC::NotPressed,
         kill_interval: MIN_KILL_INTERVAL,
         manager,
         is_on_terminal,
@@ -150,7 +151,9 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
     };
     let code = front.run_loop();
     front.reclaim_terminal();
-    code
+    let ctrl_c = front.ctrl_c;
+    drop(front);
+    code.inspect(|code| ctrl_c.pass_to_caller(*code))
 }
 
 impl Helpers {
@@ -261,6 +264,9 @@ impl Front {
 
     fn next_signal(&mut self) -> Option<(i32, bool)> {
         let signal = self.signals.next();
+        if signal == Some((SIGINT, true)) {
+            self.ctrl_c = CtrlC::FrontGroup;
+        }
         let stop = signal.filter(|(number, _)| STOP_SIGNALS.contains(number));
         self.stop_signal = stop.map(|(number, _)| number).or(self.stop_signal);
         signal
@@ -399,6 +405,7 @@ impl Front {
                 WaitResult::Exited(pid, end)
                     if self.helpers.sigint.as_ref().is_some_and(|child| child.pid() == pid) =>
                 {
+                    self.ctrl_c.on_watcher_exit(end);
                     if let Some((message, next_watcher)) = self
                         .helpers
                         .sigint
@@ -423,8 +430,12 @@ impl Front {
         if let Some(backstop) = self.helpers.backstop.take() {
             backstop.kill();
         }
-        if let Some(sigint) = self.helpers.sigint.take() {
-            sigint.kill();
+        match self.helpers.sigint.take() {
+            Some(sigint) if end == End::Code(Exit::Interrupted.code()) => {
+                self.ctrl_c.on_watcher_exit(sigint.finish());
+            }
+            Some(sigint) => sigint.kill(),
+            None => {}
         }
         while let RecvResult::Message(message, file) = self.helpers.ipc.try_recv() {
             self.on_message(message, file);
@@ -528,35 +539,6 @@ impl Front {
     }
 }
 
-/// Advice for the user when the supervisor was killed and is not restarted.
-fn advice(is_late: bool, had_started: bool, took_slot: bool) -> String {
-    let warning = if is_late {
-        "check what it wrote; a fence (docs/fencing.md) rejects late writes. Then "
-    } else {
-        ""
-    };
-    let suffix = match (took_slot, had_started) {
-        (false, _) => "",
-        (true, true) => " with --rerun: its slot is taken, and its work is not done",
-        // The supervisor may have given the slot back, and another instance may have it now.
-        (true, false) => "; if its slot is taken by then and the work is not done, add --rerun",
-    };
-    format!("{warning}start it again{suffix}")
-}
-
-/// Loss reason: the host or the supervisor was frozen for longer than the lease.
-const REASON_STALLED: &str = "stalled";
-/// Loss reason: the supervisor was killed.
-const REASON_KILLED: &str = "supervisor_killed";
-
-/// The tenure that the previous supervisor lost, and the reason.
-pub(crate) fn previous_loss() -> Option<(Token, &'static str)> {
-    let value = std::env::var(LOST_VAR).ok()?;
-    let (token, reason) = value.split_once(' ')?;
-    let token = token.parse().ok().filter(|token| *token > 0)?;
-    Some((Token::new(token), if reason == REASON_STALLED { REASON_STALLED } else { REASON_KILLED }))
-}
-
 /// Whether this is a job-control stop signal.
 pub(crate) fn is_terminal_stop(signal: i32) -> bool {
     signal == SIGTSTP || signal == Signal::TTIN.as_raw() || signal == Signal::TTOU.as_raw()
@@ -566,24 +548,4 @@ pub(crate) fn is_terminal_stop(signal: i32) -> bool {
 pub(crate) fn parent() -> Option<Pid> {
     let value: i32 = std::env::var(SUPERVISOR_VAR).ok()?.parse().ok()?;
     rustix::process::getppid().filter(|parent| parent.as_raw_nonzero().get() == value)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Regression: an instance that had only waited advised `--rerun`, which would rerun the job.
-    #[test]
-    fn rerun_flag_is_advised_only_if_work_had_started() {
-        let rerun = " with --rerun: its slot is taken";
-        for is_late in [false, true] {
-            assert!(advice(is_late, true, true).contains(rerun));
-            assert!(!advice(is_late, true, false).contains("--rerun"));
-        }
-        let standby_advice = advice(false, false, true);
-        assert!(
-            standby_advice.starts_with("start it again; if its slot is taken"),
-            "{standby_advice}"
-        );
-    }
 }

@@ -63,6 +63,7 @@ mod slots;
 mod store;
 mod store_thread;
 mod supervisor;
+mod supervisor_loss;
 mod systemd;
 
 use std::{os::unix::process::CommandExt, process::ExitCode};

@@ -7,6 +7,8 @@
 //!   stop `tenure run`.
 //! - Otherwise Ctrl-C is left to the command: a shell, for example, keeps running. If the command
 //!   ignores SIGINT, pressing Ctrl-C twice makes tenure kill it.
+//!
+//! A script that called `tenure run` misses the signal, too: see [`CtrlC::pass_to_caller`].
 
 use std::{
     ffi::OsString,
@@ -18,7 +20,9 @@ use std::{
 
 use rustix::{
     event::{PollFd, PollFlags, poll},
-    process::{PidfdFlags, Signal, pidfd_open},
+    process::{
+        PidfdFlags, Signal, getpid, getsid, kill_current_process_group, kill_process, pidfd_open,
+    },
 };
 use tenure_command::{
     error::Exit,
@@ -40,8 +44,40 @@ const NOT_PRESSED: u8 = 0;
 const PRESSED_TWICE: u8 = 1;
 /// Helper exit code: Ctrl-C was pressed in `reports_each` mode. Code 2 is a usage error.
 const PRESSED: u8 = 3;
+/// Helper exit code: the command exited after a Ctrl-C that was left to it.
+const PRESSED_EARLIER: u8 = 4;
 /// Maximum time between two key presses that count as one double press.
 const DOUBLE_PRESS_WINDOW: Duration = Duration::from_secs(5);
+
+/// The process group to which the terminal last sent SIGINT.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CtrlC {
+    NotPressed,
+    /// That of the front process, and of a script that called it.
+    FrontGroup,
+    CommandGroup,
+}
+
+impl CtrlC {
+    pub(crate) fn on_watcher_exit(&mut self, status: End) {
+        if matches!(status, End::Code(PRESSED | PRESSED_TWICE | PRESSED_EARLIER)) {
+            *self = Self::CommandGroup;
+        }
+    }
+
+    /// If Ctrl-C ended the run, terminates by SIGINT: a shell stops its script or loop only if it got
+    /// the signal and its child died of it. A session leader has no caller on its terminal.
+    pub(crate) fn pass_to_caller(self, code: u8) {
+        let is_session_leader = getsid(None) == Ok(getpid());
+        if self == Self::NotPressed || code != Exit::Interrupted.code() || is_session_leader {
+            return;
+        }
+        if self == Self::CommandGroup {
+            let _ = kill_current_process_group(Signal::INT);
+        }
+        signals::terminate_by(nix::sys::signal::SIGINT);
+    }
+}
 
 /// The front process's handle to the helper.
 #[derive(Debug)]
@@ -69,6 +105,14 @@ impl SigintWatcher {
 
     pub(crate) fn pid(&self) -> u32 {
         self.process.id()
+    }
+
+    /// Waits for the helper, which exits once the command is dead, and returns its exit status.
+    pub(crate) fn finish(mut self) -> End {
+        // It may have been stopped with the command's group.
+        let _ = to_pid(self.pid()).map(|pid| kill_process(pid, Signal::CONT));
+        let code = self.process.wait().ok().and_then(|status| status.code()?.try_into().ok());
+        End::Code(code.unwrap_or(NOT_PRESSED))
     }
 
     /// Handles the helper's exit. If it reported Ctrl-C, returns the message to send to the
@@ -111,6 +155,7 @@ fn listen(command_pid: u32, front_pid: u32, reports_each: bool, output: Output) 
     let pid = to_pid(command_pid).ok_or(io::ErrorKind::NotFound)?;
     let command_pidfd = pidfd_open(pid, PidfdFlags::empty())?;
     let mut last_press_at: Option<Instant> = None;
+    let mut final_code = NOT_PRESSED;
     loop {
         let mut sources =
             [PollFd::new(&signals, PollFlags::IN), PollFd::new(&command_pidfd, PollFlags::IN)];
@@ -132,9 +177,10 @@ fn listen(command_pid: u32, front_pid: u32, reports_each: bool, output: Output) 
             if reports_each {
                 return Ok(PRESSED);
             }
+            final_code = PRESSED_EARLIER;
         }
         if sources[1].revents().contains(PollFlags::IN) {
-            return Ok(NOT_PRESSED);
+            return Ok(final_code);
         }
     }
 }

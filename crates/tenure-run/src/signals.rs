@@ -72,6 +72,12 @@ pub(crate) fn restore_mask(original_mask: u64) -> io::Result<()> {
     Ok(unblock.thread_unblock()?)
 }
 
+/// Terminates this process by a signal that it blocks or handles.
+pub(crate) fn terminate_by(signal: Signal) {
+    let _ = SigSet::from(signal).thread_unblock();
+    let _ = signal_hook::low_level::emulate_default_handler(signal as i32);
+}
+
 /// The current signal mask.
 pub(crate) fn current_mask() -> u64 {
     parse_mask(&fs::read_to_string("/proc/self/status").unwrap_or_default(), BLOCKED_FIELD)

@@ -38,7 +38,7 @@ use crate::{
     address::{Addresses, no_link_message},
     children::{ChildKind, Children, KillOutcome, grow_descriptor_table},
     environment::{HookContext, candidate_id},
-    front::{is_terminal_stop, previous_loss},
+    front::is_terminal_stop,
     health::{CheckOutcome, Health, NOT_READY},
     http::SharedStatus,
     ipc::{Message, RecvResult},
@@ -49,6 +49,7 @@ use crate::{
     settings::Settings,
     signals::{SIGINT, SignalReader},
     store_thread::{SharedLease, StoreCommand},
+    supervisor_loss::previous_loss,
 };
 
 /// How often to poll a network device whose link is down.

@@ -6,7 +6,9 @@ use std::{
     process::Command,
 };
 
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::Signal;
+
+use crate::signals;
 
 /// Variables that name the process they are meant for.
 const PID_VARIABLES: [&str; 3] = ["LISTEN_PID", "WATCHDOG_PID", "SYSTEMD_EXEC_PID"];
@@ -49,7 +51,6 @@ pub(crate) fn command_environment() -> Vec<(OsString, OsString)> {
 pub(crate) fn exit_by_signal(code: u8) {
     let signal = CLEAN_SIGNALS.into_iter().find(|signal| 128 + *signal as i32 == i32::from(code));
     if let Some(signal) = signal.filter(|_| holds_pid("SYSTEMD_EXEC_PID", std::process::id())) {
-        let _ = SigSet::from(signal).thread_unblock();
-        let _ = signal_hook::low_level::emulate_default_handler(signal as i32);
+        signals::terminate_by(signal);
     }
 }

@@ -15,3 +15,4 @@ mod partitions;
 mod records;
 mod semaphores;
 mod stores;
+mod terminal;

@@ -1,0 +1,154 @@
+//! `tenure run` on a terminal: input, Ctrl-C and job control.
+
+use std::process::Stdio;
+
+/// Runs the program on its own terminal. See [`run_shell_on_terminal`].
+fn run_on_terminal(line: &str, dialogue: &[(&str, &str)]) -> (Option<i32>, String) {
+    // Without `exec`, the parent shell would also be interrupted, and its exit code would be
+    // reported.
+    run_shell_on_terminal(&format!("exec {} {line}", env!("CARGO_BIN_EXE_tenure")), dialogue)
+}
+
+/// Runs a command line on its own terminal. For each pair in `dialogue`, waits for the first string
+/// to appear and then types the second. Returns the exit code and all output.
+fn run_shell_on_terminal(line: &str, dialogue: &[(&str, &str)]) -> (Option<i32>, String) {
+    let dir = tempfile::tempdir().unwrap();
+    let mut child = std::process::Command::new("script")
+        .args(["-qec", line, "/dev/null"])
+        .env("SHELL", "/bin/sh")
+        .env_remove("TENURE_URL")
+        .env("TENURE_ELECTIONS", dir.path())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut stdin = child.stdin.take().unwrap();
+    let mut stdout = child.stdout.take().unwrap();
+    let mut transcript = Vec::new();
+    let mut bytes = [0; 256];
+    let mut dialogue = dialogue.iter();
+    let mut next = dialogue.next();
+    while let Ok(length @ 1..) = std::io::Read::read(&mut stdout, &mut bytes) {
+        transcript.extend_from_slice(&bytes[..length]);
+        let text = String::from_utf8_lossy(&transcript).into_owned();
+        if let Some((_, typed)) = next.filter(|(prompt, _)| text.contains(prompt)) {
+            std::io::Write::write_all(&mut stdin, typed.as_bytes()).unwrap();
+            next = dialogue.next();
+        }
+    }
+    let code = child.wait().unwrap().code();
+    (code, String::from_utf8_lossy(&transcript).into_owned())
+}
+
+#[test]
+fn command_owns_the_terminal() {
+    let script = r#"-q run demo -- sh -c 'trap "echo caught; exit 5" INT; echo up; while :; do sleep 0.02; done'"#;
+    let (code, transcript) = run_on_terminal(script, &[("up", "\u{3}")]);
+    assert_eq!(code, Some(5), "{transcript}");
+    assert!(transcript.contains("caught"), "{transcript}");
+    let script = r#"-q run demo -- sh -c 'echo up; read line; echo "read <$line>"'"#;
+    let (code, transcript) = run_on_terminal(script, &[("up", "typed\n")]);
+    assert_eq!(code, Some(0), "{transcript}");
+    assert!(transcript.contains("read <typed>"), "{transcript}");
+    // A repeated Ctrl-C kills a command that ignores SIGINT. A command that handles it receives
+    // every Ctrl-C. Both scripts first wait for the wrapper's SIGINT watcher to start.
+    let wait_for_watcher = "until pgrep -g 0 -f __ea[r] >/dev/null; do sleep 0.02; done; echo up";
+    let script = format!(
+        r#"run demo -- sh -c 'trap "" INT; {wait_for_watcher}; while :; do sleep 0.02; done'"#
+    );
+    let (code, transcript) =
+        run_on_terminal(&script, &[("up", "\u{3}"), ("press it again", "\u{3}")]);
+    assert_eq!(code, Some(137), "{transcript}");
+    let script = format!(
+        r#"run demo -- sh -c 'n=0; trap "echo \$((n+=1))" INT; {wait_for_watcher}; while [ $n != 3 ]; do sleep 0.02; done; exit 0'"#
+    );
+    let keys = [("up", "\u{3}"), ("^C1", "\u{3}"), ("^C2", "\u{3}")];
+    let (code, transcript) = run_on_terminal(&script, &keys);
+    assert!(code == Some(0) && !transcript.contains("press it again"), "{code:?} {transcript}");
+}
+
+#[test]
+fn ctrl_c_stops_a_service_instead_of_restarting_it() {
+    let wait_for_watcher = "until pgrep -g 0 -f __ea[r] >/dev/null; do sleep 0.02; done";
+    let service = |trap: &str| {
+        format!(
+            "run demo --forever --drain-timeout 1m -- \
+             sh -c '{trap} {wait_for_watcher}; echo up; while :; do sleep 0.02; done'"
+        )
+    };
+    for (trap, expected) in [("", 130), (r#"trap "exit 0" INT;"#, 0)] {
+        let (code, transcript) = run_on_terminal(&service(trap), &[("up", "\u{3}")]);
+        assert!(code == Some(expected) && transcript.contains("resigns"), "{code:?} {transcript}");
+    }
+    // A second Ctrl-C ends a drain.
+    let draining = service(&format!(r#"trap "sleep 1; {wait_for_watcher}; echo draining" INT;"#));
+    let (code, transcript) = run_on_terminal(&draining, &[("up", "\u{3}"), ("draining", "\u{3}")]);
+    assert_eq!(code, Some(137), "{transcript}");
+}
+
+/// Regression: a loop around `tenure lock` went on after Ctrl-C.
+#[test]
+fn ctrl_c_stops_the_calling_script_unless_the_command_handles_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = dir.path().join("script");
+    let lock = format!("{} lock demo --", env!("CARGO_BIN_EXE_tenure"));
+    let up = "until pgrep -g 0 -f __ea[r] >/dev/null; do sleep 0.02; done; echo up";
+    let forever = "while :; do sleep 0.02; done";
+    let behind_holder = format!(
+        "{lock} sh -c 'touch $0.held; while [ -e $0.held ]; do sleep 0.02; done' $0 </dev/null &
+         trap 'rm $0.held' EXIT; until [ -e $0.held ]; do sleep 0.02; done; {lock} true"
+    );
+    for shell in ["sh", "bash"] {
+        for (line, prompt, goes_on) in [
+            (format!("{lock} sh -c '{up}; {forever}'"), Some("up"), false),
+            (behind_holder.clone(), Some("waits"), false),
+            (format!("{lock} sh -c 'trap \"exit 0\" INT; {up}; {forever}'"), Some("up"), true),
+            (format!("{lock} sh -c 'kill -INT $$'"), None, true),
+        ] {
+            std::fs::write(&script, format!("{line}\necho went on")).unwrap();
+            let keys = prompt.map(|prompt| (prompt, "\u{3}"));
+            let command = format!("exec {shell} {}", script.display());
+            let (_, transcript) = run_shell_on_terminal(&command, keys.as_slice());
+            assert_eq!(transcript.contains("went on"), goes_on, "{shell}: {line}: {transcript}");
+        }
+    }
+}
+
+/// Regression: a job that exited in the background took the terminal from the shell, which then
+/// exited too.
+#[test]
+fn background_wrapper_leaves_terminal_to_shell() {
+    let program = env!("CARGO_BIN_EXE_tenure");
+    // The command exits only in the background, because nothing writes to the FIFO earlier. It
+    // spawns no process: a shell stopped in the middle of `vfork` does not stop, with or without a
+    // wrapper.
+    let dir = tempfile::tempdir().unwrap();
+    let pipe = dir.path().join("pipe");
+    let mode = nix::sys::stat::Mode::S_IRWXU;
+    nix::unistd::mkfifo(&pipe, mode).unwrap();
+    let pipe = pipe.display();
+    // The terminal echoes input, which must not match the expected output.
+    let start = format!("{program} -q run demo -- sh -c 'echo u\"\"p; read line < {pipe}'\n");
+    let resume = format!("bg; echo > {pipe}; wait; echo aw\"\"ake\n");
+    let dialogue = [
+        ("", start.as_str()),
+        ("up\r\n", "\u{1a}"),
+        ("topped", resume.as_str()),
+        ("awake", "exit 5\n"),
+    ];
+    let (code, transcript) = run_shell_on_terminal("exec sh -i", &dialogue);
+    assert_eq!(code, Some(5), "{transcript}");
+}
+
+/// Regression: the dead command's process group kept the terminal, so key presses were lost.
+#[test]
+fn restarted_command_gets_terminal_after_supervisor_is_killed() {
+    let dir = tempfile::tempdir().unwrap();
+    // On its first run, the command kills its parent.
+    let script = format!(
+        r#"-q run demo --on-lost standby --backoff 1ms..1ms -- sh -c 'if test -e {0}; then trap "exit 5" INT; echo ready; n=0; while [ $n != 400 ]; do sleep 0.02; n=$((n+1)); done; exit 6; fi; touch {0}; kill -9 $PPID; sleep 1000'"#,
+        dir.path().join("once").display()
+    );
+    let (code, transcript) = run_on_terminal(&script, &[("ready", "\u{3}")]);
+    assert_eq!(code, Some(5), "{transcript}");
+}
