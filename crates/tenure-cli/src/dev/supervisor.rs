@@ -312,15 +312,18 @@ impl Supervisor {
 
     /// Builds the error for a node that exited during startup.
     fn startup_failure(&self, name: &NodeName, status: &str) -> Failure {
+        const CONFLICT_ADVICE: &str =
+            "stop what uses it, or start another cluster: tenure dev --dir DIR";
         let log = self.cluster_dir.log_file(name);
         match last_failure(&self.cluster_dir, name) {
             Some(failure) => {
                 let advice = match failure.exit {
                     // The node's advice to pick another port does not apply, because its peers know
                     // its current port. The etcd port, however, can be changed.
-                    Exit::Conflict if !failure.advice.contains("--etcd") => String::from(
-                        "stop what uses it, or start another cluster: tenure dev --dir DIR",
+                    Exit::Conflict if self.settings.etcd.is_some() => format!(
+                        "{CONFLICT_ADVICE}; if it is an etcd port, give another one with --etcd"
                     ),
+                    Exit::Conflict => CONFLICT_ADVICE.into(),
                     _ => failure.advice,
                 };
                 Failure { message: format!("{name}: {}", failure.message), advice, ..failure }
