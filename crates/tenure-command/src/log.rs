@@ -16,11 +16,13 @@ pub fn init(global: &GlobalArgs, default_filter: &str) {
     let at_level = |level: LevelFilter| Targets::new().with_default(level);
     let level = match (global.quiet, global.verbose) {
         (true, _) => at_level(LevelFilter::ERROR),
-        // Commands print their campaign events themselves.
+        // Commands print their campaign events and a store's outage themselves. ZooKeeper's client
+        // would add a warning for each attempt to reconnect.
         (false, 0) => default_filter
             .parse()
             .unwrap_or_else(|_| at_level(LevelFilter::WARN))
-            .with_target("tenure::elections", LevelFilter::OFF),
+            .with_target("tenure::elections", LevelFilter::OFF)
+            .with_target("zookeeper_client::session", LevelFilter::ERROR),
         (false, 1) => at_level(LevelFilter::INFO),
         (false, 2) => at_level(LevelFilter::DEBUG),
         (false, _) => at_level(LevelFilter::TRACE),

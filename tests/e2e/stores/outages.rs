@@ -16,6 +16,7 @@ use crate::support::{
     process::{Process, program},
     skip_test,
     web::HttpClient,
+    wrapper::{SLEEPER, Wrapper},
 };
 
 /// Regression: during an outage, every command reported itself ready and its store up, and named
@@ -77,6 +78,25 @@ fn no_command_is_ready_while_its_store_is_frozen() {
     }
     redis.signal(Signal::CONT);
     wait_for_readiness(200, 1);
+}
+
+/// Regression: the client library logged a warning for each attempt to reconnect.
+#[test]
+fn zookeeper_outage_is_logged_only_by_tenure() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = ZooKeeper::start(dir.path(), 2).unwrap();
+    let journal = Arc::<Journal>::default();
+    let args = format!("--forever --ttl 3s --url {}", server.url());
+    let service = Wrapper::spawn(dir.path(), &journal, "a", "web", &args, SLEEPER);
+    service.wait_for("elected");
+    let position = journal.position();
+    // Without a quorum, the other server accepts connections and closes them.
+    server.kill(0);
+    service.wait_from(position, "unanswered");
+    server.restart(0).unwrap();
+    service.wait_from(position, "elected");
+    let log = service.process.stderr();
+    assert!(!log.contains("zookeeper_client"), "{log}");
 }
 
 /// Runs a job against the server at `port`, using a hostname whose first address drops packets.

@@ -191,7 +191,8 @@ impl Etcd {
     /// The number of logins that the first member has received since it started.
     #[must_use]
     pub fn logins(&self) -> Option<u64> {
-        let labels = r#"grpc_method="Authenticate",grpc_service="etcdserverpb.Auth",grpc_type="unary""#;
+        let labels =
+            r#"grpc_method="Authenticate",grpc_service="etcdserverpb.Auth",grpc_type="unary""#;
         metric(self.port(), &format!("grpc_server_started_total{{{labels}}}"))
     }
 

@@ -123,7 +123,7 @@ impl StoreReport {
         line("shortest lease", span(capabilities.shortest_ttl));
         line("leases end by", capabilities.expired_by.clone());
         line("order of arrival", yes_no(capabilities.queue));
-        line("named hand-over", yes_no(capabilities.transfer));
+        line("hand-over in the library", yes_no(capabilities.transfer));
         lines.join("\n")
     }
 
