@@ -85,7 +85,6 @@ pub(crate) fn run(args: &TestArgs) -> Outcome {
     if failed.is_empty() || args.keep_going {
         run_concurrently(&plan, args, &mut failed);
     }
-    run_in_order(&plan.after, args, &mut failed);
 
     for (tiers, failure) in &selection.skipped {
         let names: Vec<_> = tiers.iter().map(Tier::to_string).collect();
@@ -153,7 +152,7 @@ fn run_in_order<'a>(steps: &'a [Step], args: &TestArgs, failed: &mut Vec<&'a Ste
     }
 }
 
-/// Runs the tests, and the background steps at the same time.
+/// Runs the tests and the steps after them, and the background steps at the same time.
 fn run_concurrently<'a>(plan: &'a Plan, args: &TestArgs, failed: &mut Vec<&'a Step>) {
     thread::scope(|scope| {
         let background = scope.spawn(|| {
@@ -163,6 +162,7 @@ fn run_concurrently<'a>(plan: &'a Plan, args: &TestArgs, failed: &mut Vec<&'a St
             failures.take(max_failures).collect::<Vec<_>>()
         });
         run_in_order(&plan.tests, args, failed);
+        run_in_order(&plan.after, args, failed);
         if !plan.background.is_empty() && !background.is_finished() {
             println!("==> waiting for the background steps");
         }

@@ -41,7 +41,7 @@ pub(super) struct Plan {
     /// Tests without retries, which must not compete with other steps.
     pub(super) alone: Vec<Step>,
     pub(super) tests: Vec<Step>,
-    /// Steps that run concurrently with the tests.
+    /// Steps that use the CPU time that `tests` and `after` leave.
     pub(super) background: Vec<Step>,
     /// Steps that use the binary built for the tests.
     pub(super) after: Vec<Step>,
