@@ -79,6 +79,9 @@ def check_installs(package: str, installs: list[str]) -> None:
         has_namespaces = shutil.which("unshare") and not subprocess.call([*UNSHARE, "true"])
         for commands in installs:
             run("bash", "-ec", commands, cwd=project, env=env)
+            if "npm install" in commands:
+                # Otherwise the project's next `npm install` would change what is installed.
+                run("npm", "ls", cwd=project, env=env)
             if " install " in commands:
                 run(*(UNSHARE if has_namespaces else ()), *first_run, cwd=project)
 
