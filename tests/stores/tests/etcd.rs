@@ -288,7 +288,7 @@ fn recreate_worker(etcd: &Etcd) {
         [&["delete", "worker"][..], &["add", "worker:pass"], &["grant-role", "worker", "jobs"]]
     {
         let root = ["--user=root:pass", "--command-timeout=60s", "user"];
-        Etcd::ctl(etcd.port(), &[&root, arguments].concat()).unwrap();
+        Etcd::ctl(etcd.port(), &[&root, arguments].concat()).expect("etcdctl user");
     }
 }
 
