@@ -26,7 +26,7 @@ use std::{
 
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
-    process::{Pid, Signal, getpgrp, getpid, kill_process, set_child_subreaper},
+    process::{Pid, Signal, getpid, kill_current_process_group, kill_process, set_child_subreaper},
     termios::{tcgetpgrp, tcsetpgrp},
     time::{
         Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create,
@@ -49,7 +49,7 @@ use crate::{
     machine::{ALARM, End, FAILED, LOST_KILLED, STOP_SIGNALS},
     notify::ServiceManager,
     predecessor,
-    process_tree::{self, WaitResult},
+    process_tree::{self, WaitResult, own_group},
     settings::Settings,
     shared_deadline::SharedDeadline,
     sigint::{CtrlC, SigintWatcher},
@@ -126,7 +126,7 @@ pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) 
     predecessor::wait_for_exit(settings, &signals, output);
     set_child_subreaper(Some(getpid()))
         .map_err(|error| Failure::out_of_resources("cannot adopt orphans", error))?;
-    let is_on_terminal = tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp());
+    let is_on_terminal = tcgetpgrp(io::stdin()).is_ok_and(|group| own_group() == Some(group));
     let timer =
         timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)
             .map_err(|error| Failure::out_of_resources("cannot create a timer", error))?;
@@ -258,7 +258,7 @@ impl Front {
     /// Takes the terminal back after the command has exited, unless the shell already has it.
     fn reclaim_terminal(&self) {
         if self.is_on_terminal && tcgetpgrp(io::stdin()).is_ok_and(process_tree::is_group_empty) {
-            let _ = tcsetpgrp(io::stdin(), getpgrp());
+            let _ = own_group().map(|group| tcsetpgrp(io::stdin(), group));
         }
     }
 
@@ -312,7 +312,13 @@ impl Front {
             }
             Message::Disarmed => (helpers.armed, helpers.lock) = (None, None),
             // Stop too, so that the shell takes the terminal back and can resume the job later.
-            Message::Stopped => _ = kill_process(getpid(), Signal::STOP),
+            Message::Stopped => {
+                if helpers.sigint.is_some() {
+                    // A calling script missed the signal, because the command has the terminal.
+                    let _ = kill_current_process_group(Signal::TSTP);
+                }
+                let _ = kill_process(getpid(), Signal::STOP);
+            }
             Message::Standby => self.manager.notify_standby(),
             Message::Running(is_running) => self.manager.set_command_running(is_running),
             Message::Notify(text) => self.manager.notify(&text),

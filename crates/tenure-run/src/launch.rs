@@ -19,7 +19,7 @@ use std::{
 };
 
 use nix::errno::Errno;
-use rustix::process::{Signal, getpgrp};
+use rustix::process::Signal;
 use tenure_command::{
     error::{Exit, Failure},
     output::{Color, Output},
@@ -30,7 +30,7 @@ use tenure_quorum::clock;
 
 use crate::{
     machine::{FAILED, LOST},
-    signals, systemd,
+    process_tree, signals, systemd,
 };
 
 /// First argument of the launcher process.
@@ -99,7 +99,8 @@ impl LaunchSpec {
             // From a background group, `tcsetpgrp` would stop this process with SIGTTOU, but the
             // mask inherited from the supervisor blocks it. If the call fails, the command runs in
             // the background.
-            let _ = rustix::termios::tcsetpgrp(io::stdin(), getpgrp());
+            let _ = process_tree::own_group()
+                .map(|group| rustix::termios::tcsetpgrp(io::stdin(), group));
         }
         signals::restore_mask(self.signal_mask)
             .map_err(|error| to_failure("cannot restore the command's signal mask", error))

@@ -122,6 +122,11 @@ pub(crate) fn group_of(pid: u32) -> Option<u32> {
     u32::try_from(group.as_raw()).ok().filter(|group| *group > 0)
 }
 
+/// This process's group. See [`group_of`].
+pub(crate) fn own_group() -> Option<Pid> {
+    group_of(std::process::id()).and_then(to_pid)
+}
+
 /// Whether a process group is empty.
 pub(crate) fn is_group_empty(group: Pid) -> bool {
     test_kill_process_group(group) == Err(Errno::SRCH)

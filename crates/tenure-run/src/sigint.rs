@@ -18,11 +18,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use nix::unistd::{getpid, getsid};
 use rustix::{
     event::{PollFd, PollFlags, poll},
-    process::{
-        PidfdFlags, Signal, getpid, getsid, kill_current_process_group, kill_process, pidfd_open,
-    },
+    process::{PidfdFlags, Signal, kill_current_process_group, kill_process, pidfd_open},
 };
 use tenure_command::{
     error::Exit,
@@ -68,6 +67,7 @@ impl CtrlC {
     /// If Ctrl-C ended the run, terminates by SIGINT: a shell stops its script or loop only if it got
     /// the signal and its child died of it. A session leader has no caller on its terminal.
     pub(crate) fn pass_to_caller(self, code: u8) {
+        // The session's id is 0 if its leader is outside this PID namespace.
         let is_session_leader = getsid(None) == Ok(getpid());
         if self == Self::NotPressed || code != Exit::Interrupted.code() || is_session_leader {
             return;

@@ -185,6 +185,11 @@ fn runs_without_pidfd_or_inotify_and_in_pid_namespace() {
     );
     let (code, printed) = run_inside(&["unshare", "-Urpf", "--mount-proc"], dir.path(), "echo ran");
     assert!(code == Some(0) && printed.contains("ran"), "as the first process: {code:?} {printed}");
+    // Regression: the command could not join a process group outside the namespace.
+    let program = env!("CARGO_BIN_EXE_tenure");
+    let args = ["-Urpf", "--mount-proc", program, "run", "other", "--foreground", "--url", &url];
+    let status = Command::new("unshare").args(args).args(["--", "true"]).status().unwrap();
+    assert!(status.success(), "{status}");
 }
 
 #[test]

@@ -114,6 +114,22 @@ fn ctrl_c_stops_the_calling_script_unless_the_command_handles_it() {
     }
 }
 
+/// Regression: the script kept waiting, so the shell never took the terminal back.
+#[test]
+fn ctrl_z_stops_the_calling_script_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = dir.path().join("script");
+    let up = "until pgrep -g 0 -f __ea[r] >/dev/null; do sleep 0.02; done; echo up";
+    let lock = format!("{} lock demo --", env!("CARGO_BIN_EXE_tenure"));
+    std::fs::write(&script, format!("{lock} sh -c '{up}; read line; exit $line'\nexit $?"))
+        .unwrap();
+    let start = format!("sh {}\n", script.display());
+    let dialogue = [("", start.as_str()), ("up\r\n", "\u{1a}"), ("topped", "fg; exit $?\n7\n")];
+    let (code, transcript) =
+        run_shell_on_terminal("exec timeout --foreground -s KILL 60 sh -i", &dialogue);
+    assert_eq!(code, Some(7), "{transcript}");
+}
+
 /// Regression: a job that exited in the background took the terminal from the shell, which then
 /// exited too.
 #[test]

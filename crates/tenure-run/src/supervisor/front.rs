@@ -56,8 +56,8 @@ impl FrontHandle {
             _ => None,
         });
         let pid = from_pid(parent);
-        // The front process is a group leader only if a shell with job control started it.
-        let front_group = process_tree::group_of(pid).unwrap_or(pid);
+        // A group outside this PID namespace cannot be joined: with 0, the command gets its own.
+        let front_group = process_tree::group_of(pid).unwrap_or(0);
         let inherited =
             InheritedState { stdin, is_on_terminal, front_pid: pid, front_group, signal_mask };
         Ok((
