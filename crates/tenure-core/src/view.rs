@@ -44,7 +44,7 @@ impl View {
     }
 }
 
-/// A view with its revision, which never decreases, and its age.
+/// A view with its revision, which never decreases while the store keeps its data, and its age.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sighting {
     /// The view.

@@ -25,9 +25,9 @@ use crate::{
     system::lock,
 };
 
-/// Follows the state of one election. Its revision never decreases, and it reports outages: while
-/// the store is unreachable, the view is `Unknown`. A slow reader gets the latest state and skips
-/// the ones in between.
+/// Follows the state of one election. Its revision never decreases, unless an external store is
+/// restored from a backup. While the store is unreachable, the view is `Unknown`. A slow reader gets
+/// the latest state and skips the ones in between.
 ///
 /// Either one task waits on [`Observer::changed`], or many share an `Arc<Observer>` and call
 /// [`Observer::latest`].

@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tenure_testkit::{
     proxy::Proxy,
@@ -10,6 +11,8 @@ use tenure_testkit::{
 
 use super::conformance::{reading_commands_work, service_works_through_rotation, shell};
 use crate::support::{
+    journal::Journal,
+    process::{Process, program},
     tenure,
     wrapper::{SLEEPER, Wrapper},
 };
@@ -74,6 +77,65 @@ fn etcd_rotation_reader_and_restore() {
     let position = journal.position();
     restart("restored");
     service.wait_from(position, "elected");
+}
+
+/// Regression: revisions from before the restore made processes ignore the store for good.
+#[test]
+fn services_and_observers_follow_a_restored_etcd() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let [port, peer_port] = [(); 2].map(|()| free_port().unwrap());
+    let [client, peer] = [port, peer_port].map(|port| format!("http://127.0.0.1:{port}"));
+    let cluster = format!("--initial-advertise-peer-urls {peer} --initial-cluster default={peer}");
+    let start_etcd = |data_dir| {
+        let args = format!(
+            "--listen-client-urls {client} --advertise-client-urls {client} \
+             --listen-peer-urls {peer} {cluster} --data-dir {data_dir}"
+        );
+        let mut etcd = Command::new("etcd");
+        etcd.args(args.split(' ')).current_dir(dir);
+        Server::start(&mut etcd, "etcd-server", &dir.join("log")).unwrap()
+    };
+    let server = start_etcd("data");
+    let ctl = format!("ETCDCTL_API=3 etcdctl --endpoints {client}");
+    let write = |count| shell(dir, &format!("for n in $(seq {count}); do {ctl} put k v; done"));
+    write(1);
+    shell(dir, &format!("{ctl} snapshot save backup"));
+    shell(dir, &format!("{ctl} snapshot restore backup --data-dir restored {cluster}"));
+    write(50);
+
+    let journal: Arc<Journal> = Arc::default();
+    let mut watch = program();
+    watch.args(["watch", "web", "--json", "--url", &client]);
+    let watch = Process::start("watch", watch, &dir.join("watch.log"), &journal);
+    let sees_leader = |from, id: &str| {
+        journal.wait(from, &format!("the observer sees {id}"), |line| {
+            line.pid == watch.pid() && line.body["leader"]["id"] == id
+        });
+    };
+    let args = format!("--forever --ttl 3s --url {client}");
+    let start = |id| Wrapper::spawn(dir, &journal, id, "web", &args, SLEEPER);
+    let mut first = start("first");
+    sees_leader(0, "first");
+    let standby = start("standby");
+    standby.wait_for("standby");
+
+    // The standby must queue behind another leader at the restored store.
+    standby.process.signal(Signal::STOP);
+    let supervisor = Pid::from_raw(standby.supervisor_pid().try_into().unwrap()).unwrap();
+    kill_process(supervisor, Signal::STOP).unwrap();
+    drop(server);
+    first.process.kill();
+    let _server = start_etcd("restored");
+    let second = start("second");
+    second.wait_for("elected");
+    let position = journal.position();
+    standby.process.signal(Signal::CONT);
+    kill_process(supervisor, Signal::CONT).unwrap();
+    sees_leader(0, "second");
+    second.process.request_stop(Signal::TERM);
+    standby.wait_from(position, "elected");
+    sees_leader(position, "standby");
 }
 
 #[test]

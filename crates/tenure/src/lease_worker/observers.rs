@@ -24,13 +24,11 @@ impl Observers {
         is_observed
     }
 
-    /// Publishes an election's state, unless it is unchanged or older than the current state.
+    /// Publishes an election's state, unless it is unchanged. The store adapter orders the states.
     pub(super) fn notify(&self, election: &ElectionName, state: &Sighting) {
         let Some(sender) = self.0.get(election) else { return };
         sender.send_if_modified(|current| {
-            let is_newer = |current: &Sighting| current.revision > state.revision;
-            let changed =
-                current.as_ref() != Some(state) && !current.as_ref().is_some_and(is_newer);
+            let changed = current.as_ref() != Some(state);
             if changed {
                 *current = Some(state.clone());
             }

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use super::{
     super::{Bid, Hold, Holding, StoreError, StoreEvent},
     StoreAdapter, StoreResponse,
-    entry::PendingEnd,
+    entry::{ElectionEntry, PendingEnd},
 };
 use crate::{
     CandidateId, ElectionName, Moment, RequestId, SessionId, Token,
@@ -168,6 +168,7 @@ impl StoreAdapter {
         if has_changed {
             self.emit_update(election, now);
         }
+        self.recover_from_rollback(election, now);
         self.schedule_poll(election, now);
     }
 
@@ -258,6 +259,20 @@ impl StoreAdapter {
         if self.entry(election).record_state(state, now) {
             self.emit_update(election, now);
         }
+        self.recover_from_rollback(election, now);
         self.schedule_poll(election, now);
+    }
+
+    /// Follows a store that was restored from a backup. The contender remembers revisions and
+    /// tokens until its session ends, so the session ends too.
+    fn recover_from_rollback(&mut self, election: &ElectionName, now: Moment) {
+        let ttl = self.ttl;
+        if !self.entry(election).is_rolled_back(ttl, now) {
+            return;
+        }
+        self.entries.values_mut().for_each(ElectionEntry::forget_reports);
+        if let Some((session, _)) = self.session {
+            self.on_session_gone(session, now);
+        }
     }
 }

@@ -66,6 +66,8 @@ pub(super) struct ElectionEntry {
     /// The token of the tenure for which a handover was requested.
     pub(super) handover_token: Option<Token>,
     min_revision: Revision,
+    /// Since when the store has reported only states older than `min_revision`.
+    behind_since: Option<Moment>,
 }
 
 impl ElectionEntry {
@@ -86,6 +88,7 @@ impl ElectionEntry {
             reported_unknown: false,
             handover_token: None,
             min_revision: Revision::default(),
+            behind_since: None,
         }
     }
 
@@ -150,8 +153,10 @@ impl ElectionEntry {
     pub(super) fn record_state(&mut self, state: Holding, now: Moment) -> bool {
         // Ignore a response that arrived out of order.
         if state.revision < self.min_revision {
+            self.behind_since.get_or_insert(now);
             return false;
         }
+        self.behind_since = None;
         self.min_revision = state.revision;
         let changed = core::mem::take(&mut self.is_report_outdated)
             || self.reported_unknown
@@ -162,6 +167,18 @@ impl ElectionEntry {
         self.reported_unknown = false;
         self.last_report = Some(LastReport { state, received_at: now });
         changed
+    }
+
+    /// Whether the store has been behind for a whole lease, so that it will not catch up.
+    pub(super) fn is_rolled_back(&self, ttl: Duration, now: Moment) -> bool {
+        self.behind_since.is_some_and(|since| since + ttl <= now)
+    }
+
+    /// Accepts the store's next report, whatever its revision.
+    pub(super) fn forget_reports(&mut self) {
+        self.min_revision = Revision::default();
+        self.behind_since = None;
+        self.is_report_outdated = true;
     }
 
     /// Records that a renewal including this tenure was acknowledged.

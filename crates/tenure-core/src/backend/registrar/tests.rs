@@ -410,3 +410,30 @@ fn a_candidate_whose_acquisitions_are_refused_still_knows_who_leads() {
         adapter.tick(now);
     }
 }
+
+/// Regression: after a restore from a backup, every state was ignored as out of order.
+#[test]
+fn store_that_stays_behind_ends_the_session_and_is_followed_again() {
+    let start = Moment::from_nanos(1);
+    let election = ElectionName::new("x").expect("a name of letters");
+    let (mut adapter, session, _) = following_adapter(&election, start);
+    let restored = Holding { holder: None, revision: Revision::new(2), position: 1, again: None };
+    let (mut now, mut gone_at, mut seen) = (start, Vec::new(), Vec::new());
+    while now < start + Ttl::USUAL.get() * 4 {
+        while let Some(effect) = adapter.poll() {
+            seen.extend(views(core::slice::from_ref(&effect)));
+            match effect {
+                AdapterEffect::Run { number, .. } => {
+                    let states = Vec::from([restored.clone()]);
+                    adapter.on_result(number, Ok(StoreResponse::Stood(states)), now);
+                }
+                AdapterEffect::Say(StoreEvent::Gone(gone)) if gone == session => gone_at.push(now),
+                _ => {}
+            }
+        }
+        now = adapter.next_deadline().expect("a poll");
+        adapter.tick(now);
+    }
+    assert!(matches!(gone_at[..], [at] if at > start + Ttl::USUAL.get()), "{gone_at:?}");
+    assert_eq!(seen, [View::Unknown, View::Vacant]);
+}
