@@ -36,7 +36,10 @@ fn a_fence_refuses_the_old_leader() {
 fn a_node_that_lost_its_disk_votes_again() {
     let Some(mut sandbox) = Sandbox::new() else { return };
     let page = include_str!("../../../../docs/recovery.md");
-    sandbox.ok("tenure cluster status --wait 1m");
+    // A new cluster gets its founding id only while all nodes run.
+    sandbox.wait_until("founding id", |sandbox| {
+        sandbox.sh("tenure cluster status").is_some_and(|status| status.contains("founding"))
+    });
     sandbox.signal("n3", "KILL");
     sandbox.ok("mkdir /srv/new; ln -s /srv/ops/nodes /srv/new/certs");
     sandbox.start("new", Recipe::from_page(page, "One node is lost").next_block());
