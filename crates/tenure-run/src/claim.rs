@@ -6,7 +6,8 @@
 
 use std::{ffi::OsString, io, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
 
-use rustix::{net::sockopt::socket_peercred, process::geteuid};
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use rustix::process::geteuid;
 use tenure_command::targets::files;
 use tenure_core::ElectionName;
 use tokio::{
@@ -43,8 +44,12 @@ pub(crate) async fn lock_election(election: &ElectionName) -> Result<Option<Sock
         }
     }
     let process = match UnixStream::connect(&name).await {
-        Ok(stream) => match socket_peercred(&stream) {
-            Ok(peer) if peer.uid == geteuid() => format!("process {}", peer.pid.as_raw_nonzero()),
+        Ok(stream) => match getsockopt(&stream, PeerCredentials) {
+            Ok(peer) if peer.uid() == geteuid().as_raw() => match peer.pid() {
+                // The holder is outside this PID namespace.
+                0 => String::from("another process"),
+                pid => format!("process {pid}"),
+            },
             _ => return Ok(None),
         },
         // The holder's listen backlog is full.

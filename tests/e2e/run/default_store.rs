@@ -100,3 +100,36 @@ fn hidden_home_directory_fails_instead_of_using_another_store() {
     assert_eq!((output.status.code(), &*output.stdout), (Some(125), &b""[..]), "{stderr}");
     assert!(stderr.contains("would lead") && stderr.contains("--url file:///"), "{stderr}");
 }
+
+/// Regression: the leader has no pid in another container, and was taken for another user.
+#[test]
+fn containers_on_the_host_network_do_not_both_lead() {
+    let unshare = || {
+        let mut command = std::process::Command::new("unshare");
+        command.args(["-Urmpf", "--kill-child", "--mount-proc"]).env_remove("TENURE_URL");
+        command
+    };
+    if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
+        return crate::support::skip_test("no container can be started: unshare -Urmpf fails");
+    }
+    let user = nix::unistd::User::from_uid(nix::unistd::Uid::from_raw(0)).unwrap().unwrap();
+    let election = format!("tenure-test-{}", std::process::id());
+    let container = |args: &[&str]| {
+        let own_home = "exec 3<$0; mount -t tmpfs -o mode=700 none \"$1\" && shift && \
+                        exec /proc/self/fd/3 run \"$@\"";
+        let mut command = unshare();
+        command.args(["sh", "-c", own_home, env!("CARGO_BIN_EXE_tenure")]).arg(&user.dir);
+        command.arg(&election).args(args);
+        command
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let journal = Arc::<Journal>::default();
+    let leader = container(&["--events-fd", "1", "--", "sh", "-c", SLEEPER]);
+    let _leader = Process::start("leader", leader, &dir.path().join("log"), &journal);
+    journal.wait(0, "the command", |line| line.text("text") == "runs");
+
+    let output = container(&["--wait", "2s", "--", "echo", "ran"]).output().unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_safe!(output.stdout.is_empty(), "both commands ran: {stderr}");
+    assert!(stderr.contains("another process of this user leads"), "{stderr}");
+}

@@ -6,7 +6,6 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use rustix::net::sockopt::socket_peercred;
 use tenure_core::ledger::{
     Command, Outcome, Refusal,
     records::{Condition, Operation},
@@ -106,7 +105,7 @@ fn is_own_process(conn: &Conn) -> bool {
 fn caller(conn: &Conn) -> String {
     let user = match conn {
         Conn::Secure(_) => None,
-        Conn::Unix(_) => socket_peercred(conn).ok().map(|credentials| credentials.uid.as_raw()),
+        Conn::Unix(unix) => unix.peer_uid(),
         Conn::Tcp(socket) => (socket.peer_addr().ok().zip(socket.local_addr().ok()))
             .and_then(|(peer, local)| SocketOwner::of(peer, local))
             .map(|owner| owner.user),

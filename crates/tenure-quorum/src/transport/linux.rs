@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use rustix::{
     io::Errno,
     net::{RecvFlags, Shutdown, recv, shutdown, sockopt},
@@ -60,9 +61,14 @@ pub(super) async fn connect_unix(path: &Path) -> io::Result<Conn> {
 }
 
 impl UnixConn {
-    /// The pid that the kernel recorded for the other end.
+    /// The pid that the kernel recorded for the other end. `None` outside this PID namespace.
     pub(super) fn peer_pid(&self) -> Option<i32> {
-        sockopt::socket_peercred(self).ok().map(|peer| peer.pid.as_raw_nonzero().get())
+        getsockopt(self, PeerCredentials).ok().map(|peer| peer.pid()).filter(|pid| *pid != 0)
+    }
+
+    /// The uid that the kernel recorded for the other end.
+    pub(super) fn peer_uid(&self) -> Option<u32> {
+        getsockopt(self, PeerCredentials).ok().map(|peer| peer.uid())
     }
 
     pub(super) fn close(&self) {

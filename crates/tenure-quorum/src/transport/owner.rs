@@ -12,7 +12,7 @@ use std::{fs, io, net::IpAddr, net::SocketAddr};
 use rustix::{
     net::{
         AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, send,
-        socket_with, sockopt::socket_peercred,
+        socket_with,
     },
     process::geteuid,
 };
@@ -35,7 +35,7 @@ impl PeerUser {
     pub(crate) fn of(conn: &Conn) -> Self {
         let owner = match conn {
             Conn::Secure(_) => return Self::Trusted,
-            Conn::Unix(_) => socket_peercred(conn).ok().map(|credentials| credentials.uid.as_raw()),
+            Conn::Unix(unix) => unix.peer_uid(),
             Conn::Tcp(socket) => match (socket.peer_addr(), socket.local_addr()) {
                 (Ok(peer), Ok(_)) if !peer.ip().to_canonical().is_loopback() => {
                     return Self::Trusted;

@@ -9,10 +9,7 @@
 use std::{io, os::fd::OwnedFd};
 
 use nix::sys::socket::{getsockopt, sockopt};
-use rustix::{
-    event::{PollFd, PollFlags, Timespec, poll},
-    net::sockopt::socket_peercred,
-};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::io::{Interest, unix::AsyncFd};
 
 use super::conn::Conn;
@@ -29,10 +26,8 @@ impl PeerPidfd {
     /// Gets the pidfd. Returns `None` for a TCP connection, if the process has already exited, or
     /// if the kernel lacks `SO_PEERPIDFD` (before 6.5).
     pub(crate) fn open(conn: &Conn) -> Option<Self> {
-        if !conn.is_unix() {
-            return None;
-        }
-        let pid = u32::try_from(socket_peercred(conn).ok()?.pid.as_raw_nonzero().get()).ok()?;
+        let Conn::Unix(unix) = conn else { return None };
+        let pid = u32::try_from(unix.peer_pid()?).ok()?;
         let pidfd = getsockopt(conn, sockopt::PeerPidfd).ok()?;
         Some(Self { pidfd: register(pidfd)?, pid })
     }

@@ -21,7 +21,6 @@ use std::{
 use nix::sys::socket::{getsockopt, sockopt};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
-    net::sockopt::socket_peercred,
     process::geteuid,
 };
 use tenure_core::{ElectionName, Incarnation, backend::Hold};
@@ -138,11 +137,11 @@ async fn watch_process(process: Incarnation) -> PeerStatus {
 }
 
 /// Gets a pidfd for the process that listens under this incarnation. Returns `None` if there is no
-/// such process on this host, if it belongs to another user, or on kernels before 6.5.
+/// such process in this PID namespace, if it belongs to another user, or before Linux 6.5.
 async fn open_pidfd(process: Incarnation) -> Option<AsyncFd<OwnedFd>> {
     let stream = UnixStream::connect(socket_address(process)).await.ok()?;
-    let uid = socket_peercred(&stream).ok()?.uid;
-    if uid != geteuid() && !uid.is_root() {
+    let peer = getsockopt(&stream, sockopt::PeerCredentials).ok()?;
+    if peer.pid() == 0 || ![0, geteuid().as_raw()].contains(&peer.uid()) {
         return None;
     }
     let pidfd = getsockopt(&stream, sockopt::PeerPidfd).ok()?;
