@@ -1,7 +1,7 @@
 # Three nodes, and a service with two replicas, one of them active. See docs/containers.md.
 name: tenure-example
 
-x-image: &image ${TENURE_IMAGE:-localhost/tenure:0.1.4}
+x-image: &image ${TENURE_IMAGE:-localhost/tenure:0.1.5}
 
 x-node: &node
   image: *image
