@@ -39,9 +39,9 @@ impl WatchFilter {
         self.0.remove(election);
     }
 
-    /// Discards the cached queue heads, because events may have been missed.
+    /// Discards all cached state: events may have been missed, or a restore has lowered the revision.
     pub(crate) fn invalidate(&mut self) {
-        self.0.values_mut().for_each(|view| view.head = QueueHead::Unknown);
+        self.0.values_mut().for_each(|view| *view = ElectionView::default());
     }
 
     /// Handles a put or delete. Returns whether it may change the leader.
@@ -143,5 +143,14 @@ mod tests {
         assert_eq!(watch_filter.on_read(&e, None, 8), (8, false));
         watch_filter.invalidate();
         assert_eq!(watch_filter.on_read(&e, None, 12), (12, false));
+    }
+
+    /// Regression: every read of a restored etcd was stale, and so caused the next read.
+    #[test]
+    fn read_after_a_restore_is_not_stale() {
+        let (mut watch_filter, e) = filter_with_election();
+        watch_filter.on_event(&e, b"a", false, 1000);
+        watch_filter.invalidate();
+        assert_eq!(watch_filter.on_read(&e, None, 100), (100, false));
     }
 }

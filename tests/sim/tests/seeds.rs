@@ -54,6 +54,11 @@ const STORE_REGRESSION_SEEDS: &[(Store, u64)] = &[
     // Simulator bug: a late acquisition kept holding an election that the process had left, for as
     // long as the process lived. Real adapters of session-based stores release such holds.
     (Store::Combined, 159_668),
+    // Simulator bug: it let no view go back, although the store had lost the whole election.
+    (Store::RollsBack, 11_403_645),
+    (Store::RollsBack, 11_405_212),
+    (Store::RollsBack, 11_406_034),
+    (Store::RollsBack, 11_406_114),
 ];
 
 /// Regression seeds of the job series.

@@ -36,6 +36,19 @@ impl MonotonicViews {
         }
     }
 
+    /// Lets an observer's next view go back, unless its last one is above the revision `lost`.
+    pub(crate) fn forget_up_to(
+        &mut self,
+        (observer, generation): (usize, u32),
+        election: &ElectionName,
+        lost: Revision,
+    ) {
+        let key = (observer, generation, election.clone());
+        if self.last_observed.get(&key).is_some_and(|last| *last <= lost) {
+            self.last_observed.remove(&key);
+        }
+    }
+
     /// Checks a push to a watcher. Pushes with an unknown view are skipped.
     pub(crate) fn on_push(&mut self, now: u64, conn: u64, push: &Push) {
         let (election, Some(seen)) = (&push.election, push.seen()) else { return };

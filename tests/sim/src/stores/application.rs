@@ -97,7 +97,7 @@ impl World {
             self.longest_failover = self.longest_failover.max(self.now - vacated_at);
         }
         // A grant that the store rolled back may be delivered after the one that replaced it.
-        if !self.in_rollback_grace() {
+        if !self.in_rollback_grace() && !self.is_restored {
             self.invariants.tokens.on_elected(self.now, &election, token, incarnation);
         }
         self.schedule_action(index, MS, AppAction::Write(election.clone(), token));
@@ -122,6 +122,9 @@ impl World {
     }
 
     pub(super) fn on_resource_write(&mut self, write: &Write) {
+        if self.is_restored {
+            return;
+        }
         let highest = self.resources.entry(write.election.clone()).or_default();
         let accepted = write.token >= *highest || self.mutant == Some(StoreMutant::FenceDisabled);
         *highest = (*highest).max(write.token);

@@ -36,7 +36,7 @@ pub(super) enum CasMessage {
     Event(ElectionName, Option<Lease<ObjectVersion>>),
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct CasStore {
     leases: BTreeMap<ElectionName, Lease<ObjectVersion>>,
     /// How many objects each election has had, and its latest tenure.
@@ -299,9 +299,11 @@ impl World {
                 // its holder.
                 let deleted = (election.clone(), lease.document.0 - 1);
                 if deleted.1 > 0 && !self.processes[from].cas.seen_objects.contains(&deleted) {
-                    self.rolled_back_at = Some(self.cas_store.deleted_at);
+                    self.rolled_back_at = self.rolled_back_at.max(Some(self.cas_store.deleted_at));
                 }
-                self.invariants.on_grant(self.now, election, *token, bid.session);
+                if !self.is_restored {
+                    self.invariants.on_grant(self.now, election, *token, bid.session);
+                }
                 let (_, latest) = self.cas_store.history.entry(election.clone()).or_default();
                 if let Some(previous_token) = latest.replace(*token) {
                     self.check_ended(election, previous_token, false);

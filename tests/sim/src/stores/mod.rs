@@ -9,6 +9,7 @@ mod jobs;
 mod model;
 mod mutant;
 mod process;
+mod restore;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -281,17 +281,10 @@ impl World {
                     View::Vacant | View::Unknown => None,
                 };
                 process.views.insert(update.election.clone(), leader_token);
-                let observer = (index, process.generation);
-                let observed_revision = update.sighting.revision;
-                self.invariants.views.on_observed(
-                    self.now,
-                    observer,
-                    &update.election,
-                    observed_revision,
-                );
                 if let Some(seen) = &update.seen {
                     process.contender.on_update(&update.election, seen, now);
                 }
+                self.check_view(index, &update.election, update.sighting.revision);
                 let name = hash_bytes(update.election.as_str().as_bytes());
                 let revision = update.sighting.revision.get();
                 self.trace.mix(&[2, self.now, index as u64, name, revision]);

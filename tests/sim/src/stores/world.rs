@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use tenure_core::{
-    ElectionName, Moment, Token,
+    ElectionName, Moment, Revision, Token,
     backend::{Change as Hint, StoreError, StoreOperation, StoreResponse},
     candidate::Phase,
     ledger::EndReason,
@@ -97,7 +97,7 @@ pub(crate) struct World {
     pub(super) drift_ppm: i64,
     pub(super) faults: StoreFaultConfig,
     pub(super) faults_stopped: bool,
-    model: LeaseStore,
+    pub(super) model: LeaseStore,
     pub(super) cas_store: CasStore,
     /// Set if the job simulation controls the candidates.
     pub(super) jobs: Option<JobPort>,
@@ -108,6 +108,10 @@ pub(crate) struct World {
     pub(super) store_up: bool,
     /// When the store last rolled back to an older state.
     pub(super) rolled_back_at: Option<u64>,
+    /// The store was restored from a backup, so tokens may fall and repeat.
+    pub(super) is_restored: bool,
+    /// The revisions from which elections were rolled back to lower ones.
+    pub(super) lost_revisions: Vec<(ElectionName, Revision)>,
     /// Until when change notifications (hints) are lost.
     pub(super) hints_lost_until: u64,
     pub(super) processes: Vec<Process>,
@@ -166,6 +170,8 @@ impl World {
             clock: Clock::new(0, 0, 0),
             store_up: true,
             rolled_back_at: None,
+            is_restored: false,
+            lost_revisions: Vec::new(),
             hints_lost_until: 0,
             processes: Vec::new(),
             resources: BTreeMap::new(),
@@ -221,11 +227,26 @@ impl World {
         self.queue.plan(self.now + delay, event);
     }
 
-    /// Injects faults for a while, then stops. Returns the time until all clients were served.
+    /// Injects faults for a while, stops them, and finally restores a backup. Returns the time from
+    /// the end of the faults until all clients were served.
     pub(super) fn run(&mut self) -> Result<u64, Violation> {
         let rounds = self.rng.between(10, 20);
-        self.run_until(self.now + rounds * self.ttl_ns().max(1000 * MS))?;
+        let mut backups = Vec::new();
+        for _ in 0..rounds {
+            backups.push(self.backup());
+            self.run_until(self.now + self.ttl_ns().max(1000 * MS))?;
+        }
         self.stop_faults();
+        let elapsed = self.check_progress()?;
+        let backup = backups.swap_remove(self.rng.index(backups.len()));
+        self.restore(backup);
+        self.check_progress()?;
+        Ok(elapsed)
+    }
+
+    /// Checks that all clients are served in time, and that leadership settles. Returns the time until
+    /// they were served.
+    fn check_progress(&mut self) -> Result<u64, Violation> {
         let start = self.now;
         while let Some(message) = self.unserved_reason() {
             if self.now > start + self.recovery_bound() {
@@ -368,7 +389,9 @@ impl World {
             self.trace.line(self.now, || format!("the store: {change:?}"));
             let election = match change {
                 Change::Granted { election, token, session, expired_token } => {
-                    self.invariants.on_grant(self.now, &election, token, session);
+                    if !self.is_restored {
+                        self.invariants.on_grant(self.now, &election, token, session);
+                    }
                     if let Some(expired_token) = expired_token {
                         self.check_ended(&election, expired_token, false);
                     }
@@ -429,6 +452,7 @@ impl World {
     /// Fails the store over to a host with its own clock and possibly an older state.
     fn failover(&mut self) {
         self.fault_counts.add(Kind::StoreFailedOver);
+        let previous = self.model.clone();
         let rolls_back = self.store == Store::RollsBack;
         if rolls_back && let Some(max_steps_back) = self.history.len().checked_sub(1) {
             let steps_back = self.rng.index(max_steps_back.min(8) + 1);
@@ -445,6 +469,7 @@ impl World {
         let moment = self.clock.at(self.now);
         self.epoch += 1;
         self.model.fail_over(moment, rolls_back.then_some(self.epoch));
+        self.record_lost_revisions(&previous);
         self.model.take_changes();
         self.trace.line(self.now, || String::from("the store fails over"));
         self.store_up = false;
@@ -470,6 +495,9 @@ impl World {
     }
 
     fn unserved_reason(&self) -> Option<String> {
+        if !self.store_up {
+            return Some(String::from("the store is down"));
+        }
         let leaders = self.leaders();
         for election in &self.elections {
             let Some((leader, token)) = leaders.get(election) else {

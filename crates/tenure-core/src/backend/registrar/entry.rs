@@ -68,6 +68,8 @@ pub(super) struct ElectionEntry {
     min_revision: Revision,
     /// Since when the store has reported only states older than `min_revision`.
     behind_since: Option<Moment>,
+    /// The store was restored, so its next report counts even if it is older.
+    accepts_older_report: bool,
 }
 
 impl ElectionEntry {
@@ -89,6 +91,7 @@ impl ElectionEntry {
             handover_token: None,
             min_revision: Revision::default(),
             behind_since: None,
+            accepts_older_report: false,
         }
     }
 
@@ -152,7 +155,7 @@ impl ElectionEntry {
     /// Records the state reported by the store. Returns whether it changed.
     pub(super) fn record_state(&mut self, state: Holding, now: Moment) -> bool {
         // Ignore a response that arrived out of order.
-        if state.revision < self.min_revision {
+        if !core::mem::take(&mut self.accepts_older_report) && state.revision < self.min_revision {
             self.behind_since.get_or_insert(now);
             return false;
         }
@@ -176,7 +179,7 @@ impl ElectionEntry {
 
     /// Accepts the store's next report, whatever its revision.
     pub(super) fn forget_reports(&mut self) {
-        self.min_revision = Revision::default();
+        self.accepts_older_report = true;
         self.behind_since = None;
         self.is_report_outdated = true;
     }
@@ -186,7 +189,11 @@ impl ElectionEntry {
         if let Some((_, confirmed_by)) = &mut self.held_tenure {
             *confirmed_by = operation_id.max(*confirmed_by);
         }
-        if let Some(last_report) = &mut self.last_report {
+        // A renewal confirms the last report only if that names this tenure. Otherwise the contender
+        // may not know of the tenure, and polls must go on until they reveal it or end the session.
+        if self.behind_since.is_none()
+            && let Some(last_report) = &mut self.last_report
+        {
             last_report.received_at = now;
         }
     }
@@ -234,6 +241,7 @@ impl ElectionEntry {
     /// report its loss.
     pub(super) fn no_poll_until(&self, ttl: Duration) -> Option<Moment> {
         let can_skip_poll = self.held_tenure.is_some()
+            && self.behind_since.is_none()
             && self.pending_end.is_none()
             && !self.is_dirty
             && !self.is_in_flight;

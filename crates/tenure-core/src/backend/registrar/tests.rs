@@ -437,3 +437,51 @@ fn store_that_stays_behind_ends_the_session_and_is_followed_again() {
     assert!(matches!(gone_at[..], [at] if at > start + Ttl::USUAL.get()), "{gone_at:?}");
     assert_eq!(seen, [View::Unknown, View::Vacant]);
 }
+
+/// Regression: a restored store elected a standby in a state that was ignored as outdated. Renewals
+/// then replaced the polls, and kept a tenure alive that the contender did not know of.
+#[test]
+fn unannounced_tenure_is_not_renewed_forever() {
+    let start = Moment::from_nanos(1);
+    let election = ElectionName::new("x").expect("a name of letters");
+    let (mut adapter, session, holding) = following_adapter(&election, start);
+    adapter.submit(
+        RequestId { process: session.process, number: 2 },
+        campaign(session, &election),
+        start,
+    );
+    let mut before_restore = Some(holding);
+    for renewal in 0..12 {
+        let now = start + Ttl::USUAL.get() / 4 * renewal;
+        adapter.renew(session, renewal.into());
+        adapter.tick(now);
+        while let Some(effect) = adapter.poll() {
+            match effect {
+                AdapterEffect::Run { number, step: StoreOperation::Renew { .. } } => {
+                    adapter.on_result(number, Ok(StoreResponse::Lapsed(Vec::new())), now);
+                }
+                AdapterEffect::Run { number, .. } => {
+                    let state = before_restore.take().unwrap_or(held_state(session, Token::new(2)));
+                    adapter.on_result(number, Ok(StoreResponse::Stood(Vec::from([state]))), now);
+                }
+                AdapterEffect::Say(StoreEvent::Gone(_)) => return,
+                _ => {}
+            }
+        }
+    }
+    panic!("the session still holds the election");
+}
+
+/// Regression: after one election was rolled back, an unknown view of any other had revision 0.
+#[test]
+fn view_goes_back_only_to_a_revision_that_the_store_reports() {
+    let now = Moment::from_nanos(1);
+    let election = ElectionName::new("x").expect("a name of letters");
+    let (mut adapter, _, holding) = following_adapter(&election, now);
+    let entry = adapter.entry(&election);
+    entry.forget_reports();
+    assert_eq!(entry.unknown_update(&election, "", now).sighting.revision, holding.revision);
+    let older = |revision| Holding { revision: Revision::new(revision), ..holding.clone() };
+    assert!(entry.record_state(older(2), now));
+    assert!(!entry.record_state(older(1), now));
+}
