@@ -16,7 +16,7 @@ use xtask::{
 };
 
 /// The latest commit that counts as released.
-const LATEST: &str = "aed919e8";
+const LATEST: &str = "64b7e328";
 /// The upgrade tests.
 const TESTS: &str = "package(tenure-cli) and test(/^compat::rolling::/)";
 

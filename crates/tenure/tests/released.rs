@@ -353,3 +353,9 @@ mod v0_1_2;
 #[rustfmt::skip]
 #[path = "released/released-0.1.3.rs"]
 mod v0_1_3;
+
+#[cfg(all(feature = "quorum", target_os = "linux"))]
+#[allow(warnings, unused, deprecated, unreachable_patterns, clippy::all, clippy::pedantic)]
+#[rustfmt::skip]
+#[path = "released/released-0.1.4.rs"]
+mod v0_1_4;

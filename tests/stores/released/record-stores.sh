@@ -32,6 +32,8 @@ until_it_works() {
     echo "no success: $*" >&2
     exit 1
 }
+# Since 0.1.4, which also brought reasons in run records and pending tokens in fence files.
+has_reruns() { [[ $("$tenure" run --help) == *--rerun* ]]; }
 archive() { tar --owner=0 --group=0 -Sczf "$out/$1.tar.gz" "${@:2}"; }
 
 # Notes a command's exit code and output. The tests repeat the commands of a store in reverse order,
@@ -65,6 +67,11 @@ record_runs() {
     "$tenure" "${job[@]}" --once-per v2 --ttl 3s -- sh -c "kill -9 \$PPID" || true
     "$tenure" "${job[@]}" --once-per v3 --time-limit 1s -- sleep 60 || true
     "$tenure" "${job[@]}" --once-per v4 -- sh -c 'kill -9 $$' || true
+    if has_reruns; then
+        # A backfill, and a failure with a reason.
+        "$tenure" "${job[@]}" --once-per v4 --rerun v0 -- true
+        "$tenure" "${job[@]}" --once-per v5 -- ./missing || true
+    fi
     # The record counts the attempts, so none is left.
     "$tenure" run team/retried --once-per v1 --attempts 2 -- false || true
     note run team/retried --once-per v1 --attempts 2 -- true
@@ -86,6 +93,15 @@ run_jobs file "file://$work/elections"
 note run digest --at-most-every 36500d -- false
 "$tenure" fence verify elections/mark --token 7
 note fence verify elections/mark --token 6
+if has_reruns; then
+    # Token 9 waits for the command of token 8, and so stays pending.
+    "$tenure" fence verify elections/pending --token 8 -- sh -c 'touch admitted; sleep 600' &
+    until_it_works test -e admitted
+    "$tenure" fence verify elections/pending --token 9 &
+    until_it_works grep -q 09 elections/pending
+    kill -9 $!
+    note fence verify elections/pending --token 8
+fi
 freeze_leader
 archive file elections
 

@@ -31,6 +31,7 @@ V0_1_1 = (0, 1, 1)
 V0_1_2 = (0, 1, 2)
 # Added run records and the state of services.
 V0_1_3 = (0, 1, 3)
+V0_1_4 = (0, 1, 4)
 
 
 def schema_facts(document: Any, schema: Any, path: str) -> Iterator[str]:
@@ -245,6 +246,17 @@ def http_runs(scene: Recorder) -> None:
     scene.request(f"PUT {path}?slot=3&slot_since=2")
 
 
+def reruns(scene: Recorder) -> None:
+    scene.run(f"run rerun --once-per v2 {TTL}", "./missing")
+    scene.run("jobs rerun")
+    scene.run(f"run rerun --once-per v2 {TTL}", "false")
+    scene.run(f"run rerun --once-per v2 --rerun {TTL}", "true")
+    scene.run(f"run rerun --once-per v2 --rerun v1 {TTL}", "true")
+    scene.request("GET {node}/v1/jobs/rerun")
+    scene.request("POST {node}/v1/elections/task/candidates/a/runs?result=ok&duration_ms=1", {})
+    scene.run("forget report --yes --url file://{files}")
+
+
 def service(scene: Recorder, version: Version) -> None:
     scene.placeholders.update(service=free_address(), api=free_address())
     arguments = f"run service --id a {TTL} --listen {{api}} --events-fd 1 --on-demote ./hook"
@@ -383,6 +395,8 @@ def play(scene: Recorder, version: Version) -> None:
     if version >= V0_1_3:
         run_records(scene)
         http_runs(scene)
+    if version >= V0_1_4:
+        reruns(scene)
     service(scene, version)
     if version >= V0_1_1:
         settings(scene)
