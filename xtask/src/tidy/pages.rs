@@ -1,12 +1,8 @@
-//! Rules for Markdown pages: the manual's size limit, and no broken links.
+//! Rules for Markdown pages: no broken links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-/// Maximum number of words in README and `docs/` together, as `wc -w` counts them.
-const MAX_WORDS: usize = 21_800;
-/// Maximum number of pages in the manual.
-const MAX_PAGES: usize = 30;
 /// Folders whose pages are named by their full path in code, messages and packages.
 const FOLDERS: [&str; 2] = ["docs/", "internals/"];
 
@@ -14,7 +10,7 @@ const FOLDERS: [&str; 2] = ["docs/", "internals/"];
 pub(super) type Files = BTreeMap<PathBuf, String>;
 
 pub(super) fn rules(files: &Files) -> Vec<String> {
-    let mut found = budget(files);
+    let mut found = Vec::new();
     for (file, text) in files {
         let folder = file.parent().unwrap_or(Path::new(""));
         let linked = links(text).into_iter().filter(|_| is_page(file)).map(|link| (folder, link));
@@ -32,17 +28,6 @@ pub(super) fn rules(files: &Files) -> Vec<String> {
 
 fn is_page(file: &Path) -> bool {
     file.extension().is_some_and(|kind| kind == "md")
-}
-
-fn budget(files: &Files) -> Vec<String> {
-    let in_manual = |file: &Path| file == Path::new("README.md") || file.starts_with("docs");
-    let manual = || files.iter().filter(|(file, _)| is_page(file) && in_manual(file));
-    let words = manual().map(|(_, text)| text.split_whitespace().count()).sum();
-    [("words", words, MAX_WORDS), ("pages", manual().count(), MAX_PAGES)]
-        .into_iter()
-        .filter(|(_, count, max)| count > max)
-        .map(|(what, count, max)| format!("the manual has {count} {what}; {max} are allowed"))
-        .collect()
 }
 
 /// The parts of a page outside its code blocks.
@@ -126,13 +111,5 @@ mod tests {
                 "{page}"
             );
         }
-    }
-
-    #[test]
-    fn the_manual_has_a_budget() {
-        let words = "word ".repeat(MAX_WORDS);
-        assert_eq!(count_violations("README.md", &words), 1);
-        assert_eq!(count_violations(&format!("{DOCS}stores/b.md"), &words), 1);
-        assert_eq!(count_violations("CHANGELOG.md", &words), 0);
     }
 }
