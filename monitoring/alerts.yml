@@ -138,7 +138,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} loses its quorum if one more voter fails"
-          description: "Start the missing node, or add another one. See which node is missing: tenure cluster status"
+          description: "Start the missing node, or repair the slow disk or broken link. See which: tenure cluster status"
       - alert: NodeCutOff
         expr: >-
           (tenure_raft_last_contact_seconds > 10
@@ -157,11 +157,14 @@ groups:
           summary: "The quorum of {{ $labels.job }} changed its leader {{ $value | humanize }} times in 15 minutes"
           description: "The nodes hear each other too late. Look at load, disks and network, or give a longer --election-timeout."
       - alert: DiskSlow
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(tenure_wal_fsync_seconds_bucket[5m]))) > 0.1
+        # A write that hangs never reaches the histogram.
+        expr: >-
+          max by (job, instance) (tenure_disk_slow) == 1
+          or histogram_quantile(0.99, sum by (job, instance, le) (rate(tenure_wal_fsync_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write"
+          summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }}{{ if ge $value 1.0 }} or more{{ end }} for a write"
           description: "Every change waits until a majority of the voters has written it. Give the data directory a faster disk, or one of its own."
       - alert: CertificateEndsSoon
         # A certificate valid for less than five weeks counts only in the last fifth of its lifetime.

@@ -136,7 +136,7 @@ tests:
           - exp_labels: {severity: warning, job: t}
             exp_annotations:
               summary: "t loses its quorum if one more voter fails"
-              description: "Start the missing node, or add another one. See which node is missing: tenure cluster status"
+              description: "Start the missing node, or repair the slow disk or broken link. See which: tenure cluster status"
       - eval_time: 9m
         alertname: NodeCutOff
         exp_alerts:
@@ -339,6 +339,22 @@ tests:
           - exp_labels: {severity: warning, job: t, instance: n1}
             exp_annotations:
               summary: The disk of n1 takes 199ms for a write
+              description: "Every change waits until a majority of the voters has written it. Give the data directory a faster disk, or one of its own."
+
+  - name: a hung disk is slow, although it finishes no write
+    interval: 1m
+    input_series:
+      - series: 'tenure_disk_slow{job="t", instance="n1"}'
+        values: '1x10'
+      - series: 'tenure_disk_slow{job="t", instance="n2"}'
+        values: '0x10'
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: DiskSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: t, instance: n1}
+            exp_annotations:
+              summary: The disk of n1 takes 1s or more for a write
               description: "Every change waits until a majority of the voters has written it. Give the data directory a faster disk, or one of its own."
 
   - name: a client's certificate is named once, however many nodes have seen it, and only in its last week

@@ -118,8 +118,10 @@ pub struct Attempt<A> {
 #[derive(Debug)]
 enum Connection<A> {
     None,
-    /// The in-process node, which is always the best choice.
-    InProcess,
+    /// The in-process node, which is the best choice unless it lags behind the quorum.
+    InProcess {
+        is_lagging: bool,
+    },
     Socket(Link<A>),
 }
 
@@ -229,10 +231,16 @@ impl<A: Address> Finder<A> {
         self.link().is_some()
     }
 
+    /// Whether any node is connected.
+    #[must_use]
+    pub fn is_connected(&self) -> bool {
+        !matches!(self.connection, Connection::None)
+    }
+
     fn link(&self) -> Option<&Link<A>> {
         match &self.connection {
             Connection::Socket(link) => Some(link),
-            Connection::None | Connection::InProcess => None,
+            Connection::None | Connection::InProcess { .. } => None,
         }
     }
 
@@ -262,7 +270,7 @@ impl<A: Address> Finder<A> {
         let link = match &self.connection {
             Connection::None if context.cluster_unknown => return Some(Need::Cluster),
             Connection::None => return Some(Need::Node),
-            Connection::InProcess => return None,
+            Connection::InProcess { is_lagging } => return is_lagging.then_some(Need::Quorum),
             Connection::Socket(link) => link,
         };
         if link.is_late || (self.is_observing && !link.has_quorum) {
@@ -281,7 +289,8 @@ impl<A: Address> Finder<A> {
     }
 
     fn lacks_quorum(&self) -> bool {
-        self.link().is_some_and(|link| !link.has_quorum)
+        matches!(self.connection, Connection::InProcess { is_lagging: true })
+            || self.link().is_some_and(|link| !link.has_quorum)
     }
 
     /// How long this client waits before an attempt. No client starts in the first third of the
@@ -381,7 +390,7 @@ impl<A: Address> Finder<A> {
         self.last_attempt_id += 1;
         let id = self.last_attempt_id;
         self.scheduled = Some(ScheduledAttempt { need, not_before: now, running_id: Some(id) });
-        Attempt { id, need, target, needs_quorum: self.has_socket() }
+        Attempt { id, need, target, needs_quorum: self.is_connected() }
     }
 
     // Results of attempts
@@ -428,7 +437,7 @@ impl<A: Address> Finder<A> {
         self.scheduled = None;
         self.superseded_attempt = None;
         self.client_count = 0;
-        self.connection = target.map_or(Connection::InProcess, |target| {
+        self.connection = target.map_or(Connection::InProcess { is_lagging: false }, |target| {
             self.address_list.record_connected(target.address.clone(), distance);
             let link =
                 Link { target, distance, is_late: false, has_quorum: true, has_searched: false };
@@ -473,6 +482,14 @@ impl<A: Address> Finder<A> {
         // `advance` handles this.
         if link.has_quorum && self.quorum_backoff.wait_until() <= now {
             self.supersede_attempt();
+        }
+    }
+
+    /// The in-process node lags behind the quorum: the client moves to a node that does not. A late
+    /// response alone is no such reason, because the client shares that node's network and CPU.
+    pub fn leave_in_process_node(&mut self) {
+        if let Connection::InProcess { is_lagging } = &mut self.connection {
+            *is_lagging = true;
         }
     }
 

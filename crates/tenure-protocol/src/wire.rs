@@ -1,5 +1,6 @@
 //! The messages between a client and its node: [`ClientFrame`]s one way, [`NodeFrame`]s the other.
 
+mod health;
 mod histogram;
 mod jobs;
 mod records;
@@ -15,6 +16,7 @@ use tenure_core::{
 };
 use tenure_replica::WriteRequest;
 
+pub use health::QuorumHealth;
 pub use histogram::LatencyHistogram;
 pub use jobs::JobQuery;
 pub use records::{MAX_RESPONSE_BYTES, RecordsReply, RecordsRequest, RecordsResult};

@@ -57,6 +57,11 @@ impl QuorumContact {
         self.pending.is_some()
     }
 
+    /// For how long a confirmation has been waiting.
+    pub(crate) fn time_behind(&self, now: Moment) -> Duration {
+        self.pending.map_or(Duration::ZERO, |(_, at)| now.since(at))
+    }
+
     pub(crate) fn heard_within(&self, id: NodeId, max_age: Duration, now: Moment) -> bool {
         self.last_heard_at.get(&id).is_some_and(|at| now.since(*at) <= max_age)
     }

@@ -22,6 +22,8 @@ mod contact;
 #[cfg(feature = "replica")]
 mod dead;
 #[cfg(feature = "replica")]
+mod disk_latency;
+#[cfg(feature = "replica")]
 mod frame;
 #[cfg(feature = "replica")]
 mod leader_contact;
@@ -74,8 +76,8 @@ pub use replica::{
     ReplicaResponse, StartError,
 };
 pub use status::{
-    LogPosition, PeerStatus, REJOIN_ADVICE, RaftRole, SnapshotProgress, Status, divergence_message,
-    removal_message,
+    LogPosition, PeerStatus, REJOIN_ADVICE, RaftRole, SLOW_DISK, SnapshotProgress, Status,
+    divergence_message, removal_message,
 };
 #[cfg(feature = "replica")]
 pub use transfer::{DecodedSnapshot, SnapshotAck, SnapshotChunk, SnapshotTransfer};

@@ -59,6 +59,9 @@ struct ReachabilityRow {
     /// `None` if the timeout is fixed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     patience_us: Option<u32>,
+    /// The latency of the voter's disk in milliseconds. Older nodes omit it.
+    #[serde(default)]
+    disk_latency_ms: u32,
 }
 
 /// All rows that the sender knows, shared between its pings to all peers. Opaque outside this
@@ -102,6 +105,7 @@ struct KnownRow {
     version: u64,
     reachable_peers: Vec<NodeId>,
     election_timeout_us: Option<u32>,
+    disk_latency_ms: u32,
     /// When the version last advanced, by this node's clock.
     updated_at: Moment,
 }
@@ -134,6 +138,7 @@ pub(crate) struct Mesh {
     is_voter: bool,
     version: u64,
     election_timeout_us: Option<u32>,
+    disk_latency_ms: u32,
     /// The live peers listed in the last ping.
     advertised_peers: Vec<NodeId>,
     last_ping_at: Option<Moment>,
@@ -157,6 +162,7 @@ impl Mesh {
             is_voter: false,
             version: 0,
             election_timeout_us: None,
+            disk_latency_ms: 0,
             advertised_peers: Vec::new(),
             last_ping_at: None,
             is_urgent: false,
@@ -215,6 +221,16 @@ impl Mesh {
     pub(crate) fn election_timeout_of(&self, node: NodeId, now: Moment) -> Option<Duration> {
         let row = self.fresh_row(node, now)?;
         row.election_timeout_us.map(|micros| Duration::from_micros(micros.into()))
+    }
+
+    /// Sets the disk latency that this node advertises.
+    pub(crate) fn set_disk_latency(&mut self, latency: Duration) {
+        self.disk_latency_ms = u32::try_from(latency.as_millis()).unwrap_or(u32::MAX);
+    }
+
+    /// The disk latency that another voter advertised recently, or zero.
+    pub(crate) fn disk_latency_of(&self, node: NodeId, now: Moment) -> Duration {
+        Duration::from_millis(self.fresh_row(node, now).map_or(0, |row| row.disk_latency_ms.into()))
     }
 
     /// The voters that another voter recently reported hearing.
@@ -282,11 +298,12 @@ impl Mesh {
         let mut hears: Vec<NodeId> = row.hears.iter().copied().filter(is_known).collect();
         hears.sort_unstable();
         hears.dedup();
-        let ReachabilityRow { version, patience_us, .. } = *row;
+        let ReachabilityRow { version, patience_us, disk_latency_ms, .. } = *row;
         let row = KnownRow {
             version,
             reachable_peers: hears,
             election_timeout_us: patience_us,
+            disk_latency_ms,
             updated_at: now,
         };
         let previous = self.peers[index].row.replace(row);
@@ -324,16 +341,22 @@ impl Mesh {
         self.last_ping_at = Some(now);
         self.is_urgent = false;
         let mut rows = Vec::with_capacity(self.peers.len() + 1);
-        let version = self.version;
-        let patience_us = self.election_timeout_us;
-        rows.push(ReachabilityRow { node: self.me, version, hears, patience_us });
+        rows.push(ReachabilityRow {
+            node: self.me,
+            version: self.version,
+            hears,
+            patience_us: self.election_timeout_us,
+            disk_latency_ms: self.disk_latency_ms,
+        });
         rows.extend(self.peers.iter().filter_map(|peer| {
-            let KnownRow {
-                version, reachable_peers: hears, election_timeout_us: patience_us, ..
-            } = peer.row.as_ref()?;
-            let version = *version;
-            let patience_us = *patience_us;
-            Some(ReachabilityRow { node: peer.id, version, hears: hears.clone(), patience_us })
+            let row = peer.row.as_ref()?;
+            Some(ReachabilityRow {
+                node: peer.id,
+                version: row.version,
+                hears: row.reachable_peers.clone(),
+                patience_us: row.election_timeout_us,
+                disk_latency_ms: row.disk_latency_ms,
+            })
         }));
         let rows = ReachabilityTable(Arc::new(rows));
         let mut pings = Vec::with_capacity(self.peers.len());
@@ -379,7 +402,8 @@ impl Mesh {
         peer.last_heard_at.is_some_and(|at| now.since(at) > self.link_timeout)
     }
 
-    fn live_peers(&self, now: Moment) -> impl Iterator<Item = NodeId> {
+    /// The voters that this node hears on their direct links.
+    pub(crate) fn live_peers(&self, now: Moment) -> impl Iterator<Item = NodeId> {
         self.peers.iter().filter(move |peer| !self.is_link_down(peer, now)).map(|peer| peer.id)
     }
 

@@ -6,6 +6,7 @@ mod config;
 mod divergence;
 mod handover;
 mod io;
+mod lag;
 mod leader;
 mod pacing;
 mod peers;
@@ -32,6 +33,7 @@ use crate::{
     codec,
     contact::QuorumContact,
     dead::DeadProcesses,
+    disk_latency::DiskLatency,
     leader_contact::LeaderContact,
     mesh::Mesh,
     raft::{Bootstrap, Consensus, ConsensusConfig, RaftState},
@@ -47,6 +49,7 @@ use divergence::Divergence;
 pub(crate) use divergence::record_entry;
 use handover::Handover;
 pub use io::{Input, Now, Output, ReplicaRequest, ReplicaResponse, StartError};
+use lag::LagState;
 use leader::LeaderState;
 pub use snapshots::PendingSnapshot;
 use snapshots::SnapshotPolicy;
@@ -66,6 +69,8 @@ pub struct Replica {
     voters: Vec<NodeId>,
     mesh: Mesh,
     contact: QuorumContact,
+    disk_latency: DiskLatency,
+    lag: LagState,
     adaptive_timeout: AdaptiveTimeout,
     takeover: Takeover,
     leader_contact: LeaderContact,
@@ -154,6 +159,8 @@ impl Replica {
             apply_budget: config.changes_at_once,
             voters: Vec::new(),
             contact: QuorumContact::default(),
+            disk_latency: DiskLatency::default(),
+            lag: LagState::default(),
             adaptive_timeout: AdaptiveTimeout::new(
                 config.election_timeout,
                 config.heartbeat,
@@ -208,6 +215,7 @@ impl Replica {
                 self.on_request(Waiter { client, number }, ask, now);
             }
             Input::Persisted(number) => {
+                self.disk_latency.on_persisted(number, now.moment);
                 let was_persisting_vote = self.consensus.is_persisting_vote();
                 self.consensus.persisted(number);
                 if was_persisting_vote && !self.consensus.is_persisting_vote() {
@@ -256,6 +264,7 @@ impl Replica {
         let leader_deadline = self.leader().map(|_| {
             let death_report = self.dead_processes.next_deadline();
             let reads = self.reads.next_deadline(2 * self.config.heartbeat);
+            let reads = reads.filter(|_| !self.lag.is_stale);
             [self.requests.next_deadline(), reads, death_report].into_iter().flatten().min()
         });
         [
@@ -436,6 +445,7 @@ impl Replica {
         }
         // Apply first: a response may be waiting for the remaining entries.
         self.apply_committed(now);
+        self.check_lag(now.moment);
         self.run_leader_tasks(now);
         self.send_requests(now);
         while let Some(ready) = self.consensus.ready() {
@@ -485,6 +495,7 @@ impl Replica {
         }
         if leader.is_some() && (leader != previous.leader || term != previous.term) {
             self.takeover.end();
+            self.lag.leader_known_at = now.moment;
             self.requests.resend_all();
             self.reads.requeue_in_flight();
             self.dead_processes.report_all_again(now.moment);
@@ -506,7 +517,9 @@ impl Replica {
         self.propose_writes();
         // The quorum leader may delay a renewal until its next heartbeat.
         let timeout = 2 * self.config.heartbeat;
-        while let Some((number, sessions)) = self.reads.next(now.moment, timeout) {
+        while !self.lag.is_stale
+            && let Some((number, sessions)) = self.reads.next(now.moment, timeout)
+        {
             self.send_to_leader(PeerBody::Confirm { number, sessions }, now);
         }
         let has_session = |process| self.ledger.sessions_of(process).next().is_some();

@@ -4,6 +4,9 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use tenure_core::{NodeId, NodeName, ledger::Versions};
 
+/// A voter whose disk takes longer than this for a write counts as failed in the quorum's health.
+pub const SLOW_DISK: Duration = Duration::from_secs(1);
+
 /// A node's role in the Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -87,9 +90,18 @@ pub struct PeerStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotProgress>,
     /// Reachable voters: those that the peer recently received frames from, by its own report. Only
-    /// exchanged between voters.
+    /// exchanged between voters. The peer's own id means [`PeerStatus::is_disk_slow`].
     #[serde(default)]
     pub hears: Option<Vec<NodeId>>,
+}
+
+impl PeerStatus {
+    /// Whether the peer's disk hangs, or takes longer than [`SLOW_DISK`] for a write.
+    #[must_use]
+    pub fn is_disk_slow(&self) -> bool {
+        // This struct is released and exhaustive, so it cannot get another field.
+        self.hears.as_ref().is_some_and(|hears| hears.contains(&self.id))
+    }
 }
 
 /// A replica's status at one point in time.
@@ -126,7 +138,8 @@ pub struct Status {
     /// Supported versions: the range of cluster versions that this node can run.
     #[serde(default)]
     pub speaks: Versions,
-    /// The other nodes.
+    /// The other nodes. A node also lists itself while its disk is slow, or while it hears a voter
+    /// only through another one.
     pub peers: Vec<PeerStatus>,
 }
 

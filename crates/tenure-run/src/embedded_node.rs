@@ -52,6 +52,7 @@ pub(super) async fn supervise(
             }
         };
         client.come_home(node.local_end_as(client.process()), node.connected(&config.name));
+        node.redirect_while_lagging(&client);
     }
 }
 

@@ -207,6 +207,7 @@ pub fn cluster(view: &ClusterView, extra_fields: impl Fn(&MemberView) -> Value) 
         "elections": view.elections,
         "at": rfc3339(view.at),
         "members": members.collect::<Vec<_>>(),
+        "faults": view.health().faults(),
         "certificate_until": view.certificate.map(|certificate| rfc3339(certificate.until)),
         "refused": view.refused.iter().cloned().collect::<BTreeMap<_, _>>(),
     })

@@ -77,6 +77,12 @@ kinds! {
     SlowDisk = "slow disk",
     /// Each fsync of a disk took longer than an election timeout.
     StalledDisk = "disk slower than an election timeout",
+    /// A disk outside the healed majority completed no more writes.
+    DiskStaysHung = "disk stays hung",
+    /// A disk outside the healed majority stayed slow.
+    DiskStaysSlow = "disk stays slow",
+    /// A candidate used a node in its own process.
+    Embedded = "embedded node",
     /// A disk failed a write: its node stopped.
     DiskError = "disk error",
     /// A disk was full: its node stopped until space was freed.

@@ -161,6 +161,12 @@ mutants! {
     OnlyRenewalsAreLate = "only-renewals-are-late" by "liveness",
     /// A client backs off from a node without a quorum as it does from one that is overloaded.
     OutageTakenForOverload = "outage-taken-for-overload" by "liveness",
+    /// A quorum leader whose disk is slow does not hand over.
+    SlowLeaderStays = "slow-leader-stays" by "progress",
+    /// A node whose disk hangs forwards renewals, although it cannot announce a grant.
+    StaleNodeRenews = "stale-node-renews" by "progress",
+    /// A client never leaves the node in its own process.
+    StaysAtEmbeddedNode = "stays-at-embedded-node" by "progress",
     /// Nodes do not compare what they have applied.
     ChecksumsIgnored = "checksums-ignored" by "state_machine_safety",
     /// Clients do not compare founding ids.
@@ -329,4 +335,10 @@ pub(crate) fn remove_two_voters(own_id: NodeId, disk: &mut Restored) {
             }
         });
     }
+}
+
+/// Whether this frame completes a transfer of quorum leadership.
+pub(crate) fn is_timeout_now(frame: &PeerFrame) -> bool {
+    let PeerBody::Raft(message) = &frame.body else { return false };
+    decode::<VoteMessage>(&encode(message)).is_ok_and(|message| message.kind == "timeout_now")
 }

@@ -48,6 +48,9 @@ const KNOWN_SEEDS: &[(Mutant, u64)] = &[
     (Mutant::WatchSkipsChange, 2),
     (Mutant::RecordsNotReplicated, 2),
     (Mutant::JoinsFirstPeer, 2),
+    (Mutant::SlowLeaderStays, 3),
+    (Mutant::StaleNodeRenews, 77),
+    (Mutant::StaysAtEmbeddedNode, 34),
     (Mutant::RollbackIgnored, 5),
 ];
 

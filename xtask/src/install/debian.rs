@@ -31,6 +31,7 @@ const PACKAGES: &[(&str, &str, &str, &[Tier])] = &[
     ("/usr/share/doc/postgresql/copyright", "postgresql", "the PostgreSQL store", SERVER_TIERS),
     ("pgbouncer", "pgbouncer", "PostgreSQL behind a pooler", &[Stores]),
     ("faketime", "faketime", "clock changes", SERVER_TIERS),
+    ("strace", "strace", "slow disks", &[E2e]),
     ("keepalived", "keepalived", "comparison with `tenure address`", &[System]),
     ("nft", "nftables", "network partitions", SERVER_TIERS),
     ("ip", "iproute2", "network namespaces", SERVER_TIERS),

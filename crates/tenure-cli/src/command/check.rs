@@ -17,7 +17,6 @@ use tenure_command::{
 };
 use tenure_core::{
     ElectionName, View, WallTime,
-    ledger::Role,
     work::{ServiceState, ServiceStatus},
 };
 use tenure_quorum::{
@@ -359,6 +358,8 @@ async fn check_quorum(global: &GlobalArgs) -> CliResult<CheckResult> {
     let (view, confirmed) = fetch_voter_view(global).await?;
     let finding = evaluate_quorum(&view);
     match confirmed {
+        // A node that waits for its disk confirms nothing, but it still hears the others.
+        Err(_) if view.health().slow_disks.contains(&view.node.as_str()) => Ok(finding),
         Err(failure) if finding.state != CheckState::Critical => Err(failure),
         _ => Ok(finding),
     }
@@ -374,32 +375,25 @@ fn quorum_leader_unreachable(view: &ClusterView) -> Failure {
     )
 }
 
-/// Returns the number of voters, how many more may fail, and the names of the unreachable ones.
-pub(crate) fn voter_health(view: &ClusterView) -> (usize, usize, Vec<&str>) {
-    let voters: Vec<_> = view.members.iter().filter(|member| member.role == Role::Voter).collect();
-    // The reporting node is not in its own peer list. For a relay, the reporting node is the voter
-    // that it queried.
-    let unreachable = voters.iter().filter(|voter| {
-        view.status.peers.iter().any(|peer| peer.id == voter.id && !peer.reachable)
-    });
-    let unreachable: Vec<_> = unreachable.map(|member| member.name.as_str()).collect();
-    let spare_voters = (voters.len() - unreachable.len()).saturating_sub(voters.len() / 2 + 1);
-    (voters.len(), spare_voters, unreachable)
-}
-
 fn evaluate_quorum(view: &ClusterView) -> CheckResult {
-    let (voters, spare_voters, unreachable) = voter_health(view);
-    let reachable = voters - unreachable.len();
+    let health = view.health();
+    let tolerance = health.failure_tolerance();
+    let spare_voters = u64::try_from(tolerance).unwrap_or(0);
+    let (voters, reachable) = (health.voters.len(), health.heard());
     let mut perf_data = vec![(String::from("voters"), voters as u64)];
     perf_data.push((String::from("heard"), reachable as u64));
-    perf_data.push((String::from("may fail"), spare_voters as u64));
-    let missing = match unreachable.as_slice() {
-        [] => String::new(),
-        names => format!(" (not {})", names.join(", ")),
-    };
-    let voter_counts = format!("{reachable} of {voters} voters are heard{missing}");
+    perf_data.push((String::from("may fail"), spare_voters));
+    let mut voter_counts = format!("{reachable} of {voters} voters are heard");
+    if !health.unreachable.is_empty() {
+        voter_counts += &format!(" (not {})", health.unreachable.join(", "));
+    }
+    for fault in health.faults() {
+        voter_counts += &format!(", {fault}");
+    }
     let (state, text) = if view.status.leader.is_none() || reachable <= voters / 2 {
         (CheckState::Critical, format!("no quorum: {voter_counts}"))
+    } else if tolerance < 0 {
+        (CheckState::Critical, format!("the quorum cannot commit in time: {voter_counts}"))
     } else if spare_voters == 0 && voters > 1 {
         (CheckState::Warning, format!("one failure from losing the quorum: {voter_counts}"))
     } else if view.certificate.is_some_and(|certificate| certificate.ends_soon) {

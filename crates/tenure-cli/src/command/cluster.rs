@@ -32,7 +32,7 @@ use tenure_core::{NodeName, Zone, ledger::Role};
 use tenure_quorum::wire::{ClientRequest, ClusterView, MemberView, Reply};
 use tokio::time::{Duration, Instant, sleep};
 
-use super::{check::voter_health, evict::prompt_confirm};
+use super::evict::prompt_confirm;
 use crate::events::role_name;
 
 /// How often to poll for a new quorum leader.
@@ -190,7 +190,7 @@ pub(crate) async fn run(args: ClusterArgs, global: &GlobalArgs, output: Output) 
         let view = wait::wait_until_healthy(global, timeout).await?;
         let exit = print_status(&view, output)?;
         return match exit {
-            Exit::Success if !wait::is_healthy(&view) => Err(voters_unreachable(&view, timeout)),
+            Exit::Success if !wait::is_healthy(&view) => Err(voters_unhealthy(&view, timeout)),
             exit => Ok(exit),
         };
     }
@@ -232,12 +232,20 @@ fn print_status(view: &ClusterView, output: Output) -> CliResult {
     Ok(Exit::Unavailable)
 }
 
-fn voters_unreachable(view: &ClusterView, timeout: Duration) -> Failure {
-    let (_, _, unreachable) = voter_health(view);
+fn voters_unhealthy(view: &ClusterView, timeout: Duration) -> Failure {
+    let health = view.health();
+    if health.unreachable.is_empty() {
+        return Failure::new(
+            Exit::Unavailable,
+            format!("not all voters are healthy after {}", time::span(timeout)),
+            health.faults().join(", "),
+            "repair that before you stop another node",
+        );
+    }
     Failure::new(
         Exit::Unavailable,
         format!("not all voters are heard after {}", time::span(timeout)),
-        format!("no response from {}", unreachable.join(" and ")),
+        format!("no response from {}", health.unreachable.join(" and ")),
         "check that the node runs, and read its log",
     )
 }
@@ -384,7 +392,8 @@ fn warnings(view: &ClusterView) -> Vec<String> {
         let remaining = time::span(expires_at.since(view.at));
         format!("the certificate of client {client} expires in {remaining}")
     });
-    zone_warning(view).into_iter().chain(certificate_warning(view)).chain(clients).collect()
+    let faults = view.health().faults().into_iter();
+    faults.chain(zone_warning(view)).chain(certificate_warning(view)).chain(clients).collect()
 }
 
 /// A warning if the node's certificate has expired or expires soon.

@@ -21,10 +21,7 @@ use super::{
     source::{Health, Row, RowKey, Snapshot},
     state::UiState,
 };
-use crate::{
-    command::{check, status},
-    theme::Theme,
-};
+use crate::{command::status, theme::Theme};
 
 /// Lines needed in addition to the rows of both tables.
 pub(super) const CHROME_HEIGHT: usize = 9;
@@ -104,10 +101,10 @@ fn quorum_lines(snapshot: &Snapshot, theme: Theme) -> Vec<Line<'static>> {
         return vec![Line::styled(format!("old: {}", error.replace('\n', "; ")), theme.bad())];
     }
     let Some(cluster) = &snapshot.cluster else { return Vec::new() };
-    let (voters, spare_voters, unreachable) = check::voter_health(cluster);
+    let health = cluster.health();
     let leader = cluster.members.iter().find(|member| Some(member.id) == cluster.status.leader);
-    let reachable = voters - unreachable.len();
-    let missing = unreachable.join(", ");
+    let (voters, reachable) = (health.voters.len(), health.heard());
+    let missing = health.unreachable.join(", ");
     let voter_counts = format!("{reachable} of {voters} voters heard");
     let advice = format!("start {missing}, or check the network");
     let (text, style, next_step) = match leader {
@@ -123,11 +120,15 @@ fn quorum_lines(snapshot: &Snapshot, theme: Theme) -> Vec<Line<'static>> {
         None => (format!("no quorum leader yet: {voter_counts}"), theme.bad(), String::new()),
         Some(leader) => {
             let leader_text = format!("quorum led by {}, {voter_counts}", leader.name);
-            let spare_text = match spare_voters {
+            let spare_text = match health.failure_tolerance() {
+                ..0 => String::from("cannot commit in time"),
                 0 => String::from("one failure from losing the quorum"),
-                _ => format!("can still lose {spare_voters}"),
+                spare_voters => format!("can still lose {spare_voters}"),
             };
-            if unreachable.is_empty() {
+            let faults = health.faults();
+            if !faults.is_empty() {
+                (format!("{leader_text}, {spare_text}"), theme.warning(), faults.join(", "))
+            } else if missing.is_empty() {
                 (format!("{leader_text}, {spare_text}"), Theme::dim(), String::new())
             } else {
                 (format!("{leader_text} (not {missing}), {spare_text}"), theme.warning(), advice)

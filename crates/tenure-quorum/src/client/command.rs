@@ -5,6 +5,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     ClientEvent,
     connection::Connected,
+    embedded::EmbeddedNode,
     pending::Caller,
     watch::{Scope, Watch},
 };
@@ -24,6 +25,8 @@ pub(super) enum EngineCommand {
     ResponseReceived,
     /// Reconnect without the random delay that spreads out the reconnects of many clients.
     ReconnectNow,
+    /// Use other nodes while this one lags.
+    SetEmbeddedNode(EmbeddedNode),
     /// The in-process node was restarted.
     ReattachLocal(LocalClient, Connected),
 }

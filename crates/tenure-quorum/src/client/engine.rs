@@ -12,17 +12,18 @@ use tokio::{
 };
 
 use super::{
-    ClientError, ClientEvent, ClientState,
+    Client, ClientError, ClientEvent, ClientState,
     command::EngineCommand,
     connection::{NodeConnection, RequestSender},
-    finder::{FindResult, Finder, Target, or_pending},
+    embedded::{EmbeddedNode, OtherNodes},
+    finder::{ClientKind, FindResult, Finder, Target, or_pending},
     idle::{IdleAction, IdleTracker},
     pending::{FIRST_INTERNAL_NUMBER, PendingCalls},
     watches::{MIN_SUBSCRIBE_NUMBER, SUBSCRIBE_NUMBER, Watches},
 };
 use crate::{
     tls::Credentials,
-    wire::{ClientFrame, ClientRequest, NodeFrame, RecordsRequest, Rejected, Reply},
+    wire::{ClientFrame, ClientRequest, DiallerKind, NodeFrame, RecordsRequest, Rejected, Reply},
 };
 
 /// Frame numbers reserved for the task's own requests.
@@ -37,6 +38,9 @@ pub(super) struct Engine {
     connection: Option<NodeConnection>,
     /// `None` if only the in-process node may be used.
     finder: Option<Finder>,
+    embedded_node: Option<EmbeddedNode>,
+    /// The finder exists only while the embedded node lags.
+    is_finder_temporary: bool,
     pending: PendingCalls,
     watches: Watches,
     /// The client has long-polled for record changes. A node without a quorum would report no
@@ -75,6 +79,8 @@ impl Engine {
             connection: None,
             pending: PendingCalls::new(finder.as_ref().is_some_and(Finder::has_several_addresses)),
             finder,
+            embedded_node: None,
+            is_finder_temporary: false,
             follows_records: false,
             watches: Watches::default(),
             subscribers: Vec::new(),
@@ -123,6 +129,10 @@ impl Engine {
                     Err(reason) => self.on_connection_lost(&reason),
                 },
                 discovery = or_pending(self.finder.as_mut().map(Finder::next)) => self.on_discovery(discovery),
+                lag = or_pending(self.embedded_node.as_mut().map(EmbeddedNode::next_change)) => match lag {
+                    Some(others) => self.leave_embedded_node(others),
+                    None => self.return_to_embedded_node(),
+                },
                 () = &mut timer => self.on_timer(),
             }
         }
@@ -178,11 +188,38 @@ impl Engine {
             }
             EngineCommand::ResponseReceived => self.with_finder(Finder::on_response),
             EngineCommand::ReconnectNow => self.with_finder(Finder::reconnect_now),
+            EngineCommand::SetEmbeddedNode(node) => self.embedded_node = Some(node),
             EngineCommand::ReattachLocal(local_client, node) => {
                 self.disconnect("the in-process node was restarted");
                 self.on_connected(NodeConnection::reattached(local_client, node), None);
             }
         }
+    }
+
+    fn leave_embedded_node(&mut self, OtherNodes { endpoints, options }: OtherNodes) {
+        if let (None, Some(connection)) = (&self.finder, &self.connection) {
+            let process = self.shared.process;
+            let mut finder = Client::finder(
+                ClientKind::Client,
+                endpoints,
+                DiallerKind::Client,
+                process,
+                &options,
+            );
+            self.shared.founding_id.get().inspect(|id| finder.set_founding(**id));
+            finder.on_connected(connection, None);
+            (self.finder, self.is_finder_temporary) = (Some(finder), true);
+            self.update_observing();
+        }
+        self.with_finder(Finder::leave_in_process_node);
+    }
+
+    fn return_to_embedded_node(&mut self) {
+        let Some(node) = &self.embedded_node else { return };
+        let (local_client, node) = (node.connect)();
+        self.finder.take_if(|_| self.is_finder_temporary);
+        self.disconnect("the in-process node has caught up");
+        self.on_connected(NodeConnection::reattached(local_client, node), None);
     }
 
     /// Sends unsubscribe requests, if the node supports them.

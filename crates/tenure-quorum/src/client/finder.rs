@@ -172,7 +172,7 @@ impl Finder {
         .await;
         self.running_attempts.retain(|(running_id, _)| *running_id != id);
         let is_latest = self.policy.finished(id);
-        let is_connected = self.policy.has_socket();
+        let is_connected = self.policy.is_connected();
         if !probe_results.is_empty() && !self.on_probe_results(probe_results) {
             return if is_connected { FindResult::TwoClusters } else { FindResult::NotFound };
         }
@@ -304,6 +304,11 @@ impl Finder {
 
     pub(super) fn on_response_overdue(&mut self) {
         self.policy.on_response_overdue(self.now());
+        self.advance();
+    }
+
+    pub(super) fn leave_in_process_node(&mut self) {
+        self.policy.leave_in_process_node();
         self.advance();
     }
 

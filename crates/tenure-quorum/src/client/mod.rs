@@ -21,6 +21,7 @@ mod command;
 mod connection;
 #[cfg(node)]
 pub(crate) mod describe;
+pub(crate) mod embedded;
 mod endpoint;
 mod engine;
 mod error;
@@ -185,6 +186,11 @@ impl Client {
         options: ClientOptions,
     ) -> Result<Self, ClientError> {
         let connect_timeout = options.timeout;
+        if endpoints.iter().all(|endpoint| matches!(endpoint, Endpoint::Tcp(_))) {
+            let addresses = endpoints.iter().map(ToString::to_string).collect();
+            let resolved = tenure_tls::dns::prefetch(addresses, connect_timeout).await;
+            resolved.map_err(|why| ClientError::Unreachable { within: connect_timeout, why })?;
+        }
         let (client, connected) =
             Self::start(endpoints, Vec::new(), None, DiallerKind::Client, &options)?;
         match timeout(connect_timeout, connected).await {

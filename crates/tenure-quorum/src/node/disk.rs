@@ -2,8 +2,11 @@
 
 use std::{
     any::Any,
+    fs::{self, File},
     io,
-    sync::mpsc::{Receiver, Sender, channel},
+    os::unix::fs::FileExt,
+    path::Path,
+    sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel},
     thread::{Builder, JoinHandle},
     time::{Duration, Instant},
 };
@@ -17,6 +20,9 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use crate::storage::{SnapshotWriter, Storage, StorageError};
 
+/// How often the disk gets a test write. Without it, a disk would hang unnoticed under an idle log.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Results from the background threads.
 #[derive(Debug)]
 pub(super) enum DiskEvent {
@@ -26,6 +32,8 @@ pub(super) enum DiskEvent {
     Encoded(Snapshot),
     /// A received snapshot was decoded.
     Decoded(Box<DecodedSnapshot>),
+    /// A test write has started (`true`) or ended.
+    Probing(bool),
     /// A write failed. The node must stop, and nothing more is written.
     Failed(StorageError),
 }
@@ -49,16 +57,21 @@ pub(super) struct DiskThreads {
 }
 
 impl DiskThreads {
-    pub(super) fn start(storage: Storage, events: UnboundedSender<DiskEvent>) -> io::Result<Self> {
+    pub(super) fn start(
+        storage: Storage,
+        data_dir: &Path,
+        events: UnboundedSender<DiskEvent>,
+    ) -> io::Result<Self> {
         let (writes, writes_rx) = channel();
         let (jobs_tx, jobs) = channel();
         let snapshots = storage.snapshot_writer();
         let snapshot_events = events.clone();
         let received_snapshots = storage.received_snapshot_writer();
+        let probe_file = open_probe_file(data_dir).ok();
         // This thread is detached: its unfinished work is useless after shutdown.
-        Builder::new()
-            .name(String::from("tenure-snapshot"))
-            .spawn(move || run_snapshot_jobs(&jobs, &snapshots, &snapshot_events))?;
+        Builder::new().name(String::from("tenure-snapshot")).spawn(move || {
+            run_snapshot_jobs(&jobs, &snapshots, probe_file.as_ref(), &snapshot_events)
+        })?;
         let thread = Builder::new()
             .name(String::from("tenure-disk"))
             .spawn(move || run_log_writer(storage, &writes_rx, &events))?;
@@ -116,13 +129,38 @@ fn leave_real_time() {
     }
 }
 
+/// Opens a file without a name on the log's file system.
+fn open_probe_file(data_dir: &Path) -> io::Result<File> {
+    let path = data_dir.join("probe.tmp");
+    let file = File::create(&path)?;
+    fs::remove_file(path)?;
+    Ok(file)
+}
+
+/// Measures only the time. Errors are left to the log, whose writes matter.
+fn probe(file: Option<&File>, events: &UnboundedSender<DiskEvent>) {
+    let _ = events.send(DiskEvent::Probing(true));
+    let _ = file.map(|file| file.write_all_at(&[1], 0).and_then(|()| file.sync_data()));
+    let _ = events.send(DiskEvent::Probing(false));
+}
+
+/// Also probes the disk, here so that no log write waits for a probe.
 fn run_snapshot_jobs(
     jobs: &Receiver<SnapshotJob>,
     snapshots: &SnapshotWriter,
+    probe_file: Option<&File>,
     events: &UnboundedSender<DiskEvent>,
 ) {
     leave_real_time();
-    while let Ok(job) = jobs.recv() {
+    loop {
+        let job = match jobs.recv_timeout(PROBE_INTERVAL) {
+            Ok(job) => job,
+            Err(RecvTimeoutError::Timeout) => {
+                probe(probe_file, events);
+                continue;
+            }
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
         let event = match job {
             SnapshotJob::Encode(pending_snapshot) => {
                 let snapshot = pending_snapshot.encode();

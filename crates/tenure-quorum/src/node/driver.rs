@@ -1,6 +1,7 @@
 //! The event loop that drives a replica and its [`Voter`].
 
 mod cluster_check;
+mod health;
 mod inbox;
 mod log_events;
 mod peers;
@@ -27,6 +28,7 @@ use super::{
     client_sockets::ClientSockets,
     connections::{Connections, NodeInfo},
     disk::{DiskEvent, DiskThreads},
+    health_log::HealthLog,
     identity::{NodeContext, ReplicaState},
     survey::Survey,
     timer::Timer,
@@ -84,6 +86,7 @@ pub(super) struct Driver {
     /// The set of connected relays has changed since the replica was last updated.
     relays_changed: bool,
     log_events: Vec<LogEvent>,
+    health_log: HealthLog,
     notifier: Notifier,
     address: String,
     /// A stop was requested, and the node is handing over quorum leadership.
@@ -129,8 +132,8 @@ impl Driver {
         let timer = Timer::new().map_err(|source| NodeError::Thread { source })?;
         let metadata_writer = storage.metadata_writer();
         let (disk_tx, disk_events) = unbounded_channel();
-        let disk =
-            DiskThreads::start(storage, disk_tx).map_err(|source| NodeError::Thread { source })?;
+        let disk = DiskThreads::start(storage, &config.data_dir, disk_tx)
+            .map_err(|source| NodeError::Thread { source })?;
         let mut driver = Self {
             replica,
             voter: Voter::new(clients, config.election_timeout),
@@ -154,6 +157,7 @@ impl Driver {
             needs_tick: false,
             relays_changed: false,
             log_events: Vec::new(),
+            health_log: HealthLog::default(),
             notifier,
             address,
             is_stopping: false,
@@ -226,6 +230,7 @@ impl Driver {
         self.report_relays(clock::moment());
         self.process_outputs();
         self.redial_silent_peers();
+        self.report_health();
     }
 
     /// The earliest deadline of the replica, its peers and its clients.
@@ -255,6 +260,9 @@ impl Driver {
             }
             DriverEvent::Disk(DiskEvent::Decoded(decoded)) => {
                 self.replica.handle(Input::Opened(decoded), clock::now());
+            }
+            DriverEvent::Disk(DiskEvent::Probing(is_probing)) => {
+                self.replica.set_probing_disk(is_probing, clock::moment());
             }
             DriverEvent::Disk(DiskEvent::Failed(error)) => {
                 // A log failure also fails any snapshot in progress. Keep the first error.

@@ -13,6 +13,7 @@ mod error;
 mod force_bootstrap;
 mod foreign_cluster;
 mod founders;
+mod health_log;
 mod identity;
 mod loopback_hostname;
 mod relay;
@@ -32,14 +33,17 @@ use tenure_protocol::server::ClientRegistry;
 use tenure_replica::RaftRole;
 use tokio::sync::{
     mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
-    oneshot,
+    oneshot, watch,
 };
 
 pub use config::{NodeConfig, Start};
 pub use error::NodeError;
 
 use crate::{
-    client::{Client, Connected},
+    client::{
+        Client, Connected,
+        embedded::{EmbeddedNode, OtherNodes},
+    },
     transport::{LocalClient, local_pair},
 };
 use client_sockets::ClientSockets;
@@ -73,6 +77,8 @@ pub enum Notice {
 struct Notifier {
     notices: UnboundedSender<Notice>,
     commits: UnboundedSender<u64>,
+    /// `Some` while the node lags behind the quorum.
+    lag: watch::Sender<Option<OtherNodes>>,
     is_excluded: Arc<AtomicBool>,
     needs_restart: Arc<AtomicBool>,
 }
@@ -101,6 +107,8 @@ pub struct Node {
     address: String,
     socket: Option<String>,
     incarnation: Incarnation,
+    name: NodeName,
+    lag: watch::Receiver<Option<OtherNodes>>,
     thread: NodeThread,
     notices: Option<UnboundedReceiver<Notice>>,
     commits: Option<UnboundedReceiver<u64>>,
@@ -130,7 +138,10 @@ impl Node {
         let (commits_tx, commits) = unbounded_channel();
         let is_excluded = Arc::default();
         let needs_restart = Arc::default();
+        let (lag_tx, lag) = watch::channel(None);
+        let name = config.name.clone();
         let notifier = Notifier {
+            lag: lag_tx,
             notices: notices_tx,
             commits: commits_tx,
             is_excluded: Arc::clone(&is_excluded),
@@ -164,6 +175,8 @@ impl Node {
             incarnation: info.incarnation,
             address: info.address,
             socket: info.socket,
+            name,
+            lag,
             thread,
             notices: Some(notices),
             commits: Some(commits),
@@ -238,13 +251,19 @@ impl Node {
     /// does not cover that client, so its sessions last until they expire.
     #[must_use]
     pub fn local_end_as(&self, process: Incarnation) -> LocalClient {
-        let (client_end, node_end) = local_pair(process);
-        // If the node has stopped, the client notices by itself.
-        let _ = self.thread.control.send(NodeCommand::Attach(node_end));
-        client_end
+        attach(&self.thread.control, process)
     }
 
-    /// Describes this node for [`Client::come_home`]. The handle does not store the name.
+    /// Lets an in-process client use other voters while this node's disk keeps it behind them. The
+    /// client keeps its sessions, and returns when the disk has recovered.
+    pub fn redirect_while_lagging(&self, client: &Client) {
+        let control = self.thread.control.clone();
+        let (process, node) = (client.process(), self.connected(&self.name));
+        let connect = Box::new(move || (attach(&control, process), node.clone()));
+        client.set_embedded_node(EmbeddedNode { lag: self.lag.clone(), connect });
+    }
+
+    /// Describes this node for [`Client::come_home`].
     #[must_use]
     pub fn connected(&self, name: &NodeName) -> Connected {
         let cluster = self.cluster;
@@ -259,6 +278,13 @@ impl Node {
     pub fn stop(self) {
         drop(self);
     }
+}
+
+fn attach(control: &UnboundedSender<NodeCommand>, process: Incarnation) -> LocalClient {
+    let (client_end, node_end) = local_pair(process);
+    // If the node has stopped, the client notices by itself.
+    let _ = control.send(NodeCommand::Attach(node_end));
+    client_end
 }
 
 impl Drop for NodeThread {

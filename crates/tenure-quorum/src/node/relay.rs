@@ -14,6 +14,7 @@ use super::{
     client_sockets::ClientSockets,
     connections::{Connections, NodeInfo},
     driver::NodeCommand,
+    health_log::HealthLog,
     identity::NodeContext,
     timer::Timer,
 };
@@ -65,6 +66,7 @@ pub(super) struct RelayDriver {
     voter_process: Option<Incarnation>,
     /// When to warn that no voter is reachable. The warning is logged once per outage.
     warn_at: Option<Moment>,
+    health_log: HealthLog,
     upstream_events: Receiver<ClientEvent>,
     notifier: Notifier,
     exit: Option<ExitReason>,
@@ -121,6 +123,7 @@ impl RelayDriver {
             context,
             connections,
             relay,
+            health_log: HealthLog::default(),
             timer,
             upstream,
             voter_process: None,
@@ -292,10 +295,7 @@ impl RelayDriver {
                     queued_count += 1;
                 }
                 RelayEffect::Voters(addresses) => self.persist_voters(addresses),
-                RelayEffect::Late(true) if !self.relay.may_lead() => {
-                    self.upstream.set_late_in_calm();
-                }
-                RelayEffect::Late(is_late) => self.upstream.set_late(is_late),
+                RelayEffect::Late(is_late) => self.on_late(is_late),
                 RelayEffect::Role(Some(Role::Relay)) => {
                     self.connections.transport.set_starting(false);
                 }
@@ -332,6 +332,16 @@ impl RelayDriver {
         };
         let response = NodeFrame::Answer { number, reply: Reply::Denied { why: reason } };
         self.relay.on_frame(response, clock::moment());
+    }
+
+    fn on_late(&mut self, is_late: bool) {
+        if is_late && !self.relay.may_lead() {
+            self.upstream.set_late_in_calm();
+        } else {
+            self.upstream.set_late(is_late);
+        }
+        let reason = || String::from("no voter confirms its keepalives");
+        self.health_log.on_quorum(!is_late, clock::moment(), reason);
     }
 
     /// Persists the voter addresses for the next start.

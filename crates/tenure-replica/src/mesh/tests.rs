@@ -222,6 +222,7 @@ fn corrupt_rows_are_ignored() {
         node: id(node),
         version,
         hears: Vec::new(),
+        disk_latency_ms: 0,
         patience_us: None,
     };
     let ping = |rows| ReachabilityTable(Arc::new(rows));

@@ -8,6 +8,9 @@ use std::collections::VecDeque;
 /// than a leader sends unacknowledged, but each heartbeat response lets it send a little more,
 /// without bound.
 const MAX_UNWRITTEN_BYTES: usize = 32 << 20;
+/// Maximum number of messages that wait for the disk, which may hang forever. Raft tolerates the
+/// loss of the oldest.
+const MAX_HELD_MESSAGES: usize = 4096;
 
 /// A write batch that is in flight.
 struct Batch {
@@ -125,6 +128,9 @@ impl PendingWrites {
         if may_overtake || self.is_unblocked() {
             self.released_messages.push(message);
         } else {
+            if self.held_messages.len() == MAX_HELD_MESSAGES {
+                self.held_messages.pop_front();
+            }
             self.held_messages.push_back((self.last_blocking, message));
         }
     }
@@ -194,9 +200,12 @@ mod tests {
         writes.send(response.clone());
         assert!(!writes.has_released());
         writes.finish(1);
-        writes.send(response);
+        writes.send(response.clone());
         assert_eq!(writes.take_released().len(), 1, "the disk has caught up");
         writes.finish(2);
         assert_eq!(writes.take_released().len(), 1, "the held response");
+        writes.issue(3, true, Some(MAX_UNWRITTEN_BYTES + 1));
+        (0..=MAX_HELD_MESSAGES).for_each(|_| writes.send(response.clone()));
+        assert_eq!(writes.held_messages.len(), MAX_HELD_MESSAGES);
     }
 }

@@ -33,6 +33,7 @@ impl Replica {
             }
         }
         if let Some(persist) = ready.persist {
+            self.disk_latency.on_write_started(persist.number, now.moment);
             self.outputs.push_back(Output::Persist(persist));
         }
         self.unapplied.extend(ready.committed);

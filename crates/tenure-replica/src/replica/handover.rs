@@ -47,7 +47,7 @@ impl Replica {
     fn transfer_to_successor(&mut self, target: Option<NodeId>, now: Moment) -> bool {
         let is_reachable = |id| self.mesh.is_reachable(id, now);
         let reachable_count = self.voters.iter().filter(|id| is_reachable(**id)).count();
-        let Some(successor) = self.consensus.best_transferee(is_reachable) else { return false };
+        let Some(successor) = self.choose_successor(is_reachable, now) else { return false };
         if reachable_count + 1 < self.voters.len() / 2 + 1 {
             // Without a reachable majority the target could not win.
             return false;

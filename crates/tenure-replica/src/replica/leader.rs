@@ -340,9 +340,9 @@ impl Replica {
         }
     }
 
-    pub(super) fn on_transfer_quorum(&mut self, to: Option<NodeId>) {
+    pub(super) fn on_transfer_quorum(&mut self, to: Option<NodeId>, now: Moment) {
         if self.leader_state.is_some()
-            && let Some(to) = to.or_else(|| self.consensus.best_transferee(|_| true))
+            && let Some(to) = to.or_else(|| self.choose_successor(|_| true, now))
         {
             self.consensus.transfer_to(to);
         }
@@ -454,7 +454,7 @@ impl Replica {
             Ok(MemberChange::Remove { id: node }) if node == self.config.id => {
                 // A leader does not remove itself. Transfer leadership; the request is retried at
                 // the next leader.
-                self.on_transfer_quorum(None);
+                self.on_transfer_quorum(None, now.moment);
             }
             Ok(change) => self.propose_member(id, at, change, now),
             Err(refusal) => {

@@ -99,7 +99,7 @@ impl Replica {
             PeerBody::Hello { directory } => self.on_hello(from, directory, now),
             PeerBody::Members(members) => self.on_members(members, now),
             PeerBody::Located(node_infos) => self.on_located(node_infos, now),
-            PeerBody::TransferQuorum { to } => self.on_transfer_quorum(to),
+            PeerBody::TransferQuorum { to } => self.on_transfer_quorum(to, now.moment),
             PeerBody::Piece(chunk) => self.on_chunk(from, chunk, now),
             PeerBody::Received(ack) => {
                 if self.transfers.on_ack(from, ack, now.moment) {

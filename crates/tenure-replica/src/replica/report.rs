@@ -50,6 +50,9 @@ impl Replica {
                 reachable.join(", "),
             );
         }
+        if self.is_lagging() || self.is_disk_slow(self.config.id, now) {
+            return format!("the disk of {} is slow or hung", name(&self.config.id));
+        }
         if self.contact.is_behind() {
             return String::from("this node is still catching up with the others");
         }
@@ -84,7 +87,11 @@ impl Replica {
     pub fn status(&self, now: Moment) -> Status {
         let RaftState { role, term, leader } = self.raft_state;
         let max_age = self.config.election_timeout;
-        let peers = self.ledger.members().iter().filter(|(id, _)| *id != self.config.id);
+        let peers = self
+            .ledger
+            .members()
+            .iter()
+            .filter(|(id, _)| *id != self.config.id || self.has_own_fault(now));
         Status {
             id: self.config.id,
             role,
@@ -102,17 +109,37 @@ impl Replica {
             peers: peers
                 .map(|(id, _)| PeerStatus {
                     id,
-                    reachable: self.contact.is_reachable(id, max_age, now),
+                    reachable: id == self.config.id || self.contact.is_reachable(id, max_age, now),
                     matched: self.consensus.matched(id),
                     speaks: self
                         .leader_state
                         .as_ref()
                         .and_then(|leader_state| leader_state.peer_versions.get(id, now)),
                     snapshot: self.transfers.progress(id),
-                    hears: self.mesh.heard_by(id, now),
+                    hears: self.heard_by(id, now),
                 })
                 .collect(),
         }
+    }
+
+    /// See [`PeerStatus::hears`].
+    fn heard_by(&self, id: NodeId, now: Moment) -> Option<Vec<NodeId>> {
+        let mut hears = if id == self.config.id {
+            self.mesh.live_peers(now).collect()
+        } else {
+            self.mesh.heard_by(id, now)?
+        };
+        hears.extend(self.is_disk_slow(id, now).then_some(id));
+        Some(hears)
+    }
+
+    /// Whether this node has a fault that only its own entry in [`Status::peers`] can show.
+    fn has_own_fault(&self, now: Moment) -> bool {
+        let max_age = self.config.election_timeout;
+        let is_indirect = |(id, heard_at): (NodeId, Moment)| {
+            now.since(heard_at) > max_age && self.contact.is_reachable(id, max_age, now)
+        };
+        self.is_disk_slow(self.config.id, now) || self.mesh.last_heard().any(is_indirect)
     }
 
     fn last_confirmed_at(&self, now: Moment) -> Option<Moment> {

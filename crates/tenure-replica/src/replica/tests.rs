@@ -4,6 +4,7 @@ mod apply;
 mod bootstrap;
 mod divergence;
 mod handover;
+mod lag;
 mod leases;
 mod records;
 mod removal;

@@ -126,12 +126,8 @@ impl Replica {
         if id != self.config.id {
             return Some(MemberChange::Demote { id });
         }
-        let timeout = self.config.election_timeout;
-        let voter_state = &mut self.leader_state.as_mut()?.voter_state;
-        if voter_state.last_transfer_at.is_none_or(|at| now.moment.since(at) >= timeout) {
-            voter_state.last_transfer_at = Some(now.moment);
-            self.on_transfer_quorum(None);
-        }
+        let successor = self.choose_successor(|_| true, now.moment)?;
+        self.transfer_unless_recent(successor, now.moment);
         None
     }
 
@@ -139,10 +135,15 @@ impl Replica {
     /// witness (a voter that leads only as a last resort) may have had to lead, for example because
     /// no other voter had the whole log.
     fn transfer_from_witness(&mut self, now: Moment) {
-        let successor = self.consensus.best_transferee(|id| self.mesh.is_reachable(id, now));
-        let Some((successor, leader_state)) = successor.zip(self.leader_state.as_mut()) else {
-            return;
-        };
+        let is_eligible = |id| self.mesh.is_reachable(id, now) && !self.is_disk_slow(id, now);
+        if let Some(successor) = self.choose_successor(is_eligible, now) {
+            self.transfer_unless_recent(successor, now);
+        }
+    }
+
+    /// Transfers leadership, unless the previous attempt may still succeed.
+    pub(super) fn transfer_unless_recent(&mut self, successor: NodeId, now: Moment) {
+        let Some(leader_state) = &mut self.leader_state else { return };
         let last_transfer_at = &mut leader_state.voter_state.last_transfer_at;
         if last_transfer_at.is_none_or(|at| now.since(at) >= self.config.election_timeout) {
             *last_transfer_at = Some(now);
@@ -273,7 +274,11 @@ impl Replica {
                 || self.contact.heard_after(*id, requested_at) && self.is_live(*id, now)
         };
         let other_voters = self.members_with_role(Role::Voter).filter(|other| *other != id);
-        let (live, unresponsive): (Vec<_>, Vec<_>) = other_voters.partition(is_responsive);
+        // If this node's disk is slow as well, the quorum evidently commits at that speed.
+        let is_slow = |id| self.is_disk_slow(id, now.moment);
+        let can_commit =
+            |id: &NodeId| is_responsive(id) && (!is_slow(*id) || is_slow(self.config.id));
+        let (live, unresponsive): (Vec<_>, Vec<_>) = other_voters.partition(can_commit);
         let remaining_count = live.len() + unresponsive.len();
         let quorum_size = (live.len() + unresponsive.len()) / 2 + 1;
         let is_voter = self.ledger.members().get(id).is_some_and(|node| node.role == Role::Voter);

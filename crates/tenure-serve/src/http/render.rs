@@ -68,7 +68,7 @@ fn timing(timing: &FailoverTiming) -> Value {
 pub(super) fn cluster(view: &ClusterView) -> Value {
     let extra = json!({
         "voters": voter_count(view),
-        "voters_heard": reachable_voter_count(view),
+        "voters_heard": health(view).map(|health| health.heard()),
         "may_fail": failure_tolerance(view),
     });
     with(
@@ -81,7 +81,7 @@ pub(super) fn cluster(view: &ClusterView) -> Value {
 fn voters_reachable_from(view: &ClusterView, id: NodeId) -> Option<Vec<&NodeName>> {
     let peers = &view.status.peers;
     let can_reach = |other: NodeId| {
-        if view.status.id == id {
+        if view.status.id == id && peers.iter().all(|peer| peer.id != id) {
             Some(peers.iter().any(|peer| peer.id == other && peer.reachable))
         } else {
             Some(peers.iter().find(|peer| peer.id == id)?.hears.as_ref()?.contains(&other))
@@ -107,21 +107,15 @@ pub(super) fn voter_count(view: &ClusterView) -> usize {
     voting_members(view).count()
 }
 
-/// How many voters the responding node can reach, including itself. `None` for a non-voter, which
-/// is in contact with only one voter regardless of the others.
-fn reachable_voter_count(view: &ClusterView) -> Option<usize> {
-    let is_reachable = |id| view.status.peers.iter().any(|peer| peer.id == id && peer.reachable);
-    let reachable_voters = voting_members(view)
-        .filter(|member| member.id == view.status.id || is_reachable(member.id));
+/// `None` for a non-voter, which is in contact with only one voter regardless of the others.
+fn health(view: &ClusterView) -> Option<tenure_quorum::wire::QuorumHealth<'_>> {
     let has_vote = !matches!(view.status.role, RaftRole::Learner | RaftRole::Relay);
-    has_vote.then(|| reachable_voters.count())
+    has_vote.then(|| view.health())
 }
 
 /// How many more voters can fail before the quorum is lost, from this node's point of view.
 pub(super) fn failure_tolerance(view: &ClusterView) -> Option<i64> {
-    let signed = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-    let quorum = voter_count(view) / 2 + 1;
-    Some(signed(reachable_voter_count(view)?) - signed(quorum))
+    Some(health(view)?.failure_tolerance())
 }
 
 /// An election's state, formatted as an event.

@@ -66,6 +66,7 @@ pub(super) struct NodeMetrics {
     last_contact_seconds: Family<Labels, FloatGauge>,
     voters: OptionalGauge,
     failure_tolerance: OptionalGauge,
+    disk_slow: OptionalGauge,
     sessions: OptionalGauge,
     refused_connections: Family<Labels, Counter>,
     cert_expiry: OptionalGauge,
@@ -116,6 +117,8 @@ impl NodeMetrics {
         );
         let help = "How long this node waited for its disk";
         group.add("tenure_wal_fsync_seconds", help, self.fsyncs.clone());
+        let help = "Whether this node's disk hangs, or took over a second for its last write";
+        group.add("tenure_disk_slow", help, self.disk_slow.clone());
         group.add(RENEWAL_METRIC.0, RENEWAL_METRIC.1, self.renewals.clone());
     }
 
@@ -130,6 +133,9 @@ impl NodeMetrics {
         self.raft_term.set(log.map(|status| to_i64(status.term)));
         self.raft_applied.set(log.map(|status| to_i64(status.applied)));
         self.raft_committed.set(log.map(|status| to_i64(status.committed)));
+        self.disk_slow.set(log.map(|status| {
+            i64::from(status.peers.iter().any(|peer| peer.id == status.id && peer.is_disk_slow()))
+        }));
         self.voters.set(view.and_then(|_| i64::try_from(snapshot.voters).ok()));
         self.failure_tolerance.set(view.and(snapshot.failure_tolerance));
         self.sessions.set(view.map(|view| to_i64(view.sessions)));

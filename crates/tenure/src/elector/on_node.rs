@@ -6,7 +6,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use tenure_core::{ClusterId, Incarnation};
+use tenure_core::Incarnation;
 use tenure_quorum::{
     client::{ClientOptions, Endpoint},
     node::Node,
@@ -30,6 +30,7 @@ impl ElectorBuilder {
     /// Contends through a node in this process, without a socket. Other nodes on this host detect
     /// this process's death immediately, unless [`ElectorBuilder::local_proof`] is off. This applies
     /// to a node's first elector; later electors use the node's socket and have their own leases.
+    /// While the node's disk is slow or hung, the elector uses the other voters.
     ///
     /// # Errors
     /// As [`ElectorBuilder::connect`].
@@ -52,7 +53,7 @@ impl ElectorBuilder {
         if !self.local_proof {
             // Other nodes can prove the death of the node's incarnation, so use another one.
             let process = system::random_incarnation().map_err(Error::Thread)?;
-            return self.start_embedded(node.local_end_as(process), node.cluster(), others).await;
+            return self.start_embedded(node.local_end_as(process), node, others).await;
         }
         let local_client = node.local_end();
         let process = local_client.process;
@@ -66,7 +67,7 @@ impl ElectorBuilder {
             let endpoints = core::iter::once(node_endpoint).chain(others).collect();
             return self.cluster(node.cluster()).reach(endpoints).await;
         }
-        let elector = self.start_embedded(local_client, node.cluster(), others).await;
+        let elector = self.start_embedded(local_client, node, others).await;
         if elector.is_err() {
             // The failed elector sent nothing under the node's incarnation, so the incarnation can
             // be reused.
@@ -78,19 +79,22 @@ impl ElectorBuilder {
     async fn start_embedded(
         self,
         local_client: LocalClient,
-        cluster: ClusterId,
+        node: &Node,
         fallback_endpoints: Vec<Endpoint>,
     ) -> Result<Elector, Error> {
-        if fallback_endpoints.is_empty() {
-            return self.start_with_quorum(ConnectTarget::Node(local_client)).await;
+        let target = if fallback_endpoints.is_empty() {
+            ConnectTarget::Node(local_client)
+        } else {
+            let options = ClientOptions {
+                cluster: Some(node.cluster()),
+                ..self.client_options(local_client.process)?
+            };
+            ConnectTarget::NodeWithFallback(local_client, fallback_endpoints, options)
+        };
+        let elector = self.start_with_quorum(target).await?;
+        if let Some(client) = elector.client() {
+            node.redirect_while_lagging(client);
         }
-        let options =
-            ClientOptions { cluster: Some(cluster), ..self.client_options(local_client.process)? };
-        self.start_with_quorum(ConnectTarget::NodeWithFallback(
-            local_client,
-            fallback_endpoints,
-            options,
-        ))
-        .await
+        Ok(elector)
     }
 }

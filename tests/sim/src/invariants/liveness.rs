@@ -5,6 +5,7 @@
 use super::FirstViolation;
 
 const NAME: &str = "liveness";
+const PROGRESS: &str = "progress";
 const STABILITY: &str = "stability";
 
 #[derive(Debug, Default)]
@@ -15,6 +16,11 @@ pub(crate) struct Liveness {
 impl Liveness {
     pub(crate) fn record(&mut self, now: u64, message: String) {
         self.violation.record(NAME, now, message);
+    }
+
+    /// The work did not run while a minority stayed broken.
+    pub(crate) fn record_degraded(&mut self, now: u64, message: String) {
+        self.violation.record(PROGRESS, now, message);
     }
 
     pub(crate) fn record_unstable(&mut self, now: u64, message: String) {

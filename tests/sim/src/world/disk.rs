@@ -11,6 +11,8 @@ pub(crate) struct Disk {
     queued: VecDeque<Persist>,
     in_flight: Vec<Persist>,
     pub(crate) is_slow: bool,
+    /// No write completes while this is set.
+    pub(crate) is_hung: bool,
     /// Minimum duration of an fsync, in nanoseconds.
     pub(crate) min_latency: u64,
 }

@@ -25,10 +25,14 @@ pub(crate) struct RecoveryStats {
 }
 
 impl World {
-    /// Injects faults for a while, then stops. All clients must then be served, and stay served.
+    /// Injects faults for a while, heals a majority, and then the rest. All clients must then be
+    /// served, and stay served.
     pub(crate) fn run(&mut self) -> Result<RecoveryStats, Violation> {
         let end = self.now + self.setup.fault_duration;
         self.run_until(end)?;
+        if self.mutant.is_none_or(|mutant| mutant.caught_by().contains(&"progress")) {
+            self.run_degraded()?;
+        }
         self.stop_faults();
         let stats = self.recover()?;
         self.check_stability()?;
@@ -67,13 +71,13 @@ impl World {
             let ppm = self.random_rate();
             self.set_rate(host, ppm);
         }
-        let nodes = (0..self.nodes.len()).map(Actor::Node);
-        let all: Vec<Actor> = nodes.chain((0..self.processes.len()).map(Actor::Process)).collect();
-        for actor in all {
+        self.kept_down.clear();
+        for actor in self.actors() {
             match actor {
                 Actor::Node(index) => {
                     self.nodes[index].paused_until = 0;
                     self.nodes[index].disk.is_slow = false;
+                    self.nodes[index].disk.is_hung = false;
                     self.nodes[index].disk.min_latency = 0;
                 }
                 Actor::Process(index) => self.processes[index].paused_until = 0,

@@ -143,8 +143,7 @@ impl World {
     }
 
     pub(crate) fn actors_on(&self, host: usize) -> Vec<Actor> {
-        let nodes = (0..self.nodes.len()).map(Actor::Node);
-        let all = nodes.chain((0..self.processes.len()).map(Actor::Process));
+        let all = self.actors().into_iter();
         all.filter(|actor| self.host(*actor) == host && self.is_up(*actor)).collect()
     }
 

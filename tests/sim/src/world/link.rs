@@ -12,7 +12,7 @@ use tenure_protocol::{
 };
 use tenure_replica::WriteRequest;
 
-use super::{MS, World, net, process::Role};
+use super::{MS, World, embedded::EmbeddedNode, net, process::Role};
 use crate::{
     event::{Actor, ActorInput, Event, Packet},
     faults::Kind,
@@ -44,6 +44,7 @@ pub(crate) struct Link {
     /// The most recent connection.
     pub(crate) last_conn: Option<u64>,
     pub(crate) finder: Finder<Actor>,
+    pub(super) embedded: Option<EmbeddedNode>,
     attempts: BTreeMap<u64, Attempt>,
     has_responded: bool,
     /// No attempt succeeds before this true time.
@@ -61,6 +62,7 @@ impl Default for Link {
             conn: None,
             last_conn: None,
             finder: Finder::new(ClientKind::Client, Vec::new(), None, Duration::ZERO, 0),
+            embedded: None,
             attempts: BTreeMap::new(),
             has_responded: false,
             offline_until: 0,
@@ -255,7 +257,7 @@ impl World {
 
     fn attempt_failed(&mut self, index: usize, id: u64) {
         let finder = &mut self.processes[index].link.finder;
-        if finder.finished(id) && !finder.has_socket() {
+        if finder.finished(id) && !finder.is_connected() {
             finder.failed();
         }
     }
@@ -264,16 +266,28 @@ impl World {
     fn link_up(&mut self, index: usize, id: u64) {
         let attempt = self.processes[index].link.attempts.remove(&id);
         let Some(Attempt { target, conn: Some(conn), .. }) = attempt else { return };
-        self.disconnect(index, net::CloseMode::Graceful);
         self.trace.line(self.now, || format!("p{index} reaches {:?}", target.address));
+        self.use_connection(index, conn, Some(target));
+    }
+
+    pub(super) fn connect_in_process(&mut self, index: usize, node: usize) {
+        self.trace.line(self.now, || format!("p{index} uses its embedded node n{}", node + 1));
+        let conn = self.connect(net::ConnKind::Client, Actor::Process(index), Actor::Node(node));
+        self.use_connection(index, conn, None);
+    }
+
+    /// `target` is `None` for an embedded node.
+    fn use_connection(&mut self, index: usize, conn: u64, target: Option<Target<Actor>>) {
+        self.disconnect(index, net::CloseMode::Graceful);
         self.pin_founding(index, conn);
         self.learn_voters(index);
         let now = self.moment(index);
-        let is_local = self.host(target.address) == self.processes[index].host;
+        let host = self.processes[index].host;
+        let is_local = target.as_ref().is_none_or(|target| self.host(target.address) == host);
         let process = &mut self.processes[index];
         let link = &mut process.link;
         let distance = if is_local { Distance::Here } else { Distance::Elsewhere };
-        link.finder.connected(Some(target), distance, now);
+        link.finder.connected(target, distance, now);
         link.conn = Some(conn);
         link.last_conn = Some(conn);
         link.has_responded = false;

@@ -6,7 +6,9 @@
 //! `stores/`.
 
 mod application;
+mod degraded;
 pub(crate) mod disk;
+mod embedded;
 mod etcd_client;
 mod heal;
 mod inject;
@@ -34,7 +36,7 @@ mod survivor;
 mod ttl_changes;
 mod versions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::ElectionName;
 use tenure_protocol::rejoin::PeerReport;
@@ -68,6 +70,8 @@ pub(crate) struct World {
     pub(crate) fault_counts: FaultCounts,
     /// The faults have stopped.
     pub(crate) faults_stopped: bool,
+    /// Actors that do not restart.
+    kept_down: BTreeSet<Actor>,
     /// RNG for TTL changes, in runs that have them.
     ttl_rng: Option<Rng>,
     /// RNG for moving tenures to another contender, in runs that do so.
@@ -305,7 +309,7 @@ impl World {
     }
 
     fn start(&mut self, actor: Actor) {
-        if self.is_up(actor) {
+        if self.is_up(actor) || self.kept_down.contains(&actor) {
             return;
         }
         let host = self.host(actor);
@@ -322,6 +326,11 @@ impl World {
     pub(crate) fn new_incarnation(&mut self) -> tenure_core::Incarnation {
         self.incarnation_count += 1;
         tenure_core::Incarnation::from_random(self.incarnation_count << 32)
+    }
+
+    fn actors(&self) -> Vec<Actor> {
+        let nodes = (0..self.nodes.len()).map(Actor::Node);
+        nodes.chain((0..self.processes.len()).map(Actor::Process)).collect()
     }
 
     pub(crate) fn candidates(&self) -> impl Iterator<Item = usize> {

@@ -303,6 +303,9 @@ impl World {
         if self.nodes[index].generation != generation || self.nodes[index].replica.is_none() {
             return;
         }
+        if self.nodes[index].disk.is_hung {
+            return self.schedule(200 * MS, Event::Flushed { node: index, generation });
+        }
         let Some(number) = self.nodes[index].disk.finish_write() else { return };
         self.flush(index);
         if !self.has_mutant(Mutant::PersistedEarly) {

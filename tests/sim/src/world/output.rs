@@ -111,6 +111,11 @@ impl World {
                     return None;
                 }
             }
+            Some(Mutant::SlowLeaderStays)
+                if self.faults_stopped && mutant::is_timeout_now(&frame) =>
+            {
+                return None;
+            }
             Some(Mutant::ChecksumsIgnored) if frame.body == PeerBody::Diverged => return None,
             Some(Mutant::ChecksumsIgnored) => frame.checkpoint = None,
             Some(Mutant::IgnoresUnknownPeers) => {

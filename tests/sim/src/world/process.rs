@@ -309,6 +309,7 @@ impl World {
         if self.processes[index].role == Role::Relay {
             return self.drive_relay(index);
         }
+        self.follow_embedded_node(index);
         let now = self.moment(index);
         let mutant_deadline = self.processes[index].mutant_deadline;
         let expired =

@@ -195,6 +195,15 @@ impl World {
                 );
                 Reply::Renewed
             }
+            (Some(Mutant::StaleNodeRenews), ClientRequest::Renew { session })
+                if self.nodes[index].disk.is_hung =>
+            {
+                if let Some(leader) = self.leading_node() {
+                    let ask = ReplicaRequest::Confirm(vec![*session]);
+                    self.feed_replica(leader, Input::Asked { client: u64::MAX, number, ask });
+                }
+                return false;
+            }
             (Some(Mutant::ConfirmedFromMemory), ClientRequest::Confirm) => {
                 self.invariants.linearizable_reads.on_response(
                     self.now,

@@ -179,6 +179,7 @@ impl World {
             faults,
             fault_counts: FaultCounts::default(),
             faults_stopped: false,
+            kept_down: BTreeSet::new(),
             ttl_rng: None,
             move_rng: None,
             records: None,

@@ -77,7 +77,7 @@ impl World {
     }
 
     /// Appends a no-op entry to the log.
-    fn append_noop(&mut self) {
+    pub(super) fn append_noop(&mut self) {
         let index = self.leading_node().filter(|index| !self.is_paused(Actor::Node(*index)));
         let Some(index) = index else { return };
         // No candidate has this name.

@@ -5,7 +5,7 @@ use tenure_core::ledger::Role;
 use tenure_quorum::wire::ClusterView;
 use tokio::time::{Duration, Instant, sleep};
 
-use crate::command::check::{fetch_voter_view, voter_health};
+use crate::command::check::fetch_voter_view;
 
 /// Delay between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// promoted.
 const PROMOTION_GRACE: Duration = Duration::from_secs(3);
 
-/// Waits until the quorum has a leader and all voters are reachable, or until the timeout. Returns
+/// Waits until the quorum has a leader and all voters can commit, or until the timeout. Returns
 /// the last result.
 pub(super) async fn wait_until_healthy(
     global: &GlobalArgs,
@@ -41,5 +41,6 @@ pub(super) async fn wait_until_healthy(
 }
 
 pub(super) fn is_healthy(view: &ClusterView) -> bool {
-    view.status.leader.is_some() && voter_health(view).2.is_empty()
+    let health = view.health();
+    view.status.leader.is_some() && health.unreachable.is_empty() && health.faults().is_empty()
 }

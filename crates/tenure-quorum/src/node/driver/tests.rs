@@ -34,6 +34,7 @@ impl Fixture {
         let notifier = Notifier {
             notices: unbounded_channel().0,
             commits: unbounded_channel().0,
+            lag: Default::default(),
             is_excluded: Default::default(),
             needs_restart: Default::default(),
         };

@@ -23,7 +23,7 @@
 /**
  * @typedef {{
  *   cluster: string, certificate_until: string | null, node: string, quorum_leader: string | null, term: number, contact_age_ms: number | null, sessions: number, elections: number,
- *   members: Member[], voters: number, voters_heard: number | null, may_fail: number | null,
+ *   members: Member[], voters: number, voters_heard: number | null, may_fail: number | null, faults?: string[],
  * }} Cluster
  */
 /**

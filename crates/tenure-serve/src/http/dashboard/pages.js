@@ -64,6 +64,11 @@ export function banner() {
   const [problem, addresses] = [`${cluster?.node} does not hear ${unreachable.map((node) => node.node).join(', ')}`, unreachable.map((node) => `${node.node} (${node.addr})`).join(', ')];
   const spare = cluster?.may_fail ?? Infinity;
   const advice = `Start ${addresses}, or check the network.`;
+  if (cluster?.faults?.length) {
+    const faults = [...cluster.faults, ...(unreachable.length ? [problem] : [])].join(', ');
+    const [kind, state] = spare < 0 ? ['alarm', '✕ The quorum cannot commit in time'] : ['warning', '▲ The quorum is degraded'];
+    return { kind, headline: `${state}: ${faults}.`, next: ['Repair that before you stop a node.'] };
+  }
   if (spare < 0) return { kind: 'alarm', headline: `✕ No quorum: node ${problem}.`, next: [`${advice} If they are gone for good: `, el('code', {}, 'tenure cluster recover --help')] };
   if ([...model.elections.values()].some((election) => election.view === 'unknown')) {
     return { kind: 'alarm', headline: `✕ ${model.onlyLeases ? 'The store does not answer' : 'No quorum answers'}, so this page cannot say who leads.`, next: ['To find out why: ', el('code', {}, model.onlyLeases ? 'tenure doctor --url URL' : commandLine('tenure cluster status'))] };

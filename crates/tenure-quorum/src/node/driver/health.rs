@@ -1,0 +1,40 @@
+//! Reports the replica's health to the log and to in-process clients.
+
+use tenure_core::ledger::Role;
+
+use super::Driver;
+use crate::{
+    client::{ClientOptions, Endpoint, embedded::OtherNodes},
+    clock,
+};
+
+impl Driver {
+    pub(super) fn report_health(&mut self) {
+        let now = clock::moment();
+        let replica = &self.replica;
+        let is_lagging = replica.is_lagging();
+        self.health_log.on_disk(is_lagging || replica.is_disk_slow(self.identity.node, now));
+        // A lagging node is current again after each flush, which is no news.
+        let has_quorum = self.voter.is_fresh() || (is_lagging && replica.leader().is_some());
+        self.health_log.on_quorum(has_quorum, now, || replica.unavailable_reason(now));
+        if is_lagging != self.notifier.lag.borrow().is_some() {
+            self.notifier.lag.send_replace(is_lagging.then(|| self.other_nodes()));
+        }
+    }
+
+    fn other_nodes(&self) -> OtherNodes {
+        let members = self.replica.ledger().members().iter();
+        let voters =
+            members.filter(|(id, member)| *id != self.identity.node && member.role == Role::Voter);
+        OtherNodes {
+            endpoints: voters.map(|(_, member)| Endpoint::Tcp(member.address.clone())).collect(),
+            options: ClientOptions {
+                cluster: Some(self.identity.cluster),
+                credentials: self.credentials.clone(),
+                // The client may have children that outlive this process.
+                local_proof: false,
+                ..ClientOptions::default()
+            },
+        }
+    }
+}

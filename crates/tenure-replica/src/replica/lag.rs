@@ -1,0 +1,103 @@
+//! A node that cannot keep up gets out of the way.
+//!
+//! A node responds only from entries that are on its own disk. With a slow disk it still sends
+//! heartbeats, so Raft alone would never replace it.
+
+use core::time::Duration;
+use tenure_core::{Moment, NodeId};
+
+use super::Replica;
+
+/// A healthy disk may lag this much, however short the election timeout is.
+const MIN_LAG_LIMIT: Duration = Duration::from_millis(100);
+/// Another disk counts as faster if it is faster by this factor. Group commit alone makes equal
+/// disks differ by a factor of two.
+const FASTER_FACTOR: u32 = 4;
+/// A node stops lagging once its disk has been fast for this long, so that clients do not flap.
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
+
+/// How far this node is behind the quorum.
+#[derive(Debug, Default)]
+pub(super) struct LagState {
+    /// While the node lags: when its disk was last slow.
+    last_slow_at: Option<Moment>,
+    /// When this node learned of the current quorum leader.
+    pub(super) leader_known_at: Moment,
+    /// The node has a quorum leader, but its state is older than a request's timeout. It then
+    /// forwards no renewals: they would sustain a grant that it cannot announce to its client.
+    pub(super) is_stale: bool,
+}
+
+impl Replica {
+    /// Whether this node's disk keeps it behind a quorum of faster voters. Its clients should then
+    /// use another node.
+    #[must_use]
+    pub fn is_lagging(&self) -> bool {
+        self.lag.last_slow_at.is_some()
+    }
+
+    /// Reports the start or end of a test write, which measures the disk while the log is idle.
+    pub fn set_probing_disk(&mut self, is_probing: bool, now: Moment) {
+        self.disk_latency.set_probing(is_probing, now);
+    }
+
+    /// Whether a voter's disk, or this node's own, is too slow to count on for a commit.
+    #[must_use]
+    pub fn is_disk_slow(&self, id: NodeId, now: Moment) -> bool {
+        self.disk_latency_of(id, now) > crate::SLOW_DISK
+    }
+
+    /// Zero for a node that does not report it.
+    fn disk_latency_of(&self, id: NodeId, now: Moment) -> Duration {
+        if id == self.config.id {
+            self.disk_latency.get(now)
+        } else {
+            self.mesh.disk_latency_of(id, now)
+        }
+    }
+
+    /// A lease lasts at least three election timeouts, so it survives this lag and a handover.
+    fn lag_limit(&self) -> Duration {
+        (self.config.election_timeout / 2).max(MIN_LAG_LIMIT)
+    }
+
+    /// Updates the lag, and hands over quorum leadership if the disk is its cause.
+    pub(super) fn check_lag(&mut self, now: Moment) {
+        let current_at =
+            self.contact.follower_contact().unwrap_or_default().max(self.lag.leader_known_at);
+        self.lag.is_stale = now.since(current_at) > self.config.patience
+            && (self.leader_state.is_none() || self.contact.is_behind());
+        let latency = self.disk_latency.get(now);
+        self.mesh.set_disk_latency(latency);
+        if latency <= self.lag_limit() {
+            self.lag.last_slow_at.take_if(|at| now.since(*at) >= RECOVERY_TIME);
+            return;
+        }
+        let is_faster = |id| self.disk_latency_of(id, now) * FASTER_FACTOR <= latency;
+        let faster_count = self.voters.iter().filter(|id| is_faster(**id)).count();
+        // If all disks are slow, or the quorum needs this one, another node would do no better.
+        let is_outpaced = self.contact.time_behind(now) > self.lag_limit()
+            && faster_count > self.voters.len() / 2;
+        let successor = self.choose_successor(|id| is_outpaced && is_faster(id), now);
+        if is_outpaced || self.is_lagging() {
+            self.lag.last_slow_at = Some(now);
+        }
+        if let Some(successor) = successor {
+            self.transfer_unless_recent(successor, now);
+        }
+    }
+
+    /// The eligible voter that should lead the quorum next. One with a slow disk is the last resort.
+    pub(super) fn choose_successor(
+        &self,
+        is_eligible: impl Fn(NodeId) -> bool,
+        now: Moment,
+    ) -> Option<NodeId> {
+        let is_fast = |id| {
+            self.disk_latency_of(id, now) <= self.lag_limit()
+                && self.contact.is_reachable(id, self.config.election_timeout, now)
+        };
+        let fast_voter = self.consensus.best_transferee(|id| is_eligible(id) && is_fast(id));
+        fast_voter.or_else(|| self.consensus.best_transferee(is_eligible))
+    }
+}
