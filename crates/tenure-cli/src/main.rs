@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use tenure_command::{
     error::{Exit, Failure},
-    output::{Color, Output},
+    output::{Color, Output, queue},
     sanitize,
 };
 
@@ -53,13 +53,15 @@ fn main() -> ExitCode {
             _ => usage_exit().into(),
         };
     }
-    match command::run(cli.command, &global, cli::tree) {
+    let code = match command::run(cli.command, &global, cli::tree) {
         Ok(code) => code.into(),
         Err(failure) => {
             output.failure(&failure);
             failure.exit.into()
         }
-    }
+    };
+    queue::flush();
+    code
 }
 
 /// Child processes such as nodes are started through /proc/self/exe, so `ps` would show them as
@@ -77,7 +79,13 @@ fn set_process_name() {
 fn abort_on_panic() {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
+        // The default hook blocks while standard error is full.
+        let _ = std::thread::Builder::new().spawn(|| {
+            std::thread::sleep(queue::FLUSH_TIMEOUT);
+            std::process::abort();
+        });
         default_hook(info);
+        queue::flush();
         std::process::abort();
     }));
 }

@@ -1,9 +1,16 @@
 //! Log lines on standard error.
 
-use tracing::level_filters::LevelFilter;
+use std::io;
+
+use tracing::{Metadata, level_filters::LevelFilter};
 use tracing_subscriber::{filter::Targets, fmt, prelude::*};
 
-use crate::global::{GlobalArgs, LogFormat};
+use crate::{
+    global::{GlobalArgs, LogFormat},
+    output::queue::{DROPS_TARGET, Priority, STDERR},
+};
+
+const AUDIT_TARGET: &str = "tenure::audit";
 
 /// Filter for commands that report store refusals themselves.
 pub const WITHOUT_REFUSALS: &str = "warn,tenure::refusals=off";
@@ -29,15 +36,45 @@ pub fn init(global: &GlobalArgs, default_filter: &str) {
     };
     // Avoid `EnvFilter`: its regex support would be a tenth of the binary.
     let env_filter = std::env::var("TENURE_LOG").ok().and_then(|text| text.parse::<Targets>().ok());
-    let filter =
-        env_filter.unwrap_or_else(|| level.with_target("tenure::audit", LevelFilter::INFO));
-    let registry = tracing_subscriber::registry().with(filter);
-    let stderr_layer = || fmt::layer().with_writer(std::io::stderr);
+    let filter = env_filter.unwrap_or_else(|| level.with_target(AUDIT_TARGET, LevelFilter::INFO));
+    let registry =
+        tracing_subscriber::registry().with(filter.with_target(DROPS_TARGET, LevelFilter::WARN));
+    let stderr_layer = || fmt::layer().with_writer(LogWriter(Priority::Normal));
     // Initializing twice keeps the first subscriber, which is fine.
     let _ = match global.log_format {
         LogFormat::Text => registry
-            .with(stderr_layer().with_ansi(global.color.is_enabled_for(&std::io::stderr())))
+            .with(stderr_layer().with_ansi(global.color.is_enabled_for(&io::stderr())))
             .try_init(),
         LogFormat::Json => registry.with(stderr_layer().json().flatten_event(true)).try_init(),
     };
+}
+
+/// Passes log lines to [`STDERR`]. The formatter writes each line with one call.
+struct LogWriter(Priority);
+
+impl fmt::MakeWriter<'_> for LogWriter {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self(self.0)
+    }
+
+    fn make_writer_for(&self, metadata: &Metadata<'_>) -> Self {
+        Self(match metadata.target() {
+            AUDIT_TARGET => Priority::Audit,
+            DROPS_TARGET => Priority::Essential,
+            _ => self.0,
+        })
+    }
+}
+
+impl io::Write for LogWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        STDERR.print(line, self.0);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }

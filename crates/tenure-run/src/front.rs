@@ -35,7 +35,7 @@ use rustix::{
 };
 use tenure_command::{
     error::{CliResult, Exit, Failure},
-    output::Output,
+    output::{Output, queue},
 };
 use tenure_core::{Moment, Token};
 use tenure_quorum::clock;
@@ -123,6 +123,7 @@ struct Front {
 pub(crate) fn run(manager: ServiceManager, settings: &Settings, output: Output) -> CliResult<u8> {
     let signals = SignalReader::install()
         .map_err(|error| Failure::out_of_resources("cannot handle signals", error))?;
+    queue::enable();
     predecessor::wait_for_exit(settings, &signals, output);
     set_child_subreaper(Some(getpid()))
         .map_err(|error| Failure::out_of_resources("cannot adopt orphans", error))?;

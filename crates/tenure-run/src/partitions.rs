@@ -18,7 +18,7 @@ use tenure::{Elector, Error, ShareAction, Shares};
 use tenure_command::{
     args,
     error::{CliResult, Exit, Failure},
-    output::Output,
+    output::{Output, queue},
     process::{self, to_pid},
     realtime,
 };
@@ -106,6 +106,7 @@ struct Coordinator {
 
 /// Runs this instance's share until a stop signal arrives. Returns the exit code.
 pub(super) fn run(settings: Settings, partitions: u32, output: Output) -> CliResult<u8> {
+    queue::enable();
     tenure_command::runtime::block_on(run_coordinator(settings, partitions, output))
 }
 

@@ -9,14 +9,13 @@ use std::{
     io::{self, Write},
     os::{fd::AsFd, unix::fs::MetadataExt},
     path::{Path, PathBuf},
-    sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use serde::Serialize;
 use tenure_command::{
     error::{CliResult, Failure},
-    output::{Output, json, time},
+    output::{Output, json, plain, queue::Queue, time},
 };
 use tenure_core::{CandidateId, ElectionName, Token, job::SkipReason};
 
@@ -260,8 +259,7 @@ pub(crate) struct EventLog {
     pub(crate) prints_text: bool,
     id: CandidateId,
     front_pid: u32,
-    queue: Option<SyncSender<OutputLine>>,
-    writer_done: Receiver<()>,
+    queue: Queue<OutputLine>,
     dropped: u64,
 }
 
@@ -274,34 +272,27 @@ impl EventLog {
         monitoring: &MonitoringArgs,
         output: Output,
     ) -> CliResult<Self> {
-        let events = match (&monitoring.events_fd, &monitoring.events_file) {
+        let mut events = match (&monitoring.events_fd, &monitoring.events_file) {
             (Some(number), _) => Some(EventFile { file: inherited_fd(*number)?, path: None }),
             (None, Some(path)) => Some(EventFile { file: open(path)?, path: Some(path.clone()) }),
             (None, None) => None,
         };
-        let (queue, lines) = sync_channel::<OutputLine>(QUEUE_CAPACITY);
-        let (done_tx, writer_done) = sync_channel(1);
         let name = election.clone();
-        let write = move || {
-            let mut events = events;
-            for line in lines {
-                if let Some(file) = &mut events
-                    && file.write(&(line.json.clone() + "\n")).is_err()
-                {
-                    // The reader is gone. Keep supervising the command.
-                    events = None;
-                }
-                if output.json {
-                    let _ = writeln!(io::stderr().lock(), "{}", line.json);
-                } else if let Some(message) = line.message {
-                    let output = Output { quiet: output.quiet && !line.is_error, ..output };
-                    output.info(&format!("tenure: {name}: {message}"));
-                }
+        let write = move |line: OutputLine, _| {
+            if let Some(file) = &mut events
+                && file.write(&(line.json.clone() + "\n")).is_err()
+            {
+                // The reader is gone. Keep supervising the command.
+                events = None;
             }
-            let _ = done_tx.send(());
+            if output.json {
+                let _ = writeln!(io::stderr().lock(), "{}", line.json);
+            } else if let Some(message) = line.message.filter(|_| !output.quiet || line.is_error) {
+                let text = format!("tenure: {name}: {message}");
+                let _ = writeln!(io::stderr().lock(), "{}", plain::escape_invisible(&text));
+            }
         };
-        let spawned = std::thread::Builder::new().name("report".into()).spawn(write);
-        spawned
+        let queue = Queue::start("report", write)
             .map_err(|error| Failure::io("cannot start a thread", &error, "free some memory"))?;
         Ok(Self {
             election,
@@ -309,8 +300,7 @@ impl EventLog {
             prints_text: !output.quiet && !output.json,
             id,
             front_pid,
-            queue: Some(queue),
-            writer_done,
+            queue,
             dropped: 0,
         })
     }
@@ -338,17 +328,12 @@ impl EventLog {
         }
         let line =
             OutputLine { json: json::line(event, &common), message, is_error: event.is_error() };
-        match self.queue.as_ref().map(|queue| queue.try_send(line)) {
-            Some(Ok(())) => self.dropped = 0,
-            Some(Err(TrySendError::Full(_))) => self.dropped += 1,
-            _ => {}
-        }
+        self.dropped = if self.queue.push(line, QUEUE_CAPACITY) { 0 } else { self.dropped + 1 };
     }
 
     /// Waits for the queue to drain, with a timeout.
     pub(crate) fn finish(&mut self) {
-        self.queue = None;
-        let _ = self.writer_done.recv_timeout(FLUSH_TIMEOUT);
+        self.queue.flush(Instant::now() + FLUSH_TIMEOUT);
     }
 }
 

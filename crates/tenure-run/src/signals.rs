@@ -74,6 +74,7 @@ pub(crate) fn restore_mask(original_mask: u64) -> io::Result<()> {
 
 /// Terminates this process by a signal that it blocks or handles.
 pub(crate) fn terminate_by(signal: Signal) {
+    tenure_command::output::queue::flush();
     let _ = SigSet::from(signal).thread_unblock();
     let _ = signal_hook::low_level::emulate_default_handler(signal as i32);
 }

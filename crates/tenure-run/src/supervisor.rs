@@ -25,7 +25,7 @@ use rustix::{
 };
 use tenure_command::{
     error::{CliResult, Failure},
-    output::{Output, time},
+    output::{Output, queue, time},
 };
 use tenure_core::Moment;
 use tenure_quorum::clock;
@@ -104,6 +104,7 @@ impl Supervisor {
         // Must come before any thread starts, because threads inherit the signal mask.
         let signals = SignalReader::install()
             .map_err(|error| Failure::out_of_resources("cannot handle signals", error))?;
+        queue::enable();
         set_child_subreaper(Some(getpid()))
             .map_err(|error| Failure::out_of_resources("cannot adopt orphans", error))?;
         let _ = rustix::thread::set_name(c"tenure-superv");

@@ -9,7 +9,7 @@ use tenure_command::{
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
     help::epilogue,
-    output::Output,
+    output::{Output, queue},
     runtime::StopSignals,
     store,
     targets::{self, Target},
@@ -57,6 +57,7 @@ pub(crate) struct AgentArgs {
 /// expire.
 pub(crate) async fn run(mut args: AgentArgs, global: &GlobalArgs, output: Output) -> CliResult {
     let mut signals = StopSignals::listen()?;
+    queue::enable();
     let target = targets::for_campaign(global)?;
     if matches!(&target, Target::Store(url) if matches!(url.scheme(), "file" | "mem")) {
         return Err(Failure::usage(

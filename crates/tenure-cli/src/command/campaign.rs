@@ -16,7 +16,7 @@ use tenure_command::{
     global::GlobalArgs,
     help::{client_exits, epilogue},
     name::random_id,
-    output::{Output, json, time},
+    output::{Output, json, queue, time},
     realtime,
     service::{self, ServiceArgs},
     store::{self, to_failure},
@@ -165,6 +165,7 @@ pub(crate) async fn run(mut args: CampaignArgs, global: &GlobalArgs, output: Out
     let url = global.url.as_ref().filter(|url| store::is_kubernetes(url));
     args.health.default_to(url.and_then(service::endpoint));
     let mut signals = StopSignals::listen()?;
+    queue::enable();
     let id = match args.id.clone() {
         Some(id) => id,
         None => random_id(std::process::id())?,

@@ -39,7 +39,7 @@ use tenure_command::{
     dirs,
     error::{CliResult, Exit, Failure},
     global::GlobalArgs,
-    output::{Output, json},
+    output::{Output, json, queue},
     runtime::StopSignals,
 };
 use tenure_core::ElectionName;
@@ -93,6 +93,7 @@ struct Proxy {
 /// Runs the proxy until it receives a stop signal.
 pub(crate) async fn run(config: ProxyConfig, global: &GlobalArgs, output: Output) -> CliResult {
     let mut signals = StopSignals::listen()?;
+    queue::enable();
     let dir = config.state_dir.unwrap_or_else(|| default_dir(&config.upstream));
     let _dir_lock = lock_dir(&dir)?;
     let gates: CliResult<Vec<_>> = config

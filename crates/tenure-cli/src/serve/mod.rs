@@ -12,7 +12,10 @@ use tenure_command::{
     cluster_client,
     error::{CliResult, Exit, Failure},
     node::{EtcdArgs, start_failure},
-    output::Output,
+    output::{
+        Output,
+        queue::{self, Priority, STDOUT},
+    },
     realtime,
     runtime::StopSignals,
     web,
@@ -86,6 +89,7 @@ type TimedEvent = (u64, NodeEvent);
 /// Runs a node until it receives a stop signal or fails.
 pub(crate) async fn run(serve_config: ServeConfig, output: Output) -> CliResult {
     let mut signals = StopSignals::listen()?;
+    queue::enable();
     let ServeConfig { config, candidate_config, mut web, etcd } = serve_config;
     // Founding a cluster can take a long time. Start HTTP early, so that it can report this.
     web::serve_probes(&mut web)?;
@@ -206,6 +210,7 @@ pub(crate) async fn run(serve_config: ServeConfig, output: Output) -> CliResult 
 /// Restarts this process in place, since its servers and candidates are bound to the stopped node.
 /// Returns only on failure.
 fn exec_self() -> io::Error {
+    queue::flush();
     match env::current_exe() {
         Ok(program) => Command::new(program).args(env::args_os().skip(1)).exec(),
         Err(error) => error,
@@ -348,8 +353,9 @@ impl Printer {
         } else {
             NodeRecord::to_text(&header, event)
         };
-        // Keep running if stdout is closed.
-        let _ = line.map(|line| self.output.data(&line));
+        if let Some(line) = line {
+            STDOUT.print((line + "\n").as_bytes(), Priority::Normal);
+        }
     }
 }
 

@@ -3,12 +3,14 @@
 pub mod human;
 pub mod json;
 pub mod plain;
+pub mod queue;
 pub mod time;
 
 use std::io::{self, IsTerminal, Write};
 
 use clap::ValueEnum;
 
+use self::queue::{Priority, STDERR};
 use crate::error::{CliResult, Failure};
 
 /// When to colour.
@@ -66,8 +68,8 @@ impl Output {
     /// Prints an informational line to stderr, except in quiet or JSON mode.
     pub fn info(self, line: &str) {
         if !self.quiet && !self.json {
-            // Ignore a closed stderr.
-            let _ = writeln!(io::stderr().lock(), "{}", plain::escape_invisible(line));
+            let line = format!("{}\n", plain::escape_invisible(line));
+            STDERR.print(line.as_bytes(), Priority::Normal);
         }
     }
 
@@ -78,7 +80,7 @@ impl Output {
         } else {
             failure.to_text(self.color.is_enabled_for(&io::stderr()))
         };
-        let _ = io::stderr().lock().write_all(text.as_bytes());
+        STDERR.print(text.as_bytes(), Priority::Essential);
     }
 
     /// Returns the text styler for stdout.
