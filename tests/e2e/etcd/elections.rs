@@ -262,3 +262,29 @@ fn misbehaving_clients_do_not_disturb_the_quorum() {
     partial.set_read_timeout(Some(TIMEOUT)).unwrap();
     assert_eq!(read_head(&mut BufReader::new(partial)).expect("a response").0, 503);
 }
+
+/// Regression: the two seconds by which a session outlasts its lease backed new grants.
+#[test]
+fn expired_lease_gets_no_lock_unless_renewed_through_another_node() {
+    let cluster = ClusterSpec::new(3).without_candidates().with_args("--etcd=127.0.0.1:0").start();
+    cluster.raft_leader();
+    let [address, other] = [0, 1].map(|node| etcd_addr(&cluster, &cluster.names()[node]));
+    let lock = |name: &str, lease: u32| {
+        post_ok(&address, "lease/grant", &json!({ "TTL": 2, "ID": lease }));
+        std::thread::sleep(Duration::from_secs(2));
+        post(&address, "lock/lock", &json!({ "name": base64(name), "lease": lease })).1
+    };
+    std::thread::scope(|scope| {
+        let [native, by_key, renewed] = [("native", 1), ("plain keys", 2), ("renewed", 3)]
+            .map(|(name, lease)| scope.spawn(move || lock(name, lease)));
+        while !renewed.is_finished() {
+            post(&other, "lease/keepalive", &json!({ "ID": 3 }));
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        assert!(renewed.join().unwrap()["key"].is_string());
+        for expired in [native, by_key] {
+            let response = expired.join().unwrap().to_string();
+            assert!(response.contains("lease not found"), "{response}");
+        }
+    });
+}

@@ -76,6 +76,9 @@ impl Port {
             result = self.wait_until_oldest(name, own_entry.record.created) => result?,
             status = self.wait_for_lease_loss(session, is_implicit_lease) => return Err(status),
         }
+        if !is_implicit_lease {
+            self.wait_out_margin(session).await?;
+        }
         // The lease may have expired while the caller waited.
         let own_entry = self.find_one(key.to_vec()).await?.ok_or_else(Status::no_lease)?;
         candidacy.disarm();

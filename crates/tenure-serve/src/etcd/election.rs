@@ -93,6 +93,9 @@ impl Port {
                 status = self.wait_for_lease_loss(session, is_implicit_lease) => return Err(status),
             }
         }
+        if !is_implicit_lease {
+            self.wait_out_margin(session).await?;
+        }
         // During the wait, the lease may have expired after being elected, or an earlier call may
         // have resigned through another node.
         let key = leader_key(&election, session).to_vec();

@@ -23,7 +23,7 @@ use super::{
         HeaderOnlyResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
         LeaseLeasesResponse, LeaseRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
     },
-    port::Port,
+    port::{CachedLease, Port},
     status::{Code, Status},
     stream::RequestStream,
 };
@@ -35,6 +35,10 @@ const MIN_TTL: Duration = Duration::from_secs(2);
 /// the margin covers the Go and Java clients, which check for expiry only once a second; the other
 /// second covers the response's latency.
 const TTL_MARGIN: Duration = Duration::from_secs(2);
+/// How long after its TTL a session may still be open, because of drift and the time to commit.
+const EXPIRY_DELAY: Duration = Duration::from_secs(1);
+/// How often a winner's lease is checked while it appears to have expired.
+const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of in-flight renewals per stream.
 const MAX_CONCURRENT_RENEWALS: usize = 1024;
 /// The maximum TTL that etcd accepts.
@@ -89,6 +93,19 @@ impl Port {
         // one.
         let revision = read_session().await?.changed.max(reply_before_close.revision);
         Ok(HeaderOnlyResponse { header: Some(self.header(revision)) })
+    }
+
+    /// Delays a grant while only [`TTL_MARGIN`] appears to keep the lease open. The margin lets a
+    /// holder notice its loss, and must not back a new grant. Refusing at once would be wrong,
+    /// because the lease may have been renewed through another node.
+    pub(super) async fn wait_out_margin(&self, session: SessionId) -> Result<(), Status> {
+        while self.cached_lease(session).is_some_and(is_in_margin) {
+            if !self.lease_is_open(session).await? {
+                return Err(Status::no_lease());
+            }
+            tokio::time::sleep(EXPIRY_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Ends a lease at its holder's request.
@@ -186,12 +203,12 @@ impl Port {
         let Some((lease, keys)) = lease_with_keys else {
             return Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() });
         };
-        // The lease exists, so if it looks expired here, it was renewed through another node.
+        // The lease exists, so if it should have ended by now, it was renewed through another node.
         let remaining =
             lease.ttl.checked_sub(clock::moment().since(lease.renewed_at)).unwrap_or(lease.ttl);
         let keys = keys.iter().filter(|key| request.keys && key.first() != Some(&RESERVED_PREFIX));
         let keys = keys.map(|key| key.to_vec()).collect();
-        let ttl = reported_ttl(remaining);
+        let ttl = if is_in_margin(lease) { 0 } else { reported_ttl(remaining) };
         let granted_ttl = reported_ttl(lease.ttl);
         Ok(LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys })
     }
@@ -211,6 +228,13 @@ impl Port {
             sessions.into_iter().map(|session| LeaseRequest { id: lease_of(Some(session)) });
         Ok(LeaseLeasesResponse { header, leases: leases.collect() })
     }
+}
+
+/// Whether, by the renewals through this port, a lease has expired for its client while its session
+/// may still be open.
+fn is_in_margin(lease: CachedLease) -> bool {
+    let margin = lease.ttl.saturating_sub(TTL_MARGIN)..lease.ttl + EXPIRY_DELAY;
+    margin.contains(&clock::moment().since(lease.acked_at))
 }
 
 /// Generates a random positive lease id.

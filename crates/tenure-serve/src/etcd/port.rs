@@ -73,6 +73,8 @@ pub(super) struct CachedLease {
     pub(super) ttl: Duration,
     /// When this port sent the lease's last successful grant or renewal request.
     pub(super) renewed_at: Moment,
+    /// When the response to that request arrived.
+    pub(super) acked_at: Moment,
 }
 
 impl Port {
@@ -183,7 +185,8 @@ impl Port {
             self.forget_lease(session);
             return Ok(None);
         };
-        let fresh = CachedLease { ttl: ttl.get(), renewed_at: clock::moment() };
+        let now = clock::moment();
+        let fresh = CachedLease { ttl: ttl.get(), renewed_at: now, acked_at: now };
         let lease =
             self.cached_lease(session).filter(|cached| cached.ttl == ttl.get()).unwrap_or(fresh);
         Ok(Some((lease, keys)))
@@ -198,7 +201,7 @@ impl Port {
         if leases.len() >= MAX_CACHED_LEASES && !leases.contains_key(&session) {
             leases.pop_first();
         }
-        leases.insert(session, CachedLease { ttl, renewed_at });
+        leases.insert(session, CachedLease { ttl, renewed_at, acked_at: clock::moment() });
     }
 
     pub(super) fn forget_lease(&self, session: SessionId) {
