@@ -12,6 +12,10 @@
 //! followed by a unique write id, which identifies a write whose response was lost and makes every
 //! version distinct.
 //!
+//! A conflict does not prove that nothing was written: a client that retries after a lost response
+//! conflicts with its own write, which another writer may have replaced since. So each write id is
+//! followed by those of the preceding writes, without a separator.
+//!
 //! Each object is protected only by its own first line. So fence *one* manifest object that lists
 //! all others, store those under unique keys (`data/TOKEN/...`), and call [`ObjectGate::claim`] as
 //! soon as you are elected. From then on, no write of a former leader becomes visible.
@@ -24,6 +28,11 @@ use crate::Token;
 const HEADER: &str = "tenure-fence 1 ";
 /// Maximum number of attempts when writes conflict.
 const MAX_ATTEMPTS: usize = 32;
+const WRITE_ID_LEN: usize = 16;
+/// Maximum length of the write ids in a header.
+const MAX_HISTORY_LEN: usize = 64 * WRITE_ID_LEN;
+/// The write id that precedes an object's first write.
+const ABSENT_ID: &str = "0000000000000000";
 
 /// An object as it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +57,8 @@ pub enum Condition {
 pub enum Written {
     /// The object was written.
     Done,
-    /// The precondition failed (412), or a concurrent write was in progress (409).
+    /// The precondition failed (412, or 404 for `If-Match` on a missing object), or a concurrent
+    /// write was in progress (409).
     Conflict,
 }
 
@@ -59,7 +69,8 @@ pub trait ObjectStore {
 
     /// Reads an object, or returns `None` if it does not exist.
     ///
-    /// The read must reflect every write that completed before it.
+    /// The read must reflect every write that completed before it. S3 reports a missing object as
+    /// 404 only with the permission `s3:ListBucket`. Otherwise it responds with 403, which is an error.
     ///
     /// # Errors
     /// If the read fails.
@@ -80,7 +91,8 @@ pub trait ObjectStore {
 /// A write failed, or its outcome is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum NotWritten<E> {
-    /// The token is stale: there is a newer leader.
+    /// The token is stale: there is a newer leader. A write whose response was lost may have
+    /// preceded that leader's, if the object no longer lists it.
     #[error(transparent)]
     Fenced(#[from] Fenced),
     /// The store failed, and the object may or may not have been written. Writing the same content
@@ -98,8 +110,9 @@ pub enum NotWritten<E> {
     /// No random number was available for the write id.
     #[error("nothing was written: cannot read random numbers: {0}")]
     Unnamed(String),
-    /// Concurrent writes caused a conflict on every attempt.
-    #[error("{0} kept being modified concurrently; nothing was written")]
+    /// Concurrent writes caused a conflict on every attempt, or displaced the ids that tell whether
+    /// an attempt succeeded. The object may or may not have been written.
+    #[error("{0} kept being modified concurrently; it is not known whether it was written")]
     Contended(String),
 }
 
@@ -121,7 +134,7 @@ pub enum Step {
 pub struct Sealed<'a> {
     /// The writer's token.
     pub token: Token,
-    /// The unique alphanumeric id of the write.
+    /// The unique alphanumeric id of the write. [`ObjectGate`] appends those of earlier writes.
     pub write: &'a str,
     /// The application's content.
     pub content: &'a [u8],
@@ -153,6 +166,8 @@ impl<'a> Sealed<'a> {
 /// Decides, without I/O, what to do with an object that was just read. `write` is the write id,
 /// which stays the same across retries. `edit` receives the current content, which is empty if the
 /// object does not exist.
+///
+/// This recognizes only the latest write. Use [`ObjectGate::update`] unless `edit` is idempotent.
 pub fn decide(
     current: Option<&Object>,
     token: Token,
@@ -199,7 +214,7 @@ impl<S: ObjectStore> ObjectGate<S> {
     /// # Cancel safety
     /// The object may have been claimed, or not; call it again.
     pub async fn claim(&self, key: &str, token: Token) -> Result<Vec<u8>, NotWritten<S::Error>> {
-        self.update(key, token, <[u8]>::to_vec).await
+        self.write(key, token, true, <[u8]>::to_vec).await
     }
 
     /// Writes an object under a token.
@@ -215,11 +230,12 @@ impl<S: ObjectStore> ObjectGate<S> {
         token: Token,
         content: &[u8],
     ) -> Result<(), NotWritten<S::Error>> {
-        self.update(key, token, |_| content.to_vec()).await.map(drop)
+        self.write(key, token, true, |_| content.to_vec()).await.map(drop)
     }
 
     /// Atomically updates an object under a token. `edit` computes the new content from the current
-    /// one, and is called again after a conflict. Returns the new content.
+    /// one, and is called again after a conflict. At most one of its results is stored. Returns the
+    /// new content.
     ///
     /// # Errors
     /// [`NotWritten`].
@@ -230,13 +246,46 @@ impl<S: ObjectStore> ObjectGate<S> {
         &self,
         key: &str,
         token: Token,
+        edit: impl FnMut(&[u8]) -> Vec<u8>,
+    ) -> Result<Vec<u8>, NotWritten<S::Error>> {
+        self.write(key, token, false, edit).await
+    }
+
+    async fn write(
+        &self,
+        key: &str,
+        token: Token,
+        is_idempotent: bool,
         mut edit: impl FnMut(&[u8]) -> Vec<u8>,
     ) -> Result<Vec<u8>, NotWritten<S::Error>> {
         let store_error = |error| NotWritten::Store { key: key.to_owned(), error };
         let write_id = new_write_id().map_err(NotWritten::Unnamed)?;
+        // After a conflict: the id of the write that the attempt was based on, and the attempt's body.
+        let mut last_attempt: Option<(String, Vec<u8>)> = None;
         for _ in 0..MAX_ATTEMPTS {
             let current = self.store.read(key).await.map_err(store_error)?;
-            match decide(current.as_ref(), token, &write_id, &mut edit) {
+            let stored = current.as_ref().and_then(|object| Sealed::parse(&object.body));
+            if let (Some(stored), Some((base_id, body))) = (stored, last_attempt.take()) {
+                let lists = |id: &str| {
+                    stored
+                        .write
+                        .as_bytes()
+                        .chunks(WRITE_ID_LEN)
+                        .any(|listed| listed == id.as_bytes())
+                };
+                if stored.write.starts_with(&write_id) {
+                    return Ok(stored.content.to_vec());
+                }
+                if lists(&write_id) {
+                    return Ok(strip_header(Some(body)));
+                }
+                if stored.token == token && !lists(&base_id) && !is_idempotent {
+                    break;
+                }
+            }
+            let earlier_ids = stored.map_or(ABSENT_ID, |stored| stored.write);
+            let history = format!("{:.MAX_HISTORY_LEN$}", write_id.clone() + earlier_ids);
+            match decide(current.as_ref(), token, &history, &mut edit) {
                 Step::Done => return Ok(strip_header(current.map(|object| object.body))),
                 Step::Fenced(fenced) => return Err(fenced.into()),
                 Step::Foreign => return Err(NotWritten::Foreign(key.to_owned())),
@@ -245,6 +294,7 @@ impl<S: ObjectStore> ObjectGate<S> {
                     if result.map_err(store_error)? == Written::Done {
                         return Ok(strip_header(Some(body)));
                     }
+                    last_attempt = Some((format!("{earlier_ids:.WRITE_ID_LEN$}"), body));
                 }
             }
         }

@@ -1,6 +1,10 @@
 //! The object fence, against an S3-compatible server.
 
-use std::{io, path::Path, sync::Once};
+use std::{
+    io,
+    path::Path,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use tenure::{
     Token,
@@ -100,35 +104,61 @@ async fn claim_fences_out_older_token() {
     assert!(matches!(foreign, Err(NotWritten::Foreign(_))), "{foreign:?}");
 }
 
-/// A store in which another writer with the same token wins the race once.
-struct RacingBucket(Bucket, Once);
+/// A store in which a rival appends `b` during the first write.
+struct RacingBucket {
+    bucket: Bucket,
+    has_raced: AtomicBool,
+    /// The write succeeds before the rival's, and is then retried, as an SDK does.
+    loses_response: bool,
+    rival_token: Token,
+    rival_writes: usize,
+}
 
 impl ObjectStore for RacingBucket {
     type Error = io::Error;
 
     async fn read(&self, key: &str) -> io::Result<Option<Object>> {
-        self.0.read(key).await
+        self.bucket.read(key).await
     }
 
     async fn write(&self, key: &str, body: Vec<u8>, condition: Condition) -> io::Result<Written> {
-        self.1.call_once(|| {
-            let sealed = Sealed { token: Token::new(1), write: "other", content: b"+" };
-            self.0.overwrite(key, &sealed.to_bytes()).expect("a write");
-        });
-        self.0.write(key, body, condition).await
+        if !self.has_raced.swap(true, Ordering::Relaxed) {
+            if self.loses_response {
+                self.bucket.write(key, body.clone(), condition.clone()).await?;
+            }
+            let rival = ObjectGate::new(self.bucket.clone());
+            for _ in 0..self.rival_writes {
+                let append = |content: &[u8]| [content, b"b"].concat();
+                rival.update(key, self.rival_token, append).await.expect("a write");
+            }
+        }
+        self.bucket.write(key, body, condition).await
     }
 }
 
+/// Regression: after a lost response and a rival's write, an edit was applied again.
 #[tokio::test]
-async fn concurrent_updates_of_one_leader_are_not_lost() {
+async fn concurrent_updates_are_applied_exactly_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let (_objects, bucket) = bucket(dir.path());
-    let gate = ObjectGate::new(RacingBucket(bucket, Once::new()));
-    for expected in [&b"++"[..], b"+++"] {
-        let append = |content: &[u8]| [content, b"+"].concat();
-        let changed = gate.update("owner", Token::new(1), append).await.expect("a change");
-        assert_eq!(changed, expected);
-    }
+    let race = async |key: &str, loses_response, rival_token, rival_writes| {
+        let gate = ObjectGate::new(RacingBucket {
+            bucket: bucket.clone(),
+            has_raced: AtomicBool::new(false),
+            loses_response,
+            rival_token: Token::new(rival_token),
+            rival_writes,
+        });
+        let result = gate.update(key, Token::new(1), |content| [content, b"a"].concat()).await;
+        let stored = gate.claim(key, Token::new(3)).await.expect("a claim");
+        assert_eq!(stored.len(), 1 + rival_writes, "{key}");
+        result
+    };
+    assert_eq!(race("conflict", false, 1, 1).await.expect("a write"), b"ba");
+    assert_eq!(race("lost", true, 1, 1).await.expect("a write"), b"a");
+    assert_eq!(race("succeeded", true, 2, 1).await.expect("a write"), b"a");
+    let unknown = race("displaced", true, 1, 64).await;
+    assert!(matches!(unknown, Err(NotWritten::Contended(_))), "{unknown:?}");
 }
 
 /// Runs the Python snippet from `docs/fencing.md`, unmodified, together with the library's gate.
@@ -139,17 +169,18 @@ async fn documented_python_guard_interoperates_with_library() {
     let page = include_str!("../../../../docs/fencing.md");
     let block = page.split("```python\n").nth(1).and_then(|rest| rest.split("```").next());
     let guard = block.expect("a block of Python");
-    let run = |token: u64, edit: &str| {
+    let run_after = |setup: &str, token: u64, edit: &str| {
         let location = bucket.location();
         let port = location.split('/').next().unwrap_or_default();
         let script = format!(
             "{guard}\nimport boto3\ns3 = boto3.client('s3', \
              endpoint_url='http://127.0.0.1:{port}', region_name='us-east-1', \
-             aws_access_key_id='a', aws_secret_access_key='b')\n\
+             aws_access_key_id='a', aws_secret_access_key='b')\n{setup}\n\
              print(fenced_update(s3, 'jobs', 'owner', {token}, lambda content: {edit}))\n"
         );
         output_text(&tenure_testkit::servers::python(&script).expect("python3"))
     };
+    let run = |token: u64, edit: &str| run_after("", token, edit);
     assert_eq!(run(1, "b'one'"), "b'one'\n");
     let gate = ObjectGate::new(bucket.clone());
     assert_eq!(gate.claim("owner", Token::new(2)).await.expect("a claim"), b"one");
@@ -157,4 +188,11 @@ async fn documented_python_guard_interoperates_with_library() {
     assert_eq!(run(3, "content + b' two'"), "b'one two'\n");
     let error = gate.put("owner", Token::new(2), b"late").await.expect_err("a stale write");
     assert!(error.to_string().contains("3 was presented since"), "{error}");
+    // The first write succeeds, a rival appends, and the write is retried.
+    let lose_response = "put = s3.put_object\n\
+        def retried(**request): s3.put_object = put; put(**request); \
+        fenced_update(s3, 'jobs', 'owner', 3, lambda content: content + b' b'); put(**request)\n\
+        s3.put_object = retried";
+    assert_eq!(run_after(lose_response, 3, "content + b' a'"), "b'one two a'\n");
+    assert_eq!(gate.claim("owner", Token::new(4)).await.expect("a claim"), b"one two a b");
 }
