@@ -6,6 +6,7 @@ use tenure_core::{
 };
 use tenure_quorum::client::{Client, ClientOptions, WatchEvent, parse_url};
 use tenure_replica::WriteRequest;
+use tenure_testkit::assert_safe;
 
 use crate::support::{Cluster, DEMO, cluster::ClusterSpec};
 
@@ -39,7 +40,7 @@ fn pause_and_resume_leader(cluster: &mut Cluster) {
     assert_eq!(cluster.history().pop().unwrap()["reason"], "expired");
 
     let from = cluster.journal.position();
-    cluster.resume(&old_leader.id);
+    let resumed_at = cluster.resume(&old_leader.id);
     let lost = cluster
         .journal
         .wait(from, "lost event", |line| line.node == old_leader.id && line.is("lost", DEMO));
@@ -48,9 +49,15 @@ fn pause_and_resume_leader(cluster: &mut Cluster) {
         if line.is("lost", DEMO) {
             break;
         }
-        let claims_leadership = line.event == "elected"
-            || (line.event == "lease" && line.number("remaining_ms") > 0)
-            || line.leader().is_some_and(|(id, _)| id == old_leader.id);
+        // An event from before the pause may be printed after it.
+        if line.mono_ns < resumed_at {
+            continue;
+        }
+        let has_lease = line.event == "lease" && line.number("remaining_ms") > 0;
+        assert_safe!(!has_lease, "resumed leader still had its lease: {line:?}");
+        // These grant nothing, and the pause may fall between the fact and its timestamp.
+        let claims_leadership =
+            line.event == "elected" || line.leader().is_some_and(|(id, _)| id == old_leader.id);
         assert!(
             !claims_leadership,
             "resumed leader claimed to lead before reporting the loss: {line:?}"

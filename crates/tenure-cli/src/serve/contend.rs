@@ -135,10 +135,13 @@ impl Candidate {
                     return NextStep::Stop;
                 }
                 _ = renewals.tick(), if self.config.lease_events => {
+                    // Take the timestamp first, or a pause in between would overstate the lease.
+                    let mono_ns = clock::monotonic_nanos();
                     let remaining = leadership.remaining().unwrap_or_default();
                     let remaining_ms = tenure_command::output::time::millis(remaining);
                     let election = self.election.clone();
-                    self.emit(NodeEvent::Lease { election, token, remaining_ms });
+                    let event = NodeEvent::Lease { election, token, remaining_ms };
+                    let _ = self.events_tx.send((mono_ns, event));
                 }
             }
         }
