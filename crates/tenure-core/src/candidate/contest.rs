@@ -14,56 +14,11 @@
 
 use alloc::collections::VecDeque;
 
-use super::{Action, HolderStatus, Notice};
+use super::{Action, HolderStatus, Loss, Notice, Phase};
 use crate::{
     CandidateId, ElectionName, SessionId, Token, Value,
     ledger::{Command, Outcome, Refusal, Standing},
 };
-
-/// The phase of a contest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Phase {
-    /// Not contending.
-    Observing,
-    /// Contending, not leading.
-    Waiting,
-    /// Leading.
-    Leading,
-    /// Leaving, handing over or withdrawing; the work has stopped.
-    Stopping,
-    /// The tenure was lost, so the process must not act any more; the work may still be stopping.
-    Lost,
-}
-
-/// How a tenure was lost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Loss {
-    /// The lease expired by this process's own clock.
-    Expired,
-    /// The store reported that the session is not open.
-    SessionGone,
-    /// An operator revoked the tenure.
-    Evicted,
-    /// The store reported that the tenure has ended.
-    Ended,
-    /// The leader resigned. The contender never emits this variant: it is for applications that
-    /// still have a handle to that tenure.
-    Resigned,
-}
-
-impl Loss {
-    /// The loss as one lower-case word.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Expired => "expired",
-            Self::SessionGone => "session_gone",
-            Self::Evicted => "evicted",
-            Self::Ended => "ended",
-            Self::Resigned => "resigned",
-        }
-    }
-}
 
 /// How this process voluntarily ends a tenure or campaign.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,7 +91,8 @@ pub(super) struct Contest {
     last_token: Token,
     /// The latest update from the store. It may be newer than a response that arrives after it.
     latest_update: Option<HolderStatus>,
-    /// The lease expired and recovered since the campaign was sent, so its response may be stale.
+    /// Since the campaign was sent, the lease has expired and recovered, or a whole tenure has passed.
+    /// The candidate may no longer be queued, whatever the response says.
     response_may_be_stale: bool,
     /// The last notification predates a change of leader that this contest has seen.
     is_store_behind: bool,
@@ -417,7 +373,16 @@ impl Contest {
         {
             return Transition::Wait;
         }
-        self.latest_update = Some(update.clone());
+        let previous = self.latest_update.replace(update.clone());
+        let unaccepted_token = previous
+            .and_then(|previous| previous.token_of(session))
+            .filter(|token| *token > self.last_token);
+        if matches!(self.state, State::Joining { .. })
+            && unaccepted_token.is_some()
+            && update.token_of(session).is_none()
+        {
+            self.response_may_be_stale = true;
+        }
         self.reconcile(session, is_lease_valid, actions)
     }
 
@@ -433,9 +398,13 @@ impl Contest {
     }
 
     /// Whether a notification is missing. The store owes none to a candidate that is not queued.
-    pub(super) fn is_store_behind(&self) -> bool {
-        self.is_store_behind
-            && matches!(self.state, State::Waiting | State::Resuming { .. } | State::Leading { .. })
+    /// One whose lease has expired may have been elected and evicted without knowing.
+    pub(super) fn is_store_behind(&self, is_lease_valid: bool) -> bool {
+        match self.state {
+            State::Waiting => self.is_store_behind && is_lease_valid,
+            State::Resuming { .. } | State::Leading { .. } => self.is_store_behind,
+            _ => false,
+        }
     }
 
     /// The lease is valid again after local expiry. No work ran, but the store may have elected

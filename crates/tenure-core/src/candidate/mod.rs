@@ -15,6 +15,7 @@
 //! was sent ([`crate::timing`]).
 
 mod contest;
+mod phase;
 mod rollback;
 mod session;
 mod ticket;
@@ -24,7 +25,7 @@ use alloc::{collections::BTreeMap, collections::VecDeque, vec::Vec};
 use core::time::Duration;
 
 use contest::{Contest, EndKind, Transition};
-pub use contest::{Loss, Phase};
+pub use phase::{Loss, Phase};
 use serde::{Deserialize, Serialize};
 use session::{GracePeriod, RenewalId, SessionState};
 pub use ticket::Ticket;
@@ -347,7 +348,7 @@ impl Contender {
         if !self.session_state.is_current(session) {
             return;
         }
-        if self.detect_rollback() {
+        if self.detect_rollback(now) {
             self.lose_session(Loss::SessionGone, now);
         } else if self.session_state.on_renewal_ack(RenewalId(renewal), now) {
             self.on_session_recovered(session);

@@ -5,7 +5,7 @@
 //! the current state before it acknowledges a renewal. If the last notification is still outdated
 //! then, the change is lost, and the contender gives up its session.
 
-use super::{Contender, Contest, HolderStatus};
+use super::{Contender, HolderStatus};
 use crate::{ElectionName, Moment};
 
 impl Contender {
@@ -19,8 +19,9 @@ impl Contender {
     }
 
     /// Called when a renewal is acknowledged.
-    pub(super) fn detect_rollback(&mut self) -> bool {
+    pub(super) fn detect_rollback(&mut self, now: Moment) -> bool {
+        let is_lease_valid = self.validity().is_some_and(|(_, deadline)| deadline > now);
         core::mem::take(&mut self.suspects_rollback)
-            && self.contests.values().any(Contest::is_store_behind)
+            && self.contests.values().any(|contest| contest.is_store_behind(is_lease_valid))
     }
 }
