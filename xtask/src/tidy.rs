@@ -20,7 +20,7 @@ use xtask::install;
 /// Maximum length of a source file.
 const MAX_FILE_LINES: usize = 600;
 /// Maximum number of crates that the library builds with only the `client` feature.
-const MAX_CLIENT_CRATES: usize = 51;
+const MAX_CLIENT_CRATES: usize = 52;
 /// The recorded edges between the workspace's crates.
 const EDGES: &str = "xtask/crate-edges.txt";
 /// In this directory, no `cfg` may depend on more than one feature.

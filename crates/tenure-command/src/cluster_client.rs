@@ -275,9 +275,7 @@ pub async fn next_push(watch: &mut Watch) -> CliResult<Push> {
 
 /// Connects to the first endpoint that responds.
 async fn connect(endpoints: Vec<Endpoint>, options: ClientOptions) -> CliResult<Client> {
-    with_timeout(options.timeout, Client::connect(endpoints, options))
-        .await?
-        .map_err(|error| client_failure(&error))
+    Client::connect(endpoints, options).await.map_err(|error| client_failure(&error))
 }
 
 /// Slack for the outer timeout, in case the client's own, more informative one never fires.
@@ -308,6 +306,13 @@ pub fn client_failure(error: &ClientError) -> Failure {
             "invalid cluster address",
             error,
             "give --url tenure://HOST:PORT[,HOST:PORT...] with the addresses of some nodes",
+        ),
+        // The released error type has no variant for this.
+        ClientError::Unreachable { why, .. } if why.starts_with("the DNS lookup") => Failure::new(
+            Exit::Unavailable,
+            "the names of the nodes cannot be resolved in time",
+            why,
+            "wait longer with --timeout, or give IP addresses in --url",
         ),
         ClientError::Unreachable { .. } => Failure::new(
             Exit::Unavailable,

@@ -42,7 +42,14 @@ pub fn local_peer(peers: &[(NodeName, String)], flag: &str) -> CliResult<NodeNam
     if let Some((name, _)) = peers.iter().find(|(name, _)| name.as_str() == host_name) {
         return Ok(name.clone());
     }
-    let mut local_peers = peers.iter().filter(|(_, address)| is_local_address(address));
+    // In parallel, because each lookup may wait for a name server that is down.
+    let is_local: Vec<_> = std::thread::scope(|scope| {
+        let lookups: Vec<_> =
+            peers.iter().map(|(_, address)| scope.spawn(|| is_local_address(address))).collect();
+        lookups.into_iter().map(|lookup| lookup.join().unwrap_or(false)).collect()
+    });
+    let mut local_peers =
+        peers.iter().zip(is_local).filter_map(|(peer, is_local)| is_local.then_some(peer));
     match (local_peers.next(), local_peers.next()) {
         (Some((name, _)), None) => Ok(name.clone()),
         (first, _) => Err(Failure::usage(

@@ -2,7 +2,8 @@
 //!
 //! Every call that Tenure makes is safe to retry, so a call that fails or hangs is retried on the
 //! next member until its deadline. After a timeout the member's connection is replaced, because a
-//! connection whose peer vanished silently would hang for minutes.
+//! connection whose peer vanished silently would hang for minutes. The earlier attempt keeps
+//! running, since the member may only be slow: the first response wins, and its connection is kept.
 
 use core::{
     error::Error as _,
@@ -12,6 +13,7 @@ use core::{
 };
 use std::sync::Arc;
 
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use http::{Uri, uri::PathAndQuery};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -20,8 +22,8 @@ use tenure_core::{
     Backoff, Span,
     backend::{ConnectError, StoreError, tls_error_hint},
 };
-use tenure_tls::TlsClient;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tenure_tls::{TlsClient, connect_tcp};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_stream::Stream;
 use tonic::{
     Code, Request, Status, Streaming,
@@ -54,37 +56,36 @@ impl Member {
     fn channel(&self) -> Channel {
         self.channel.lock().clone()
     }
+}
 
-    async fn grpc(&self) -> Result<Grpc<Channel>, Status> {
-        let mut grpc = Grpc::new(self.channel());
-        grpc.ready().await.map_err(|error| Status::unavailable(error_chain(&error)))?;
-        Ok(grpc)
-    }
+async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
+    let mut grpc = Grpc::new(channel);
+    grpc.ready().await.map_err(|error| Status::unavailable(error_chain(&error)))?;
+    Ok(grpc)
+}
 
-    async fn call_once<Req, Resp>(
-        &self,
-        path: &'static str,
-        message: Req,
-        token: Option<&AuthToken>,
-    ) -> Result<Resp, Status>
-    where
-        Req: Message + 'static,
-        Resp: Message + Default + 'static,
-    {
-        let mut grpc = self.grpc().await?;
-        let codec: ProstCodec<Req, Resp> = ProstCodec::default();
-        let path_and_query = PathAndQuery::from_static(path);
-        if path == path::KEEP_ALIVE {
-            // KeepAlive is a streaming RPC. Use one stream per request, so that the call's deadline
-            // detects a hung stream.
-            let requests = request(tokio_stream::once(message), token);
-            let responses = grpc.streaming(requests, path_and_query, codec).await?;
-            let response = responses.into_inner().message().await?;
-            return response
-                .ok_or_else(|| Status::unavailable("the stream ended without a response"));
-        }
-        Ok(grpc.unary(request(message, token), path_and_query, codec).await?.into_inner())
+async fn call_once<Req, Resp>(
+    channel: Channel,
+    path: &'static str,
+    message: Req,
+    token: Option<&AuthToken>,
+) -> Result<Resp, Status>
+where
+    Req: Message + 'static,
+    Resp: Message + Default + 'static,
+{
+    let mut grpc = ready(channel).await?;
+    let codec: ProstCodec<Req, Resp> = ProstCodec::default();
+    let path_and_query = PathAndQuery::from_static(path);
+    if path == path::KEEP_ALIVE {
+        // KeepAlive is a streaming RPC. Use one stream per request, so that the call's deadline
+        // detects a hung stream.
+        let requests = request(tokio_stream::once(message), token);
+        let responses = grpc.streaming(requests, path_and_query, codec).await?;
+        let response = responses.into_inner().message().await?;
+        return response.ok_or_else(|| Status::unavailable("the stream ended without a response"));
     }
+    Ok(grpc.unary(request(message, token), path_and_query, codec).await?.into_inner())
 }
 
 /// Connections to the members of one etcd cluster.
@@ -95,10 +96,12 @@ pub(crate) struct Client {
     was_trusted: AtomicBool,
     current: AtomicUsize,
     login: Option<Login>,
-    /// Timeout for one attempt on one member.
+    /// How long a call waits for one member before it also tries the next.
     pub(crate) attempt_timeout: Duration,
     /// Timeout for a call, including retries.
     call_timeout: Duration,
+    /// How long the last successful attempt took.
+    latency: Mutex<Duration>,
 }
 
 impl fmt::Debug for Client {
@@ -145,10 +148,9 @@ impl Client {
             // With https:// here, tonic would do the handshake itself, with fixed certificates.
             let mut endpoint = Endpoint::from_shared(format!("http://{name}"))
                 .map_err(invalid_url)?
-                .connect_timeout(attempt_timeout)
+                .connect_timeout(call_timeout)
                 .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-                .keep_alive_timeout(attempt_timeout)
-                .tcp_nodelay(true);
+                .keep_alive_timeout(call_timeout);
             if tls.is_some() {
                 let origin =
                     Endpoint::from_shared(format!("https://{name}")).map_err(invalid_url)?;
@@ -165,6 +167,7 @@ impl Client {
             login: config.credentials.clone().map(Login::new),
             attempt_timeout,
             call_timeout,
+            latency: Mutex::default(),
         })
     }
 
@@ -196,57 +199,109 @@ impl Client {
     {
         let call_deadline = Instant::now() + self.call_timeout;
         let mut backoff = Backoff::new(INITIAL_BACKOFF, self.attempt_timeout / 2);
-        let mut attempts = 0;
+        let mut in_flight = FuturesUnordered::new();
+        let mut failures = 0;
         let mut logged_in = false;
+        // The member of the latest attempt, or `None` between attempts.
+        let mut awaited_member = None;
+        let mut wake_at = Instant::now();
+        let mut reason = String::new();
         loop {
-            let (index, member) = self.current();
-            let deadline = call_deadline.min(Instant::now() + self.attempt_timeout);
-            let mut token = None;
-            let attempt = async {
-                token = self.token(index).await?;
-                member.call_once(path, message.clone(), token.as_ref()).await
-            };
-            let result = timeout_at(deadline, attempt).await;
-            let is_token_suspect = result.is_err() && token.is_some();
-            let action = match result {
-                Ok(Ok(response)) => {
-                    self.was_trusted.store(true, Ordering::Relaxed);
-                    return Ok(response);
-                }
-                Ok(Err(status)) => classify(status),
-                Err(_) => RetryAction::Failover(self.describe_timeout(token.as_ref())),
-            };
-            let reason = match action {
-                RetryAction::Fail(status) => return Err(CallError::Rejected(status)),
-                RetryAction::Reauthenticate if self.login.is_some() && !logged_in => {
-                    logged_in = true;
-                    self.discard_token(token.as_ref());
-                    continue;
-                }
-                RetryAction::Reauthenticate => format!("{} does not accept the login", member.name),
-                RetryAction::Failover(cause) => format!("{}: {cause}", member.name),
-            };
-            self.fail_over(index);
-            // A token contains a log index. An etcd that was restored from a backup waits for that
-            // index instead of rejecting the token.
-            if is_token_suspect && let Some(login) = &self.login {
-                login.refresh(index, member.channel());
+            if awaited_member.is_none() && wake_at <= Instant::now() {
+                let (index, _) = self.current();
+                let attempt = self.attempt(index, path, message.clone());
+                in_flight.push(async move { (failures, attempt.await) });
+                awaited_member = Some(index);
+                wake_at = Instant::now() + self.attempt_timeout;
             }
-            attempts += 1;
-            // Every member has been tried, and retrying does not fix a certificate error.
-            if attempts >= self.members.len() && tls_error_hint(&reason).is_some() {
-                if self.was_trusted.swap(false, Ordering::Relaxed) {
-                    tracing::warn!(why = %reason, "cannot reconnect to etcd");
+            let action = tokio::select! {
+                biased;
+                Some((number, result)) = in_flight.next() => match result {
+                    Ok(response) => return Ok(response),
+                    Err(RetryAction::Fail(status)) => return Err(CallError::Rejected(status)),
+                    Err(action) if number == failures => Some(action),
+                    // That attempt has already counted as a failure.
+                    Err(_) => continue,
+                },
+                () = sleep_until(wake_at.min(call_deadline)) => None,
+            };
+            if let Some(index) = awaited_member.take() {
+                let member = &self.members[index];
+                wake_at = Instant::now();
+                reason = match &action {
+                    Some(RetryAction::Failover(cause)) => format!("{}: {cause}", member.name),
+                    Some(_) if self.login.is_some() && !logged_in => {
+                        logged_in = true;
+                        continue;
+                    }
+                    Some(_) => format!("{} does not accept the login", member.name),
+                    None => {
+                        format!("{}: {}", member.name, self.describe_timeout(self.attempt_timeout))
+                    }
+                };
+                self.fail_over(index);
+                // A token contains a log index. An etcd that was restored from a backup waits for
+                // that index instead of rejecting the token.
+                if action.is_none()
+                    && let Some(login) = &self.login
+                    && login.has_token()
+                {
+                    login.refresh(index, member.channel());
                 }
-                return Err(CallError::Untrusted(reason));
-            }
-            if attempts % self.members.len() == 0 {
-                sleep(backoff.next_delay()).await;
+                failures += 1;
+                // Every member has been tried, and retrying does not fix a certificate error.
+                if failures >= self.members.len() && tls_error_hint(&reason).is_some() {
+                    if self.was_trusted.swap(false, Ordering::Relaxed) {
+                        tracing::warn!(why = %reason, "cannot reconnect to etcd");
+                    }
+                    return Err(CallError::Untrusted(reason));
+                }
+                if failures % self.members.len() == 0 {
+                    wake_at += backoff.next_delay();
+                }
             }
             if Instant::now() + INITIAL_BACKOFF >= call_deadline {
                 return Err(CallError::NoResponse(reason));
             }
         }
+    }
+
+    /// Sends a request to the member with this index, without a timeout.
+    async fn attempt<Req, Resp>(
+        &self,
+        index: usize,
+        path: &'static str,
+        message: Req,
+    ) -> Result<Resp, RetryAction>
+    where
+        Req: Message + 'static,
+        Resp: Message + Default + 'static,
+    {
+        let started_at = Instant::now();
+        let member = &self.members[index];
+        let channel = member.channel();
+        let token = self.token(index).await.map_err(classify)?;
+        let result =
+            call_once(channel.clone(), path, message, token.as_ref()).await.map_err(classify);
+        match &result {
+            Ok(_) => {
+                self.was_trusted.store(true, Ordering::Relaxed);
+                *self.latency.lock() = started_at.elapsed();
+                // No other member was faster, so undo the failover.
+                if started_at.elapsed() >= self.attempt_timeout {
+                    *member.channel.lock() = channel;
+                    self.current.store(index, Ordering::Relaxed);
+                }
+            }
+            Err(RetryAction::Reauthenticate) => self.discard_token(token.as_ref()),
+            Err(_) => {}
+        }
+        result
+    }
+
+    /// How long a stream waits for a response. It grows while calls are slow.
+    pub(crate) fn stream_timeout(&self) -> Duration {
+        self.attempt_timeout.max(*self.latency.lock() * 2)
     }
 
     /// Opens a stream to the current member and returns it with the member's index. The stream ends
@@ -264,14 +319,15 @@ impl Client {
         let mut token = None;
         let open_stream = async {
             token = self.token(index).await?;
-            let mut grpc = member.grpc().await?;
+            let mut grpc = ready(member.channel()).await?;
             let mut requests = request(requests, token.as_ref());
             let require_leader = MetadataValue::from_static("true");
             requests.metadata_mut().insert("hasleader", require_leader);
             let codec: ProstCodec<Req, Resp> = ProstCodec::default();
             grpc.streaming(requests, PathAndQuery::from_static(path), codec).await
         };
-        let result = match timeout(self.attempt_timeout, open_stream).await {
+        let stream_timeout = self.stream_timeout();
+        let result = match timeout(stream_timeout, open_stream).await {
             Ok(Ok(responses)) => Ok(responses.into_inner()),
             Ok(Err(status)) => {
                 if matches!(classify(status.clone()), RetryAction::Reauthenticate) {
@@ -279,7 +335,7 @@ impl Client {
                 }
                 Err(describe_status(&status))
             }
-            Err(_) => Err(self.describe_timeout(token.as_ref())),
+            Err(_) => Err(self.describe_timeout(stream_timeout)),
         };
         (index, result)
     }
@@ -296,10 +352,10 @@ impl Client {
         }
     }
 
-    /// `token` is the one that the attempt had obtained.
-    fn describe_timeout(&self, token: Option<&AuthToken>) -> String {
-        let stage = if self.login.is_some() && token.is_none() { " to the login" } else { "" };
-        format!("no response{stage} within {}", Span(self.attempt_timeout))
+    fn describe_timeout(&self, waited: Duration) -> String {
+        let is_logging_in = self.login.as_ref().is_some_and(|login| !login.has_token());
+        let stage = if is_logging_in { " to the login" } else { "" };
+        format!("no response{stage} within {}", Span(waited))
     }
 }
 
@@ -417,16 +473,22 @@ fn error_chain(error: &dyn core::error::Error) -> String {
 
 /// Creates a channel that connects on demand.
 fn open_channel(endpoint: &Endpoint, tls: Option<Arc<TlsClient>>) -> Channel {
-    let Some(tls) = tls else { return endpoint.connect_lazy() };
+    let Some(tls) = tls else {
+        return endpoint.connect_with_connector_lazy(tower::service_fn(|uri: Uri| async move {
+            connect_tcp(host_and_port(&uri)).await.map(TokioIo::new)
+        }));
+    };
     endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
         let tls = Arc::clone(&tls);
         async move {
-            let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-            tls.connect(host, uri.port_u16().unwrap_or_default(), Some("h2"))
-                .await
-                .map(TokioIo::new)
+            let (host, port) = host_and_port(&uri);
+            tls.connect(host, port, Some("h2")).await.map(TokioIo::new)
         }
     }))
+}
+
+fn host_and_port(uri: &Uri) -> (&str, u16) {
+    (uri.host().unwrap_or_default().trim_matches(['[', ']']), uri.port_u16().unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -72,6 +72,10 @@ async fn open(
     // timeout.
     let call_timeout = connect.timeout.min(connect.ttl.get()) * 9 / 10;
     let client = Client::new(&config, channel.as_ref(), call_timeout)?;
+    if channel.is_none() {
+        let resolved = tenure_tls::dns::prefetch(config.members.clone(), connect.timeout).await;
+        resolved.map_err(|why| ConnectError::Unavailable { store: config.label(), why })?;
+    }
     let shared = Arc::new(StoreState::new(client, Keys::new(config.prefix.clone())));
     let started_at = tokio::time::Instant::now();
     let min_ttl = loop {

@@ -66,6 +66,10 @@ impl Login {
         result.unwrap_or_else(|| Err(Status::cancelled("the login was cancelled")))
     }
 
+    pub(crate) fn has_token(&self) -> bool {
+        self.state.lock().token.is_some()
+    }
+
     /// Logs in again in the background, unless the token is new. Calls use the token meanwhile.
     pub(crate) fn refresh(&self, member: usize, channel: Channel) {
         let mut state = self.state.lock();

@@ -75,7 +75,7 @@ impl Watch {
                     if recv_timeout == self.idle_timeout
                         && request_tx.try_send(progress_request()).is_ok() =>
                 {
-                    recv_timeout = self.shared.client.attempt_timeout;
+                    recv_timeout = self.shared.client.stream_timeout();
                 }
                 Err(_) => return (member_index, String::from("no response to a progress request")),
             }

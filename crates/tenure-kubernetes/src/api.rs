@@ -58,7 +58,7 @@ impl ApiResponse {
 #[derive(Debug)]
 pub(crate) struct Api {
     cluster: Arc<ClusterConfig>,
-    dialer: Dialer,
+    pub(crate) dialer: Dialer,
     login: Login,
     idle_connections: Mutex<Vec<Connection>>,
     /// When a request last failed to reach the server.

@@ -14,7 +14,7 @@ use hyper_util::{
 };
 use rustls::{ClientConfig, pki_types::ServerName};
 use tenure_core::backend::StoreError;
-use tenure_tls::connect_tcp;
+use tenure_tls::{connect_tcp, dns};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
@@ -74,6 +74,12 @@ impl Dialer {
         }
         let name = (server.scheme_str() == Some("https")).then_some(name);
         Ok(Self { server, tls_server_name: name, proxy })
+    }
+
+    /// The `HOST:PORT` of the proxy, or else of the server.
+    pub(crate) fn first_hop(&self) -> String {
+        let (host, port) = host_and_port(self.proxy.as_ref().map_or(&self.server, Intercept::uri));
+        dns::join_host_port(host, port)
     }
 
     pub(crate) async fn dial(&self, tls: Arc<ClientConfig>) -> Result<Connection, StoreError> {

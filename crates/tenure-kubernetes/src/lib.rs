@@ -80,6 +80,9 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
 /// limited to single Leases, so they cannot be checked before an election is named.
 async fn probe(api: &Api, timeout: Duration) -> Result<(), ConnectError> {
     let store = format!("Kubernetes at {}", api.server());
+    if let Err(why) = tenure_tls::dns::prefetch(vec![api.dialer.first_hop()], timeout).await {
+        return Err(ConnectError::Unavailable { store, why });
+    }
     let started_at = Instant::now();
     loop {
         let (reason, is_refusal) = match api.get("/apis/coordination.k8s.io/v1").await {

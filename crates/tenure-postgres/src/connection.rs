@@ -15,10 +15,9 @@ use tenure_core::{
     ElectionName, Span,
     backend::{ConnectError, Hints, StoreError},
 };
-use tenure_tls::TlsClient;
+use tenure_tls::{TlsClient, dns};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::lookup_host,
     sync::Notify,
     task::AbortHandle,
 };
@@ -96,7 +95,21 @@ pub(crate) struct PgConnection {
     pub(crate) server: ServerInfo,
 }
 
+/// The endpoint's `HOST:PORT`, unless it needs no lookup.
+fn name_to_resolve(endpoint: &Endpoint) -> Option<String> {
+    let host =
+        endpoint.host.as_ref().filter(|_| endpoint.address.is_none() && !endpoint.is_socket());
+    host.map(|host| dns::join_host_port(host, endpoint.port))
+}
+
 impl Dialer {
+    /// Waits for the first lookup, if every endpoint needs one.
+    pub(crate) async fn prefetch(&self) -> Result<(), ConnectError> {
+        let names: Option<Vec<_>> = self.settings.endpoints.iter().map(name_to_resolve).collect();
+        let resolved = dns::prefetch(names.unwrap_or_default(), self.timeout).await;
+        resolved.map_err(|why| ConnectError::Unavailable { store: self.label.clone(), why })
+    }
+
     /// Connects within the timeout to a server that can hold elections.
     pub(crate) async fn dial(&self, listen: bool) -> Result<PgConnection, ConnectError> {
         let why = match tokio::time::timeout(self.timeout, self.connect(listen)).await {
@@ -135,16 +148,15 @@ impl Dialer {
         listen: bool,
     ) -> Result<PgConnection, DialError> {
         let mut resolved_endpoints = Vec::new();
-        if let (Some(name), None, false) = (&endpoint.host, endpoint.address, endpoint.is_socket())
-        {
-            let addresses = lookup_host((name.as_str(), endpoint.port)).await.map_err(|error| {
-                ConnectError::Unavailable {
+        if let Some(name) = name_to_resolve(endpoint) {
+            let addresses =
+                dns::resolve(&name).await.map_err(|error| ConnectError::Unavailable {
                     store: self.label.clone(),
                     why: format!("{name}: {error}"),
-                }
-            })?;
+                })?;
             resolved_endpoints.extend(
                 addresses
+                    .iter()
                     .map(|address| Endpoint { address: Some(address.ip()), ..endpoint.clone() }),
             );
         }

@@ -92,6 +92,7 @@ pub async fn connect(connect: &Connect) -> Result<Arc<dyn Backend>, ConnectError
         // Long enough for a distant server, short enough to fail over within a lease.
         attempt_delay: (response_budget / 8).max(Duration::from_millis(20)),
     });
+    dialer.prefetch().await?;
     // Half a lease tolerates a slow disk, and still leaves time to replace a dead connection and
     // save the lease, which is renewed every quarter.
     let idle_timeout = (connect.ttl.get() / 2).max(Duration::from_millis(30)).min(connect.timeout);

@@ -8,8 +8,12 @@ use redis::{
     RedisConnectionInfo, RedisError, RedisFuture, Value,
     aio::{ConnectionLike, MultiplexedConnection, PubSub},
 };
-use tenure_tls::{TlsClient, TlsFiles};
-use tokio::{task::JoinSet, time::timeout};
+use tenure_tls::{TlsClient, TlsFiles, connect_tcp};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    task::JoinSet,
+    time::timeout,
+};
 
 use crate::{
     error::{Failure, implies_authenticated, is_auth_error},
@@ -33,9 +37,15 @@ impl fmt::Debug for Connector {
 /// One server and login.
 pub(crate) struct ServerClient {
     client: Client,
+    /// `None` if the client library connects: to a Unix socket, or as the application configured it.
+    tcp_address: Option<Address>,
     /// The client library accepts no certificate verifier, so it gets a stream that is already encrypted.
-    tls: Option<(Arc<TlsClient>, Address)>,
+    tls: Option<Arc<TlsClient>>,
 }
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// A multiplexed connection that closes when its last clone is dropped.
 #[derive(Debug, Clone)]
@@ -65,15 +75,22 @@ impl ConnectionLike for CommandConnection {
 }
 
 impl ServerClient {
+    async fn open_stream(&self, server: &Address) -> io::Result<Box<dyn Stream>> {
+        Ok(match &self.tls {
+            Some(tls) => Box::new(tls.connect(&server.host, server.port, None).await?),
+            None => Box::new(connect_tcp((&server.host, server.port)).await?),
+        })
+    }
+
     async fn connect(&self, response_timeout: Duration) -> Result<CommandConnection, RedisError> {
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(None)
             .set_response_timeout(Some(response_timeout));
         let mut tasks = JoinSet::new();
-        let inner = match &self.tls {
+        let inner = match &self.tcp_address {
             None => self.client.get_multiplexed_async_connection_with_config(&config).await?,
-            Some((tls, server)) => {
-                let stream = tls.connect(&server.host, server.port, None).await?;
+            Some(server) => {
+                let stream = self.open_stream(server).await?;
                 let settings = self.client.get_connection_info().redis_settings();
                 let (connection, driver) =
                     MultiplexedConnection::new_with_config(settings, stream, config).await?;
@@ -85,8 +102,8 @@ impl ServerClient {
     }
 
     pub(crate) async fn pubsub(&self) -> Result<PubSub, RedisError> {
-        let Some((tls, server)) = &self.tls else { return self.client.get_async_pubsub().await };
-        let stream = tls.connect(&server.host, server.port, None).await?;
+        let Some(server) = &self.tcp_address else { return self.client.get_async_pubsub().await };
+        let stream = self.open_stream(server).await?;
         PubSub::new(self.client.get_connection_info().redis_settings(), stream).await
     }
 }
@@ -109,7 +126,7 @@ impl Connector {
         database: i64,
     ) -> Result<ServerClient, RedisError> {
         if let Some(client) = &self.app_client {
-            return Ok(ServerClient { client: client.clone(), tls: None });
+            return Ok(ServerClient { client: client.clone(), tcp_address: None, tls: None });
         }
         let mut settings = RedisConnectionInfo::default().set_db(database);
         if let Some(Login { user, password, .. }) = login {
@@ -125,8 +142,8 @@ impl Connector {
             ConnectionAddr::Tcp(host, server.port)
         };
         let info = address.into_connection_info()?.set_redis_settings(settings);
-        let tls = self.tls.clone().map(|tls| (tls, server.clone()));
-        Ok(ServerClient { client: Client::open(info)?, tls })
+        let tcp_address = (self.tls.is_some() || !server.is_socket()).then(|| server.clone());
+        Ok(ServerClient { client: Client::open(info)?, tcp_address, tls: self.tls.clone() })
     }
 
     /// Connects with the first login that is accepted. `None` means no authentication.

@@ -8,10 +8,8 @@ use core::{
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use redis::{Client, RedisError};
-use tokio::{
-    net::{TcpStream, lookup_host},
-    time::timeout,
-};
+use tenure_tls::dns;
+use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
     cluster::Cluster,
@@ -67,6 +65,13 @@ pub(crate) struct Dialer {
     pub(crate) response_timeout: Duration,
     read_only: bool,
     next_connection_id: AtomicU64,
+}
+
+/// Waits for the first lookup of these servers' names.
+pub(crate) async fn prefetch(servers: &[Address], timeout: Duration) -> Result<(), Failure> {
+    let servers = servers.iter().filter(|server| !server.is_socket());
+    let names = servers.map(|server| dns::join_host_port(&server.host, server.port)).collect();
+    dns::prefetch(names, timeout).await.map_err(Failure::no_response)
 }
 
 impl Dialer {
@@ -131,6 +136,7 @@ impl Dialer {
             (_, Some(cluster)) => cluster.find_owner().await?,
             (None, None) => return Err(Failure::unusable("the URL names no server")),
         };
+        prefetch(core::slice::from_ref(&address), self.response_timeout).await?;
         self.dial_at(address).await
     }
 
@@ -159,7 +165,7 @@ impl Dialer {
             return true;
         }
         let probing = async {
-            let resolved = lookup_host((address.host.as_str(), address.port)).await;
+            let resolved = dns::resolve(&dns::join_host_port(&address.host, address.port)).await;
             let addresses: Vec<_> = resolved.into_iter().flatten().collect();
             let mut probes = FuturesUnordered::new();
             loop {

@@ -104,6 +104,15 @@ async fn open(
     let response_timeout =
         (connect.timeout.min(connect.ttl.get()) * 3 / 4).max(MIN_RESPONSE_TIMEOUT);
     let deployment = config.deployment.clone();
+    if client.is_none() {
+        let servers = match &deployment {
+            Deployment::Server(address) => core::slice::from_ref(address),
+            Deployment::Cluster(addresses) | Deployment::Sentinels { addresses, .. } => addresses,
+        };
+        dial::prefetch(servers, connect.timeout)
+            .await
+            .map_err(|error| error.to_connect_error(&store))?;
+    }
     let dialer = Dialer::new(
         config,
         client,

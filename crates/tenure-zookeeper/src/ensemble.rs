@@ -9,10 +9,8 @@ use tenure_core::{
     SessionId, Span,
     backend::{Hints, StoreError},
 };
-use tokio::{
-    net::lookup_host,
-    time::{Instant, sleep, timeout, timeout_at},
-};
+use tenure_tls::dns;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use zookeeper_client::{Client, Error, SessionInfo, StateWatcher};
 
 use crate::handshake::is_standalone;
@@ -21,18 +19,24 @@ use crate::handshake::is_standalone;
 /// itself in the meantime.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// A name that takes longer to resolve must not delay the connection to the other servers.
-const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
+const LOOKUP_TIMEOUT: Duration = dns::SLOW_LOOKUP.saturating_add(Duration::from_millis(50));
 
 /// Lists each server, followed by all addresses of its name but the first.
 ///
 /// A connection attempt to a name has one timeout for all addresses, so it never gets past a first
 /// address that drops packets. The name stays in the list, because its addresses may change during
-/// a session.
+/// a session. But the client library does its own lookups, so a name whose lookups are slow or fail
+/// is replaced by its last addresses.
 pub(crate) async fn with_alternate_addresses(servers: &[String]) -> Vec<String> {
     let lookups = servers.iter().map(|server| async move {
-        let addresses = timeout(LOOKUP_TIMEOUT, lookup_host(server)).await;
-        let alternates = addresses.into_iter().flatten().flatten().skip(1);
-        [server.clone()].into_iter().chain(alternates.map(|address| address.to_string())).collect()
+        let Ok(Ok(addresses)) = timeout(LOOKUP_TIMEOUT, dns::resolve(server)).await else {
+            return vec![server.clone()];
+        };
+        let mut addresses: Vec<_> = addresses.iter().map(ToString::to_string).collect();
+        if !dns::is_degraded(server) {
+            addresses[0].clone_from(server);
+        }
+        addresses
     });
     let lists: Vec<Vec<String>> = join_all(lookups).await;
     lists.concat()

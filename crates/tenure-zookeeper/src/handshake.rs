@@ -67,11 +67,15 @@ pub(crate) async fn probe(
     }
 }
 
+async fn connect(server: &str) -> std::io::Result<TcpStream> {
+    TcpStream::connect(&tenure_tls::dns::resolve(server).await?[..]).await
+}
+
 /// Requests a session with this timeout, closes it, and returns the timeout that was granted.
 async fn negotiate_timeout(server: &str, millis: i32) -> Result<Duration, HandshakeError> {
     let unavailable =
         |error: std::io::Error| HandshakeError::Unavailable(format!("{server}: {error}"));
-    let mut stream = TcpStream::connect(server).await.map_err(unavailable)?;
+    let mut stream = connect(server).await.map_err(unavailable)?;
     stream.write_all(&connect_request(millis)).await.map_err(unavailable)?;
     let mut length = [0; 4];
     if stream.read_exact(&mut length).await.is_err() {
@@ -139,7 +143,7 @@ fn parse_timeout(body: &[u8]) -> Option<Duration> {
 
 /// Checks the server's mode with `srvr`, the only four-letter command that is enabled by default.
 pub(crate) async fn is_standalone(server: &str) -> Option<bool> {
-    let mut stream = TcpStream::connect(server).await.ok()?;
+    let mut stream = connect(server).await.ok()?;
     stream.write_all(b"srvr").await.ok()?;
     let mut text = String::new();
     stream.take(4096).read_to_string(&mut text).await.ok()?;

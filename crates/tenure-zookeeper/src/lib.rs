@@ -18,6 +18,7 @@ mod watches;
 use core::time::Duration;
 use std::sync::Arc;
 
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use tenure_core::{
     Span,
     backend::{Backend, Capabilities, Connect, ConnectError, Guarantee, StoreError},
@@ -102,16 +103,28 @@ fn warn_of_ignored_server(config: &ZooKeeperConfig) {
     }
 }
 
-/// Returns the session limits of the first server that responds.
+/// Returns the session limits of the first server that responds. A slow server's probe keeps running
+/// while the next ones are tried.
 async fn probe_limits(
     config: &ZooKeeperConfig,
     timeout: Duration,
 ) -> Result<SessionLimits, ConnectError> {
+    let resolved = tenure_tls::dns::prefetch(config.servers.clone(), timeout).await;
+    resolved.map_err(|why| ConnectError::Unavailable { store: config.label(), why })?;
     let servers = with_alternate_addresses(&config.servers).await;
     let per_server_timeout = timeout / u32::try_from(servers.len()).unwrap_or(1).max(1);
     let mut errors = Vec::new();
-    for server in &servers {
-        match handshake::probe(server, per_server_timeout).await {
+    let mut untried_servers = servers.iter();
+    let mut probes = FuturesUnordered::new();
+    let mut time_left = timeout;
+    loop {
+        probes.extend(untried_servers.next().map(|server| handshake::probe(server, time_left)));
+        time_left = time_left.saturating_sub(per_server_timeout);
+        let Ok(result) = tokio::time::timeout(per_server_timeout, probes.next()).await else {
+            continue;
+        };
+        let Some(result) = result else { break };
+        match result {
             Ok(limits) => return Ok(limits),
             Err(HandshakeError::NotZooKeeper(reason)) => {
                 let reason = format!("{reason}; is the port right?");

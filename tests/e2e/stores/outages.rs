@@ -1,4 +1,4 @@
-//! Commands against an external store that is unresponsive, entirely or at one of its addresses.
+//! Commands against an external store that is slow or unresponsive, entirely or at one of its addresses.
 
 use std::{
     fs, io,
@@ -6,14 +6,18 @@ use std::{
     path::Path,
     process::Command,
     sync::Arc,
+    time::Duration,
 };
 
 use rustix::process::Signal;
-use tenure_testkit::servers::{Postgres, Redis, ZooKeeper, free_port};
+use tenure_testkit::{
+    proxy::Proxy,
+    servers::{Etcd, Postgres, Redis, ZooKeeper, free_port},
+};
 
 use crate::support::{
     journal::Journal,
-    process::{Process, program},
+    process::{Process, program, program_at},
     skip_test,
     web::HttpClient,
     wrapper::{SLEEPER, Wrapper},
@@ -148,4 +152,34 @@ fn stores_are_reached_at_the_second_address_of_their_name() {
     let url = |host: &str| format!("zk://{host}");
     // The test server grants no longer session.
     assert_dead_first_address_is_skipped(dir.path(), server.port(), &["--ttl", "4s"], url);
+}
+
+/// Regression: each attempt timed out during its own lookup, and discarded the result.
+#[test]
+fn nodes_and_clients_connect_while_a_name_server_is_down() {
+    if !Command::new("unshare")
+        .args(["-Urnm", "true"])
+        .status()
+        .is_ok_and(|status| status.success())
+    {
+        return skip_test("lookups cannot be delayed: unshare -Urnm fails");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut script = program_at(Path::new("unshare"));
+    script.args(["-Urnm", "bash", "-c", include_str!("slow_lookups.sh"), "slow_lookups"]);
+    let output = script.arg(env!("CARGO_BIN_EXE_tenure")).current_dir(&dir).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Regression: each address got a share of the timeout, and its later response was discarded.
+#[test]
+fn slow_etcd_is_reached_however_many_addresses_it_has() {
+    let dir = tempfile::tempdir().unwrap();
+    let etcd = Etcd::start(dir.path(), 1).unwrap();
+    let proxy = Proxy::start(etcd.port()).unwrap();
+    proxy.set_delay(Duration::from_millis(250));
+    let address = |_| format!("127.0.0.1:{}", proxy.add_upstream(etcd.port()).unwrap());
+    let url = format!("etcd://{}", [(); 12].map(address).join(","));
+    let output = program().args(["ls", "--url", &url]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }

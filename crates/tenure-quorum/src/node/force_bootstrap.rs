@@ -6,7 +6,7 @@ use tenure_core::{
     ledger::{Ledger, Member, Members},
 };
 use tenure_replica::{Membership, RecoveredState, Restored, Snapshot, encode};
-use tokio::{task::JoinSet, time::timeout};
+use tokio::task::JoinSet;
 
 use super::{NodeConfig, NodeError, error::random_id};
 use crate::{
@@ -64,9 +64,8 @@ pub(super) async fn check_founders_missing(
 /// Returns why the founder at this address rules out bootstrapping alone, if it does.
 async fn probe_founder(name: NodeName, address: String, options: ClientOptions) -> Option<String> {
     // Resolve first: given a host name, the client compares the clusters behind it and never sees
-    // that one was replaced.
-    let Ok(Ok(addresses)) = timeout(PROBE_TIMEOUT, resolve(&address)).await else { return None };
-    for resolved in addresses {
+    // that one was replaced. The lookup has no timeout: a slow one does not show a missing founder.
+    for resolved in resolve(&address).await.ok()? {
         let endpoint = Endpoint::Tcp(resolved.to_string());
         let result = match Client::connect(vec![endpoint], options.clone()).await {
             Ok(client) => client.cluster().await,

@@ -6,10 +6,9 @@
 use std::{
     io,
     net::{IpAddr, SocketAddr, UdpSocket},
-    time::Duration,
 };
 
-use tokio::time::timeout;
+use tokio::task::JoinSet;
 
 use super::{NodeConfig, NodeError, Start};
 use crate::{
@@ -17,8 +16,6 @@ use crate::{
     storage::FoundingPeers,
     transport::{BindError, Listener, handshake::resolve},
 };
-
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// If the node's name resolved to loopback but its peers are remote, also listens on the interface
 /// that routes to them.
@@ -36,11 +33,13 @@ pub(super) async fn listen_towards_peers(
     }
     let loopback = listener.address();
     let mut remote_addresses = Vec::new();
-    for peer in peers(config) {
-        let resolved = timeout(RESOLVE_TIMEOUT, resolve(&peer)).await.ok().and_then(Result::ok);
+    // No timeout: a node that gave up on slow lookups would stay unreachable.
+    let lookups = peers(config).into_iter().map(|peer| async move { resolve(&peer).await });
+    for resolved in lookups.collect::<JoinSet<_>>().join_all().await {
         remote_addresses
             .extend(resolved.into_iter().flatten().filter(|address| !address.ip().is_loopback()));
     }
+    remote_addresses.sort();
     let cause = format!("{listen} resolves to {} on this host (see /etc/hosts)", loopback.ip());
     if remote_addresses.is_empty() {
         tracing::warn!(

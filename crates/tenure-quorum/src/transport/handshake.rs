@@ -37,7 +37,7 @@ pub(crate) enum Target<'a> {
 /// Options for dialling.
 #[derive(Debug, Clone)]
 pub(crate) struct DialOptions {
-    /// Timeout for connecting, and separately for the handshake.
+    /// Timeout for each step: the lookup, connecting, and the handshake.
     pub(crate) timeout: Duration,
     /// How long the kernel waits for an unresponsive peer before it drops the connection.
     pub(crate) idle_timeout: Duration,
@@ -68,6 +68,8 @@ pub(crate) enum DialError {
     Io(#[from] io::Error),
     #[error("the address {0:?} cannot be resolved")]
     Unresolved(String),
+    #[error("its DNS lookup has not finished; check the name servers")]
+    LookupPending,
     #[error("refused: {0}")]
     Rejected(Rejected),
     #[error("connected, but the response cannot be read: {0}")]
@@ -201,9 +203,7 @@ async fn dial_once(
     options: &DialOptions,
 ) -> Result<Connection, DialError> {
     let is_node = matches!(hello.dialler, DiallerKind::Node { .. });
-    let connecting = timeout(options.timeout, connect(target, options));
-    let conn = connecting.await.map_err(|_| DialError::TimedOut(options.timeout))??;
-    let conn = Arc::new(conn);
+    let conn = Arc::new(connect(target, options).await?);
     let pidfd = if is_node && options.local_proof { PeerPidfd::open(&conn) } else { None };
     let handshake_timeout = options.timeout.max(HELLO_TIMEOUT);
     let greeting =
@@ -215,16 +215,22 @@ async fn dial_once(
 }
 
 async fn connect(target: Target<'_>, options: &DialOptions) -> Result<Conn, DialError> {
+    let timed_out = |_| DialError::TimedOut(options.timeout);
     match target {
         Target::Tcp(address) => {
-            let mut addresses = resolve(address).await?;
+            let resolved = timeout(options.timeout, resolve(address)).await;
+            let mut addresses = resolved.map_err(|_| DialError::LookupPending)??;
             let first_index = options.address_index % addresses.len().max(1);
             addresses.rotate_left(first_index);
             let wrap = if options.credentials.is_some() { Conn::secure } else { Conn::tcp };
-            let stream = connect_staggered(&addresses).await?;
+            let stream = timeout(options.timeout, connect_staggered(&addresses))
+                .await
+                .map_err(timed_out)??;
             Ok(wrap(stream, options.idle_timeout)?)
         }
-        Target::Unix(path) => Ok(connect_unix(path).await?),
+        Target::Unix(path) => {
+            Ok(timeout(options.timeout, connect_unix(path)).await.map_err(timed_out)??)
+        }
     }
 }
 
@@ -245,20 +251,9 @@ async fn connect_staggered(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     }
 }
 
-/// Resolves a host name on the runtime's blocking pool. An IP address is parsed directly.
+/// Resolves `host:port`. If this is cancelled, the next call gets the lookup's result.
 pub(crate) async fn resolve(address: &str) -> Result<Vec<SocketAddr>, DialError> {
-    if let Ok(address) = address.parse() {
-        return Ok(vec![address]);
-    }
-    let addresses: Vec<_> = tokio::net::lookup_host(address)
-        .await
-        .map_err(|_| DialError::Unresolved(address.to_owned()))?
-        .collect();
-    if addresses.is_empty() {
-        Err(DialError::Unresolved(address.to_owned()))
-    } else {
-        Ok(addresses)
-    }
+    tenure_tls::dns::resolve(address).await.map_err(|_| DialError::Unresolved(address.to_owned()))
 }
 
 async fn exchange_hello(

@@ -16,7 +16,7 @@ use tenure_quorum::{
     wire::{ClusterView, Rejected},
 };
 use tenure_replica::{RaftRole, RecoveredState};
-use tokio::{net::lookup_host, task::JoinSet, time::timeout};
+use tokio::{net::lookup_host, task::JoinSet};
 
 use super::node_data::NodeData;
 
@@ -192,9 +192,10 @@ async fn probe(
     former_clusters: &[ClusterId],
 ) -> ProbeResult {
     // Connect by IP address. Given a host name, the client compares the clusters behind it and does
-    // not report that one was replaced.
-    let addrs = timeout(options.attempt, lookup_host(node.address.as_str())).await;
-    let Ok(Ok(addrs)) = addrs else { return ProbeResult::NoResponse };
+    // not report that one was replaced. The lookup has no timeout: a slow one does not show a dead node.
+    let Ok(addrs) = lookup_host(node.address.as_str()).await else {
+        return ProbeResult::NoResponse;
+    };
     let addrs: Vec<SocketAddr> = addrs.collect();
     for addr in addrs {
         let result = probe_address(node, addr, options.clone(), former_clusters).await;
