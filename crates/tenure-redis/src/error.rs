@@ -234,6 +234,11 @@ pub(crate) fn is_name_mismatch(error: &RedisError) -> bool {
     error.to_string().contains("certificate not valid for name")
 }
 
+/// Whether the user's ACL denies the command.
+pub(crate) fn is_permission_denied(error: &RedisError) -> bool {
+    has_code(&error_text(error), "NOPERM")
+}
+
 /// Whether the server returns this error only to clients that it has accepted.
 pub(crate) fn implies_authenticated(error: &RedisError) -> bool {
     matches!(error.kind(), ErrorKind::Server(_) | ErrorKind::Extension)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use core::time::Duration;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use redis::{ScriptInvocation, Value};
-use tenure_core::backend::StoreError;
+use tenure_core::{Backoff, backend::StoreError};
 use tokio::{
     sync::{
         mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
@@ -16,7 +16,7 @@ use tokio::{
 
 use crate::{
     dial::{Connection, Dialer},
-    error::{Failure, classify},
+    error::{Failure, FailureKind, classify},
     sentinel::{SWITCH_MASTER_CHANNEL, Sentinels},
     url::Address,
 };
@@ -24,6 +24,10 @@ use crate::{
 /// Initial and maximum backoff between connection attempts.
 const RECONNECT_BACKOFF: (Duration, Duration) =
     (Duration::from_millis(20), Duration::from_millis(500));
+/// Maximum backoff while Redis refuses the connection for a reason that an operator must fix.
+const MAX_REFUSED_BACKOFF: Duration = Duration::from_secs(4);
+/// The same for a sentinel's announcements, which only speed up a failover.
+const MAX_SUBSCRIBE_BACKOFF: Duration = Duration::from_secs(60);
 
 /// `(divisor, minimum)`: a renewal counts as slow after `response_timeout / divisor`, but no sooner
 /// than `minimum`.
@@ -200,15 +204,17 @@ async fn supervise(
             if dialer.is_fixed_address(&address) && !Dialer::wait_reachable(&address).await {
                 continue;
             }
-            match dialer.dial().await {
+            let failure = match dialer.dial().await {
                 Ok(conn) => break conn,
-                Err(failure) => {
-                    tracing::debug!(why = %failure.message, "no connection to Redis");
-                    state_tx.send_replace(ConnectionState::Disconnected(failure));
-                }
-            }
+                Err(failure) => failure,
+            };
+            tracing::debug!(why = %failure.message, "no connection to Redis");
+            let is_refused = failure.kind == FailureKind::Unusable;
+            backoff =
+                backoff.min(if is_refused { MAX_REFUSED_BACKOFF } else { RECONNECT_BACKOFF.1 });
+            state_tx.send_replace(ConnectionState::Disconnected(failure));
             tokio::select! {
-                () = tokio::time::sleep(backoff) => backoff = (backoff * 2).min(RECONNECT_BACKOFF.1),
+                () = tokio::time::sleep(backoff) => backoff *= 2,
                 // A sentinel may have announced a new primary: retry now.
                 reason = reconnects.recv() => if reason.is_none() { return },
             }
@@ -259,6 +265,7 @@ async fn watch_sentinel(
     reconnects: UnboundedSender<ReconnectReason>,
     response_timeout: Duration,
 ) {
+    let mut refusal_backoff = None;
     loop {
         let pubsub = tokio::time::timeout(response_timeout * 2, async {
             let (client, _) = sentinels.connect(&sentinel).await?;
@@ -266,7 +273,19 @@ async fn watch_sentinel(
             pubsub.subscribe(SWITCH_MASTER_CHANNEL).await?;
             Ok::<_, redis::RedisError>(pubsub)
         });
-        if let Ok(Ok(pubsub)) = pubsub.await {
+        let result = pubsub.await;
+        if let Ok(Err(error)) = &result
+            && let Failure { kind: FailureKind::Unusable, message } =
+                sentinels.classify_error(&sentinel, error)
+        {
+            let backoff = refusal_backoff.get_or_insert_with(|| {
+                tracing::warn!(why = %message, "cannot subscribe to failover announcements");
+                Backoff::new(RECONNECT_BACKOFF.1, MAX_SUBSCRIBE_BACKOFF)
+            });
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+        if let Ok(Ok(pubsub)) = result {
+            refusal_backoff = None;
             let mut messages = pubsub.into_on_message();
             while let Some(message) = messages.next().await {
                 let text = message.get_payload::<String>().unwrap_or_default();

@@ -6,6 +6,9 @@
 //! configuration. So every accepted renewal from the old primary was issued before any client
 //! connected to the new primary, which grants nothing for a full TTL from then on. This holds
 //! whether the old primary is dead, paused, or partitioned together with the holder.
+//!
+//! A sentinel forgets its peers on `SENTINEL RESET`, so its own list does not define the majority:
+//! see [`count_voters`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +22,7 @@ use redis::RedisError;
 
 use crate::{
     connector::{CommandConnection, Connector, ServerClient},
-    error::{Failure, classify},
+    error::{Failure, FailureKind, classify, is_permission_denied},
     url::{Address, Login},
 };
 
@@ -47,8 +50,15 @@ pub(crate) struct Sentinels {
     /// The login of the sentinels, and that of the servers.
     logins: (Option<Login>, Option<Login>),
     response_timeout: Duration,
-    /// All known sentinels by ID. Majorities are counted over this set.
-    known: Mutex<BTreeMap<String, Arc<SentinelNode>>>,
+    known: Mutex<Membership>,
+}
+
+#[derive(Debug, Default)]
+struct Membership {
+    /// The sentinels by ID.
+    nodes: BTreeMap<String, Arc<SentinelNode>>,
+    /// Majorities are counted over this number, which may exceed that of `nodes`.
+    voters: usize,
 }
 
 impl Sentinels {
@@ -99,7 +109,7 @@ impl Sentinels {
     /// Discovers all sentinels from the configured and previously known ones.
     async fn discover(&self) -> Result<(), Failure> {
         let mut addresses = self.configured.clone();
-        addresses.extend(self.known.lock().values().map(|node| node.address.clone()));
+        addresses.extend(self.known.lock().nodes.values().map(|node| node.address.clone()));
         addresses.sort();
         addresses.dedup();
         let mut pending: FuturesUnordered<_> =
@@ -119,10 +129,11 @@ impl Sentinels {
         }
         let discovered = merge_reports(&reports)?;
         let mut known = self.known.lock();
-        known.retain(|id, node| discovered.get(id) == Some(&node.address));
+        known.voters = count_voters(known.voters, &self.configured, &reports, &discovered);
+        known.nodes.retain(|id, node| discovered.get(id) == Some(&node.address));
         for (id, address) in discovered {
             let connection = tokio::sync::Mutex::default();
-            known.entry(id).or_insert_with(|| Arc::new(SentinelNode { address, connection }));
+            known.nodes.entry(id).or_insert_with(|| Arc::new(SentinelNode { address, connection }));
         }
         Ok(())
     }
@@ -159,7 +170,14 @@ impl Sentinels {
         Ok((id, sentinel, peers))
     }
 
-    fn classify_error(&self, sentinel: &Address, error: &RedisError) -> Failure {
+    pub(crate) fn classify_error(&self, sentinel: &Address, error: &RedisError) -> Failure {
+        if is_permission_denied(error) {
+            return Failure::unusable(format!(
+                "sentinel {sentinel}: this user lacks the required permissions (-NOPERM). On a \
+                 sentinel it needs: +@connection +sentinel|myid +sentinel|sentinels \
+                 +sentinel|get-master-addr-by-name +subscribe &{SWITCH_MASTER_CHANNEL}"
+            ));
+        }
         let text = error.to_string();
         if text.contains("No such master") {
             return Failure::unusable(format!(
@@ -180,13 +198,21 @@ impl Sentinels {
 
     /// Queries all sentinels until a majority agrees.
     async fn poll_majority(&self, expected: Option<&Address>) -> Result<Address, Failure> {
-        let nodes: Vec<_> = self.known.lock().values().cloned().collect();
-        let mut tally = Tally::new(nodes.len());
+        let (nodes, mut tally): (Vec<_>, _) = {
+            let known = self.known.lock();
+            (known.nodes.values().cloned().collect(), Tally::new(known.voters))
+        };
+        let mut refusals = Vec::new();
         let mut pending: FuturesUnordered<_> = nodes
             .iter()
             .map(|node| async move { (node, self.query_primary(node).await) })
             .collect();
         while let Some((node, response)) = pending.next().await {
+            let response = response.unwrap_or_else(|error| {
+                let failure = self.classify_error(&node.address, &error);
+                refusals.extend((failure.kind == FailureKind::Unusable).then_some(failure));
+                None
+            });
             let Some(address) = tally.add(&node.address, response) else { continue };
             return match expected {
                 Some(expected) if *expected != address => Err(Failure::no_response(format!(
@@ -195,7 +221,13 @@ impl Sentinels {
                 _ => Ok(address),
             };
         }
-        Err(Failure::no_response(tally.describe_failure(&self.name)))
+        let is_permanent = refusals.len() * 2 >= tally.total;
+        let summary = tally.describe_failure(&self.name);
+        Err(match refusals.pop() {
+            Some(refusal) if is_permanent => refusal,
+            Some(refusal) => Failure::no_response(format!("{}; {summary}", refusal.message)),
+            None => Failure::no_response(summary),
+        })
     }
 
     /// Returns the cached connection or opens one. It is cloned rather than taken, because the
@@ -211,7 +243,7 @@ impl Sentinels {
     }
 
     /// Returns the primary that this sentinel reports.
-    async fn query_primary(&self, node: &SentinelNode) -> Option<Address> {
+    async fn query_primary(&self, node: &SentinelNode) -> Result<Option<Address>, RedisError> {
         // The connection's own timeout covers only the response; this one also covers connecting.
         let query = tokio::time::timeout(self.response_timeout * 2, async {
             let mut connection = self.connection_to(node).await?;
@@ -223,9 +255,27 @@ impl Sentinels {
             }
             reply
         });
-        let (host, port) = query.await.ok()?.ok()??;
-        Some(Address { host, port })
+        Ok(query.await.unwrap_or(Ok(None))?.map(|(host, port)| Address { host, port }))
     }
+}
+
+/// The number of sentinels over which majorities are counted. A minority cannot lower it: it
+/// includes all sentinels in the URL, and falls below `previous` only if a majority of those responds.
+fn count_voters(
+    previous: usize,
+    configured: &[Address],
+    reports: &[PeerReport],
+    discovered: &Peers,
+) -> usize {
+    let report_of = |address: &Address| reports.iter().find(|(_, sentinel, _)| sentinel == address);
+    // Two addresses count once if they report the same ID.
+    let in_url: BTreeSet<_> = configured
+        .iter()
+        .map(|address| report_of(address).and_then(|(id, ..)| id.as_ref()).ok_or(address))
+        .collect();
+    let responding = discovered.values().filter_map(report_of).count();
+    let voters = discovered.len().max(in_url.len());
+    if responding > previous / 2 { voters } else { voters.max(previous) }
 }
 
 /// Merges the reports into one deduplicated set of sentinels.
@@ -237,6 +287,8 @@ fn merge_reports(reports: &[PeerReport]) -> Result<Peers, Failure> {
             Some(id) => id.clone(),
             None => infer_id(&all_peers, peers, sentinel)?,
         };
+        // Peers may still list its predecessor at this address, which would give it two votes.
+        merged.retain(|_, address| address != sentinel);
         // Prefer the address at which the sentinel was reached over the address that its peers
         // report.
         merged.insert(id, sentinel.clone());
@@ -290,20 +342,25 @@ impl Tally {
     fn describe_failure(&self, name: &str) -> String {
         let vote_counts =
             self.votes_by_primary.iter().map(|(address, votes)| format!("{votes} name {address}"));
+        let missing = self.total - self.votes_by_primary.values().sum::<usize>();
         let vote_counts: Vec<_> =
-            vote_counts.chain([format!("{} did not respond", self.unresponsive.len())]).collect();
+            vote_counts.chain([format!("{missing} did not respond")]).collect();
         let message = format!(
             "no majority of the {} sentinels names one primary ({}). Retrying",
             self.total,
             vote_counts.join(", ")
         );
-        if self.unresponsive.is_empty() {
+        if missing == 0 {
             message
+        } else if self.unresponsive.is_empty() {
+            format!(
+                "{message}. If sentinels were removed for good, restart this process with a URL that names the others"
+            )
         } else {
             // Sentinels never forget each other by themselves.
             format!(
-                "{message}. Not responding: {}; if those were replaced, let each of the others forget \
-                 them, one after another: SENTINEL RESET {name}",
+                "{message}. Not responding: {}; only if those are gone for good, and not just cut \
+                 off, let the others forget them, one after another: SENTINEL RESET {name}",
                 self.unresponsive.join(", ")
             )
         }
@@ -368,5 +425,32 @@ mod tests {
             (None, sentinel(3), peers_with_ids(&[1, 2])),
         ];
         assert!(merge_reports(&ambiguous).is_err());
+    }
+
+    #[test]
+    fn only_a_majority_lowers_the_number_of_voters() {
+        let sentinel = |port: &u16| vote_for(*port).unwrap();
+        // Each sentinel that responds was reset. Ports 1 and 11 reach the same one.
+        let voters = |previous, in_url: &[u16], responding: &[u16]| {
+            let report =
+                |port: &u16| (Some(format!("s{}", port % 10)), sentinel(port), Peers::new());
+            let reports: Vec<_> = responding.iter().map(report).collect();
+            let configured: Vec<_> = in_url.iter().map(sentinel).collect();
+            count_voters(previous, &configured, &reports, &merge_reports(&reports).unwrap())
+        };
+        assert_eq!(voters(0, &[1, 2, 3], &[1]), 3);
+        assert_eq!(voters(3, &[1], &[1, 11]), 3);
+        assert_eq!(voters(4, &[1], &[1, 2, 3]), 3);
+        assert_eq!(voters(0, &[1, 11], &[1, 11]), 1);
+    }
+
+    #[test]
+    fn sentinel_does_not_inherit_the_vote_of_its_predecessor() {
+        let [first, second] = [1, 2].map(|port| vote_for(port).unwrap());
+        let reports = [
+            (Some(String::from("new")), first.clone(), Peers::new()),
+            (Some(String::from("other")), second, Peers::from([(String::from("old"), first)])),
+        ];
+        assert_eq!(merge_reports(&reports).unwrap().keys().collect::<Vec<_>>(), ["new", "other"]);
     }
 }

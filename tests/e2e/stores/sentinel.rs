@@ -1,13 +1,17 @@
 //! `tenure run` on Redis with Sentinel.
 
-use std::sync::Arc;
+use std::{fs, path::Path, process::Command, sync::Arc};
 
 use rustix::process::Signal;
-use tenure_testkit::{assert_safe, servers::Sentinels};
+use tenure_testkit::{
+    assert_safe,
+    servers::{Redis, Sentinels, Server, free_port},
+};
 
 use crate::support::{
     DEMO,
     journal::Journal,
+    process::program,
     wrapper::{SLEEPER, Wrapper},
 };
 
@@ -38,4 +42,51 @@ fn failover_that_loses_new_lease_raises_no_alarm_and_instance_leads_again() {
     assert_safe!(second.wait_from(journal_pos, "elected").number("token") > token);
     let events = second.events();
     assert!(events.iter().all(|line| line.event != "safety_alarm"), "{events:?}");
+}
+
+/// Starts a primary, and a sentinel that knows no other. Returns the sentinel's address too.
+fn start_lone_sentinel(dir: &Path, config: &str) -> (Redis, Server, String) {
+    let redis = Redis::start(dir, &["save", ""]).unwrap();
+    let (port, primary) = (free_port().unwrap(), redis.port());
+    let file = dir.join("sentinel.conf");
+    let config =
+        format!("port {port}\nbind 127.0.0.1\nsentinel monitor m 127.0.0.1 {primary} 1\n{config}");
+    fs::write(&file, config).unwrap();
+    let log = dir.join("sentinel.log");
+    let mut sentinel =
+        Server::start(Command::new("redis-sentinel").arg(file), "redis-sentinel", &log).unwrap();
+    sentinel.wait_for_port(port).unwrap();
+    (redis, sentinel, format!("127.0.0.1:{port}"))
+}
+
+fn assert_refused(url: &str, expected: &str) {
+    let output = program().args(["ls", "--url", url]).output().unwrap();
+    assert!(!output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains(expected), "{output:?}");
+}
+
+/// Regression: a sentinel that was cut off and reset counted as a majority, which gave two leaders.
+#[test]
+fn one_sentinel_of_three_is_no_majority() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_redis, _sentinel, address) = start_lone_sentinel(dir.path(), "");
+    let others = [(); 2].map(|()| format!("127.0.0.1:{}", free_port().unwrap())).join(",");
+    assert_refused(&format!("redis+sentinel://{address},{others}/m"), "no majority of the 3");
+}
+
+/// Regression: a denied query counted as no response, and a denied subscription was not reported.
+#[test]
+fn missing_sentinel_permissions_are_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let base = "on >pw +@connection +sentinel|myid +sentinel|sentinels";
+    let query = "+sentinel|get-master-addr-by-name";
+    let users = format!("user no-query {base}\nuser no-subscribe {base} {query}\n");
+    let (_redis, _sentinel, address) = start_lone_sentinel(dir.path(), &users);
+    let url = format!("redis+sentinel://{address}/m?sentinel_password=pw&sentinel_user");
+    assert_refused(&format!("{url}=no-query"), query);
+    let args = format!("--forever --url {url}=no-subscribe");
+    let service = Wrapper::spawn(dir.path(), &Arc::default(), "a", DEMO, &args, SLEEPER);
+    super::kubernetes::poll_condition("a warning", || {
+        service.process.stderr().contains("+subscribe")
+    });
 }
