@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -75,6 +76,7 @@ func (c *Client) loadTLS() error {
 	// A custom TLS config keeps the transport on HTTP/1, where a candidacy ends with its connection.
 	// Proxy variables are ignored, as in the other packages.
 	c.transport = &http.Transport{
+		DialContext:            withLastAddress(new(net.Dialer).DialContext),
 		TLSClientConfig:        tlsConfig,
 		TLSHandshakeTimeout:    responseTimeout,
 		MaxResponseHeaderBytes: maxLineSize,

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import socket
 import socketserver
 import subprocess
 import threading
@@ -13,6 +15,7 @@ import pytest
 from support import LONG_TTL, Harness, free_address, until
 
 import tenure
+from tenure._http import Pool
 
 SECRET = "0123456789abcdef-s3cret-0123456789abcdef"
 NO_RESPONSE = b"silence"
@@ -195,3 +198,25 @@ def test_a_slow_port_is_kept_if_there_is_no_other() -> None:
         with tenure.campaign("jobs", at=url, ttl=8).start(lambda leadership: leadership.sleep()):
             until("a request after the timeout", lambda: len(requests) > 4)
         assert requests[4].startswith("POST")
+
+
+def test_last_addresses_serve_while_lookups_fail_or_hang(monkeypatch: pytest.MonkeyPatch) -> None:
+    behaviours = ["hang", "fail", "succeed"]
+    test_ended = threading.Event()
+
+    def getaddrinfo(*args: object) -> list[str]:
+        behaviour = "fail" if args[-1] == socket.AI_NUMERICHOST else behaviours.pop()
+        if behaviour == "hang":
+            test_ended.wait(60)
+        if behaviour != "succeed":
+            raise socket.gaierror
+        return ["address"]
+
+    async def resolve() -> None:
+        pool = Pool()
+        for _ in range(4):
+            assert await pool.addresses("port.test", 1) == ["address"]
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    asyncio.run(resolve())
+    test_ended.set()

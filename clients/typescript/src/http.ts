@@ -6,6 +6,7 @@ import { finished } from 'node:stream/promises';
 import type { TLSSocket } from 'node:tls';
 import { bearer, type Credentials, readCredentials } from './credentials.js';
 import { badOption, Refused } from './errors.js';
+import { lookup } from './lookup.js';
 import type { ConnectOptions } from './options.js';
 import type { Candidate, ElectionEvent, Port, PortMessage, Query, View } from './port.js';
 import { onAbort } from './time.js';
@@ -218,6 +219,7 @@ export class HttpPort implements Port {
         // Given the URL itself, `https` of Node 18 ignores the path below.
         hostname: this.#url.hostname.replace(/^\[|\]$/g, ''),
         port: this.#url.port,
+        lookup,
         method,
         path: this.#prefix + path,
         headers: { ...this.#credentials?.headers, ...(body && { 'content-type': 'application/json' }) },

@@ -1,6 +1,7 @@
 /** Port URLs, authentication, and port failures. */
 
 import assert from 'node:assert/strict';
+import dns from 'node:dns';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, it } from 'node:test';
@@ -18,6 +19,19 @@ describe('ports', { concurrency: 4 }, () => {
     await a.run(0);
     assert.equal(a.logged.length, 2, a.logged.join('\n'));
     assert.match(a.logged.join('\n'), /^no port is reachable at .*ECONNREFUSED.*\n.* is reachable$/);
+  });
+
+  it('the last addresses serve while lookups fail or hang', async (t) => {
+    const url = (await node(t)).url.replace('127.0.0.1', 'localhost');
+    const systemLookup = dns.lookup;
+    let lookups = 0;
+    t.mock.method(dns, 'lookup', (host: string, options: dns.LookupOptions, callback: (error: unknown) => void) => {
+      if (host !== 'localhost') systemLookup(host, options, callback);
+      else if (++lookups === 1) systemLookup('127.0.0.1', options, callback);
+      else if (lookups === 2) setImmediate(callback, new Error('no name server'));
+    });
+    for (const election of ['a', 'b', 'c']) await lead(election, () => {}, { url, log });
+    assert.equal(lookups, 3);
   });
 
   it('a tenure outlasts the restart of its node, and an observer reports the view as unknown', async (t) => {

@@ -24,6 +24,8 @@ MAX_HEADERS = 100
 POOL_SIZE = 4
 WRITE_POOL_SIZE = 16
 IDLE_TIMEOUT = 30
+# Seconds that a DNS lookup may take before the last addresses serve instead.
+SLOW_LOOKUP = 0.25
 
 
 @dataclass(frozen=True)
@@ -74,6 +76,7 @@ class Pool:
         self.write_permits = asyncio.Semaphore(WRITE_POOL_SIZE)
         self.idle: dict[Connection, asyncio.TimerHandle] = {}
         self.lookup: concurrent.futures.Future[Any] | None = None
+        self.last_addresses: Any = None
 
     def take(self) -> Connection:
         connection, timer = self.idle.popitem()
@@ -95,13 +98,16 @@ class Pool:
         """Resolves a name in a thread: asyncio's executor is gone once the main thread ends."""
         with contextlib.suppress(socket.gaierror):
             return socket.getaddrinfo(host, number, 0, socket.SOCK_STREAM, 0, socket.AI_NUMERICHOST)
+        max_wait = 0.0
         if self.lookup is None or self.lookup.done():
+            max_wait = SLOW_LOOKUP
             lookup = self.lookup = concurrent.futures.Future()
             lookup.set_running_or_notify_cancel()  # No single waiter can cancel it.
 
             def resolve() -> None:
                 try:
-                    lookup.set_result(socket.getaddrinfo(host, number, 0, socket.SOCK_STREAM))
+                    self.last_addresses = socket.getaddrinfo(host, number, 0, socket.SOCK_STREAM)
+                    lookup.set_result(self.last_addresses)
                 except OSError as error:
                     lookup.set_exception(error)
 
@@ -109,7 +115,13 @@ class Pool:
                 threading.Thread(target=resolve, name="tenure-lookup", daemon=True).start()
             except RuntimeError:  # The interpreter is exiting.
                 resolve()
-        return await asyncio.wrap_future(self.lookup)
+        result = asyncio.wrap_future(self.lookup)
+        if not self.last_addresses:
+            return await result
+        # Retrieve the error, which asyncio would log otherwise.
+        result.add_done_callback(asyncio.Future.exception)
+        await asyncio.wait([result], timeout=max_wait)
+        return self.last_addresses
 
 
 # Keyed by event loop too: a forked child has its own I/O thread.
