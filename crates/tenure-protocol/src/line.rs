@@ -96,6 +96,8 @@ pub struct ClientConnection {
     subscribe_at: Moment,
     /// When a retried request was last reported as late, if no quorum has responded since.
     stalled_at: Option<Moment>,
+    /// False while the session is one that was resumed from a ticket.
+    has_opened_session: bool,
 }
 
 impl Default for ClientConnection {
@@ -107,6 +109,7 @@ impl Default for ClientConnection {
             unsent_subscriptions: BTreeMap::new(),
             subscribe_at: Moment::default(),
             stalled_at: None,
+            has_opened_session: false,
         }
     }
 }
@@ -132,6 +135,7 @@ impl ClientConnection {
     /// an outcome.
     pub fn submit(&mut self, id: RequestId, write: WriteRequest, start: Moment) {
         if let WriteRequest::Command(Command::OpenSession { .. }) = write {
+            self.has_opened_session = true;
             // The previous session is lost. Drop its campaigns, or the new session's would queue
             // behind them.
             self.requests.forget(PendingRequest::is_campaign, start);
@@ -221,8 +225,11 @@ impl ClientConnection {
         if self.subscribe_at <= now && self.subscribe(&mut send_frame).is_err() {
             self.subscribe_at = now + RETRY_DELAY;
         }
-        if let Some(outstanding) =
-            self.renewals.outstanding.as_mut().filter(|latest| !latest.is_sent)
+        // A resumed tenure sends no campaign, so only its subscription reports a finished eviction.
+        // A renewal that overtook the subscription would confirm the outdated grant.
+        if (self.has_opened_session || self.unsent_subscriptions.is_empty())
+            && let Some(outstanding) =
+                self.renewals.outstanding.as_mut().filter(|latest| !latest.is_sent)
         {
             outstanding.is_sent = true;
             let number = self.requests.next_number();

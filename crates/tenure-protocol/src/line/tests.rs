@@ -343,3 +343,19 @@ fn retried_request_is_late_unless_quorum_responds_to_others() {
     fixture.complete([2]);
     assert!(!fixture.connection.awaits_quorum());
 }
+
+/// Regression: the acknowledgement then confirmed an evicted tenure that the previous node had reported.
+#[test]
+fn renewal_of_a_resumed_session_does_not_overtake_its_subscription() {
+    let mut fixture = Fixture::default();
+    fixture.connection.follow(&election(1), Interest::Contends);
+    fixture.reconnect();
+    fixture.connection.renew(SESSION, 1, fixture.now);
+    fixture.connection.send(fixture.now, |frame| match frame.question {
+        ClientRequest::Subscribe { .. } => Err(SendBufferFull),
+        other => panic!("{other:?}"),
+    });
+    fixture.now = fixture.connection.next_deadline().unwrap();
+    let requests: Vec<_> = fixture.frames_sent().into_iter().map(|frame| frame.question).collect();
+    assert!(matches!(requests[..], [ClientRequest::Subscribe { .. }, ClientRequest::Renew { .. }]));
+}
