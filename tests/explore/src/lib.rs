@@ -7,7 +7,7 @@ mod fingerprint;
 mod search;
 
 pub use self::fingerprint::{Shared, fingerprint_debug, fingerprint_hash};
-pub use self::search::{Counterexample, Model, Statistics, explore};
+pub use self::search::{Counterexample, Model, Statistics, catch_panic, explore};
 
 /// The number of faults per run: `TENURE_EXPLORE_FAULTS`, which `cargo xtask explore` sets, or else
 /// `gate_default`.

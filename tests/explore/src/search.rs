@@ -122,7 +122,10 @@ fn trace<Step: Copy>(
 }
 
 /// Turns a panic into a violation, so that a failed assertion gets a trace too.
-fn catch_panic(check: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+///
+/// # Errors
+/// The error of `check`, or the message of its panic.
+pub fn catch_panic(check: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
     catch_unwind(AssertUnwindSafe(check)).unwrap_or_else(|payload| {
         let formatted = payload.downcast_ref::<String>().map(String::as_str);
         let message = formatted.or_else(|| payload.downcast_ref::<&str>().copied());

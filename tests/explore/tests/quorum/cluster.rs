@@ -17,16 +17,14 @@ use crate::{
     process::Process,
     quorum::{Node, Output, Quorum},
     scenario::{
-        Bug, Fault, QUORUM_NANOS_PER_MS, Scenario, Stall, TICK_MS, TTL_TICKS, election,
-        process_clock, quorum_clock, ttl,
+        Bug, Fault, QUORUM_NANOS_PER_MS, Scenario, Stall, TICK_MS, election, process_clock,
+        quorum_clock, ttl,
     },
 };
 
 const PROCESSES: usize = 2;
 /// The true time of the initial state.
 const START_MS: u64 = 20 * TICK_MS;
-/// Work must have resumed this long after the last stall has ended.
-const RECOVERY_TICKS: u64 = 3 * TTL_TICKS;
 
 /// The number is the index of a process, unless stated otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +37,8 @@ pub(crate) enum Step {
     End(Stall),
     /// Ends this node's [`Stall::Log`] with a snapshot.
     InstallSnapshot(usize),
+    /// This lagging node processes one log entry or response. Only the walks take this step.
+    ApplyEntry(usize),
     /// Commits the late write with this index.
     CommitLateWrite(usize),
 }
@@ -132,7 +132,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The steps that happen before time advances.
-    fn deliveries(&self) -> Vec<Step> {
+    pub(crate) fn deliveries(&self) -> Vec<Step> {
         let mut steps = Vec::new();
         for (index, link) in self.links.iter().enumerate() {
             let is_running = !self.stalls.contains(&Stall::Process(index));
@@ -155,6 +155,31 @@ impl<'a> Cluster<'a> {
         steps
     }
 
+    /// The steps by which lagging nodes catch up while a client is connected.
+    pub(crate) fn catch_up_steps(&self) -> impl Iterator<Item = Step> {
+        let nodes = self.links.iter().map(|link| link.node);
+        nodes.filter(|node| !self.nodes[*node].outputs.is_empty()).map(Step::ApplyEntry)
+    }
+
+    /// Whether the process's next request is a write.
+    pub(crate) fn is_writing(&self, index: usize) -> bool {
+        let next = self.links[index].requests.front();
+        next.is_some_and(|frame| matches!(frame.question, ClientRequest::Wish { .. }))
+    }
+
+    /// Whether the election has a holder that is not being evicted, and does not know that it leads.
+    pub(crate) fn has_unannounced_tenure(&self) -> bool {
+        self.tenure()
+            .is_some_and(|tenure| tenure.token > self.highest_token && tenure.revoked.is_none())
+    }
+
+    /// Whether the process's session is open, but not in the election.
+    pub(crate) fn is_outside_election(&self, index: usize) -> bool {
+        let session = self.processes[index].contender.validity();
+        let session = session.and_then(|(session, _)| self.quorum.ledger.session(session));
+        session.is_some_and(|session| session.elections().next().is_none())
+    }
+
     fn deliver_all(&mut self) -> Result<(), String> {
         while let Some(&step) = self.deliveries().first() {
             self.apply(step)?;
@@ -174,7 +199,8 @@ impl<'a> Cluster<'a> {
                 deliveries.contains(&Step::DeliverFrame(index))
             }
             Fault::Stall(Stall::Work(index)) => deliveries.contains(&Step::StopWork(index)),
-            Fault::Reconnect(index) => is_running(index),
+            Fault::Reconnect(index) | Fault::ReconnectBusy(index) => is_running(index),
+            Fault::Resume(index) => is_running(index) && self.processes[index].ticket().is_some(),
             _ if !deliveries.is_empty() => false,
             Fault::Stall(stall) => !self.stalls.contains(&stall),
             Fault::Restart(index) | Fault::Resign(index) | Fault::SetTtl(index, _) => {
@@ -190,10 +216,16 @@ impl<'a> Cluster<'a> {
                 self.stalls.insert(stall);
                 self.on_stall_changed(stall);
             }
-            Fault::Reconnect(index) => {
+            Fault::Resume(index) => {
+                self.connect(index);
+                let random = self.links[index].client << 40;
+                self.update_process(index, |process, now| process.resume(index, random, now))?;
+            }
+            Fault::Reconnect(index) | Fault::ReconnectBusy(index) => {
                 self.connect(index);
                 let resubscribes = !self.has_bug(Bug::NoResubscription);
                 self.update_process(index, |process, now| {
+                    process.is_busy = fault == Fault::ReconnectBusy(index);
                     process.connection.disconnected();
                     if resubscribes {
                         process.connection.connected(now);
@@ -284,7 +316,8 @@ impl<'a> Cluster<'a> {
         let now = process_clock(self.true_ms);
         let process = self.processes[index].make_mut();
         input(process, now);
-        let requests = process.poll(&mut self.highest_token, now)?;
+        let is_buffer_full = self.stalls.contains(&Stall::SendBuffer(index));
+        let requests = process.poll(&mut self.highest_token, is_buffer_full, now)?;
         if !requests.is_empty() {
             self.links[index].make_mut().requests.extend(requests);
         }
@@ -443,6 +476,13 @@ impl Model for Cluster<'_> {
                 self.nodes[node].make_mut().install_snapshot(self.quorum.ledger.clone());
                 self.stalls.remove(&Stall::Log(node));
             }
+            Step::ApplyEntry(node) => {
+                let later = self.nodes[node].make_mut().outputs.split_off(1);
+                self.stalls.remove(&Stall::Log(node));
+                self.run_node(node);
+                self.stalls.insert(Stall::Log(node));
+                self.nodes[node].make_mut().outputs = later;
+            }
             Step::CommitLateWrite(index) => self.commit_late_write(index),
         }
         for node in 0..self.nodes.len() {
@@ -482,7 +522,7 @@ impl Model for Cluster<'_> {
         for &stall in &self.stalls {
             cluster.apply(Step::End(stall))?;
         }
-        for _ in 0..RECOVERY_TICKS {
+        for _ in 0..self.scenario.recovery_ticks {
             cluster.deliver_all()?;
             cluster.apply(Step::Tick)?;
         }

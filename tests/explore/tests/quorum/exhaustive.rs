@@ -42,6 +42,7 @@ fn leases(max_faults: u8) -> Scenario {
         max_faults,
         fault_ticks,
         ticks: fault_ticks + TTL_TICKS,
+        recovery_ticks: 3 * TTL_TICKS,
         bug: None,
     }
 }
@@ -66,6 +67,7 @@ fn notifications(max_faults: u8) -> Scenario {
         max_faults,
         fault_ticks,
         ticks,
+        recovery_ticks: 3 * TTL_TICKS,
         bug: None,
     }
 }

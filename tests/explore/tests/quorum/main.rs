@@ -6,3 +6,4 @@ mod exhaustive;
 mod process;
 mod quorum;
 mod scenario;
+mod walks;

@@ -38,6 +38,8 @@ pub(crate) enum Stall {
     Requests(usize),
     /// The frames for the process are not delivered, and its node sees that it does not read.
     Responses(usize),
+    /// The process's send buffer is full.
+    SendBuffer(usize),
     /// The process's work does not stop when asked.
     Work(usize),
     /// The process does not run.
@@ -55,6 +57,10 @@ pub(crate) enum Fault {
     /// The process moves to the next node. Frames in flight are lost, but a write among them may
     /// still be applied at any later time.
     Reconnect(usize),
+    /// Like `Reconnect`, but the first frame meets a full send buffer.
+    ReconnectBusy(usize),
+    /// The work presents its ticket to a new contender at the next node.
+    Resume(usize),
     /// The process dies without proof of death, and starts again under the same name.
     Restart(usize),
     /// The process leaves the election and campaigns again.
@@ -92,6 +98,10 @@ pub(crate) enum Bug {
     SnapshotNotPublished,
     /// A process does not subscribe again on a new connection.
     NoResubscription,
+    /// A process accepts a grant while its campaign is unanswered.
+    GrantBeforeResponse,
+    /// A renewal is sent although the subscription before it met a full buffer.
+    RenewalOvertakesSubscription,
 }
 
 /// The bounds of one exploration.
@@ -110,5 +120,7 @@ pub(crate) struct Scenario {
     pub(crate) fault_ticks: u64,
     /// Stalls end after this many ticks at the latest.
     pub(crate) ticks: u64,
+    /// Work must have resumed this many ticks later.
+    pub(crate) recovery_ticks: u64,
     pub(crate) bug: Option<Bug>,
 }
