@@ -183,6 +183,15 @@ kinds! {
     Refounded = "cluster founded again",
     /// A wiped node decided to join its cluster again.
     WipedRejoined = "wiped node rejoined",
+    /// A session was renewed after its lease had expired locally. This and the next three are rare
+    /// states that faults lead to. A long run must reach them too.
+    SessionRecovered = "state: session recovered",
+    /// A process was notified of a tenure that had already ended.
+    OutdatedNotification = "state: outdated notification",
+    /// A waiting candidate was notified of its own tenure, which had already ended.
+    EndedGrantNotified = "state: ended grant notified",
+    /// The response to a campaign granted a tenure that had already ended.
+    EndedGrantInResponse = "state: ended grant in response",
     /// A store's response was delayed.
     ResponseLate = "store: answer late",
     /// A store's response arrived after the request had timed out.

@@ -44,6 +44,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     20_014_960,
     // A lagging node reported a grant whose eviction the candidate had missed: two leaders.
     7_310_287,
+    // A candidate that had missed its eviction took an outdated notification for a rollback.
+    91_208_011,
 ];
 
 /// Regression seeds for the modelled stores, each with its store.
@@ -73,6 +75,8 @@ const JOB_REGRESSION_SEEDS: &[u64] = &[
     1_001_284,
     // An instance that did not lead took a running last attempt for a failed one.
     2_000_527,
+    // Simulator bug: it assumed that two reports which a node applied together were in token order.
+    91_206_068,
 ];
 
 #[test]

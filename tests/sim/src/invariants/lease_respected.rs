@@ -1,6 +1,9 @@
 //! No tenure ends in the ledger while its holder's lease is still valid locally. This is stronger
 //! than `one_holder` and fails earlier, because the successor need not have been notified yet.
+//! Nor does a process accept a tenure that has already ended.
 //! Source: docs/safety.md, steps 3 to 9.
+
+use std::collections::BTreeSet;
 
 use tenure_core::{ElectionName, Token, ledger::EndReason};
 
@@ -12,11 +15,28 @@ const NAME: &str = "lease_respected";
 pub(crate) struct LeaseRespected {
     pub(super) violation: FirstViolation,
     bad_clocks: bool,
+    pub(super) ended_tokens: BTreeSet<Token>,
 }
 
 impl LeaseRespected {
     pub(super) fn new(bad_clocks: bool) -> Self {
-        Self { violation: FirstViolation::default(), bad_clocks }
+        Self { violation: FirstViolation::default(), bad_clocks, ended_tokens: BTreeSet::new() }
+    }
+
+    pub(crate) fn on_ended(&mut self, token: Token) {
+        self.ended_tokens.insert(token);
+    }
+
+    pub(crate) fn has_ended(&self, token: Token) -> bool {
+        self.ended_tokens.contains(&token)
+    }
+
+    /// Checks a tenure that a process has just accepted or resumed.
+    pub(crate) fn on_accepted(&mut self, now: u64, process: usize, token: Token) {
+        if self.has_ended(token) && !self.bad_clocks {
+            let message = format!("p{process} accepts token {token}, whose tenure has ended");
+            self.violation.record(NAME, now, message);
+        }
     }
 
     /// Records that a tenure ended while its holder's lease was still valid locally.

@@ -170,6 +170,7 @@ impl Invariants {
     /// All clients were restarted for an unrelated cluster, whose tokens start over.
     pub(crate) fn reset_tokens(&mut self) {
         self.tokens = MonotonicTokens::new(false);
+        self.lease_respected.ended_tokens.clear();
         self.fence = Fence::default();
         self.views = MonotonicViews::default();
     }

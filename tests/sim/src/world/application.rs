@@ -149,6 +149,7 @@ impl World {
     }
 
     pub(super) fn on_elected(&mut self, index: usize, election: ElectionName, token: Token) {
+        self.invariants.lease_respected.on_accepted(self.now, index, token);
         let process = &mut self.processes[index];
         if process.moved_tenure.is_some_and(|(moved, _)| moved == token)
             && !process.held_tenures.is_empty()
@@ -178,6 +179,7 @@ impl World {
     /// Checks a tenure that ended in the ledger: its lease must not be valid locally anywhere, and
     /// if it ended voluntarily, its work must have stopped.
     pub(crate) fn check_ended(&mut self, election: &ElectionName, token: Token, reason: EndReason) {
+        self.invariants.lease_respected.on_ended(token);
         for index in 0..self.processes.len() {
             let process = &self.processes[index];
             if process

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     event::{Actor, ActorInput, AppAction, Event, Packet},
+    faults::Kind,
     mutant::Mutant,
 };
 
@@ -234,7 +235,16 @@ impl World {
             NodeFrame::Board { .. } => return,
         };
         for (election, mut seen) in contests {
-            if let Some((_, token)) = &mut seen.holder {
+            if let Some((session, token)) = &mut seen.holder {
+                if self.invariants.lease_respected.has_ended(*token) {
+                    self.fault_counts.add(Kind::OutdatedNotification);
+                    let contender = &self.processes[index].contender;
+                    if contender.phase(&election) == Phase::Waiting
+                        && contender.validity().is_some_and(|(own, _)| own == *session)
+                    {
+                        self.fault_counts.add(Kind::EndedGrantNotified);
+                    }
+                }
                 *token = self.mutate_token(index, *token);
             }
             let contender = &mut self.processes[index].contender;
@@ -258,13 +268,23 @@ impl World {
                     return self.on_operator_outcome(index, &write, &outcome);
                 }
                 if let Outcome::Leading { token } = &mut outcome {
+                    if self.invariants.lease_respected.has_ended(*token) {
+                        self.fault_counts.add(Kind::EndedGrantInResponse);
+                    }
                     *token = self.mutate_token(index, *token);
                 }
                 self.processes[index].contender.on_response(request, &outcome, now);
             }
             ContenderUpdate::Renewed(session, renewal) => {
                 let had_session = process.contender.validity().is_some();
+                let is_valid = |contender: &Contender| {
+                    contender.validity().is_some_and(|(_, until)| now < until)
+                };
+                let was_valid = is_valid(&process.contender);
                 process.contender.on_renewed(session, renewal, now);
+                if !was_valid && is_valid(&process.contender) {
+                    self.fault_counts.add(Kind::SessionRecovered);
+                }
                 let gave_up = had_session && process.contender.validity().is_none();
                 if gave_up && self.mutant.is_none() && !self.invariants.expects_fork() {
                     let message = format!("p{index} mistakes a lagging node for a rollback");

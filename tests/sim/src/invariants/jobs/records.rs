@@ -136,16 +136,13 @@ impl JobRules {
     /// A report that arrives after that of a later run does not change the deadline.
     fn check_deadline(&mut self, previous: Option<&Job>, job: &Job) {
         let known = previous.and_then(Job::last_regular_run).map(|run| run.token);
-        for run in job.runs().iter().filter(|run| !run.is_backfill && Some(run.token) > known) {
-            match self.tenures[&run.token].deadline {
-                Deadline::Every(period) => self.deadline = Some(period),
-                Deadline::Never => self.deadline = None,
-                _ => {}
-            }
-        }
-        if job.expect_every() != self.deadline {
-            let (found, declared) = (job.expect_every(), self.deadline);
-            self.fail("job_persists", format!("the deadline is {found:?}, not {declared:?}"));
+        let new_runs = job.runs().iter().filter(|run| !run.is_backfill && Some(run.token) > known);
+        let declared: Vec<_> = new_runs.map(|run| self.tenures[&run.token].deadline).collect();
+        let possible = possible_deadlines(self.deadline, &declared);
+        self.deadline = job.expect_every();
+        if !possible.contains(&self.deadline) {
+            let message = format!("the deadline is {:?}, not one of {possible:?}", self.deadline);
+            self.fail("job_persists", message);
         }
     }
 
@@ -176,5 +173,35 @@ impl JobRules {
                 format!("after {purpose:?} with token {token}, expects_leader is {expects_leader}");
             self.fail("vacancy", message);
         }
+    }
+}
+
+/// The deadlines that can follow from new runs, which are given in token order. A node may apply
+/// several reports at once, so each but the last may have arrived too late to count.
+fn possible_deadlines(previous: Option<Duration>, declared: &[Deadline]) -> Vec<Option<Duration>> {
+    let value = |deadline: &Deadline| match deadline {
+        Deadline::Every(period) => Some(Some(*period)),
+        Deadline::Never => Some(None),
+        _ => None,
+    };
+    match declared.last().and_then(value) {
+        Some(last) => vec![last],
+        None => declared.iter().filter_map(value).chain([previous]).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: reports that appeared together were assumed to have arrived in token order.
+    #[test]
+    fn only_an_overtaken_report_may_leave_the_deadline_unchanged() {
+        use Deadline::{Never, Unchanged};
+        let old = Some(Duration::from_secs(72));
+        assert_eq!(possible_deadlines(old, &[Never, Unchanged]), [None, old]);
+        assert_eq!(possible_deadlines(old, &[Unchanged, Never]), [None]);
+        assert_eq!(possible_deadlines(old, &[Never]), [None]);
+        assert_eq!(possible_deadlines(old, &[Unchanged]), [old]);
     }
 }
