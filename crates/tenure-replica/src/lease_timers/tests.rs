@@ -182,3 +182,12 @@ fn lifted_ban_does_not_shorten_the_next_ban() {
     fixture.ban(20);
     fixture.assert_fires(&lift_ban(), 20);
 }
+
+#[test]
+fn shorter_ttl_does_not_cut_an_acknowledged_lease_short() {
+    let mut fixture = Fixture::new(SESSION);
+    assert!(fixture.timers.renew(SESSION, at(30)));
+    fixture.timers.on_ttl_changed(SESSION, Ttl::new(Duration::from_secs(5)).unwrap(), at(31));
+    assert_eq!(fixture.timers.poll_expired(at(30 + TTL - 1)), []);
+    assert_eq!(fixture.timers.poll_expired(at(30 + TTL)), [expiry(SESSION, TTL)]);
+}
