@@ -46,6 +46,8 @@ const REGRESSION_SEEDS: &[u64] = &[
     7_310_287,
     // A candidate that had missed its eviction took an outdated notification for a rollback.
     91_208_011,
+    // A candidate with slow responses held an election forever without accepting the grant.
+    5_550_246,
 ];
 
 /// Regression seeds for the modelled stores, each with its store.

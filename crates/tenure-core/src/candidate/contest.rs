@@ -94,6 +94,8 @@ pub(super) struct Contest {
     /// Since the campaign was sent, the lease has expired and recovered, or a whole tenure has passed.
     /// The candidate may no longer be queued, whatever the response says.
     response_may_be_stale: bool,
+    /// The last grant whose response came too late to be accepted.
+    late_grant: Option<Token>,
     /// The last notification predates a change of leader that this contest has seen.
     is_store_behind: bool,
 }
@@ -116,6 +118,7 @@ impl Contest {
             last_token,
             latest_update: None,
             response_may_be_stale: false,
+            late_grant: None,
             is_store_behind: false,
         }
     }
@@ -269,6 +272,14 @@ impl Contest {
         outcome: &Outcome,
         actions: &mut VecDeque<Action>,
     ) -> Transition {
+        if let Outcome::Leading { token } = *outcome
+            && (self.response_may_be_stale || !is_lease_valid)
+            && self.late_grant.replace(token) == Some(token)
+        {
+            // The lease keeps expiring before the response arrives, yet its renewals block all other
+            // candidates.
+            return self.give_back(token);
+        }
         self.state = State::Waiting;
         let election = self.election.clone();
         match outcome {
@@ -315,14 +326,19 @@ impl Contest {
         if has_ended || token <= self.last_token {
             // The response is stale, or the store still has a tenure that this process gave up. No
             // work runs under it.
-            self.last_token = self.last_token.max(token);
-            self.state = State::Stopping { token: Some(token), ending: EndKind::Requeue };
-            return Transition::End(EndKind::Requeue);
+            return self.give_back(token);
         }
         if newer_update.is_some() {
             return self.reconcile(session, is_lease_valid, actions);
         }
         self.on_grant(token, is_lease_valid, actions)
+    }
+
+    /// Resigns a tenure under which no work runs, and rejoins.
+    fn give_back(&mut self, token: Token) -> Transition {
+        self.last_token = self.last_token.max(token);
+        self.state = State::Stopping { token: Some(token), ending: EndKind::Requeue };
+        Transition::End(EndKind::Requeue)
     }
 
     /// Handles a campaign response that arrived after the application resigned. No work ran.
@@ -454,8 +470,7 @@ impl Contest {
         {
             // The store rolled back to before this tenure was given up. No work runs under the
             // tenure, and no other candidate is elected while its lease is renewed.
-            self.state = State::Stopping { token: Some(token), ending: EndKind::Requeue };
-            return Transition::End(EndKind::Requeue);
+            return self.give_back(token);
         }
         if let State::Resuming { token } = self.state
             && update.revision.get() >= token.get()
